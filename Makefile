@@ -29,6 +29,7 @@ check: $(VENV)/.dev  ## Check format, style and types only.
 	$(BIN)/ruff format --check
 	$(BIN)/ruff check
 	$(BIN)/mypy
+	$(BIN)/mypy tests/typed
 	$(BIN)/basedpyright --pythonpath $(BIN)/python
 
 proof: $(VENV)/.dev  ## Run the long tests in full: crashes, power cuts, kills, fuzzing, Go and etcd. Takes hours. OPTIONS='--effort quick'
