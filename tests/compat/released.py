@@ -1,0 +1,84 @@
+"""The samples and API lists of earlier releases."""
+
+import inspect
+import json
+import pkgutil
+import re
+import tarfile
+from contextlib import redirect_stdout
+from functools import cache
+from io import StringIO
+from pathlib import Path
+
+from wal.__main__ import main
+
+DATA = Path(__file__).parent / "data"
+
+
+def unpack(sample, directory):
+    with tarfile.open(DATA / sample) as archive:
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)
+        archive.extractall(directory)
+
+
+def api(commit):
+    """Map each public name to its parameters: ``required`` or ``optional``, and the position if it has one."""
+    return json.loads((DATA / commit / "api.json").read_text())
+
+
+def breaks(name, parameters):
+    """Yield the ways in which a use of ``name`` that was valid is now invalid."""
+    if name.startswith("$ wal "):
+        command, *option = name.split()[2:]
+        if not {"--help", *option} <= _options(command):
+            yield f"{name} is gone"
+        return
+    try:
+        value = pkgutil.resolve_name(name)
+    except AttributeError:
+        if not _is_instance_attribute(name):
+            yield f"{name} is gone"
+        return
+    if parameters is not None:
+        yield from signature_breaks(name, parameters, value)
+
+
+def signature_breaks(name, before, function):
+    """Compare parameters. Those that ``**options`` would take need a test that passes them."""
+    now = inspect.signature(function).parameters
+    kinds = {each.kind for each in now.values()}
+    positional = [each.name for each in now.values() if each.kind <= each.POSITIONAL_OR_KEYWORD]
+    had_options = any(each.startswith("**") for each in before)
+    for parameter, description in before.items():
+        position = description.partition(" ")[2]
+        if parameter.startswith("**"):
+            continue
+        if parameter.startswith("*"):
+            if inspect.Parameter.VAR_POSITIONAL not in kinds:
+                yield f"{name} does not take {parameter}"
+        elif position:
+            if positional[int(position) :][:1] != [parameter]:
+                yield f"{name} does not take {parameter} at position {position}"
+        elif parameter not in now and not (had_options and inspect.Parameter.VAR_KEYWORD in kinds):
+            yield f"{name} does not take {parameter}"
+    for each in now.values():
+        required = each.default is each.empty and each.kind not in (each.VAR_POSITIONAL, each.VAR_KEYWORD)
+        if required and not before.get(each.name, "").startswith("required"):
+            yield f"{name} requires {each.name}"
+
+
+def _is_instance_attribute(name):
+    owner, _, attribute = name.rpartition(".")
+    try:
+        bases = pkgutil.resolve_name(owner).__mro__
+    except AttributeError:
+        return False
+    return any(attribute in inspect.get_annotations(base) for base in bases)
+
+
+@cache
+def _options(command):
+    with redirect_stdout(StringIO()) as output:
+        main([command, "--help"])
+    declarations = re.findall(r"^  (-\S+(?: \S+)*)", output.getvalue().partition("Options:")[2], re.MULTILINE)
+    return set(re.findall(r"--?[a-z][a-z-]*", " ".join(declarations)))
