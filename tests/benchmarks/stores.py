@@ -29,7 +29,8 @@ from wal.stores import DirectoryStore
 ROOT = Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(ROOT / "tests"))
 
-from benchmarks.bench import VALUE, median_us, rate_of_threads, seconds, write  # noqa: E402
+from benchmarks.report import write  # noqa: E402
+from benchmarks.timing import VALUE, median_us, rate_of_threads, seconds  # noqa: E402
 from remote.servers import S3, Etcd, Postgres  # noqa: E402
 
 START = "<!-- Written by `make bench-stores OPTIONS=--write`: -->"
@@ -168,7 +169,7 @@ def main() -> None:
     table = "\n".join([head, "|---|---|---:|---:|---:|---:|", *lines])
     print(table)
     if options.write:
-        write(ROOT / "docs" / "remote.md", table, START)
+        write(ROOT / "docs" / "performance.md", table, START)
 
 
 if __name__ == "__main__":

@@ -27,8 +27,9 @@ type command struct {
 	State        []byte   // to save; nil: none
 	Entries      [][]byte // to save
 
-	// To measure: how many saves, entries in each, bytes in each entry, and goroutines.
-	Saves, EntriesEach, BytesEach, Threads int
+	// To measure: the number of saves and goroutines, and the size of each entry of a save.
+	Saves, Threads int
+	Sizes          []int
 }
 
 type answer struct {
@@ -158,7 +159,7 @@ func (a *answer) measureSaves(c command) {
 		done  sync.WaitGroup
 		mutex sync.Mutex // the caller of etcd's log must keep its saves in order
 		index uint64
-		data  = make([]byte, c.BytesEach)
+		data  = make([]byte, 1<<16)
 	)
 	start := time.Now()
 	for thread := 0; thread < c.Threads; thread++ {
@@ -167,10 +168,10 @@ func (a *answer) measureSaves(c command) {
 			defer done.Done()
 			for n := 0; n < c.Saves/c.Threads; n++ {
 				mutex.Lock()
-				entries := make([]raftpb.Entry, c.EntriesEach)
+				entries := make([]raftpb.Entry, len(c.Sizes))
 				for i := range entries {
 					index++
-					entries[i] = raftpb.Entry{Term: 1, Index: index, Data: data}
+					entries[i] = raftpb.Entry{Term: 1, Index: index, Data: data[:c.Sizes[i]]}
 				}
 				before := time.Now()
 				check(log.Save(raftpb.HardState{}, entries))

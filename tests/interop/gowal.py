@@ -99,9 +99,9 @@ class GoWAL:
         """Truncate a torn write. Return whether the log is intact now."""
         return bool(self._ask("repair", path)["Repaired"])
 
-    def measure_saves(self, path: Path, *, saves: int, entries: int, bytes: int, threads: int) -> dict[str, Any]:
+    def measure_saves(self, path: Path, *, saves: int, sizes: list[int], threads: int) -> dict[str, Any]:
         """Create a log and save to it. Return how many ``Seconds`` each save took, and the ``Total``."""
-        return self._ask("measure_saves", path, Saves=saves, EntriesEach=entries, BytesEach=bytes, Threads=threads)
+        return self._ask("measure_saves", path, Saves=saves, Sizes=sizes, Threads=threads)
 
     def measure_reading(self, path: Path) -> float:
         """Return how many seconds it takes to open a log and read all of it."""

@@ -1,0 +1,58 @@
+"""Tables and the chart. ``medians`` maps a row and the name of a subject to a figure."""
+
+START, END = "<!-- Written by `make bench OPTIONS=--write`: -->", "<!-- End of the tables. -->"
+
+
+def markdown(head, lines):
+    rule = ["---", "---", *["---:"] * (len(head) - 2)]
+    return "\n".join(f"| {' | '.join(line)} |" for line in [head, rule, *lines])
+
+
+def cell(figure):
+    return "" if figure is None else f"{figure:,.{0 if figure >= 10 else 2}f}"
+
+
+def figure_table(medians, names, rows):
+    """Return the figures, with a column for each subject that has any."""
+    names = [name for name in names if any((row, name) in medians for row in rows)]
+    lines = [[row.title, row.unit, *(cell(medians.get((row, name))) for name in names)] for row in rows]
+    return markdown(["workload", "unit", *names], lines)
+
+
+def ratio_table(medians, ours, peers, rows):
+    """Return our speed divided by each peer's."""
+    lines = []
+    for row in rows:
+        for name in ours:
+            if (row, name) in medians:
+                figures = [medians.get((row, peer.format(name))) for peer in peers]
+                if any(figures):
+                    ratios = [figure and row.speed(medians[row, name], figure) for figure in figures]
+                    lines.append([row.title, name, *map(cell, ratios)])
+    return markdown(["workload", "speed of", *(f"/ {peer.format('checkout')}" for peer in peers)], lines)
+
+
+def draw_chart(medians, ours, peers, rows, path):
+    """Write an SVG file with one bar chart per row."""
+    import matplotlib
+    from matplotlib.figure import Figure
+
+    matplotlib.rcParams.update({"svg.fonttype": "none", "svg.hashsalt": "wal", "font.size": 9})
+    figure = Figure(figsize=(8, 4.4), layout="constrained")
+    for axes, row in zip(figure.subplots(2, 2).flat, rows, strict=True):
+        names = [name for name in [*ours, *peers] if (row, name) in medians]
+        figures = [medians[row, name] for name in names]
+        bars = axes.barh(names, figures, color=["#2563eb" if name in ours else "#9ca3af" for name in names])
+        axes.bar_label(bars, [f"{cell(figure)} {row.unit}" for figure in figures], padding=3)
+        axes.set_title(row.title, loc="left", fontweight="bold")
+        axes.set(xlim=(0, max(figures) * 1.3), xticks=[])
+        axes.invert_yaxis()
+        axes.spines[["top", "right", "bottom"]].set_visible(False)
+    figure.supxlabel("Median time; shorter is faster", fontsize=9)
+    figure.savefig(path, metadata={"Date": None})
+
+
+def write(page, text, start=START):
+    """Replace the text between the marker comments of a page."""
+    before, rest = page.read_text(encoding="utf-8").split(start)
+    page.write_text(f"{before}{start}\n\n{text}\n\n{END}{rest.partition(END)[2]}", encoding="utf-8")
