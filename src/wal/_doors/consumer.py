@@ -42,6 +42,7 @@ from .._disk.files import (
     make_directories,
     sync_directory,
 )
+from .._disk.names import from_file_name, to_file_name
 from .._disk.watch import Watch
 from .._errors import (
     CompactedError,
@@ -146,12 +147,14 @@ class Consumer(Generic[V]):
 
     def _open_file(self, start: Start) -> OwnedFile:
         """Open and lock the file with the position. Create it if the name is new."""
-        fs, path = self._fs, _file_path(self.path, self.name)
-        if not fs.is_directory(path.parent):
+        check_name(self.name)
+        fs = self._fs
+        if not fs.is_directory(self.path / CONSUMERS):
             self._position_before(start)  # raises before anything is created
-            make_directories(fs, path.parent)
+            make_directories(fs, self.path / CONSUMERS)
         # Rule 13: register under the lock that trim takes. Otherwise it may remove the oldest value in between.
         with retention_lock(self.path, fs=fs):
+            path = _file_path(fs, self.path, self.name)
             if path.name not in fs.listdir(path.parent):
                 position = self._position_before(start)
                 temporary = path.with_name(f".{path.name}.tmp")
@@ -480,10 +483,12 @@ def remove_consumer(path: str | os.PathLike[str] | Store, name: str) -> None:
         from .remote_consumer import remove_remote_consumer
 
         return remove_remote_consumer(place, name)
-    fs, file = OPERATING_SYSTEM, _file_path(place, name)
-    if not fs.is_directory(file.parent):
+    check_name(name)
+    fs = OPERATING_SYSTEM
+    if not fs.is_directory(place / CONSUMERS):
         raise FileNotFoundError(f"{place} has no consumer {name!r}")
     with retention_lock(place, fs=fs):
+        file = _file_path(fs, place, name)
         try:
             with OwnedFile(fs, file, f"consumer {name!r} is in use by {{}}. Close it there first"):
                 fs.unlink(file)
@@ -510,12 +515,18 @@ def committed_positions(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> dic
 
 def _consumers(fs: FileSystem, path: Path) -> Iterator[tuple[str, list[Commit]]]:
     """Yield the name of each consumer, and the copies of its position that are intact."""
-    if fs.is_directory(path / CONSUMERS):
-        for name in sorted(filter(_NAME.fullmatch, fs.listdir(path / CONSUMERS))):
-            if fs.is_directory(path / CONSUMERS / name):
-                continue  # someone has put it there
-            with suppress(FileNotFoundError), File(fs, path / CONSUMERS / name, READ) as file:
-                yield name, _read_commits(file)
+    for name, file_path in position_files(path, fs=fs).items():
+        with suppress(FileNotFoundError), File(fs, file_path, READ) as file:
+            yield name, _read_commits(file)
+
+
+def position_files(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> dict[str, Path]:
+    """Return the position file of each consumer, sorted by name."""
+    directory = path / CONSUMERS
+    if not fs.is_directory(directory):
+        return {}
+    files = sorted((from_file_name(entry), directory / entry) for entry in fs.listdir(directory))
+    return {name: file for name, file in files if _NAME.fullmatch(name) and not fs.is_directory(file)}
 
 
 def check_not_a_queue(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> None:
@@ -531,9 +542,8 @@ def check_start(start: object) -> None:
         raise ValueError(f'start must be "oldest", "newest", or an index from 1 on, not {start!r}')
 
 
-def _file_path(path: Path, name: str) -> Path:
-    check_name(name)
-    return path / CONSUMERS / name
+def _file_path(fs: FileSystem, path: Path, name: str) -> Path:
+    return path / CONSUMERS / to_file_name(name, fs.listdir(path / CONSUMERS))
 
 
 def check_name(name: str) -> None:

@@ -26,9 +26,9 @@ from .._log.directory import SegmentName, segments_after
 from .._log.repair import COPY_BYTES
 from .._log.saves import SaveReader, retry_if_purged
 from .._log.shared_writer import is_shared
-from .._log.tail import CONSUMERS, published
+from .._log.tail import published
 from .._segment.writer import SegmentWriter
-from .consumer import committed_positions
+from .consumer import position_files
 
 _FS = OPERATING_SYSTEM
 
@@ -99,7 +99,7 @@ def _copy(source: Path, target: Path) -> None:
 
 def copy_other_files(source: Path, target: Path) -> None:
     """Copy the snapshots of a log and the positions of its consumers."""
-    for file in [*source.glob("*.snap"), *(source / CONSUMERS / name for name in committed_positions(source))]:
+    for file in [*source.glob("*.snap"), *position_files(source).values()]:
         _copy_file(file, target / file.relative_to(source))
 
 

@@ -27,7 +27,7 @@ from .._log.directory import exists, list_segments, locking_pid, segments_after
 from .._log.shared_writer import read_metadata, value_before
 from .._log.tail import CONSUMERS, FAILED, FULL, LIVE, OWNED, Tail, published
 from .attempts import AttemptsFile
-from .consumer import committed_positions
+from .consumer import committed_positions, position_files
 from .jobs import JobCounts
 
 _FS = OPERATING_SYSTEM
@@ -165,7 +165,7 @@ def find_logs(paths: Sequence[Path], files: OpenFiles) -> list[Path]:
 
 def users(path: Path, files: OpenFiles) -> list[Process]:
     """Return the processes that have a log open for appending, or run one of its consumers."""
-    consumers = (str(path / CONSUMERS / name) for name in committed_positions(path))
+    consumers = map(str, position_files(path).values())
     return _processes(set().union(*(files.get(name, ()) for name in (str(path), *consumers))))
 
 
@@ -272,9 +272,9 @@ class Meter:
             queue = self.queue_status()
         except CorruptionError as error:
             damage = damage or error
-        consumers = []
+        consumers, paths = [], position_files(self.path)
         for name, position in committed_positions(self.path).items():
-            file, lag, removed = self.path / CONSUMERS / name, max((index or 0) - position, 0), 0
+            file, lag, removed = paths.get(name, self.path / CONSUMERS / name), max((index or 0) - position, 0), 0
             runs_in = _processes(files.get(str(file), set()))
             if lag and not runs_in:
                 try:
