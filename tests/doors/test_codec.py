@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import signal
 import subprocess
 import sys
@@ -371,6 +372,39 @@ def test_bytes_of_others_are_refused() -> None:
     for data in b"", b"x", b"{}", b'{"a"', b"a:b", b"\xff:":
         with pytest.raises(wal.RecordTypeError, match="was not written by"):
             wal.JSON(Deposit).decode(data)
+
+
+SAMPLES = [500, 1.25, "a}", [10], {"a": {"b": 10}}, Deposit("ü:}", 50)]
+
+
+@pytest.mark.parametrize("value", SAMPLES)
+def test_truncated_or_extended_json_is_refused(value):
+    codec = wal.JSON(type(value))
+    data = codec.encode(value)
+    endings = b"]", b"0", b" ", b"}}", b"}x", b"}" + data, b',"other":1}', b"," + data[1:]
+    for damaged in [data[:length] for length in range(len(data))] + [data[:-1] + end for end in endings]:
+        with pytest.raises(wal.RecordTypeError, match="was not written by"):
+            codec.decode(damaged)
+
+
+@pytest.mark.parametrize("value", SAMPLES)
+def test_every_spelling_of_the_same_json_is_read(value):
+    codec = wal.JSON(type(value))
+    compact = codec.encode(value).decode()
+    indented = json.dumps(json.loads(compact), indent="\t", separators=(" , ", " : "))
+    escaped = f'{{"\\u{ord(compact[2]):04x}{compact[3:]}'
+    for text in compact, f"{compact}\n", f" {compact} ", indented, indented.replace("\n", "\r\n"), escaped:
+        for encoding in "utf-8", "utf-8-sig", "utf-16":
+            for buffer in bytes, bytearray, memoryview:
+                assert codec.decode(buffer(text.encode(encoding))) == value
+
+
+def test_deep_nesting_is_refused_with_its_cause():
+    value = []
+    for _ in range(5000):
+        value = [value]
+    with pytest.raises(wal.RecordTypeError, match="cannot be stored: it is nested too deeply"):
+        wal.JSON(list).encode(value)
 
 
 def renamed(cls: type[Any]) -> Any:

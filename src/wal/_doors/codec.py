@@ -11,6 +11,8 @@ may leave out fields, or compare identities.
 
 from __future__ import annotations
 
+import json
+import re
 from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime, time
 from functools import cached_property
@@ -29,6 +31,8 @@ E = TypeVar("E")
 F = TypeVar("F")
 G = TypeVar("G")
 H = TypeVar("H")
+
+_ENVELOPE = re.compile(r'[ \t\r\n]*\{[ \t\r\n]*("(?:[^"\\]|\\.)*")[ \t\r\n]*:(.*)\}[ \t\r\n]*', re.DOTALL)
 
 _SIMPLE = frozenset((str, int, float, bool, bytes, type(None)))
 """Types whose instances are the same if they are equal."""
@@ -151,7 +155,7 @@ class JSON(Generic[V]):
         self._encoders: dict[type, tuple[bytes, Callable[[bytes], Any]]] = {}
         self._decoders: dict[bytes, Callable[[bytes], Any]] = {}
         for cls in classes:
-            start = b'{"%s"' % cls.__name__.encode()
+            start = _prefix(cls.__name__)
             if start in self._decoders:
                 raise RecordTypeError(f"two classes have the name {cls.__name__}, so the log could not tell them apart")
             decode = msgspec.json.Decoder(cls).decode
@@ -168,7 +172,7 @@ class JSON(Generic[V]):
         if type(value) not in self._encoders:
             check_not_a_class(value)
             name = type(value).__name__
-            raise RecordTypeError(f"to store {value!r:.80}, use wal.JSON({self._names}, {name})")
+            raise RecordTypeError(f"to store {_describe(value)}, use wal.JSON({self._names}, {name})")
         start, decode = self._encoders[type(value)]
         data = b""
         try:
@@ -177,11 +181,13 @@ class JSON(Generic[V]):
             same = self._comparison.same(value, back)
         except Exception as error:  # also from the class, which can check its fields
             raise_interrupt(error)
+            if isinstance(error, RecursionError):
+                raise RecordTypeError(f"{_describe(value)} cannot be stored: it is nested too deeply") from error
             is_unfit = data and not isinstance(error, RecordTypeError)
             why = f"as JSON, it is {data.decode():.200}, which does not fit the class: {error}" if is_unfit else error
-            raise RecordTypeError(f"{value!r:.200} cannot be stored: {why}") from error
+            raise RecordTypeError(f"{_describe(value)} cannot be stored: {why}") from error
         if not same:
-            raise RecordTypeError(f"{value!r:.200} cannot be stored: it would come back as {back!r:.200}")
+            raise RecordTypeError(f"{_describe(value)} cannot be stored: it would come back as {back!r:.200}")
         stored: bytes = start + data + b"}"
         return stored
 
@@ -192,21 +198,46 @@ class JSON(Generic[V]):
         Raises:
             RecordTypeError: Its class was not named, or does not fit.
         """
-        start, _, rest = data.partition(b":")
-        decode = self._decoders.get(start)
-        if decode is None:
-            if not (rest and start.startswith(b'{"')):
-                raise RecordTypeError(f"{data!r:.80} was not written by wal.JSON")
-            name = start[2:-1].decode(errors="replace")
-            raise RecordTypeError(f"the log has a value of the class {name}. Use wal.JSON({self._names}, {name})")
+        start, _, rest = (data if type(data) is bytes else bytes(data)).partition(b":")
+        decode, body = self._decoders.get(start), rest[:-1]
+        if decode is None or rest[-1:] != b"}":  # not the compact form that ``encode`` writes
+            name, body = _parse_envelope(data)
+            decode = self._decoders.get(_prefix(name))
+            if decode is None:
+                raise RecordTypeError(f"the log has a value of the class {name}. Use wal.JSON({self._names}, {name})")
         try:
-            value: V = decode(rest[:-1])
+            value: V = decode(body)
         except Exception as error:
             raise_interrupt(error)
-            name = start[2:-1].decode()
+            name, _ = _parse_envelope(data)
             advice = ". If this field is new, give it a default" if "missing required field" in str(error) else ""
             raise RecordTypeError(f"the class {name} does not fit a value in the log: {error}{advice}") from error
         return value
+
+
+def _prefix(name: str) -> bytes:
+    """Return the bytes that precede the colon in the compact form."""
+    return b"{" + json.dumps(name, ensure_ascii=False).encode(errors="replace")
+
+
+def _parse_envelope(data: bytes) -> tuple[str, bytes]:
+    """Split any spelling of ``{"Class": body}`` into the class name and the body, which is valid JSON in UTF-8."""
+    data = bytes(data)
+    try:
+        if match := _ENVELOPE.fullmatch(data.decode(json.detect_encoding(data))):
+            json.loads(match[2])  # also rejects a second key, even a duplicate
+            return json.loads(match[1]), match[2].encode()
+    except (ValueError, RecursionError) as error:
+        raise_interrupt(error)
+    cause = ': it is truncated, or not of the form {"Class": value}' if data.lstrip().startswith(b"{") else ""
+    raise RecordTypeError(f"{data[:80]!r} was not written by wal.JSON{cause}")
+
+
+def _describe(value: object) -> str:
+    try:
+        return f"{value!r:.200}"
+    except (RecursionError, ValueError):  # deep nesting, or an int with too many digits
+        return f"this {type(value).__name__}"
 
 
 def import_msgspec(user: str) -> Any:
