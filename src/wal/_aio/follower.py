@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
-from typing import Self, TypeVar
+from typing import NoReturn, Self, TypeVar
 
 from .tasks import Waiting
 
@@ -73,6 +73,9 @@ class AsyncFollower(AsyncIterator[T]):
             self._changes.notify()
             if self._release is not None:
                 self._release()
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError("a follower cannot be pickled or copied; pass the path of its log")
 
     async def __aenter__(self) -> Self:
         return self

@@ -6,7 +6,7 @@ from __future__ import annotations
 import os
 from collections.abc import Coroutine, Iterable
 from functools import partial
-from typing import Any, Generic, NamedTuple, Self, Unpack
+from typing import Any, Generic, NamedTuple, NoReturn, Self, Unpack
 
 from .._log.follower import Follower
 from .._log.reader import WALReader
@@ -116,6 +116,9 @@ class AsyncWAL(Generic[EntryT]):
 
     def __repr__(self) -> str:
         return f"<AsyncWAL {str(self.log.path)!r}>"
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError("an open log cannot be pickled or copied; pass its path")
 
     async def __aenter__(self) -> Self:
         return self

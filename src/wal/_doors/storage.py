@@ -81,6 +81,8 @@ def open_storage(
     place = locate(path)
     if isinstance(place, Path):
         return open_file_storage(place, metadata, registry=registry, retention=retention, **options)
+    if options.get("sync") in (None, True):  # a store always syncs
+        options.pop("sync", None)
     for name in options.keys() - {"max_record_bytes", "observer"}:
         raise TypeError(f"{name} is an option for directories only")
     more: Any = options

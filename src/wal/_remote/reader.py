@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Generic, Self
+from typing import Generic, NoReturn, Self
 
 from .._errors import CompactedError, CorruptionError
 from .._log.records import DEFAULT_REGISTRY, EntryT, RecordRegistry
@@ -89,6 +89,9 @@ class RemoteReader(Generic[EntryT]):
     def close(self) -> None:
         """Close all connections."""
         self._values.close()
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError("an open reader cannot be pickled or copied; pass its URL")
 
     def __enter__(self) -> Self:
         return self
