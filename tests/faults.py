@@ -9,9 +9,9 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from typing import Any
 
-from wal._disk.files import OperatingSystem
+from wal._disk.files import FileSystem, OperatingSystem
 
-CALLS = tuple(name for name in vars(OperatingSystem) if not name.startswith("_"))
+CALLS = tuple(name for name in vars(FileSystem) if not name.startswith("_"))
 
 
 @dataclass
@@ -101,7 +101,7 @@ class FaultyFileSystem(OperatingSystem):
         result = call(*args)
         if name == "open":
             if failure is not None:
-                os.close(result)
+                OperatingSystem.close(self, result)
                 self.failed.append(len(self.trace) - 1)
                 raise failure
             self.open_descriptors.add(result)
@@ -137,7 +137,7 @@ class Mortal(OperatingSystem):
             if rng.random() < chance:
                 if call.__name__ == "pwrite" and rng.random() < 0.7:
                     fd, data, offset = arguments
-                    os.pwrite(fd, data[: rng.randint(0, len(data))], offset)
+                    call(fd, data[: rng.randint(0, len(data))], offset)
                 elif rng.random() < 0.5:
                     call(*arguments)
                 os.kill(os.getpid(), signal.SIGKILL)

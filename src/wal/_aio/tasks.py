@@ -386,12 +386,8 @@ class Changes(Waiting):
         self._timer: asyncio.TimerHandle | None = None
 
     def _start(self) -> None:
-        self._loop.add_reader(self._watch.fileno(), self._changed)
+        self._watch.attach(self._loop, self.notify)
         self._set_timer()
-
-    def _changed(self) -> None:
-        self._watch.wait(0)  # forget the changes so far
-        self.notify()
 
     def _set_timer(self) -> None:
         self._timer = self._loop.call_later(RECHECK_S if self._watch.is_notified else POLL_S, self._recheck)
@@ -406,8 +402,7 @@ class Changes(Waiting):
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
-            # Another file may get the same descriptor at once, so the event loop must forget it before it is closed.
-            self._loop.remove_reader(self._watch.fileno())
+            self._watch.detach()
 
     def close(self) -> None:
         """End all waiting. A second call does nothing."""

@@ -49,4 +49,5 @@ def _after_fork() -> None:
     _process = os.getpid()  # last, since other threads look at it
 
 
-os.register_at_fork(after_in_child=_after_fork)
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_after_fork)

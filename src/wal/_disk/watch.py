@@ -2,122 +2,202 @@
 """
 Waiting for changes in a directory.
 
-On Linux the kernel reports them (inotify) within microseconds, and waiting costs nothing. It does not report what
-another machine does on a shared disk, and other systems have nothing like it in Python's standard library. So callers
-wait with a timeout, and look again after it.
+With inotify, a waiter wakes within microseconds and idles for free. Elsewhere, and when inotify is exhausted, a wait
+lasts at most ``POLL_S``. Changes made by another machine are never reported, so callers always wait with a timeout and
+check again afterwards.
 """
 
 from __future__ import annotations
 
 import os
-import selectors
-import socket
-import sys
+import select
 import threading
+from collections.abc import Callable
 from contextlib import suppress
+from io import FileIO
 from pathlib import Path
+from typing import TYPE_CHECKING
 
-_MODIFIED, _MOVED_TO, _CREATED, _DELETED = 0x2, 0x80, 0x100, 0x200
+from .forks import call_in_child, current_process
+from .ownership import Uncopyable
+from .system import OperatingSystem
+
+if TYPE_CHECKING:
+    from asyncio import AbstractEventLoop
+
+POLL_S = 0.02
+"""The longest wait where changes are not reported."""
+
+RECHECK_S = 1.0
+"""The longest wait where they are."""
+
+PAUSE_S = 0.001
+"""The shortest interval between two reads of a follower, so that it batches its reads behind a busy writer."""
+
+_watch_directory = OperatingSystem.watch_directory
 
 
-class Watch:
+class _Wakeups:
+    """Waits for ``wake``. This is a bare lock, since a signal handler could deadlock in ``threading.Event.set``."""
+
+    def __init__(self) -> None:
+        self._pending = threading.Lock()
+        self._pending.acquire()
+
+    def wait(self, timeout_s: float) -> bool:
+        while not self._pending.acquire(timeout=min(timeout_s, 0.25)):  # Windows handles Ctrl-C only between waits
+            timeout_s -= 0.25
+            if timeout_s <= 0:
+                return False
+        return True
+
+    def wake(self) -> None:
+        with suppress(RuntimeError):  # a wakeup is already pending
+            self._pending.release()
+
+    def close(self) -> None:
+        pass
+
+
+class _KernelEvents:
+    """Waits for ``wake`` or for the kernel. This uses ``FileIO`` because eventlet's ``os.read`` blocks on EAGAIN."""
+
+    def __init__(self, changes: FileIO) -> None:
+        self.changes = changes
+        try:
+            self._wakeups = FileIO(os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC), "r+")
+        except BaseException:
+            changes.close()
+            raise
+
+    def wait(self, timeout_s: float) -> bool:
+        files = self.changes, self._wakeups
+        if hasattr(select, "poll"):
+            poll = select.poll()
+            for file in files:
+                poll.register(file, select.POLLIN)
+            is_ready = bool(poll.poll(timeout_s * 1000))
+        else:  # eventlet removes it
+            is_ready = bool(select.select(files, (), (), timeout_s)[0])
+        if is_ready:
+            for file in files:
+                while file.read(1 << 16):
+                    pass
+        return is_ready
+
+    def wake(self) -> None:
+        with suppress(ValueError):  # closed
+            os.eventfd_write(self._wakeups.fileno(), 1)
+
+    def close(self) -> None:
+        self.changes.close()
+        self._wakeups.close()
+
+
+class Watch(Uncopyable):
     """
-    Waits for changes in a directory. One thread waits at a time; any thread, and a signal handler, may close it.
+    Waits for changes in a directory. One thread waits at a time; any thread or signal handler may close it.
+
+    A forked child gets its own subscription, so it never consumes its parent's events.
 
     Args:
-        directory: The directory. Without one, only ``notify`` reports changes.
+        directory: The directory. With ``None``, only ``notify`` reports changes.
 
     Attributes:
-        is_notified: Whether changes are reported.
+        is_notified: Whether changes are reported. If not, callers are polling.
+        interval_s: How often to check for unreported changes. A wait for a directory never lasts longer.
         is_closed: Whether ``close`` was called.
     """
 
+    _events: _Wakeups | _KernelEvents
+
     def __init__(self, directory: Path | None) -> None:
-        self._is_waiting = threading.Lock()
-        self._closing = threading.RLock()  # reentrant, since a signal handler may interrupt the thread that has it
+        self._directory = directory
         self.is_closed = False
-        self._process = os.getpid()
-        self._waker, self._wakeable = socket.socketpair()
-        self._waker.setblocking(False)
-        self._wakeable.setblocking(False)
-        self._changes: int | None = None
-        self._selector = selectors.DefaultSelector()
-        self._selector.register(self._wakeable, selectors.EVENT_READ)
-        try:
-            self._changes = None if directory is None else _watch_directory(directory)
-            if self._changes is not None:
-                self._selector.register(self._changes, selectors.EVENT_READ)
-        except BaseException:
-            self.close()
-            raise
-        self.is_notified = directory is None or self._changes is not None
+        self._reset()
+        call_in_child(self, Watch._leave_parent)
+        self._subscribe()
+
+    def _reset(self) -> None:
+        self._waiting = threading.Lock()
+        self._closing = threading.RLock()  # reentrant, since a signal handler may interrupt its holder
+        self._listener: tuple[AbstractEventLoop, Callable[[], None]] | None = None
+        self._is_subscribed = False
+        self._events = _Wakeups()
+
+    def _subscribe(self) -> None:
+        changes = None if self._directory is None else _watch_directory(self._directory)
+        if changes is not None:
+            self._events = _KernelEvents(changes)
+        self.is_notified = self._directory is None or changes is not None
+        self.interval_s = RECHECK_S if self.is_notified else POLL_S
+        self._is_subscribed = True
+
+    def _leave_parent(self) -> None:
+        self._events.close()
+        self._reset()
 
     def wait(self, timeout_s: float) -> bool:
         """
         Wait until something has changed since the last call, or the watch is closed.
 
         Returns:
-            Whether that happened within ``timeout_s`` seconds.
+            Whether that was reported. ``False`` may come before the timeout, and does not prove that nothing changed.
         """
-        with self._is_waiting:
-            ready = self.is_closed or self._selector.select(timeout_s)
-            if not self.is_closed:
-                for changes in self._wakeable.fileno(), self._changes:
-                    with suppress(BlockingIOError):
-                        while changes is not None and os.read(changes, 1 << 16):
-                            pass
+        current_process()
+        is_reported = True
+        with self._waiting:
+            if self.is_closed:
+                pass
+            elif self._is_subscribed:
+                longest_s = timeout_s if self._directory is None else self.interval_s
+                is_reported = self._events.wait(max(min(timeout_s, longest_s), 0))
+            else:
+                self._subscribe()  # anything may have changed since the fork
         if self.is_closed:
             self.close()
-        return bool(ready)
+        return is_reported
 
     def notify(self) -> None:
         """Report a change. Any thread can call this."""
-        with suppress(OSError):  # it was closed, or nobody has waited for a long time
-            self._waker.send(b"!")
+        current_process()
+        with self._closing:
+            self._events.wake()
+        if listener := self._listener:
+            with suppress(RuntimeError):  # the loop is closed
+                listener[0].call_soon_threadsafe(self._dispatch)
 
-    def fileno(self) -> int:
-        """Return a descriptor that can be read when ``wait`` would return at once, for an event loop."""
-        return self._selector.fileno()
+    def attach(self, loop: AbstractEventLoop, callback: Callable[[], None]) -> None:
+        """Call ``callback`` in an event loop after each reported change. Call this, and ``detach``, in that loop."""
+        self._listener = loop, callback
+        if isinstance(self._events, _KernelEvents):
+            loop.add_reader(self._events.changes.fileno(), self._dispatch)
+        loop.call_soon(self._dispatch)  # for a ``notify`` that came before
+
+    def _dispatch(self) -> None:
+        if (listener := self._listener) and self.wait(0):
+            listener[1]()
+
+    def detach(self) -> None:
+        """Undo ``attach``. Call this before ``close``, or the loop would watch a number that another file may reuse."""
+        current_process()
+        listener, self._listener = self._listener, None
+        if listener and isinstance(self._events, _KernelEvents) and not self._events.changes.closed:
+            listener[0].remove_reader(self._events.changes.fileno())
 
     def close(self) -> None:
-        """End the waiting, and free everything. A second call does nothing."""
+        """Wake the waiter and release the descriptors. Idempotent."""
+        current_process()
         self.is_closed = True
         with self._closing:
-            if os.getpid() == self._process:  # a forked child would wake its parent, again and again
-                self.notify()
-            if not self._is_waiting.acquire(blocking=False):
-                return  # the thread that waits still uses the descriptors, and calls this when it is done
+            self._events.wake()
+            if not self._waiting.acquire(blocking=False):
+                return  # the waiter still uses the descriptors, and calls this again when it is done
             try:
-                self._selector.close()
-                self._waker.close()
-                self._wakeable.close()
-                changes, self._changes = self._changes, None
-                if changes is not None:
-                    os.close(changes)
+                self._events.close()
             finally:
-                self._is_waiting.release()
+                self._waiting.release()
 
     def __del__(self) -> None:
-        if hasattr(self, "_selector"):
-            self.close()
-
-
-def _watch_directory(directory: Path) -> int | None:
-    """Return a descriptor that can be read when something changes in a directory, or ``None`` if there is none."""
-    if not sys.platform.startswith("linux"):
-        return None
-    try:
-        import ctypes
-
-        libc = ctypes.CDLL(None)
-        start, add = libc.inotify_init1, libc.inotify_add_watch
-    except (ImportError, OSError, AttributeError):
-        return None
-    add.argtypes = ctypes.c_int, ctypes.c_char_p, ctypes.c_uint32
-    fd: int = start(os.O_NONBLOCK | os.O_CLOEXEC)
-    if fd < 0:
-        return None  # this user has as many as are allowed
-    if add(fd, os.fsencode(directory), _MODIFIED | _MOVED_TO | _CREATED | _DELETED) < 0:
-        os.close(fd)
-        return None
-    return fd
+        if hasattr(self, "_events"):
+            self._events.close()

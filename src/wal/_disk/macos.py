@@ -1,0 +1,27 @@
+# SPDX-License-Identifier: Apache-2.0
+"""macOS, where ``fsync`` leaves data in the drive's cache and only ``F_FULLFSYNC`` makes it durable."""
+
+from __future__ import annotations
+
+import fcntl
+import sys
+
+from .posix import UNSUPPORTED, Posix
+
+assert sys.platform != "win32"
+
+F_FULLFSYNC: int = getattr(fcntl, "F_FULLFSYNC", 51)
+
+
+class MacOS(Posix):
+    """The real file system."""
+
+    def fsync(self, fd: int) -> None:
+        try:
+            fcntl.fcntl(fd, F_FULLFSYNC)
+        except OSError as error:
+            if error.errno not in UNSUPPORTED:
+                raise  # after an I/O error, a second sync could succeed although the data is lost
+            super().fsync(fd)  # SMB, for example
+
+    fdatasync = fsync

@@ -1,0 +1,62 @@
+# SPDX-License-Identifier: Apache-2.0
+"""What the platform modules have in common."""
+
+from __future__ import annotations
+
+import errno
+import logging
+import os
+from io import FileIO
+from pathlib import Path
+
+_logger = logging.getLogger("wal")
+_without_directory_sync: dict[int, object] = {}
+
+
+class NativeFileSystem:
+    """The portable part of the real file system, and defaults for the facilities that a platform may lack."""
+
+    has_proc = False
+
+    def size(self, fd: int) -> int:
+        return os.lseek(fd, 0, os.SEEK_END)  # not fstat: see NO_ATIME
+
+    def is_directory(self, path: Path) -> bool:
+        return os.path.isdir(path)
+
+    def query_lock(self, fd: int) -> bool | None:
+        """Return whether another descriptor has locked the file, or ``None`` if only trying the lock can tell."""
+        return None
+
+    def copy_permissions(self, fd: int, model: Path) -> None:
+        """Give a new file the mode and group of ``model``."""
+
+    @staticmethod
+    def watch_directory(directory: Path) -> FileIO | None:
+        """Return a non-blocking file that becomes readable when the directory changes, or ``None`` to poll."""
+        return None
+
+
+def lock_with_portalocker(fd: int) -> None:
+    """Take an exclusive lock, or raise ``BlockingIOError``."""
+    import portalocker  # here, because it is slow to import and readers take no locks
+
+    try:
+        portalocker.lock(fd, portalocker.LockFlags.EXCLUSIVE | portalocker.LockFlags.NON_BLOCKING)
+    except portalocker.AlreadyLocked:
+        raise BlockingIOError(errno.EAGAIN, os.strerror(errno.EAGAIN)) from None
+    except portalocker.LockException as error:
+        raise OSError(errno.ENOLCK, f"cannot lock the directory: {error}") from error
+
+
+def warn_no_directory_sync(fd: int, error: OSError) -> None:
+    """Log, once per device, that its file system cannot sync directories."""
+    device, first = os.fstat(fd).st_dev, object()
+    if _without_directory_sync.setdefault(device, first) is first:
+        _logger.warning(
+            "the file system on device %d does not support syncing directories (%s). File contents are synced, but"
+            " whether a new file survives a power cut depends on the file system",
+            device,
+            error.strerror,
+            extra={"wal_event": "no_directory_sync", "wal_error": repr(error)},
+        )
