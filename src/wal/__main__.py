@@ -6,11 +6,17 @@ from __future__ import annotations
 import sys
 from collections.abc import Sequence
 
+from ._cli.signals import run_until_terminated
+
 EXTRA_MISSING = 5
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run a command, and return the exit code."""
+    return run_until_terminated(lambda: _run(arguments))
+
+
+def _run(arguments: Sequence[str] | None) -> int:
     try:
         import rich  # noqa: F401
         import typer  # noqa: F401

@@ -112,15 +112,13 @@ def test_top_counts_jobs_as_they_come_and_go(tmp_path: Path, monkeypatch: pytest
                 assert found.waiting == len(queue) == number + 2
 
 
-def test_a_long_queue_is_not_read_as_a_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(wal.Queue, "_segment_bytes", 1000)
-    monkeypatch.setattr(status, "MOST_COUNTED_BYTES", 2000)
-    with wal.Queue(tmp_path / "jobs") as queue:
-        for _ in range(100):
-            queue.put(b"job")
-    output = run("ls", queue.path)[1]
-    assert "jobs, at least: " in output
-    assert "100 wait" not in output
+def test_a_long_backlog_does_not_hide_failed_jobs(queue):
+    with wal.Queue(queue.path) as producer:
+        for _ in range(60):
+            producer.put(bytes(1_000_000))
+    code, output = run("ls", queue.path, "--json")
+    found = json.loads(output)["queue"]
+    assert (code, found["waiting"], found["failed"]) == (Exit.FOUND, 62, 2)
 
 
 def test_other_logs_have_no_jobs(tmp_path: Path) -> None:

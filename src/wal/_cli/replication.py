@@ -4,18 +4,28 @@
 from __future__ import annotations
 
 import logging
-from datetime import datetime
+from contextlib import ExitStack
 from typing import Annotated
 
 import typer
 
 import wal
 
+from .._times import timestamp
 from .app import Exit, LogPath, NewPath, argument, command, complain, say, url
+from .signals import deferred_termination
 
 DAY_S = 86_400
 
 Url = Annotated[str, argument("URL", "Where the copy is, such as s3://bucket/events.", url)]
+
+
+def _time(text: str) -> str:
+    try:
+        timestamp("TIME", text)
+    except ValueError as error:
+        raise typer.BadParameter(str(error)) from None
+    return text
 
 
 class _Complaints(logging.Handler):
@@ -54,7 +64,9 @@ def replicate(
     logger.addHandler(complaints)
     try:
         keep_s = None if keep_days is None else keep_days * DAY_S
-        with wal.Replicator(path, store, interval_s=interval_s, keep_s=keep_s) as replicator:
+        with ExitStack() as stack:
+            with deferred_termination():
+                replicator = stack.enter_context(wal.Replicator(path, store, interval_s=interval_s, keep_s=keep_s))
             replicator.wait()
     finally:
         logger.removeHandler(complaints)
@@ -70,9 +82,12 @@ def restore(
         typer.Option("--to-index", metavar="INDEX", help="The last value or entry to restore.", show_default=False),
     ] = None,
     time: Annotated[
-        datetime | None,
+        str | None,
         typer.Option(
-            "--to-time", help="Restore the log as it was at this time, in your time zone.", show_default=False
+            "--to-time",
+            parser=_time,
+            help="Restore the log as it was at this time.",
+            show_default=False,
         ),
     ] = None,
 ) -> Exit:

@@ -27,6 +27,7 @@ from .._log.inspection import RawRecord, salvage_segments
 from .._log.saves import SaveReader
 from .._log.shared_writer import value_before
 from .._log.tail import published
+from .._times import format_time
 
 CHECK_S = 1.0
 
@@ -164,7 +165,7 @@ class LogRows:
 
 def value_row(segment: str, offset: int, index: int, value: bytes, time_ns: int, *, is_queue: bool) -> Row:
     """Return the row for a value of ``wal.open``, or for a record of a queue."""
-    saved = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(time_ns / 1e9))
+    saved = format_time(time_ns / 1e9)
     kind, shown = _job(value) if is_queue else ("VALUE", text_or_hex(value))
     return Row(segment, offset, kind, {"index": index, "time": saved} | shown, value, time_ns)
 

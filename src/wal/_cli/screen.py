@@ -95,7 +95,7 @@ def _log(status: LogStatus, width: int) -> list[str]:
     if queue := status.queue:
         text = f"{queue.waiting:,} wait, {queue.in_progress:,} in progress, {queue.failed:,} failed"
         text += f", taken by {join(queue.processes)}" if queue.processes else ""
-        rows += wrap("  jobs: " if queue.is_complete else "  jobs, at least: ", text, width)
+        rows += wrap("  jobs: ", text, width)
         rows += wrap("  retries: ", retries(queue), width) if queue.retried else []
     return rows
 

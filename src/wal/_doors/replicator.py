@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""``wal.Replicator``: a local log, copied to a store as it grows."""
+"""``wal.Replicator``: continuous replication of a local log to a store."""
 
 from __future__ import annotations
 
@@ -15,21 +15,22 @@ from .._log.calls import Calls
 from .._remote.copier import LogCopier
 from .._remote.copy import place_of
 from .._remote.store import Series, Store
+from .._times import Duration, optional_seconds, timeout
 from .urls import open_store
 
-LONGEST_PAUSE_S = 60.0
-
-_FINAL = FencedError, WALExistsError
-"""The copy belongs to somebody else. After all other errors, trying again may help."""
+MAX_BACKOFF_S = 60.0
 
 START_S = 3.0
-"""How long a program waits for the store when it starts."""
+"""How long the constructor waits for the store."""
+
+_PERMANENT = FencedError, WALExistsError
+"""The replica belongs to another replicator or another log, so retrying cannot help."""
 
 _logger = logging.getLogger("wal")
 
 
-class _Impatient(Store):
-    """A store that must answer soon. After an error, the replicator opens the copy again, with more patience."""
+class _StartupStore(Store):
+    """A store with a short timeout. After an error, the replicator reopens the replica with the full timeout."""
 
     def __init__(self, store: Store) -> None:
         self.name, self.place = store.name, place_of(store)
@@ -42,34 +43,31 @@ class _Impatient(Store):
 
 class Replicator:
     """
-    Copies a local log to a store, continuously, in a thread. ``wal.restore`` brings it back.
+    Replicate a local log to a store in a background thread. Use ``wal.restore`` to get it back.
 
-    It copies what is durable, and changes nothing in the log. The log may be written to by this process or by others,
-    with ``wal.open``, ``WAL``, or ``open_storage``. Segments are not purged before they are copied, also while nobody
-    copies them. If you stop copying a log to a store for good, remove the file ``copied-...`` that names the store from
-    the log's directory.
-
-    A copy has one owner. A new ``Replicator`` takes it over, and the previous one stops.
-
-    After any other error, such as a store that does not answer, the replicator logs a warning and tries again.
-
-    ::
+    This works for every kind of local log, whichever process writes it. Only durable data is replicated::
 
         with wal.open("events") as log, wal.Replicator("events", "s3://bucket/events"):
             log.append(b"a book")
 
+    The log retains each segment until it is replicated, even while no replicator is running. To retire a replica,
+    delete its ``copied-*`` file from the log directory.
+
+    A replica has one writer: a new ``Replicator`` fences the previous one. Other errors, such as an outage of the
+    store, are logged and retried with exponential backoff.
+
     Args:
-        path: The directory of the log.
-        store: A URL as for ``open_storage``, or a store of ``wal.stores``. It is empty, or has a copy of this log.
-        interval_s: How often to copy what is new. Each time costs a request, if there is something.
-        keep_s: For how many seconds to keep what the log itself has removed; by default forever. Restoring the log must
-            not take longer.
+        path: The log directory.
+        store: A URL, or a store from ``wal.stores``. It must be empty or hold a replica of this log.
+        interval_s: The pause between uploads, in seconds or as a ``timedelta``.
+        keep_s: How long the replica retains data that the log has removed; forever by default. This must be longer
+            than a restore takes.
 
     Raises:
-        WALNotFoundError: There is no log.
-        WALExistsError: The store has the copy of another log, or of this one from before it was restored.
-        FencedError: Another replicator was started at the same time.
-        StoreRefusedError: A permission is missing, for example.
+        WALNotFoundError: There is no log at ``path``.
+        WALExistsError: The store holds other data, or the history of the log has diverged from the replica.
+        FencedError: Another replicator started at the same time.
+        StoreRefusedError: The store refused a request, for example for lack of permission.
     """
 
     def __init__(
@@ -77,22 +75,22 @@ class Replicator:
         path: str | os.PathLike[str],
         store: str | Store,
         *,
-        interval_s: float = 1.0,
-        keep_s: float | None = None,
+        interval_s: Duration = 1.0,
+        keep_s: Duration | None = None,
     ) -> None:
+        self._interval_s = timeout("interval_s", interval_s)
+        self._keep_s = optional_seconds("keep_s", keep_s)
         self.path = real_path(path)
         self._store = open_store(store) if isinstance(store, str) else store
-        self._interval_s = interval_s
-        self._keep_s = keep_s
         self._calls = Calls(self.path)
         self._lock = threading.Lock()
         self._closing = threading.Event()
         self._is_closed = False
-        self._failure: FencedError | WALExistsError | None = None
+        self._failure: BaseException | None = None
         self._owner = ""
         self._copier: LogCopier | None = None
-        with suppress(StoreUnavailableError):  # a program must be able to start soon, also without its backup
-            self._copier = self._open(_Impatient(self._store))
+        with suppress(StoreUnavailableError):  # an outage must not keep the application from starting
+            self._copier = self._open(_StartupStore(self._store))
         self._thread = threading.Thread(target=self._run, name="wal-replicator", daemon=True)
         self._thread.start()
 
@@ -103,13 +101,13 @@ class Replicator:
 
     def sync(self) -> None:
         """
-        Copy everything that is durable now. When this returns, the store has it.
+        Replicate everything that is durable now, and wait until the store has it.
 
         Raises:
-            FencedError: Another replicator has taken over. This one has stopped.
-            WALExistsError: The copy is not of this log any more. This replicator has stopped.
-            CorruptionError: The log is damaged, or an object of the copy is.
-            StoreUnavailableError, StoreRefusedError: The store did not answer, or refused.
+            FencedError: Another replicator took over. This one has stopped.
+            WALExistsError: The log no longer matches the replica. This replicator has stopped.
+            CorruptionError: The log or the replica is damaged.
+            StoreUnavailableError, StoreRefusedError: The store did not respond, or refused a request.
         """
         self._calls.call(self._sync)
 
@@ -118,44 +116,54 @@ class Replicator:
             if self._failure:
                 raise self._failure
             if self._is_closed:
-                raise WALClosedError(f"{self.path} is not copied any more: the replicator is closed")
+                raise WALClosedError(f"the replicator of {self.path} is closed")
             copier, self._copier = self._copier, None  # after an error, only the store knows what it has
             try:
                 copier = copier or self._open(self._store)
                 copier.copy()
-            except _FINAL as error:
+            except _PERMANENT as error:
                 self._failure = error
                 raise
             self._copier = copier
 
     def _run(self) -> None:
-        pause_s = 0.0
+        try:
+            self._replicate_until_closed()
+        except BaseException as error:  # whatever ends the thread must reach sync, wait and close
+            self._failure = error
+            with suppress(Exception):  # a logging handler may be the cause
+                _logger.error("%s: replication stopped: %s", self.path, error, extra=self._log_fields(error))
+
+    def _replicate_until_closed(self) -> None:
+        pause_s: float | None = 0.0
         while not self._closing.wait(pause_s):
             try:
                 self.sync()
                 pause_s = self._interval_s
+            except _PERMANENT:
+                raise
             except Exception as error:
-                extra = {"wal_event": "not_copied", "wal_path": str(self.path), "wal_error": repr(error)}
-                if self._failure:
-                    _logger.error("%s: copying has stopped: %s", self.path, error, extra=extra)
-                    return
-                pause_s = min(max(2 * pause_s, self._interval_s), LONGEST_PAUSE_S)
-                _logger.warning("%s: not copied, next try in %.0f s: %s", self.path, pause_s, error, extra=extra)
+                pause_s = min(2 * pause_s if pause_s else self._interval_s or 1.0, MAX_BACKOFF_S)
+                message = "%s: replication failed, retrying in %g s: %s"
+                _logger.warning(message, self.path, pause_s, error, extra=self._log_fields(error))
+
+    def _log_fields(self, error: BaseException) -> dict[str, str]:
+        return {"wal_event": "not_copied", "wal_path": str(self.path), "wal_error": repr(error)}
 
     def wait(self) -> None:
-        """Wait until the replicator stops because of an error, and raise that, or until it is closed."""
-        self._thread.join()
+        """Block until the replicator is closed, or raise the error that stops it."""
+        while self._thread.is_alive():
+            self._thread.join(0.5)  # not every platform runs signal handlers during a wait
         if self._failure:
             raise self._failure
 
     def close(self) -> None:
         """
-        Copy what is left, and stop. A second call does nothing.
+        Replicate what is left, then stop. Closing twice has no effect.
 
-        If this raises, not everything was copied, and the replicator is closed anyway.
+        If this raises, the replica may be incomplete; the replicator is closed regardless.
 
-        A signal handler can call this at any time. If it has interrupted ``sync`` in the same thread, this returns
-        immediately, and the replicator is closed when ``sync`` is done.
+        Safe to call from a signal handler. If the handler interrupted ``sync``, closing is deferred until it ends.
         """
         self._calls.call_close(self._close)
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import os
 from collections.abc import Collection
-from datetime import datetime
 from itertools import groupby
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -25,6 +24,7 @@ from .._segment.format import Payload, RecordType
 from .._segment.reader import FIRST_HEAD, HEAD, Frame, Position, SegmentReader
 from .._segment.writer import SegmentWriter
 from .._storage.snapshots import Snapshotter
+from .._times import Time, timestamp
 from .copy import new_directory
 from .urls import open_store
 
@@ -39,7 +39,7 @@ def restore(
     path: str | os.PathLike[str],
     *,
     to_index: int | None = None,
-    to_time: datetime | None = None,
+    to_time: Time | None = None,
     registry: RecordRegistry[Any] | None = None,
 ) -> None:
     """
@@ -63,11 +63,12 @@ def restore(
         CompactedError: The copy does not go back that far.
         UnavailableError: The copy does not have this index yet.
     """
+    goal = _Goal(to_index, to_time, registry)
     with new_directory(path) as new:
         source = open_store(store) if isinstance(store, str) else store
         try:
             _FS.mkdir(new)
-            _restore(CopyReader(source), new, _Goal(to_index, to_time, registry))
+            _restore(CopyReader(source), new, goal)
         finally:
             source.close()
 
@@ -75,14 +76,14 @@ def restore(
 class _Goal:
     """Up to which index or time a log is wanted."""
 
-    def __init__(self, index: int | None, time: datetime | None, registry: RecordRegistry[Any] | None) -> None:
+    def __init__(self, index: int | None, time: Time | None, registry: RecordRegistry[Any] | None) -> None:
         self.index = index
         self.registry = registry or DEFAULT_REGISTRY
         self.last_index = 0
         """The greatest index that was read."""
         self.maker = b""
         """The metadata of the log."""
-        self._time = time.timestamp() if time else None
+        self._time = None if time is None else timestamp("to_time", time, inclusive=True)
         self.wants_all = index is None and time is None
         """Whether everything is wanted."""
 

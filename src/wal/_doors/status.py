@@ -23,17 +23,14 @@ from .._disk.files import OPERATING_SYSTEM, READ, File
 from .._errors import CompactedError, CorruptionError, WALError, WALNotFoundError
 from .._log.batch import QUEUE
 from .._log.cursor import Cursor, Places, first_index, last_index, read_last_index
-from .._log.directory import exists, list_segments, locking_pid, segments_after
-from .._log.shared_writer import read_metadata, value_before
+from .._log.directory import exists, list_segments, locking_pid
+from .._log.shared_writer import read_metadata
 from .._log.tail import CONSUMERS, FAILED, FULL, LIVE, OWNED, Tail, published
 from .attempts import AttemptsFile
 from .consumer import committed_positions, position_files
 from .jobs import JobCounts
 
 _FS = OPERATING_SYSTEM
-
-MOST_COUNTED_BYTES = 32_000_000
-"""Read about this much of a queue to count its jobs. This takes less than a second."""
 
 
 class Process(NamedTuple):
@@ -78,7 +75,7 @@ class QueueStatus:
         retried: How many of all these jobs have failed before, and have attempts left.
         failed: How many jobs have failed too often, and were put aside.
         error: What the last one of them has raised.
-        is_complete: Whether the whole queue was read. If not, there may be more jobs.
+        is_complete: Always true. It is part of the JSON output.
         taken_s: When a job was last started, in seconds since 1970, or 0.
         processes: Who takes jobs.
     """
@@ -191,19 +188,12 @@ def _command(id: int) -> tuple[str, str]:
 
 
 class _JobMeter:
-    """Counts the jobs of a queue. At first, it reads the newest segments, and later only what is new."""
+    """Counts the jobs of a queue. The first call reads the whole queue, and later ones only what is new."""
 
     def __init__(self, path: Path) -> None:
-        names = segments_after(_FS, path, None)
-        size = 0
-        for start in reversed(range(len(names))):
-            size += (path / str(names[start])).stat().st_size
-            if size > MOST_COUNTED_BYTES:
-                break
         self._path = path
         self._counts = JobCounts()
-        self._start = value_before(_FS, path, names[start]) + 1
-        self._cursor = Cursor(path, self._start)
+        self._cursor = Cursor(path, first_index(path))
 
     def status(self) -> QueueStatus:
         """Return how the queue is doing."""
@@ -223,7 +213,7 @@ class _JobMeter:
             retried=sum(recorded.attempts > (recorded in started) for recorded in tried),
             failed=len(counts.failed),
             error=next(reversed(counts.failed.values()), ""),
-            is_complete=first_index(self._path) >= self._start,
+            is_complete=True,
             taken_s=taken_s,
             processes=processes,
         )

@@ -58,6 +58,7 @@ class LogCopier:
         self._name, self._place = store.name, place_of(store)
         self._keep_s = keep_s
         self._is_synced = False
+        self._listed: list[SegmentName] = []  # the segments that existed when snapshots were last copied
         names = segments_after(fs, path, None)
         is_new = keep_uncopied(fs, path, names[0], self._place, replace=False)
         try:
@@ -188,16 +189,17 @@ class LogCopier:
         fs, path = self._fs, self._path
         sync_directory(fs, path)  # the writer may not have done that yet
         self._merge()
-        names = list_segments(fs, path)
-        self._copy_snapshots()
+        if not self._listed or name >= self._listed[-1]:  # one listing serves a whole backlog
+            self._listed = list_segments(fs, path)
+            self._copy_snapshots()
         self._remove_old()
         first_index = value_before(fs, path, name) + 1 if head[1].data in MAKERS else name.first_index
         started = max(time.time(), self._copied.started)  # even if the clock was set back
         self._copied = CopiedSegment(str(name), started=started, first_index=first_index, oldest=self._oldest)
         self._remember(head)
         self._copy_saves()
-        if list_segments(fs, path)[-1] == name:  # so the next segment comes after all that these snapshots cover
-            self._oldest = str(names[0])
+        if name == self._listed[-1] == list_segments(fs, path)[-1]:
+            self._oldest = str(self._listed[0])  # the next segment comes after all that these snapshots cover
         keep_uncopied(fs, path, name, self._place)
 
     def _copy_snapshots(self) -> None:
