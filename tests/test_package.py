@@ -38,7 +38,7 @@ def test_help_needs_no_optional_package() -> None:
     assert "install wal[prometheus]" in done.stderr
 
 
-LAYERS = ["_errors", "_times", "_disk", "_segment", "_log", "_storage", "_remote", "_doors", "_aio"]
+LAYERS = ["_errors", "_times", "_options", "_disk", "_segment", "_log", "_storage", "_remote", "_doors", "_aio"]
 LAYERS += ["etcd", "prometheus", "aio", "stores", "testing", "__init__", "_cli", "__main__"]
 
 

@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from functools import partial
 from typing import Any, Generic, Self, TypeVar, overload
 
+from .._disk.ownership import Uncopyable
 from .._doors import consumer as doors
 from .._doors.codec import Codec
 from .._doors.consumer import Start
@@ -20,7 +21,7 @@ from .tasks import Changes, Opening, StoreChanges, Waiting, Worker, refuse_in_lo
 V = TypeVar("V")
 
 
-class Consumer(Generic[V]):
+class Consumer(Uncopyable, Generic[V]):
     """
     A reader with a name and a durable position. See ``wal.aio.consumer``.
 

@@ -12,6 +12,7 @@ from itertools import accumulate, pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Generic, Literal, Self, TypeVar, overload
 
+from .._disk.ownership import Uncopyable
 from .._disk.watch import Watch
 from .._doors import log as doors
 from .._doors.codec import Codec
@@ -29,7 +30,7 @@ from .tasks import Changes, GroupSaves, Opening, StoreChanges, Waiting, Worker, 
 V = TypeVar("V")
 
 
-class LogReader(Generic[V]):
+class LogReader(Uncopyable, Generic[V]):
     """
     A log of values, open for reading: ``await wal.aio.open(path, "r")``.
 

@@ -23,6 +23,7 @@ from functools import partial
 from queue import SimpleQueue
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, Protocol, TypeVar
 
+from .._disk.ownership import Uncopyable
 from .._disk.watch import Watch
 from .._errors import WALClosedError
 from .._remote.store import Store
@@ -92,7 +93,7 @@ def _run(job: Job[_T], function: Callable[..., _T], arguments: tuple[Any, ...]) 
         del job  # or the error would refer to itself
 
 
-class Worker:
+class Worker(Uncopyable):
     """
     A thread that makes calls for tasks, one after the other.
 

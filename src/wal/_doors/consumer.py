@@ -43,6 +43,7 @@ from .._disk.files import (
     sync_directory,
 )
 from .._disk.names import from_file_name, to_file_name
+from .._disk.ownership import Uncopyable
 from .._disk.watch import Watch
 from .._errors import (
     CompactedError,
@@ -60,6 +61,7 @@ from .._log.directory import exists
 from .._log.owned_file import OwnedFile
 from .._log.shared_writer import read_metadata
 from .._log.tail import CONSUMERS, check_place, retention_lock
+from .._options import flag
 from .._remote.store import Store
 from .._remote.values import StoredValues
 from .codec import Codec, check_codec
@@ -86,7 +88,7 @@ class Commit(NamedTuple):
     value: int
 
 
-class Consumer(Generic[V]):
+class Consumer(Uncopyable, Generic[V]):
     """
     A reader with a name and a durable position. See ``wal.consumer``.
 
@@ -132,7 +134,7 @@ class Consumer(Generic[V]):
             raise
 
     def _prepare(self, codec: Codec[V] | None, places: Places | StoredValues, place: str, missing_ok: bool) -> None:
-        self._missing_ok = missing_ok
+        self._missing_ok = flag("missing_ok", missing_ok, default=False)
         self._codec = codec
         self._places = places
         self._place = place  # what messages call the log

@@ -21,6 +21,7 @@ from typing import Any, Generic, Literal, Self, TypeVar, overload
 
 from .._disk.files import OPERATING_SYSTEM, FileSystem, is_from_handler, is_out_of_files
 from .._disk.forks import call_in_child, current_process
+from .._disk.ownership import Uncopyable
 from .._disk.watch import Watch
 from .._errors import (
     CompactedError,
@@ -51,6 +52,7 @@ from .._log.removal import first_uncopied
 from .._log.retention import Keep, first_to_keep, size_on_disk, trim
 from .._log.shared_writer import SharedWriter, Written
 from .._log.tail import MOST_POLL_S, published, retention_lock
+from .._options import flag
 from .._remote.store import Store
 from .._remote.values import StoredValues
 from .codec import Codec, check_codec, check_not_a_class
@@ -81,7 +83,7 @@ SAVE_BYTES = 100
 _logger = logging.getLogger("wal")
 
 
-class Pending:
+class Pending(Uncopyable):
     """
     Values that were submitted. They are saved when any thread calls ``wait``, appends to the log, or closes it.
     """
@@ -236,6 +238,9 @@ class LogReader(Generic[V]):
     def __exit__(self, *_: object) -> None:
         self.close()
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        return type(self), (self.path, self._codec, self._places)  # followers stay with the original
+
     def _cursor(self, start: int | None) -> ValueCursor:
         if start is not None:
             if start < 1:
@@ -268,7 +273,7 @@ def _decode_each(codec: Codec[V], found: Iterable[tuple[int, bytes]], path: Path
         yield index, value
 
 
-class Log(LogReader[V]):
+class Log(Uncopyable, LogReader[V]):
     """
     A log of values, open for appending: ``wal.open(path)``.
 
@@ -296,6 +301,7 @@ class Log(LogReader[V]):
     ) -> None:
         super().__init__(path, codec, Places(fs, path))
         self._fs = fs
+        sync = flag("sync", sync, default=True)
         segment_bytes = keep.segment_bytes(segment_bytes)
         self._keep = keep
         self._refuses = keep.refuses
@@ -688,6 +694,7 @@ def open(
     check_codec(codec)
     if not isinstance(keep, Keep):
         raise TypeError(f"keep must be a wal.Keep, such as wal.Keep(bytes=100_000_000), not {keep!r}")
+    sync = flag("sync", sync, default=True)
     place = locate(path)
     if not isinstance(place, Path):
         from .remote_log import RemoteLog, read_remote_log

@@ -39,6 +39,7 @@ from operator import eq
 from pathlib import Path
 from typing import Any, Generic, Self, TypeVar, overload
 
+from .._disk.ownership import Uncopyable
 from .._errors import (
     CorruptionError,
     FencedError,
@@ -52,6 +53,7 @@ from .._errors import (
 from .._log.batch import LOG, STATE_MACHINE
 from .._log.calls import Calls, causes, find_interrupt, raise_interrupt
 from .._log.observer import log_afterwards
+from .._options import flag
 from .._remote.snapshots import StoredSnapshots
 from .._remote.store import Store
 from .._remote.values import KINDS, StoredValues
@@ -83,7 +85,7 @@ due, which may be long after the program was tested.
 _logger = logging.getLogger("wal")
 
 
-class StateMachine(Generic[S, E]):
+class StateMachine(Uncopyable, Generic[S, E]):
     """
     An object that survives crashes and restarts, since each change to it is logged::
 
@@ -167,7 +169,7 @@ class StateMachine(Generic[S, E]):
     ) -> None:
         check_codec(codec)
         check_codec(state_codec)
-        if snapshot_every < 1:
+        if not snapshot_every >= 1:
             raise ValueError(f"snapshot_every must be at least 1, not {snapshot_every}")
         self._apply = apply
         self._codec = codec
@@ -175,7 +177,7 @@ class StateMachine(Generic[S, E]):
         self._state_class: type[Any] = object if state_codec else type(initial)
         self._initial = self._state_codec.encode(initial)
         self._snapshot_every = snapshot_every
-        self._keep_events = keep_events
+        self._keep_events = flag("keep_events", keep_events, default=True)
         self._lock = threading.Lock()  # guards the state
         self._snapshot_lock = threading.RLock()
         self._pending: Pending | None = None

@@ -1,0 +1,27 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Validate flags and counts, which often come straight from a configuration file."""
+
+from __future__ import annotations
+
+import operator
+from typing import Any
+
+
+def flag(name: str, value: object, *, default: bool) -> bool:
+    """Return a Boolean option. ``None`` selects the default. Text is rejected, because ``"false"`` is truthy."""
+    if value is None:
+        return default
+    if value not in (True, False):
+        raise TypeError(f"{name} must be True or False, not {value!r:.80}")
+    return bool(value)
+
+
+def integer(name: str, value: Any, *, minimum: int | None = None) -> int:
+    """Return an integer argument. A whole ``float`` such as ``1e6`` is accepted."""
+    try:
+        number = int(value) if isinstance(value, float) and value.is_integer() else operator.index(value)
+    except TypeError:
+        raise TypeError(f"{name} must be an integer, not {value!r:.80}") from None
+    if minimum is not None and number < minimum:
+        raise ValueError(f"{name} must be at least {minimum}, not {number}")
+    return number
