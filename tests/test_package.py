@@ -38,8 +38,32 @@ def test_help_needs_no_optional_package() -> None:
     assert "install wal[prometheus]" in done.stderr
 
 
-LAYERS = ["_errors", "_times", "_options", "_disk", "_segment", "_log", "_storage", "_remote", "_doors", "_aio"]
-LAYERS += ["etcd", "prometheus", "aio", "stores", "testing", "__init__", "_cli", "__main__"]
+LAYERS = [
+    "_errors",
+    "_deprecation",
+    "_times",
+    "_options",
+    "_disk",
+    "_segment",
+    "_log",
+    "_storage",
+    "_remote",
+    "_doors",
+    "_aio",
+]
+LAYERS += [
+    "etcd",
+    "prometheus",
+    "aio",
+    "stores",
+    "testing",
+    "__init__",
+    "_cli",
+    "_compat",
+    "archive",
+    "cluster",
+    "__main__",
+]
 
 
 def test_imports_only_point_down_the_layers() -> None:

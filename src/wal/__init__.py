@@ -29,6 +29,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from . import etcd
+from ._deprecation import legacy_name
 from ._disk.files import FileSystem
 from ._doors.codec import JSON, Codec
 from ._doors.consumer import Consumer, consumer, remove_consumer
@@ -196,4 +197,4 @@ else:
                 return import_module(f"wal.{name}")
             except ModuleNotFoundError as error:  # otherwise, help(wal) would fail
                 raise AttributeError(str(error)) from error
-        raise AttributeError(f"module 'wal' has no attribute {name!r}")
+        return legacy_name(__name__, name)

@@ -40,6 +40,14 @@ class WALError(Exception):
         return _rebuild, (type(self), self.args, self.__dict__.copy())
 
 
+class UsageError(WALError):
+    """The caller could have avoided the error."""
+
+
+class OperationalError(WALError):
+    """The machine, a store or another process prevented the operation."""
+
+
 def _rebuild(cls: type[WALError], args: tuple[Any, ...], attributes: dict[str, Any]) -> WALError:
     error = cls.__new__(cls)
     error.args = args
@@ -58,15 +66,15 @@ def add_place(error: Exception, place: str) -> None:
 # ------------------------------------------------------------------- a call was wrong, and nothing has changed
 
 
-class WALClosedError(WALError):
+class WALClosedError(UsageError):
     """The log is closed, or it was opened by the parent of this process."""
 
 
-class RecordTypeError(WALError, TypeError):
+class RecordTypeError(UsageError, TypeError):
     """A value is not of the registered class, or a class cannot be registered."""
 
 
-class EntryTooLargeError(WALError, ValueError):
+class EntryTooLargeError(UsageError, ValueError):
     """
     A record, or a save of many records, is longer than the log accepts.
 
@@ -85,7 +93,7 @@ class EntryTooLargeError(WALError, ValueError):
         self.limit = limit
 
 
-class IndexOrderError(WALError, ValueError):
+class IndexOrderError(UsageError, ValueError):
     """
     An index does not follow the ones before it.
 
@@ -100,7 +108,7 @@ class IndexOrderError(WALError, ValueError):
         self.expected = expected
 
 
-class _NotThereError(WALError, IndexError):
+class _NotThereError(UsageError, IndexError):
     """
     The base class for an index that is not there.
 
@@ -160,7 +168,7 @@ class TornWriteError(CorruptionError):
     """
 
 
-class RecordDecodeError(WALError, ValueError):
+class RecordDecodeError(UsageError, ValueError):
     """
     The registered class cannot read an intact record, probably because another class wrote it.
 
@@ -181,7 +189,7 @@ class RecordDecodeError(WALError, ValueError):
 # ------------------------------------------------------------------- the machine, or another process is in the way
 
 
-class _PathError(WALError):
+class _PathError(OperationalError):
     """
     The base class for errors about a path.
 
@@ -240,7 +248,7 @@ class FencedError(WALError):
 # ------------------------------------------------------------------------- the log is on another machine
 
 
-class StoreUnavailableError(WALError, ConnectionError):
+class StoreUnavailableError(OperationalError, ConnectionError):
     """
     The store did not answer in time. Nobody knows whether it has done what it was asked for.
 
@@ -248,5 +256,5 @@ class StoreUnavailableError(WALError, ConnectionError):
     """
 
 
-class StoreRefusedError(WALError, OSError):
+class StoreRefusedError(OperationalError, OSError):
     """The store has refused a request, because it is full, for example, or because a permission is missing."""

@@ -21,12 +21,16 @@ What you open belongs to the event loop in which you open it. Close it there.
 
 from __future__ import annotations
 
+from functools import partial
+from typing import TYPE_CHECKING
+
 from ._aio.consumer import Consumer, consumer
 from ._aio.follower import AsyncFollower
 from ._aio.log import Log, LogReader, open
 from ._aio.queue import Queue
 from ._aio.tasks import Opening
 from ._aio.wal import AsyncOpenedLog, AsyncWAL, follow, read_wal
+from ._deprecation import legacy_name
 
 __all__ = [
     "AsyncFollower",
@@ -42,3 +46,6 @@ __all__ = [
     "open",
     "read_wal",
 ]
+
+if not TYPE_CHECKING:
+    __getattr__ = partial(legacy_name, __name__)

@@ -106,15 +106,15 @@ def test_other_files_are_left_alone(path: Path) -> None:
 
 
 def test_a_new_log_never_hides_old_data(path: Path) -> None:
-    """Snapshots without their log are an error, and so is a log in wal/ with its snapshots in snap/."""
+    """Snapshots without their log are an error, in either layout."""
     grown(path, 5, 3)
     old = path.with_name("old")
     old.mkdir()
-    shutil.copytree(path, old / "wal")
-    (old / "snap").mkdir()
+    shutil.copytree(path, old / "snap")
+    (old / "wal").mkdir()
     for segment in segments(path):
         segment.unlink()
-    for directory, error in ((path, wal.WALNotFoundError), (old, wal.WALExistsError)):
+    for directory, error in ((path, wal.WALNotFoundError), (old, wal.WALNotFoundError)):
         before = tree(directory)
         with pytest.raises(error):
             open_storage(directory)

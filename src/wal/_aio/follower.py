@@ -7,11 +7,13 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from typing import NoReturn, Self, TypeVar
 
+from .._deprecation import legacy
 from .tasks import Waiting
 
 T = TypeVar("T")
 
 
+@legacy
 class AsyncFollower(AsyncIterator[T]):
     """
     An asynchronous iterator over a log that waits for what comes.

@@ -8,6 +8,7 @@ from collections.abc import Coroutine, Iterable
 from functools import partial
 from typing import Any, Generic, NamedTuple, NoReturn, Self, Unpack
 
+from .._deprecation import legacy
 from .._log.follower import Follower
 from .._log.reader import WALReader
 from .._log.records import EntryT, HardState, NewEntryT, RecordRegistry, Snapshot
@@ -18,6 +19,7 @@ from .follower import AsyncFollower
 from .tasks import Changes, GroupSaves, Opening, Worker, wait_for
 
 
+@legacy
 class AsyncWAL(Generic[EntryT]):
     """
     A write-ahead log, open for appending, whose methods do not block the event loop.
@@ -136,6 +138,7 @@ class AsyncOpenedLog(NamedTuple, Generic[EntryT]):
     entries: list[EntryT]
 
 
+@legacy
 async def read_wal(
     path: str | os.PathLike[str],
     snapshot: Snapshot | None = None,

@@ -25,6 +25,7 @@ from rich.progress import Progress
 
 import wal
 
+from .._deprecation import run_legacy_command
 from .._doors.urls import is_url, open_store
 from .._errors import SALVAGE
 
@@ -229,6 +230,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     except Exception as error:
         if not hasattr(error, "format_message"):
             raise
+        if (code := run_legacy_command(arguments)) is not None:
+            return code
         complain(f"{error.format_message()} See wal --help.")
         return Exit.USAGE
 

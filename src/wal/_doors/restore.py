@@ -9,6 +9,7 @@ from itertools import groupby
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from .._deprecation import legacy
 from .._disk.files import CREATE, OPERATING_SYSTEM, READ_WRITE, File
 from .._errors import CompactedError, CorruptionError, UnavailableError
 from .._log.batch import MAKERS, STATE_MACHINE, pack, unpack
@@ -34,6 +35,7 @@ Times = list[tuple[float, int]]
 """When a segment had which length: seconds since 1970, and bytes."""
 
 
+@legacy
 def restore(
     store: str | Store,
     path: str | os.PathLike[str],

@@ -7,6 +7,7 @@ import os
 from pathlib import Path
 from typing import Any, Unpack, overload
 
+from .._deprecation import legacy
 from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._log import directory
 from .._log.records import NewEntryT, RecordRegistry
@@ -47,6 +48,7 @@ def open_storage(
     retention: Retention | None = ...,
     **options: Unpack[Options],
 ) -> tuple[FileStorage[NewEntryT] | RemoteStorage[NewEntryT], Recovered[NewEntryT]]: ...
+@legacy
 def open_storage(
     path: str | os.PathLike[str] | Store,
     metadata: bytes = b"",

@@ -14,6 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Generic, Self
 
+from .._deprecation import legacy
 from .._disk.files import FileSystem
 from .._disk.watch import Watch
 from .._errors import CompactedError, SnapshotNotFoundError, WALNotFoundError
@@ -38,6 +39,7 @@ CHECK_SHARE = 100
 BATCH_RECORDS, BATCH_BYTES = 1000, 1 << 20
 
 
+@legacy
 class Follower(Generic[EntryT]):
     """
     An iterator over the records of a log that waits for new ones. ``WALReader.follow`` returns it.

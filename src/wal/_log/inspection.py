@@ -25,6 +25,7 @@ from itertools import accumulate, pairwise
 from pathlib import Path
 from typing import NamedTuple
 
+from .._deprecation import legacy
 from .._disk.files import OPERATING_SYSTEM, READ, File, FileSystem, real_path
 from .._errors import CorruptionError, TornWriteError
 from .._segment.checksum import extend
@@ -46,6 +47,7 @@ _MOST_READS = 16
 """A search reads no more than this many times the length of the segment, whatever bytes are there."""
 
 
+@legacy
 class RawRecord(NamedTuple):
     """A record as bytes, and where it is on disk: in the segment ``path``, from ``offset`` up to ``end``."""
 
@@ -88,6 +90,7 @@ class SegmentReport:
     damage: CorruptionError | None = None
 
 
+@legacy
 @dataclass(slots=True)
 class LogReport:
     """
@@ -197,6 +200,7 @@ def _report_progress(
     progress(total, total)
 
 
+@legacy
 def verify(
     path: str | os.PathLike[str], *, progress: Progress | None = None, fs: FileSystem = OPERATING_SYSTEM
 ) -> LogReport:

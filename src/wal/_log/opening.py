@@ -85,6 +85,8 @@ class Opened(NamedTuple):
     snapshots: list[Any]
     repaired: RepairReport | None
     full_at: int
+    start: Snapshot | None = None
+    """The snapshot at which the log was opened."""
 
 
 def create_log(
@@ -164,7 +166,9 @@ def open_log(
         state = LogState(replay.last_entry, replay.last_snapshot, replay.state_data)
         snapshots = replay.valid_snapshots(replay.snapshots)
         full_at = settings.segment_bytes if segment.marked or not settings.save_marks else 0
-        opened = Opened(settings, marshaller, directory, writer, state, contents.metadata, snapshots, repaired, full_at)
+        opened = Opened(
+            settings, marshaller, directory, writer, state, contents.metadata, snapshots, repaired, full_at, snapshot
+        )
         return make(opened, contents)
     except BaseException:
         directory.close()

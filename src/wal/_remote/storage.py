@@ -11,6 +11,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
+from .._deprecation import legacy
 from .._errors import (
     CompactedError,
     CorruptionError,
@@ -70,6 +71,7 @@ def open_remote_storage(
     return storage, recovery.recovered()
 
 
+@legacy
 class RemoteStorage(WAL[EntryT]):
     """
     A log and its snapshots in a store. ``wal.open_storage`` returns one for a URL.

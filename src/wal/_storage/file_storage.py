@@ -23,7 +23,8 @@ from itertools import islice
 from pathlib import Path
 from typing import Unpack
 
-from .._disk.files import FileSystem, real_path
+from .._deprecation import legacy
+from .._disk.files import real_path
 from .._errors import (
     CorruptionError,
     IndexOrderError,
@@ -38,6 +39,7 @@ from .._log.records import DEFAULT_REGISTRY, EntryT, HardState, RecordRegistry, 
 from .._log.removal import remove_segments
 from .._log.replay import LogContents, Replay
 from .._log.wal import WAL, Options
+from .layout import find_layout
 from .marshal import StorageMarshaller
 from .protocol import Recovered, Retention, SnapshotData, marker_of
 from .snapshots import Snapshotter
@@ -59,11 +61,12 @@ def open_file_storage(
     A log that ``WAL.create`` has created is a storage without snapshots. See ``wal.open_storage`` for the arguments and
     the errors.
     """
-    directory, settings = real_path(path), Settings(**options)
+    settings = Settings(**options)
+    directory, snapshots = find_layout(real_path(path), settings.fs)
     if not isinstance(retention, Retention | None):
         raise TypeError(f"{retention!r} is not a Retention")
     marshaller = StorageMarshaller((registry or DEFAULT_REGISTRY).copy(), settings.max_record_bytes)
-    snapshotter = Snapshotter(directory, observer=settings.observer, fs=settings.fs)
+    snapshotter = Snapshotter(snapshots, observer=settings.observer, fs=settings.fs)
 
     def new(opened: Opened) -> tuple[FileStorage[EntryT], Recovered[EntryT]]:
         storage: FileStorage[EntryT] = FileStorage(opened, snapshotter, retention)
@@ -83,20 +86,17 @@ def open_file_storage(
         return storage, Recovered(snapshot, metadata, state, entries, opened.repaired, snapshotter.skipped)
 
     if not exists(directory, fs=settings.fs):
-        _check_that_it_is_new(directory, snapshotter, settings.fs)
+        _check_that_it_is_new(directory, snapshotter)
         with suppress(WALExistsError):  # another process was faster, and has closed it again
             return create_log(directory, metadata, settings, marshaller, new)
     newest = max(snapshotter.indexes(), default=0)
     return open_log(directory, None, settings, marshaller, recover, after=newest)
 
 
-def _check_that_it_is_new(path: Path, snapshotter: Snapshotter, fs: FileSystem) -> None:
+def _check_that_it_is_new(path: Path, snapshotter: Snapshotter) -> None:
     """Raise an error if a new log would hide older data."""
     if snapshotter.indexes():
         raise WALNotFoundError(path, "there are snapshots, but the log that belongs to them is missing")
-    if exists(path / "wal", fs=fs) and fs.is_directory(path / "snap"):
-        reason = f"the log is in wal/ and its snapshots are in snap/. A storage has both in one directory: {path}"
-        raise WALExistsError(path, f"{reason}. Move the files there")
 
 
 def _newest_snapshot(path: Path, snapshotter: Snapshotter, known: set[int]) -> SnapshotData | None:
@@ -117,6 +117,7 @@ def _newest_snapshot(path: Path, snapshotter: Snapshotter, known: set[int]) -> S
     return snapshot
 
 
+@legacy
 class FileStorage(WAL[EntryT]):
     """
     A log that keeps its snapshots, too. ``wal.open_storage`` returns one for a directory.

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any, Generic, NamedTuple, Protocol, TypeVar, runtime_checkable
 
+from .._deprecation import legacy
 from .._errors import CorruptionError, RecordTypeError
 from .._log.records import EntryT, HardState, LogEntry, RecordRegistry, Snapshot
 from .._log.repair import RepairReport
@@ -91,6 +92,7 @@ class SnapshotData:
     metadata: bytes = b""
 
 
+@legacy
 @dataclass(frozen=True, slots=True)
 class Retention:
     """

@@ -6,6 +6,7 @@ from __future__ import annotations
 import os
 from typing import Any
 
+from .._deprecation import legacy
 from .._disk.files import OPERATING_SYSTEM, READ_WRITE, File, FileSystem, real_path
 from .._errors import SnapshotNotFoundError, WALNotFoundError
 from .._log.records import RecordRegistry, Snapshot
@@ -16,6 +17,7 @@ from .._segment.writer import rewrite_unsynced
 from .snapshots import Snapshotter
 
 
+@legacy
 def purge(
     path: str | os.PathLike[str],
     snapshot: Snapshot,

@@ -21,6 +21,7 @@ from collections.abc import Container
 from contextlib import suppress
 from pathlib import Path
 
+from .._deprecation import legacy
 from .._disk.files import (
     CREATE,
     OPERATING_SYSTEM,
@@ -44,6 +45,7 @@ _NAME = re.compile(r"([0-9a-f]{16})\.snap(\.tmp)?", re.ASCII)
 _logger = logging.getLogger("wal")
 
 
+@legacy
 class Snapshotter:
     """
     The snapshot files in a directory. Other files there are left alone.

@@ -1,0 +1,30 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Where a storage keeps its files: all in one directory, or split into ``wal/`` and ``snap/``."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import NamedTuple
+
+from .._disk.files import OPERATING_SYSTEM, FileSystem
+from .._log.directory import exists
+
+
+class Layout(NamedTuple):
+    segments: Path
+    snapshots: Path
+
+
+def find_layout(path: Path, fs: FileSystem = OPERATING_SYSTEM) -> Layout:
+    """
+    Return the directories of the storage at ``path``. A new storage has a single one.
+
+    A split storage is used in place, because either half may be a mount point or a symbolic link.
+    """
+    segments, snapshots = path / "wal", path / "snap"
+    if not (fs.is_directory(segments) and fs.is_directory(snapshots)) or exists(path, fs=fs):
+        return Layout(path, path)
+    # Snapshots alone count too: a storage that lost its segments must not pass for a new one.
+    if exists(segments, fs=fs) or any(name.endswith(".snap") for name in fs.listdir(snapshots)):
+        return Layout(segments.resolve(), snapshots.resolve())
+    return Layout(path, path)
