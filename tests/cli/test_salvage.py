@@ -16,8 +16,8 @@ from commands import run
 from damage import overwrite
 from wal._cli.app import Exit
 from wal._cli.rows import LogRows
+from wal._disk import processes
 from wal._doors.log import Log
-from wal._log import tail
 
 
 def salvage(path: Path, value: bytes) -> tuple[Path, str]:
@@ -209,7 +209,7 @@ def test_a_value_that_is_lost_at_the_end_keeps_its_index_after_a_reboot(
     with wal.open(tmp_path / "log") as log:
         log.append(b"value 1")
         log.append(b"value 2")
-    monkeypatch.setattr(tail, "boot", lambda: 7)
+    monkeypatch.setattr(processes, "boot_id", lambda: 7)
     new, output = salvage(log.path, b"value 2")
     assert "lost   2\n" in output
     with wal.open(new) as log:

@@ -29,7 +29,7 @@ from faults import FaultyFileSystem
 from frames import frames
 from logs import HANG, Child, comes_to_its_end, fork, logged, segments
 from unsynced import UNSYNCED, Unsynced
-from wal._disk import watch
+from wal._disk import processes, watch
 from wal._disk.files import OperatingSystem
 from wal._disk.forks import call_in_child
 from wal._doors import log as log_module
@@ -157,7 +157,7 @@ def test_a_closed_log_that_was_cut_short_is_not_continued(path: Path, monkeypatc
     (segment,) = path.glob("*.wal")
     os.truncate(segment, 1000)
     before = segment.read_bytes()
-    monkeypatch.setattr(tail, "boot", lambda: 7)  # on another machine
+    monkeypatch.setattr(processes, "boot_id", lambda: 7)  # on another machine
     for call in small, wal.verify, wal.repair, lambda path: list(wal.open(path, "r")):
         with pytest.raises(wal.CorruptionError, match="the rest of the log is damaged or missing"):
             call(path)
@@ -179,7 +179,7 @@ def test_an_unsynced_log_can_be_opened_after_a_power_cut(path: Path, monkeypatch
     log._forget_parent()  # as if the process was killed
     (segment,) = path.glob("*.wal")
     os.truncate(segment, start.end)  # the last save is lost
-    monkeypatch.setattr(tail, "boot", lambda: 7)
+    monkeypatch.setattr(processes, "boot_id", lambda: 7)
     with small(path, sync=False) as log:
         assert log.last_index == start.value
 
@@ -828,6 +828,7 @@ def test_a_wrong_clock_does_not_keep_old_values_forever(path: Path, monkeypatch:
             log.append(bytes(5000))
         assert log.first_index == 1, "nobody knows how old they are"
         monkeypatch.setattr(time, "time", lambda now=time.time: now() + 100)
+        monkeypatch.setattr(time, "monotonic", lambda now=time.monotonic: now() + 100)
         log.append(bytes(5000))
         assert log.first_index == 7
 
@@ -1125,14 +1126,13 @@ def test_a_log_can_be_opened_after_its_first_write_has_failed(path: Path) -> Non
 def test_opening_publishes_the_end_after_a_restart_of_the_machine(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise readers would not know what is durable."""
     with monkeypatch.context() as before:
-        before.setattr(shared_writer, "boot", lambda: 12345)
+        before.setattr(processes, "boot_id", lambda: 12345)
         with wal.open(path) as log:
             log.append(b"one")
-    assert published(path) is None
     with wal.open(path):
         tail = published(path)
         assert tail is not None
-        assert tail.value == 1
+        assert (tail.value, tail.boot) == (1, processes.boot_id())
 
 
 def test_opening_syncs_what_others_have_not(path: Path) -> None:

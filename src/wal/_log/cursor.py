@@ -17,7 +17,7 @@ from operator import itemgetter
 from pathlib import Path
 from typing import Self
 
-from .._disk.files import OPERATING_SYSTEM, READ, File, FileSystem, open_directory
+from .._disk.files import OPERATING_SYSTEM, File, FileSystem, open_directory
 from .._disk.watch import Watch
 from .._errors import SALVAGE, CompactedError, CorruptionError, WALError, WALNotFoundError
 from .._segment.format import RecordType
@@ -51,10 +51,13 @@ class Places:
         self._path = path
         self._forget()
 
+    def __reduce__(self) -> tuple[type[Self], tuple[FileSystem, Path]]:
+        return type(self), (self._fs, self._path)  # a copy must not share the open directory
+
     def _forget(self) -> None:
         self._before: dict[SegmentName, int] = {}
         self._marks: dict[SegmentName, tuple[tuple[int, Position], ...]] = {}
-        self._end = SegmentName(0, 0), 0, 0  # the last segment, its length, and the last value in it
+        self._end = 0  # the last value that was found by reading
         self._directory: File | None = None
 
     @property
@@ -67,14 +70,16 @@ class Places:
         """The index of the last published value, or 0."""
         if tail := published(self._path, fs=self._fs):
             return tail.value
-        # This is a copy, or nobody has written since the machine was started. So the end need not be read again.
+        return retry_if_purged(self._read_last_index)
+
+    def _read_last_index(self) -> int:
         name = segments_after(self._fs, self._path, None)[-1]
         self._check_place()
-        with File(self._fs, self._path / str(name), READ) as file:
-            size = file.size()
-        if self._end[:2] != (name, size):
-            self._end = name, size, read_last_index(self._path, fs=self._fs)
-        return self._end[2]
+        with self.cursor(max(self._end, self.value_before(name)) + 1) as cursor:
+            while cursor.read_batch(1 << 62):
+                pass
+        self._end = cursor.next_index - 1
+        return self._end
 
     def _check_place(self) -> None:
         """
@@ -292,8 +297,7 @@ class Cursor(ValueCursor):
         return SaveReader(self._fs, self.path, names, start=start, limit=self._limit)
 
     def _limit(self) -> tuple[int, int] | None:
-        # Rule 9 of shared_writer: never read past the published end. If nothing was published since the machine was
-        # started, nobody has written since, and everything in the log is durable.
+        # Rule 9 of shared_writer: never read past the published end. Without one, everything is durable.
         tail = published(self.path, fs=self._fs)
         self._end = (tail.sequence, tail.end) if tail else None
         self._closed = (0, 0) if tail else closed_end(self.path, fs=self._fs)

@@ -29,12 +29,27 @@ from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
 
+from .._disk.clock import monotonic
 from .._disk.files import CREATE, OPERATING_SYSTEM, READ_WRITE, File, FileSystem, open_directory
 from .._disk.forks import call_in_child
-from .._errors import CorruptionError, SnapshotNotFoundError, WALExistsError, WALLockedError, WALNotFoundError
+from .._disk.probe import acquire, is_locked
+from .._disk.processes import locking_pid as locking_pid
+from .._disk.processes import process_name
+from .._errors import (
+    SALVAGE,
+    CorruptionError,
+    SnapshotNotFoundError,
+    WALExistsError,
+    WALFailedError,
+    WALLockedError,
+    WALNotFoundError,
+)
 
 NEWEST_LOCKED = 16
 """How many of the newest segments are locked."""
+
+CHECK_S = 0.1
+"""How often a writer checks that its files are still at their paths. Each check slows down the next sync."""
 
 _NAME = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.wal(\.tmp)?", re.ASCII)
 
@@ -117,6 +132,33 @@ def exists(path: str | os.PathLike[str], *, fs: FileSystem = OPERATING_SYSTEM) -
         return False
 
 
+def has_exclusive_writer(fs: FileSystem, path: Path) -> bool:
+    """Return whether a ``WAL`` or a Go program has a log open."""
+    with suppress(FileNotFoundError):  # etcd unlocks a new segment for a moment, but not the one before
+        return any(is_locked(fs, path / str(name)) for name in reversed(list_segments(fs, path)[-2:]))
+    return False
+
+
+def check_place(path: Path, file: File) -> None:
+    """
+    Check whether an open file or directory of a log still is at its path (rule 15 of shared_writer).
+
+    Raises:
+        WALFailedError: It is not.
+    """
+    if not file.fs.is_at(file.fd, file.path):
+        reason = (
+            "the log was moved, replaced, or deleted while it was open, so the last values may be missing here. Close"
+            " it, and open it again"
+        )
+        raise WALFailedError(path, reason)
+
+
+def shrunk_error(file: File, end: int) -> CorruptionError:
+    """Return the error for a segment that no longer reaches ``end``, where its last save ended."""
+    return CorruptionError(file.path, file.size(), f"the segment was truncated; it held {end:,} bytes. {SALVAGE}")
+
+
 class LogDirectory:
     """
     The directory of a log, locked for one writer.
@@ -133,6 +175,7 @@ class LogDirectory:
         self.fs = fs
         self.path = path
         self.segments: list[tuple[SegmentName, File]] = []
+        self._check_at = 0.0
         try:
             self._directory = open_directory(fs, path)
         except FileNotFoundError:
@@ -145,7 +188,7 @@ class LogDirectory:
         with ExitStack() as undo:
             undo.callback(file.close)
             try:
-                lock(file.fd)
+                acquire(lock, file.fd)
             except BlockingIOError:
                 raise WALLockedError(file.path, f"the log is locked by {lock_holder(file.path)}") from None
             undo.callback(unlock, file.fd)
@@ -207,6 +250,21 @@ class LogDirectory:
         if len(self.segments) > 1 + NEWEST_LOCKED:
             _unlock_and_close(self.segments.pop(1)[1], self.fs.unlock)
         return file
+
+    def check_newest(self, end: int) -> None:
+        """
+        Check that a save written at offset ``end`` of the newest segment could be read back.
+
+        Raises:
+            CorruptionError: The segment has shrunk.
+            WALFailedError: It was moved, replaced or deleted.
+        """
+        file = self.segments[-1][1]
+        if self.fs.size(file.fd) < end:
+            raise shrunk_error(file, end)
+        if (now := monotonic()) >= self._check_at:
+            check_place(self.path, file)
+            self._check_at = now + CHECK_S
 
     def remove_temporary_files(self) -> None:
         """Remove segments that a crashed writer has not completed."""
@@ -272,19 +330,6 @@ def locking_process(path: Path) -> str:
     process = locking_pid(path)
     if process == os.getpid():
         return "this process"
-    if process:
-        with suppress(OSError):
-            return f"process {process} ({Path(f'/proc/{process}/comm').read_text().strip()})"
+    if process and (name := process_name(process)):
+        return f"process {process} ({name})"
     return "another process"
-
-
-def locking_pid(path: Path) -> int:
-    """Return the process that has locked a file, as far as Linux knows it, or 0."""
-    with suppress(OSError, ValueError):
-        status = os.stat(path)
-        file = f"{os.major(status.st_dev):02x}:{os.minor(status.st_dev):02x}:{status.st_ino}"
-        for line in Path("/proc/locks").read_text().splitlines():
-            *_, process, locked, _, _ = line.split()
-            if locked == file:
-                return max(int(process), 0)  # -1: the lock belongs to a descriptor
-    return 0

@@ -33,10 +33,11 @@ from .._segment.ending import classify
 from .._segment.format import RecordType
 from .._segment.reader import FIRST_HEAD, HEAD, Position, SegmentReader, find_frames, read_frame
 from .batch import is_batch, unpack
-from .directory import SegmentName, list_segments, locking_pid, segments_after
+from .directory import SegmentName, list_segments, segments_after
+from .locks import is_held
 from .replay import metadata_differs
 from .saves import has_changed
-from .tail import closed_end, find_lost_save, find_missing_end, published
+from .tail import TAIL, closed_end, find_lost_save, find_missing_end, read_tail
 
 Progress = Callable[[int, int], None]
 """``progress(bytes_done, bytes_total)``"""
@@ -264,7 +265,7 @@ def _salvage_segment(
     file: File, name: SegmentName, crc: int | None, *, may_be_last: bool
 ) -> Generator[RawRecord | CorruptionError, None, int | None]:
     """Yield what is intact in a segment. Return the CRC at its end, or ``None`` if that is not known."""
-    tail = published(file.path.parent, fs=file.fs) if may_be_last else None
+    tail = read_tail(file.path.parent / TAIL, file.fs) if may_be_last else None
     segment = SegmentReader(file.read, file.size(), Position(0, crc), HEAD if name.sequence else FIRST_HEAD)
     left = _MOST_READS * segment.size
     is_damaged = False
@@ -280,7 +281,7 @@ def _salvage_segment(
         else:
             is_last = may_be_last and list_segments(file.fs, file.path.parent)[-1:] == [name]
             damage = classify(segment, file.path, is_last=is_last)
-            is_locked = damage is not None and tail is not None and locking_pid(file.path.parent) > 0
+            is_locked = damage is not None and tail is not None and is_held(file.path.parent, fs=file.fs)
             if damage is None or has_changed(segment, file):
                 return segment.end.crc
             if isinstance(damage, TornWriteError):

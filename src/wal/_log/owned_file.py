@@ -7,6 +7,7 @@ from pathlib import Path
 
 from .._disk.files import READ_WRITE, File, FileSystem
 from .._disk.forks import call_in_child
+from .._disk.probe import acquire
 from .._errors import WALLockedError
 from .directory import locking_process
 
@@ -30,7 +31,7 @@ class OwnedFile(File):
     def __init__(self, fs: FileSystem, path: Path, reason: str) -> None:
         super().__init__(fs, path, READ_WRITE)
         try:
-            fs.relock_directory(self.fd)  # the kernel names the owner of this kind of lock
+            acquire(fs.relock_directory, self.fd)  # the kernel names the owner of this kind of lock
         except BlockingIOError:
             super().close()
             raise WALLockedError(path, reason.format(locking_process(path))) from None

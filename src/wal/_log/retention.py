@@ -14,9 +14,10 @@ from .._segment.format import RecordType
 from .._segment.reader import Position, SegmentReader
 from .batch import unpack
 from .directory import SegmentName, list_segments
+from .expiry import stored_cutoff
 from .removal import remove_before
 from .shared_writer import value_before
-from .tail import NOTHING, published
+from .tail import NOTHING, TAIL, read_tail
 
 LEAST_BYTES = 1_000_000
 _LEAST_SEGMENT_BYTES = 64 << 10
@@ -88,7 +89,7 @@ def trim(fs: FileSystem, path: Path, before: int, most: int = 1 << 62) -> list[s
     Returns:
         The names of the removed segments.
     """
-    tail, oldest = published(path, fs=fs) or NOTHING, None
+    tail, oldest = read_tail(path / TAIL, fs) or NOTHING, None
     for name in list_segments(fs, path)[: most + 1]:
         if name > tail[:2] or value_before(fs, path, name) >= before:  # rule 14 of shared_writer
             break
@@ -112,6 +113,7 @@ def first_to_keep(fs: FileSystem, path: Path, keep: Keep, consumed: int) -> int:
     most = math.inf if keep.bytes is None else keep.bytes - 2 * keep.segment_bytes(keep.bytes)  # the newest one grows
     size = sum(_size(fs, path, name) for name in names[:-1]) if keep.bytes else 0
     now = time.time()
+    cutoff = 0.0 if keep.seconds is None else stored_cutoff(fs, path, keep.seconds)
     newest = 0.0  # when the last value before ``following`` was saved, as far as is known
     for name, following in pairwise(names):  # oldest first, so that this reads little of what is kept
         if size > most:
@@ -123,7 +125,7 @@ def first_to_keep(fs: FileSystem, path: Path, keep: Keep, consumed: int) -> int:
             # The clock may have been wrong at any time. A time in the future says nothing.
             times = [_start_time(fs, path, name), _start_time(fs, path, following)]
             newest = max([newest, *(each for each in times if each <= now)])
-            if newest >= now - keep.seconds:
+            if newest >= cutoff:
                 break
             if times[1] <= now:
                 first = following

@@ -42,9 +42,13 @@ These are the rules, and what goes wrong without each:
     *If a writer was killed before it published the newer one, readers do not find the end.*
 15. Stop if the files are not at their paths any more. Look for that ten times a second, and before using a path.
     *Someone replaces the log, for example by a salvaged one. A writer continues in the old files, or writes to both.*
+16. Take the shared lock on the tail only once the tail is right. Readers trust it while that lock is held.
+    *After a power cut, readers stop at a stale tail while the first writer recovers.*
+17. Stop if the segment is shorter than the published end.
+    *Someone truncates it, as logrotate does. Values are acknowledged after a hole, where nobody can read them.*
 
 ``tests/doors/test_model.py`` searches all orders of events for a failure, with these rules and without each of
-them. It does not know 12, 13, and 15.
+them. It does not know 12, 13, and 15 to 17.
 """
 
 from __future__ import annotations
@@ -58,6 +62,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
+from .._disk import processes
+from .._disk.clock import monotonic
 from .._disk.files import (
     CREATE,
     OPERATING_SYSTEM,
@@ -78,7 +84,7 @@ from .._segment.protobuf import read_varint, varint
 from .._segment.reader import FIRST_HEAD, HEAD, START, Frame, Position, SegmentReader
 from .._segment.writer import MOST_ZEROS_AHEAD, SegmentWriter, encode, rewrite_unsynced
 from .batch import LOG, MAKERS, QUEUE, STATE_MACHINE, pack, split, unpack
-from .directory import SegmentName, list_segments, list_unfinished, segments_after
+from .directory import CHECK_S, SegmentName, list_segments, list_unfinished, segments_after, shrunk_error
 from .observer import Rotation
 from .repair import RepairReport, truncate_tail
 from .saves import read_head
@@ -92,18 +98,15 @@ from .tail import (
     UNSYNCED,
     Tail,
     TailFile,
-    boot,
     check_failure,
     check_place,
     closed_end,
     count_latency,
     find_lost_save,
     find_missing_end,
+    has_shared_writer,
     wait_for_lock,
 )
-
-CHECK_S = 0.1
-"""How often to look whether the files of the log were moved or deleted. This takes about 10 µs."""
 
 LONG_SYNC_S = 0.01
 FREE_PART = 0.02
@@ -180,7 +183,7 @@ class SharedWriter:
         self._owned = owned
         self._metadata = metadata
         self._process = os.getpid()
-        self._boot = boot()
+        self._boot = processes.boot_id()
         self._free_until = self._create_at = self._check_at = 0.0
         self._tail = NOTHING
         self._tail_file: TailFile | None = None
@@ -213,7 +216,7 @@ class SharedWriter:
         ``time_ns`` is when they were first appended, if another log had them before.
         """
         if self._free_until:
-            time.sleep(max(self._free_until - time.monotonic(), 0.0))
+            time.sleep(max(self._free_until - monotonic(), 0.0))
             self._free_until = 0.0
         return self._with_lock(self._write, values, size, time_ns or time.time_ns())  # rule 1
 
@@ -256,7 +259,7 @@ class SharedWriter:
             writer.sync()
             synced = time.perf_counter()
         if synced - written > LONG_SYNC_S:
-            self._free_until = time.monotonic() + FREE_PART * (synced - written)
+            self._free_until = monotonic() + FREE_PART * (synced - written)
         first = self._tail.value + 1
         self._publish(writer, entry, value, now, count_latency(self._tail.latencies, synced - written))
         return Written(first, writer.offset - offset, written - started, synced - written)
@@ -340,14 +343,14 @@ class SharedWriter:
 
     def _try_to_create_next(self, old: SegmentWriter) -> SegmentWriter | None:
         """Create the next segment. If that fails, nothing is wrong with the log: the old one gets longer."""
-        if time.monotonic() < self._create_at:
+        if monotonic() < self._create_at:
             return None
         try:
             return self._create_next(old, self._tail.value)
         except OSError as error:
             if is_from_handler(error):
                 raise
-            self._create_at = time.monotonic() + RETRY_S
+            self._create_at = monotonic() + RETRY_S
             extra = {"wal_event": "not_rotated", "wal_path": str(self.path), "wal_error": repr(error)}
             _logger.warning("%s: cannot start a new segment: %s", self.path, error, extra=extra)
             return None
@@ -405,10 +408,9 @@ class SharedWriter:
                 reason = f"{MAKERS[found]} has made this log, and only it can append. {advice}"
                 raise WALExistsError(self.path, reason)
         self._tail_file = TailFile(self._fs, self.path)
-        alone = self._tail_file.is_alone()
+        alone = not has_shared_writer(self._fs, self.path)
         if self._owned and not alone:
             raise WALLockedError(self.path, "the log is also open for appending elsewhere. Close it there first")
-        self._tail_file.join()
         tail = self._tail_file.read()
         if not names:
             if tail is not None and tail.value:  # the first segment was durable before this was published
@@ -424,9 +426,12 @@ class SharedWriter:
             self._recover(None, tail)  # rule 5
         else:
             writer = self._catch_up()
-            if not writer.synced or self._tail.boot != self._boot:  # without a tail of this boot, rule 9 fails
+            if not writer.synced or self._tail.boot != self._boot or self._owned:
                 writer.sync()
                 self._publish(writer, self._tail.entry, self._tail.value)
+        if tail and tail.flags & FAILED:
+            self._tail_file.sync()  # readers stop at a failure, so a power cut must not bring it back
+        self._tail_file.join()  # rule 16
 
     def _was_closed(self, tail: Tail, last: SegmentName) -> bool:
         """Return whether the last writer has closed the log where the tail says."""
@@ -437,7 +442,7 @@ class SharedWriter:
 
     def _catch_up(self) -> SegmentWriter:
         """Return a writer at the end of the log."""
-        tail, now = self._open_tail.read(), time.monotonic()
+        tail, now = self._open_tail.read(), monotonic()
         is_due = now >= self._check_at
         if is_due:
             self._check_at = now + CHECK_S
@@ -465,6 +470,8 @@ class SharedWriter:
             return self._start_again()
         writer = self._enter(tail)
         rest = self._fs.pread(writer.file.fd, len(_ZEROS), writer.offset)
+        if not rest and writer.file.size() < writer.offset:  # rule 17
+            raise shrunk_error(writer.file, writer.offset)
         if any(rest) or (not rest and list_segments(self._fs, self.path)[-1] != self._name):  # rules 2 and 10
             return self._recover(tail, tail)
         return writer
@@ -518,7 +525,7 @@ class SharedWriter:
         damage = find_missing_end(self._fs, file.path, segment.end.offset, closed_end(self.path, fs=self._fs))
         damage = damage or classify(segment, file.path, is_last=True)
         if damage is None or isinstance(damage, TornWriteError):
-            damage = find_lost_save(file.path, segment.end.offset, before) or damage
+            damage = find_lost_save(file.path, segment.end.offset, before, is_torn=damage is not None) or damage
         if isinstance(damage, TornWriteError):
             report = truncate_tail(file, segment.end.offset, damage.reason, must_copy=False)  # rule 4
             self.events.append(report)
@@ -545,7 +552,8 @@ class SharedWriter:
             wait_for_lock(self._directory)
             self._owned = False
             tail = self._open_tail.read()
-            if self._open_tail.is_alone() and not (tail and tail.flags & FAILED):
+            self._open_tail.leave()
+            if not has_shared_writer(self._fs, self.path) and not (tail and tail.flags & FAILED):
                 self._tail = NOTHING  # an interrupted commit may have moved the writer
                 writer = self._catch_up()
                 writer.sync()

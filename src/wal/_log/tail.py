@@ -8,6 +8,7 @@ and nothing is lost with it: the log itself says where it ends.
 
 from __future__ import annotations
 
+import errno
 import logging
 import os
 import struct
@@ -16,13 +17,18 @@ import time
 import zlib
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from functools import cache
+from itertools import islice
 from pathlib import Path
 from typing import NamedTuple
 
+from .._disk import probe, processes
+from .._disk.clock import monotonic
 from .._disk.files import CREATE, OPERATING_SYSTEM, READ, READ_WRITE, File, FileSystem, open_directory
 from .._errors import SALVAGE, CorruptionError, WALFailedError, WALLockedError
-from .directory import SegmentName, lock_holder, locking_process
+from .._segment.reader import Position
+from .directory import SegmentName, has_exclusive_writer, list_segments, lock_holder, locking_process
+from .directory import check_place as check_place
+from .saves import SaveReader
 
 TAIL = "tail"
 LIVE = "live"
@@ -75,7 +81,7 @@ class Tail(NamedTuple):
         flags: ``FAILED``, ``UNSYNCED``, ``OWNED``, ``FULL``.
         process: Who has published this.
         time_ns: When, in nanoseconds since 1970.
-        boot: Since which start of the machine. An older tail says nothing, since a power cut may have left any of them.
+        boot: The publisher's boot id, or 0. It is only a hint: see ``published``.
         latencies: How many syncs took less than 1 µs, 2 µs, 4 µs, and so on: 8 bytes for each number.
     """
 
@@ -94,15 +100,6 @@ class Tail(NamedTuple):
 
 
 NOTHING = Tail(0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, bytes(8 * LATENCIES))
-
-
-@cache
-def boot() -> int:
-    """Return a number that changes when the machine is started, or 0 if the system has none."""
-    try:
-        return int(Path("/proc/sys/kernel/random/boot_id").read_text()[:8], 16)
-    except (OSError, ValueError):
-        return 0
 
 
 def count_latency(latencies: bytes, seconds: float) -> bytes:
@@ -124,9 +121,69 @@ def _decode(data: bytes) -> Tail | None:
 
 
 def published(path: Path, *, fs: FileSystem = OPERATING_SYSTEM, name: str = TAIL) -> Tail | None:
-    """Return what the writers of a log have last published since the machine was started, or ``None``."""
-    tail = read_tail(path / name, fs)
-    return tail if tail and tail.boot == boot() else None
+    """
+    Return the end up to which a log may be read, or ``None`` if every complete save in it may be.
+
+    A power cut or a copy can leave any earlier tail behind. So the tail counts only while a writer is alive, or if the
+    segments agree with it.
+    """
+    if name == LIVE:
+        tail = read_tail(path / LIVE, fs)
+        return tail if tail and (_is_from_this_boot(tail) or has_exclusive_writer(fs, path)) else None
+    while True:
+        is_live = has_shared_writer(fs, path)  # first: a writer takes this lock after it has published
+        tail = read_tail(path / TAIL, fs)
+        if tail is None or is_live or _is_current(fs, path, tail):
+            return tail
+        if not tail.flags & UNSYNCED:
+            _sync_last_segment(fs, path)
+        if tail == read_tail(path / TAIL, fs):  # otherwise a writer has opened the log meanwhile
+            return None
+
+
+def has_shared_writer(fs: FileSystem, path: Path) -> bool:
+    """Return whether a ``SharedWriter`` has a log open."""
+    try:
+        return probe.is_locked(fs, path / TAIL)
+    except FileNotFoundError:
+        return False
+
+
+def _is_from_this_boot(tail: Tail) -> bool:
+    return tail.boot == processes.boot_id() != 0
+
+
+def _is_current(fs: FileSystem, path: Path, tail: Tail) -> bool:
+    """Return whether nothing was acknowledged after the tail of a log that has no writer."""
+    name, around = SegmentName(tail.sequence, tail.first_entry), b""
+    with suppress(FileNotFoundError), File(fs, path / str(name), READ) as file:
+        around = file.read(max(tail.end - 8, 0), 16)
+    is_at_end = around[8:] == bytes(8)
+    if _is_from_this_boot(tail) or (tail.flags & FAILED and tail.boot == processes.boot_id()):
+        return is_at_end or not _was_continued(fs, path, name, Position(tail.end, tail.crc))
+    return is_at_end and any(around) and not tail.flags & UNSYNCED
+
+
+def _was_continued(fs: FileSystem, path: Path, name: SegmentName, end: Position) -> bool:
+    """Return whether more follows a published end than the one save that a killed or failed writer can leave."""
+    names = [later for later in list_segments(fs, path) if later >= name]
+    if names[:1] != [name]:
+        return bool(names)
+    try:
+        return len(list(islice(SaveReader(fs, path, names, start=end), 2))) == 2
+    except (CorruptionError, FileNotFoundError):
+        return len(names) > 1
+
+
+def _sync_last_segment(fs: FileSystem, path: Path) -> None:
+    """Make the last save of a killed writer durable before a reader returns it."""
+    for name in list_segments(fs, path)[-1:]:
+        try:
+            with File(fs, path / str(name), READ) as file:
+                file.sync()
+        except OSError as error:  # read-only volumes refuse, and have nothing to sync
+            if error.errno in (None, errno.EIO):
+                raise
 
 
 def read_tail(path: Path, fs: FileSystem = OPERATING_SYSTEM) -> Tail | None:
@@ -170,23 +227,26 @@ def find_missing_end(fs: FileSystem, path: Path, end: int, closed: tuple[int, in
     return CorruptionError(path, end, f"the rest of the log is damaged or missing. {SALVAGE}")
 
 
-def find_lost_save(path: Path, end: int, tail: Tail | None) -> CorruptionError | None:
+def find_lost_save(path: Path, end: int, tail: Tail | None, *, is_torn: bool = True) -> CorruptionError | None:
     """
     Return an error if a log ends here, in its last segment, and was longer when its end was published.
 
-    Damage to its last save can look like a torn write. But what was published since the machine was started had been
-    durable.
+    Damage to its last save can look like a torn write. But a published save had been durable. Only a copy of a live log
+    from another machine may end cleanly before its tail.
 
     Args:
         path: The last segment.
         end: Where its last intact save ends.
         tail: What was published before the log was read.
+        is_torn: Whether part of a save follows ``end``.
     """
-    if not tail or tail.boot != boot() or not tail.boot or tail.flags & (FAILED | UNSYNCED):
+    if not tail or tail.flags & (FAILED | UNSYNCED) or not (is_torn or tail.boot == processes.boot_id()):
         return None
     if (SegmentName.parse(path.name).sequence, end) >= (tail.sequence, tail.end):
         return None
     reason = "the save that starts here was acknowledged, and is damaged or missing"
+    if tail.zeros_end == tail.end:
+        reason = "the rest of the log is damaged or missing"
     return CorruptionError(path, end, f"{reason}. {SALVAGE}")
 
 
@@ -222,15 +282,15 @@ class TailFile:
 
     def join(self) -> None:
         """Show that this writer is alive."""
-        self._fs.lock_shared(self._file.fd)
+        probe.acquire(self._fs.lock_shared, self._file.fd)
 
-    def is_alone(self) -> bool:
-        """Return whether no other writer is alive."""
-        try:
-            self._fs.lock(self._file.fd)
-        except BlockingIOError:
-            return False
-        return True
+    def leave(self) -> None:
+        """Undo ``join``."""
+        self._fs.unlock(self._file.fd)
+
+    def sync(self) -> None:
+        """Make what was published durable."""
+        self._file.sync()
 
     def read(self) -> Tail | None:
         """Return what was published last: the same object if that has not changed."""
@@ -264,13 +324,15 @@ class LiveNumbers:
         old = NOTHING
         if fs is OPERATING_SYSTEM:
             with suppress(OSError):
-                old = published(path, name=LIVE) or NOTHING
+                old = read_tail(path / LIVE) or NOTHING
                 self._file = File(fs, path / LIVE, os.O_CREAT | READ_WRITE)
-        self._fd = self._file.fd if self._file else -1
         self._latencies = list(struct.unpack(f"<{LATENCIES}Q", old.latencies))
-        new = Tail(*segment, end, 0, index, index, end, OWNED, os.getpid(), old.time_ns, boot(), old.latencies)
+        new = Tail(
+            *segment, end, 0, index, index, end, OWNED, os.getpid(), old.time_ns, processes.boot_id(), old.latencies
+        )
         self._data = bytearray(_encode(new))
-        self._fields = memoryview(self._data)[: _FIELDS.size]
+        self._view = memoryview(self._data)
+        self._fields = self._view[: _FIELDS.size]
         self._publish()
 
     def rotate(self, segment: tuple[int, int]) -> None:
@@ -295,14 +357,14 @@ class LiveNumbers:
 
     def _publish(self) -> None:
         _pack_check(self._data, _FIELDS.size, zlib.crc32(self._fields))
-        try:  # noqa: SIM105  # this is faster than suppress()
-            os.pwrite(self._fd, self._data, 0)
+        try:
+            if file := self._file:
+                file.fs.pwrite(file.fd, self._view, 0)
         except OSError:
             pass
 
     def close(self) -> None:
         """Close the file. A second call does nothing."""
-        self._fd = -1
         if self._file:
             self._file.close()
 
@@ -316,21 +378,6 @@ def check_failure(path: Path, tail: Tail | None) -> None:
     """
     if tail is not None and tail.flags & FAILED:
         reason = f"process {tail.process} could not write or sync. Close the log, and open it again"
-        raise WALFailedError(path, reason)
-
-
-def check_place(path: Path, file: File) -> None:
-    """
-    Check whether an open file or directory of a log still is at its path (rule 15 of shared_writer).
-
-    Raises:
-        WALFailedError: It is not.
-    """
-    if not file.fs.is_at(file.fd, file.path):
-        reason = (
-            "the log was moved, replaced, or deleted while it was open, so the last values may be missing here. Close"
-            " it, and open it again"
-        )
         raise WALFailedError(path, reason)
 
 
@@ -348,9 +395,9 @@ def wait_for_lock(directory: File, timeout_s: float = LOCK_TIMEOUT_S) -> None:
             return fs.relock_directory(fd)
         except BlockingIOError:
             if not start:
-                start = time.monotonic()
+                start = monotonic()
                 next_look, next_warning = start + LOOK_S, start + LOCK_WARNING_S
-        now = time.monotonic()
+        now = monotonic()
         if now > next_look:
             next_look = now + LOOK_S
             if now > start + timeout_s or _is_owned(directory):
@@ -369,8 +416,8 @@ def wait_for_lock(directory: File, timeout_s: float = LOCK_TIMEOUT_S) -> None:
 
 
 def _is_owned(directory: File) -> bool:
-    tail = published(directory.path, fs=directory.fs)
-    return tail is not None and bool(tail.flags & OWNED)
+    tail = read_tail(directory.path / TAIL, directory.fs)
+    return tail is not None and bool(tail.flags & OWNED) and has_shared_writer(directory.fs, directory.path)
 
 
 @contextmanager

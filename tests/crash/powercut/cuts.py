@@ -31,7 +31,7 @@ from crash.powercut.disks import (
     run,
     survivors,
 )
-from wal._log import shared_writer, tail
+from wal._disk import processes
 
 HOW = "nothing", "everything", "prefix", "writes", "blocks"
 
@@ -118,7 +118,7 @@ def check(work: Work, path: Path) -> None:
 @contextmanager
 def restarted(boot: int) -> Iterator[None]:
     """Let the library see that the machine was started again."""
-    with patch.object(tail, "boot", lambda: boot), patch.object(shared_writer, "boot", lambda: boot):
+    with patch.object(processes, "boot_id", lambda: boot):
         yield
 
 

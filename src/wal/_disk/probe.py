@@ -1,0 +1,64 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Finding out whether a lock is held, without misleading others who take it or probe it at the same time."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+
+from .files import READ, READ_WRITE, File, FileSystem, OperatingSystem
+
+PROBE_ATTEMPTS = 20
+PROBE_DELAY_S = 0.001
+"""A lock that cannot be queried is probed by taking it for an instant. Retrying tells such a probe from an owner."""
+
+
+def acquire(lock: Callable[[int], None], fd: int) -> None:
+    """Call a locking method of a ``FileSystem``, waiting out probes. Raise ``BlockingIOError`` if the lock is held."""
+    for _ in range(PROBE_ATTEMPTS):
+        with suppress(BlockingIOError):
+            return lock(fd)
+        time.sleep(PROBE_DELAY_S)
+    return lock(fd)
+
+
+def is_locked(fs: FileSystem, path: Path) -> bool:
+    """Return whether any descriptor holds ``lock`` or ``lock_shared`` on a file."""
+    with File(fs, path, READ if isinstance(fs, OperatingSystem) else READ_WRITE) as file:
+        if isinstance(fs, OperatingSystem) and (answer := fs.query_lock(file.fd)) is not None:
+            return answer
+        return _probe(file)
+
+
+def _probe(file: File) -> bool:
+    fs, shared = file.fs, 0
+    for _ in range(PROBE_ATTEMPTS):
+        if _can_take(fs.lock, fs.unlock, file.fd):
+            return False
+        if not _can_take(fs.lock_shared, fs.unlock, file.fd):
+            time.sleep(PROBE_DELAY_S)  # an exclusive owner, or another probe
+        elif (shared := shared + 1) == 3:
+            break
+    return True
+
+
+def is_directory_locked(fs: FileSystem, path: Path) -> bool:
+    """Return whether any descriptor keeps holding ``lock_directory`` on a directory or a file."""
+    with File(fs, path, READ) as file:
+        try:
+            acquire(fs.relock_directory, file.fd)
+        except BlockingIOError:
+            return True
+        fs.unlock_directory(file.fd)
+        return False
+
+
+def _can_take(lock: Callable[[int], None], unlock: Callable[[int], None], fd: int) -> bool:
+    try:
+        lock(fd)
+    except BlockingIOError:
+        return False
+    unlock(fd)
+    return True

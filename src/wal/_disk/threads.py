@@ -1,0 +1,63 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+Locks and queues that are safe with signal handlers and green threads. Use them instead of the standard ones.
+
+CPython 3.14 runs signal handlers between a built-in ``__enter__`` and the body of the ``with`` statement. If a handler
+raises there, as Ctrl-C does, ``__exit__`` is never called and the lock stays held. An ``__enter__`` written in Python
+has no such gap after it, and can release the lock if it is interrupted itself.
+
+eventlet leaves ``queue.SimpleQueue`` unpatched, so waiting on one would block every green thread.
+"""
+
+from __future__ import annotations
+
+import _thread
+import queue
+import sys
+import threading
+from typing import TYPE_CHECKING
+
+__all__ = ["Lock", "RLock", "SimpleQueue"]
+
+if TYPE_CHECKING:
+    from queue import SimpleQueue
+    from threading import Lock, RLock
+else:
+
+    def _is_green():
+        """Return whether eventlet or gevent has replaced threads."""
+        return threading.get_ident.__module__ != "_thread"
+
+    class _RLock(_thread.RLock):
+        """A reentrant lock that an exception from a signal handler cannot leak."""
+
+        def __enter__(self):
+            depth = self._recursion_count()
+            try:
+                return self.acquire()
+            except BaseException:
+                if self._recursion_count() > depth:
+                    self.release()
+                raise
+
+    class _Lock(_RLock):
+        """The same without reentrancy for callers that test it. Only an ``RLock`` knows which thread holds it."""
+
+        def acquire(self, blocking=True, timeout=-1):
+            if not self._is_owned():
+                return super().acquire(blocking, timeout)
+            if blocking and timeout < 0:
+                raise RuntimeError("deadlock: this thread already holds the lock")
+            return False
+
+    def Lock():
+        """Return a lock. The thread that acquires it must release it."""
+        return _Lock() if sys.version_info >= (3, 14) and not _is_green() else threading.Lock()
+
+    def RLock():
+        """Return a reentrant lock."""
+        return _RLock() if sys.version_info >= (3, 14) and not _is_green() else threading.RLock()
+
+    def SimpleQueue():
+        """Return an unbounded queue whose ``put`` a signal handler can call."""
+        return queue.Queue() if _is_green() else queue.SimpleQueue()
