@@ -149,7 +149,7 @@ def test_a_group_is_limited_in_saves_and_bytes(monkeypatch: pytest.MonkeyPatch) 
     """A save that is longer than the limit is a group by itself."""
     groups: list[list[Any]] = []
     commits = group_commit(lambda group: groups.append([save.records[0] for save in group]), most_bytes=100)
-    monkeypatch.setattr(commit, "MOST_SAVES", 4)
+    monkeypatch.setattr(commit, "MAX_GROUP_SAVES", 4)
     for size in [30, 30, 500, 1, 1, 1, 60, 60, 1, 1, 1, 1, 1]:
         last = commits.submit([size], size, True, add, size)
     last.wait()
@@ -168,7 +168,7 @@ def test_a_save_that_must_be_alone_is_a_group_by_itself() -> None:
 
 def test_a_thread_that_waits_sleeps_until_its_save_is_done(monkeypatch: pytest.MonkeyPatch) -> None:
     """Without the timeout that covers for interrupted threads, all must still be woken."""
-    monkeypatch.setattr(commit, "LONGEST_SLEEP_S", HANG)
+    monkeypatch.setattr(commit, "MAX_SLEEP_S", HANG)
     started, go_on, groups = threading.Event(), threading.Event(), []
 
     def write(group: list[PendingSave]) -> None:
@@ -189,7 +189,7 @@ def test_a_thread_that_waits_sleeps_until_its_save_is_done(monkeypatch: pytest.M
 
 
 def test_many_threads_lose_no_save_and_no_wake_up(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(commit, "LONGEST_SLEEP_S", HANG)
+    monkeypatch.setattr(commit, "MAX_SLEEP_S", HANG)
     written: list[int] = []
     commits = group_commit(lambda group: written.extend(save.state for save in group))
 
@@ -206,7 +206,7 @@ def test_many_threads_lose_no_save_and_no_wake_up(monkeypatch: pytest.MonkeyPatc
 
 @pytest.mark.parametrize("call", ["pwrite", "fdatasync"])
 def test_a_failure_stops_its_group_and_all_later_saves(path: Path, call: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(commit, "MOST_SAVES", 2)
+    monkeypatch.setattr(commit, "MAX_GROUP_SAVES", 2)
     fs = FaultyFileSystem()
     with wal.WAL.create(path, fs=fs) as log:
         log.save(None, [entry(1)])
