@@ -28,6 +28,10 @@ class NativeFileSystem:
         """Return whether another descriptor has locked the file, or ``None`` if only trying the lock can tell."""
         return None
 
+    def was_never_locked(self, directory: Path) -> bool:
+        """Return whether a directory is known to be unlocked, so that a reader need not create a lock file to ask."""
+        return False
+
     def copy_permissions(self, fd: int, model: Path) -> None:
         """Give a new file the mode and group of ``model``."""
 

@@ -1,0 +1,355 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+Windows: the semantics of ``FileSystem`` on top of Win32. Each rule names the Microsoft reference page that requires it.
+
+1. Open files with ``FILE_SHARE_DELETE``, which ``os.open`` omits. Otherwise a reader would keep the writer from
+   renaming or deleting a segment (CreateFileW).
+2. Lock bytes far beyond the end of any file. Locks are mandatory, so locked content would be unreadable (LockFileEx).
+   That rules out portalocker, which locks from byte 0, for files that have content.
+3. A directory cannot be locked, so portalocker locks the empty file ``.lock`` in it. That file is opened without
+   ``FILE_SHARE_DELETE``: if it were deleted while in use, two writers could lock different files.
+4. etcd locks byte 0 of a segment exclusively, so a locked segment also gets a shared lock there. That lets readers in,
+   but blocks even its holder's writes to the byte (LockFileEx), and is released for them.
+5. Track which locks each descriptor holds. They stack instead of converting, and closing a handle may release them
+   late (LockFileEx).
+6. Rename a file before deleting it. While anyone has it open, a deleted file can keep its name, which can then be
+   neither opened nor reused (DeleteFileW). What a crash leaves between the two steps goes with a later deletion.
+7. Flushing needs write access (FlushFileBuffers), so read-only descriptors are reopened for it. Flushing a directory is
+   only specified for SMB ([MS-SMB2] 3.3.5.11), so renames are also written through (MoveFileExW).
+8. Retry sharing violations briefly: virus scanners and indexers open files without sharing them. Likewise, an open
+   file cannot be replaced, nor can a directory that contains one be renamed (FILE_RENAME_INFORMATION). Never retry a
+   flush.
+
+New files and directories inherit the access control list of their parent.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import sys
+import time
+from collections.abc import Callable, Container
+from contextlib import suppress
+from pathlib import Path
+from threading import get_ident
+from typing import Any, TypeVar
+
+from .native import NativeFileSystem, warn_no_directory_sync
+from .protocol import DIRECTORY
+
+if sys.platform == "win32":
+    from . import win32
+else:
+    win32: Any = None  # tests substitute a model
+
+_T = TypeVar("_T")
+
+LOCK_FILE, DELETED = ".lock", ".deleted-"
+
+GENERIC_READ, GENERIC_WRITE, FILE_ADD_FILE, FILE_ADD_SUBDIRECTORY = 0x80000000, 0x40000000, 2, 4
+ACCESS_DENIED, SHARING_VIOLATION, LOCK_VIOLATION = 5, 32, 33
+_UNSUPPORTED = 1, 50, 87  # INVALID_FUNCTION, NOT_SUPPORTED, INVALID_PARAMETER
+
+_ETCD_BYTE, _FILE_BYTE, _OWNER_BYTE = 0, 1 << 62, (1 << 62) + 1
+_SEGMENT_SUFFIXES = ".wal", ".wal.tmp"
+
+RETRIES, RETRY_S = 200, 0.01
+
+
+class _Descriptor:
+    """
+    The state of an open file or directory.
+
+    Attributes:
+        locks: The locked bytes, each with whether its lock is exclusive. ``None``: unlocking it was interrupted.
+        lock_file: The descriptor of a directory's ``.lock``, from the first attempt to lock it.
+        locking_thread: The thread that has locked the directory, or 0.
+    """
+
+    def __init__(self, path: Path, flags: int) -> None:
+        self.path = path
+        self.is_directory = bool(flags & DIRECTORY)
+        self.is_writable = bool(flags & (os.O_RDWR | os.O_WRONLY))
+        self.locks: dict[int, bool | None] = {}
+        self.lock_file: int | None = None
+        self.locking_thread = 0
+
+
+_descriptors: dict[int, _Descriptor] = {}
+_leftovers: dict[Path, list[str]] = {}
+"""The half-deleted files in the last listing of each directory. Listing leaves them, since readers change nothing."""
+
+
+class Windows(NativeFileSystem):
+    """The real file system."""
+
+    def open(self, path: Path, flags: int) -> int:
+        state = _Descriptor(path, flags)
+        try:
+            fd = _create_file(path, GENERIC_READ | (GENERIC_WRITE if state.is_writable else 0), flags)
+        except PermissionError:
+            if not state.is_directory and win32.is_directory(path):
+                raise _error(errno.EEXIST if flags & os.O_EXCL else errno.EISDIR, path) from None
+            raise
+        try:
+            if state.is_directory and not win32.is_directory(path):
+                raise _error(errno.ENOTDIR, path)
+        except BaseException:
+            win32.close(fd)
+            raise
+        _descriptors[fd] = state
+        return fd
+
+    def close(self, fd: int) -> None:
+        state = _state(fd)
+        try:
+            _close_lock_file(state)
+            for byte in list(state.locks):  # rule 5
+                _unlock(fd, byte)
+        finally:
+            del _descriptors[fd]
+            win32.close(fd)
+
+    def is_at(self, fd: int, path: Path) -> bool:
+        try:
+            named = win32.create_file(path, 0, DIRECTORY)
+        except (FileNotFoundError, PermissionError):  # the second: another program has deleted it (rule 6)
+            return False
+        try:
+            return bool(win32.is_same_file(fd, named))
+        finally:
+            win32.close(named)
+
+    def pread(self, fd: int, length: int, offset: int) -> bytes:
+        data: bytes = win32.read(fd, length, offset)
+        return data
+
+    def pwrite(self, fd: int, data: bytes | memoryview, offset: int) -> int:
+        written: int = win32.write(fd, data, offset) if offset else _write_at_start(fd, data)
+        return written
+
+    def truncate(self, fd: int, size: int) -> None:
+        win32.set_end_of_file(fd, size)
+
+    def fsync(self, fd: int) -> None:
+        state = _state(fd)
+        if state.is_directory:
+            _flush_directory(fd, state.path)
+        elif state.is_writable:
+            win32.flush(fd)
+        else:
+            _flush_and_close(_create_file(state.path, GENERIC_WRITE, 0))
+
+    fdatasync = fsync
+
+    def lock(self, fd: int) -> None:
+        _lock(fd, _FILE_BYTE, exclusive=True)
+        if _state(fd).path.name.endswith(_SEGMENT_SUFFIXES):
+            try:
+                _lock(fd, _ETCD_BYTE, exclusive=False)  # rule 4
+            except BaseException:
+                _unlock(fd, _FILE_BYTE)
+                raise
+
+    def lock_shared(self, fd: int) -> None:
+        _lock(fd, _FILE_BYTE, exclusive=False)
+
+    def unlock(self, fd: int) -> None:
+        _unlock(fd, _ETCD_BYTE)
+        _unlock(fd, _FILE_BYTE)
+
+    def lock_directory(self, fd: int) -> None:
+        state = _state(fd)
+        if not state.is_directory:
+            _lock(fd, _OWNER_BYTE, exclusive=True)
+        elif not state.locking_thread:
+            if state.lock_file is None:  # rule 3
+                state.lock_file = _create_file(state.path / LOCK_FILE, GENERIC_READ, os.O_CREAT, deletable=False)
+            try:
+                win32.lock_content(state.lock_file)
+                state.locking_thread = get_ident()
+            except BlockingIOError:
+                raise
+            except BaseException:
+                _close_lock_file(state)  # after an interrupt, it may or may not be locked
+                raise
+
+    relock_directory = lock_directory
+
+    def unlock_directory(self, fd: int) -> None:
+        state = _state(fd)
+        if not state.is_directory:
+            _unlock(fd, _OWNER_BYTE)
+        elif state.lock_file is not None:
+            state.locking_thread = 0  # first: after an interrupt, nobody may assume that the lock is still held
+            win32.unlock_content(state.lock_file)
+
+    def was_never_locked(self, directory: Path) -> bool:
+        return not os.path.exists(directory / LOCK_FILE)
+
+    def rename(self, old: Path, new: Path) -> None:
+        is_directory = win32.is_directory(old)
+        if win32.is_directory(new):
+            if not is_directory:
+                raise _error(errno.EISDIR, new)
+            _remove_directory(new)  # not even an empty one can be replaced
+        _retry(lambda: win32.move(old, new, replace=not is_directory), (SHARING_VIOLATION, ACCESS_DENIED))
+
+    def unlink(self, path: Path) -> None:
+        if win32.is_directory(path):
+            raise _error(errno.EISDIR, path)
+        hidden = DELETED + os.urandom(8).hex()
+        rename_exclusive(path, path.with_name(hidden))  # rule 6
+        _delete_hidden(path.parent, [hidden, *_leftovers.pop(path.parent, ())])
+
+    def mkdir(self, path: Path) -> None:
+        win32.mkdir(path)
+
+    def rmdir(self, path: Path) -> None:
+        _remove_directory(path)
+
+    def is_directory(self, path: Path) -> bool:
+        return bool(win32.is_directory(path))
+
+    def listdir(self, path: Path) -> list[str]:
+        names = win32.listdir(path)
+        if leftovers := [name for name in names if name.startswith(DELETED)]:
+            _leftovers[path] = leftovers
+        return [name for name in names if not _is_hidden(name)]
+
+
+def _error(code: int, path: Path) -> OSError:
+    return OSError(code, os.strerror(code), str(path))
+
+
+def _state(fd: int) -> _Descriptor:
+    try:
+        return _descriptors[fd]
+    except KeyError:
+        raise OSError(errno.EBADF, os.strerror(errno.EBADF)) from None
+
+
+def _retry(call: Callable[[], _T], transient: Container[int] = (SHARING_VIOLATION,)) -> _T:
+    """Repeat a call that was refused without any effect (rule 8)."""
+    for _ in range(RETRIES):
+        try:
+            return call()
+        except PermissionError as error:
+            if getattr(error, "winerror", 0) not in transient:
+                raise
+        time.sleep(RETRY_S)
+    return call()
+
+
+def _create_file(path: Path, access: int, flags: int, *, deletable: bool = True) -> int:
+    return _retry(lambda: int(win32.create_file(path, access, flags, deletable=deletable)))
+
+
+def _write_at_start(fd: int, data: bytes | memoryview) -> int:
+    """Write at offset 0, which this descriptor may have locked, or briefly another that probes the lock (rule 4)."""
+    was_locked = _ETCD_BYTE in _state(fd).locks
+    try:
+        _unlock(fd, _ETCD_BYTE)
+        return _retry(lambda: int(win32.write(fd, data, 0)), (LOCK_VIOLATION,))
+    finally:
+        if was_locked:
+            _lock(fd, _ETCD_BYTE, exclusive=False)
+
+
+def _flush_and_close(fd: int) -> None:
+    try:
+        win32.flush(fd)
+    finally:
+        win32.close(fd)
+
+
+def _flush_directory(fd: int, path: Path) -> None:
+    try:
+        writable = _create_file(path, FILE_ADD_FILE, DIRECTORY)
+    except PermissionError:  # users may only create directories in the root of the system drive
+        writable = _create_file(path, FILE_ADD_SUBDIRECTORY, DIRECTORY)
+    try:
+        _flush_and_close(writable)
+    except OSError as error:
+        if getattr(error, "winerror", 0) not in _UNSUPPORTED:
+            raise
+        warn_no_directory_sync(fd, error)
+
+
+def _lock(fd: int, byte: int, *, exclusive: bool) -> None:
+    """Take or convert a lock. As with ``flock``, a conversion is not atomic, and a failed one leaves no lock."""
+    locks = _state(fd).locks
+    if locks.get(byte) is not exclusive:
+        _unlock(fd, byte)
+        try:
+            locks[byte] = exclusive
+            win32.lock_byte(fd, byte, exclusive=exclusive)
+        except BaseException:
+            _unlock(fd, byte)  # after an interrupt, it may be locked
+            raise
+
+
+def _unlock(fd: int, byte: int) -> None:
+    locks = _state(fd).locks
+    if byte in locks:
+        locks[byte] = None
+        win32.unlock_byte(fd, byte)
+        del locks[byte]
+
+
+def _close_lock_file(state: _Descriptor) -> None:
+    lock_file, state.lock_file, state.locking_thread = state.lock_file, None, 0
+    if lock_file is not None:
+        try:
+            win32.unlock_content(lock_file)
+        finally:
+            win32.close(lock_file)
+
+
+def _is_hidden(name: str) -> bool:
+    return name == LOCK_FILE or name.startswith(DELETED)
+
+
+def _delete_hidden(directory: Path, names: list[str]) -> None:
+    for name in names:
+        with suppress(FileNotFoundError, PermissionError):  # another process was faster, or still has it open
+            win32.delete(directory / name)
+
+
+def _remove_directory(path: Path) -> None:
+    """Remove a directory that looks empty. As on POSIX, the caller may still hold its lock."""
+    names = win32.listdir(path)
+    if all(map(_is_hidden, names)):
+        for state in _descriptors.copy().values():
+            if state.path == path and state.locking_thread == get_ident():
+                _close_lock_file(state)
+        _delete_hidden(path, names)
+    _retry(lambda: win32.rmdir(path))
+
+
+def rename_exclusive(old: Path, new: Path) -> None:
+    """Rename a file. If ``new`` exists, raise ``FileExistsError`` and change nothing."""
+    _retry(lambda: win32.move(old, new, replace=False))
+
+
+def disk_space(path: Path) -> tuple[int, int]:
+    """Return the total and the available bytes of the volume."""
+    import shutil
+
+    total, _, free = shutil.disk_usage(path)
+    return total, free
+
+
+def file_size_limit() -> int | None:
+    """Return ``None``: Windows has no per-process limit."""
+    return None
+
+
+def is_root() -> bool:
+    """Return ``False``: an administrator's files inherit their access rights like anyone else's."""
+    return False
+
+
+def share_owner(new: int | Path, old: Path) -> None:
+    """Do nothing: see ``is_root``."""
