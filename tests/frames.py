@@ -14,14 +14,14 @@ from typing import Any, NamedTuple
 
 from google_crc32c import extend
 
-METADATA, ENTRY, STATE, CRC, SNAPSHOT = range(1, 6)
+METADATA, ENTRY, STATE, CRC, SNAPSHOT, TRUNCATE, BATCH = range(1, 8)
 FIRST_HEAD = (CRC, b""), (METADATA, b""), (SNAPSHOT, b"")
 FOOTER = b"wal ends"
 
 Save = Sequence[tuple[int, bytes]]
 
 MARKS = {(True, True): 0b1110, (True, False): 0b1101, (False, False): 0b1011, (False, True): 0b0111, (None, None): 0}
-"""The bits of a save mark, by ``synced_before`` and ``ends_save``. States and snapshots have the last one inverted."""
+"""The bits of a save mark, by ``synced_before`` and ``ends_save``. Types of even parity invert the last one."""
 
 
 class Frame(NamedTuple):
@@ -38,7 +38,7 @@ class Frame(NamedTuple):
 
 def mark_bits(type: int, synced_before: bool | None, ends_save: bool | None) -> int:
     bits = MARKS[synced_before, ends_save]
-    return bits ^ (type in (STATE, SNAPSHOT)) if bits else 0
+    return bits ^ (type in (STATE, SNAPSHOT, TRUNCATE)) if bits else 0
 
 
 def frames(segment: Path | bytes) -> list[Frame]:

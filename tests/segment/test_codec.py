@@ -56,7 +56,7 @@ def test_frames_have_the_right_bytes_whatever_the_length_of_data_and_crc() -> No
         for length in (*range(300), 16_383, 16_384, 16_385):
             data = bytes(length)
             for crc in (0, 1, 127, 128, 1 << 14, 1 << 21, 1 << 28, (1 << 32) - 1):
-                for marked in True, False:
+                for marked in {True, type > SNAPSHOT}:
                     encoded, after = encode([[(type, data)]], crc, synced=True, marked=marked)
                     assert encoded == frames.segment([[(type, data)]], crc=crc, marked=marked)
                     frame = parse_frame(b"12345678" + encoded, 8, 1000)
@@ -91,7 +91,7 @@ def wrong_frames() -> Iterator[bytes]:
     yield good[:7] + bytes([good[7] ^ 1]) + good[8:]  # another length of the padding
     yield good[:7] + bytes([good[7] ^ 0x80]) + good[8:]  # no padding
     yield good[:8] + b"\x10" + good[9:]  # another field instead of the type
-    yield good[:9] + b"\x06" + good[10:]  # an unknown type
+    yield good[:9] + b"\x08" + good[10:]  # an unknown type
     yield good[:10] + b"\x18" + good[11:]  # another field instead of the CRC
     yield good[:15] + bytes([good[15] | 0x80]) + good[16:]  # a CRC that does not end
     yield good[:17] + b"\x05" + good[18:]  # data that is longer than the record

@@ -23,12 +23,13 @@ from typing import TypeVar
 
 from .._disk.files import READ, File, FileSystem
 from .._errors import SALVAGE, CorruptionError, TornWriteError, WALNotFoundError
-from .._segment.checksum import extend
 from .._segment.ending import classify
-from .._segment.reader import FIRST_HEAD, HEAD, Frame, Position, SegmentReader, read_frame
+from .._segment.reader import FIRST_HEAD, HEAD, Block, Decoder, Frame, Position, read_into
 from .directory import SegmentName, list_segments
 
 _T = TypeVar("_T")
+
+_HEAD_BYTES = 256
 
 Limit = Callable[[], tuple[int, int] | None]
 """Returns the sequence number of a segment and an offset in it. ``None``: there is no limit."""
@@ -72,7 +73,7 @@ class SaveReader:
         self._place = place
         self.path = self.directory / str(self.name)
         head = () if start.offset else HEAD if self.name.sequence else FIRST_HEAD
-        self.segment = SegmentReader(lambda *_: b"", 0, start, head)
+        self.segment = Decoder(lambda *_: b"", 0, start, head)
 
     def __iter__(self) -> Iterator[list[Frame]]:
         """
@@ -82,6 +83,13 @@ class SaveReader:
             CorruptionError: A segment that has a successor is damaged. For the end of the log, see ``check_end``.
             WALNotFoundError: A segment was purged before it was read.
         """
+        return self._read(Decoder.__iter__)
+
+    def blocks(self) -> Iterator[Block]:
+        """Yield the same saves as iteration does, many at a time."""
+        return self._read(Decoder.blocks)
+
+    def _read(self, decode: Callable[[Decoder], Iterator[_T]]) -> Iterator[_T]:
         limit = self._limit() if self._limit else None
         was_listed = False
         while True:
@@ -89,7 +97,7 @@ class SaveReader:
             with self._open():
                 if limit and self.name.sequence == limit[0]:
                     segment.size = limit[1]
-                yield from segment
+                yield from decode(segment)
                 if limit and self.name.sequence >= limit[0]:
                     return
                 if not self.is_last and (damage := classify(segment, self.path, is_last=False)):
@@ -157,33 +165,31 @@ class SaveReader:
         raise damage
 
 
-def read_head(fs: FileSystem, path: Path, name: SegmentName) -> list[Frame]:
+def read_head(fs: FileSystem, path: Path, name: SegmentName, count: int = 3) -> list[Frame]:
     """
-    Return the first three records of a segment, or two if there are no more. The second one is the metadata.
+    Return the first ``count`` records of a segment, or all if it has fewer. The second one is the metadata.
 
     Raises:
         CorruptionError: They are damaged.
     """
-    records: list[Frame] = []
+    block = Block.at(Position(0, None))
     with File(fs, path / str(name), READ) as file:
-        size, at = file.size(), 0
-        while len(records) < 3 and (frame := read_frame(file.read, size, at)):
-            if records and extend(records[-1].crc, frame.data) != frame.crc:
-                break
-            records.append(frame)
-            at = frame.end
+        size = file.size()
+        while len(block.data) < count and read_into(block, file.read, size, _HEAD_BYTES):
+            pass
+    records = list(block.frames())[:count]
     if [record.type for record in records[:2]] != [*HEAD]:
         raise CorruptionError(path / str(name), 0, f"the head of the segment is damaged. {SALVAGE}")
     return records
 
 
-def has_changed(segment: SegmentReader, file: File) -> bool:
+def has_changed(segment: Decoder, file: File) -> bool:
     """
     Return whether a writer has completed or truncated what looked damaged at the end of the log.
 
     Readers take no lock, so they may see part of a save that is just being written.
     """
-    again = SegmentReader(file.read, file.size(), segment.end, segment.missing_head)
+    again = Decoder(file.read, file.size(), segment.end, segment.missing_head)
     return next(iter(again), None) is not None or classify(again, file.path, is_last=True) is None
 
 

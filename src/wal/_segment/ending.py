@@ -42,9 +42,9 @@ from .format import ALIGNMENT, SAVE_MARKS, UNMARKED, RecordType, frame_start
 from .reader import (
     CHUNK_BYTES,
     FRAME_START_BYTES,
+    Decoder,
     Frame,
     Position,
-    SegmentReader,
     find_frames,
     parse_frame,
 )
@@ -71,7 +71,7 @@ def _parse_footer(data: bytes, offset: int) -> Position | None:
     return None
 
 
-def classify(segment: SegmentReader, path: Path, *, is_last: bool) -> CorruptionError | None:
+def classify(segment: Decoder, path: Path, *, is_last: bool) -> CorruptionError | None:
     """
     Return what is wrong with the end of a segment, or ``None``.
 
@@ -110,12 +110,12 @@ def classify(segment: SegmentReader, path: Path, *, is_last: bool) -> Corruption
     return TornWriteError(path, end.offset, "a crash interrupted the save that starts here")
 
 
-def was_closed(segment: SegmentReader) -> bool:
+def was_closed(segment: Decoder) -> bool:
     """Return whether the log was closed where a reader starts. Then nothing follows but the footer."""
     return next(iter(segment), None) is None and _read_rest(segment) == (True, segment.end)
 
 
-def _read_rest(segment: SegmentReader) -> tuple[bool, Position | None]:
+def _read_rest(segment: Decoder) -> tuple[bool, Position | None]:
     """Return whether only zeros and footers follow the stop, and where the last footer says that the log ended."""
     only_zeros, closed = True, None
     at = segment.stop.offset
@@ -130,7 +130,7 @@ def _read_rest(segment: SegmentReader) -> tuple[bool, Position | None]:
     return only_zeros, closed
 
 
-def _has_flipped_bit(segment: SegmentReader) -> bool:
+def _has_flipped_bit(segment: Decoder) -> bool:
     """
     Return whether the frame at the stop is intact, except for one bit of its type or its save mark.
 
@@ -149,7 +149,7 @@ def _has_flipped_bit(segment: SegmentReader) -> bool:
     return False
 
 
-def _has_lost_sector(segment: SegmentReader, frame: Frame | None) -> bool:
+def _has_lost_sector(segment: Decoder, frame: Frame | None) -> bool:
     """Return whether a part of the frame at the stop reads as zeros, or is after the end of the file."""
     at = segment.stop.offset
     end = frame.end if frame else at + FRAME_START_BYTES

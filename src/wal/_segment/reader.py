@@ -1,21 +1,24 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-Reading a segment: bytes to frames, and frames to complete saves.
+The decoder: turns the bytes of a segment into frames, and frames into complete saves.
 
-Reading stops at the first place without an intact frame. What that place means is up to ``ending``.
+Decoding stops at the first offset without an intact frame. ``ending`` decides what that means.
 """
 
 from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Iterator, Sequence
-from typing import NamedTuple
+from dataclasses import dataclass
+from typing import Any, NamedTuple
 
 from .checksum import extend
-from .format import ALIGNMENT, SAVE_MARKS, UNMARKED, RecordType, SaveMark, frame_start
+from .format import ALIGNMENT, FRAME_KINDS, UNMARKED, RecordType, SaveMark
+from .layout import CRC_DIGITS, PREFIX_BYTES, unpacker
 from .protobuf import read_varint
 
 CHUNK_BYTES = 1 << 16
+FIRST_CHUNK = 1 << 12
 LONGEST_CHUNK = 1 << 18
 """Reading starts with short chunks, since a single record may be wanted. Most group commits fit in the longest one."""
 
@@ -52,13 +55,43 @@ START = Position(0, 0)
 """The start of a log."""
 
 _FRAME_START = struct.Struct("<I6s")
-_KINDS = {
-    frame_start(size, type, mark)[4:]: (type, mark, -size % ALIGNMENT)
-    for type in RecordType
-    for mark in (*SAVE_MARKS, UNMARKED)
-    for size in range(ALIGNMENT)
-}
-"""The type, the save mark and the length of the padding, for the six bytes after the size."""
+_TYPES = {type.value: type for type in RecordType}
+
+
+@dataclass(slots=True)
+class Block:
+    """
+    Consecutive intact frames, stored by column, so that callers can process many without an object for each.
+
+    ``offsets`` and ``crcs`` hold the position before each frame, and one more item for the position after the last.
+    """
+
+    types: bytes
+    data: list[bytes]
+    marks: list[SaveMark]
+    offsets: list[int]
+    crcs: list[Any]  # the first one is None if the CRC before the block is unknown
+
+    @classmethod
+    def at(cls, start: Position) -> Block:
+        """Return an empty block."""
+        return cls(b"", [], [], [start.offset], [start.crc])
+
+    def position(self, number: int) -> Position:
+        """Return the position before a frame, or, for -1, at the end of the block."""
+        return Position(self.offsets[number], self.crcs[number])
+
+    def frames(self) -> Iterator[Frame]:
+        """Iterate over the frames."""
+        types = map(_TYPES.__getitem__, self.types)
+        return map(Frame, types, self.data, self.offsets, self.offsets[1:], self.crcs[1:], self.marks)
+
+    def split_off(self, count: int) -> Block:
+        """Keep the first ``count`` frames, and return the rest."""
+        rest = Block(self.types[count:], self.data[count:], self.marks[count:], self.offsets[count:], self.crcs[count:])
+        self.types = self.types[:count]
+        del self.data[count:], self.marks[count:], self.offsets[count + 1 :], self.crcs[count + 1 :]
+        return rest
 
 
 def parse_frame(chunk: bytes, at: int, chunk_offset: int = 0) -> Frame | None:
@@ -69,7 +102,7 @@ def parse_frame(chunk: bytes, at: int, chunk_offset: int = 0) -> Frame | None:
     """
     try:
         size, kind = _FRAME_START.unpack_from(chunk, at)
-        type, mark, padding = _KINDS[kind]
+        type, mark, padding = FRAME_KINDS[kind]
         place, end = at + 10, at + 8 + size
         crc = length = 0
         if place < end and chunk[place] == 0x10:
@@ -108,6 +141,58 @@ def read_frames(read: Read, size: int, at: int) -> Iterator[Frame]:
             at = frame.end
 
 
+def read_into(block: Block, read: Read, size: int, length: int) -> int:
+    """
+    Append the intact frames in the next ``length`` bytes to a block, or one frame if it is longer than that.
+
+    Returns:
+        The number of new frames.
+    """
+    at = block.offsets[-1]
+    chunk = read(at, min(length, size - at))
+    if count := _decode_chunk(chunk, block):
+        return count
+    frame = parse_frame(chunk[:FRAME_START_BYTES], 0, at)
+    if frame and at + len(chunk) < frame.end <= size:
+        return _decode_chunk(read(at, frame.end - at), block)
+    return 0
+
+
+def _decode_chunk(chunk: bytes, block: Block) -> int:
+    """Append the frames at the start of a chunk for as long as they continue the CRC chain, and return their number."""
+    base, crc = block.offsets[-1], block.crcs[-1]
+    at, size, digits = 0, len(chunk), CRC_DIGITS
+    cells: list[Any] = []  # five per frame: extending one list is faster than appending to five
+    while at < size:
+        layout = unpacker(chunk[at : at + PREFIX_BYTES])
+        if layout and crc is not None:
+            unpack, expected_field, type, mark, length = layout
+            if (end := at + length) > size:
+                break
+            low, middle, high, field, data = unpack(chunk, at)
+            new = extend(crc, data)
+            if (
+                0 < high == new >> 28
+                and middle == digits[new >> 14 & 0x3FFF]
+                and low == digits[new & 0x3FFF]
+                and field == expected_field
+            ):
+                at, crc = end, new
+                cells += type, data, mark, base + at, crc
+                continue
+        frame = parse_frame(chunk, at)
+        if not frame or frame.end > size or (crc is not None and extend(crc, frame.data) != frame.crc):
+            break
+        type, data, _, at, crc, mark = frame
+        cells += type, data, mark, base + at, crc
+    block.types += bytes(cells[::5])
+    block.data += cells[1::5]
+    block.marks += cells[2::5]
+    block.offsets += cells[3::5]
+    block.crcs += cells[4::5]
+    return len(cells) // 5
+
+
 def find_frames(read: Read, size: int, at: int) -> Iterator[Frame]:
     """
     Yield the frames from offset ``at`` on, also after damage. Only the start of their data may be there.
@@ -134,9 +219,9 @@ def find_frames(read: Read, size: int, at: int) -> Iterator[Frame]:
         at += CHUNK_BYTES
 
 
-class SegmentReader:
+class Decoder:
     """
-    Reads the complete saves of a segment. Iterate over it to get them, each as a list of frames.
+    Reads the complete saves of a segment. Iterating yields each as a list of frames; ``blocks`` yields many at once.
 
     Iterate again to get the saves that were written since. If the file was reopened, set
     ``read`` and ``size`` first.
@@ -165,30 +250,61 @@ class SegmentReader:
         self.missing_head = list(head)
 
     def __iter__(self) -> Iterator[list[Frame]]:
-        at, crc = self.end
         save: list[Frame] = []
-        for frame in read_frames(self.read, self.size, at):
-            _, data, _, frame_end, frame_crc, mark = frame
-            if crc is not None and extend(crc, data) != frame_crc:
-                break
-            if mark.synced_before:
-                self.last_sync = self.end
-            at, crc = frame_end, frame_crc
-            save.append(frame)
-            if mark.ends_save:
-                if self.missing_head and not self._has_head(save):
-                    at, crc = self.end
-                    break
-                self.end = Position(at, crc)
-                self.marked = mark is not UNMARKED
-                yield save
-                save = []
-        self.stop = Position(at, crc)
+        for block in self._read_blocks():
+            for frame in block.frames():
+                save.append(frame)
+                if frame.mark.ends_save:
+                    self._advance(Position(frame.end, frame.crc), frame.mark, len(save))
+                    yield save
+                    save = []
 
-    def _has_head(self, save: list[Frame]) -> bool:
-        """Return whether the records of a save are the ones that are still missing in the head."""
-        found = [frame.type for frame in save[: len(self.missing_head)]]
-        if found != self.missing_head[: len(found)]:
-            return False
-        del self.missing_head[: len(found)]
-        return True
+    def blocks(self) -> Iterator[Block]:
+        """Yield the complete saves, about one chunk at a time. A save is never split."""
+        for block in self._read_blocks():
+            self._advance(block.position(-1), block.marks[-1], len(block.data))
+            yield block
+
+    def _advance(self, end: Position, mark: SaveMark, frames: int) -> None:
+        self.end, self.marked = end, mark is not UNMARKED
+        del self.missing_head[:frames]
+
+    def _read_blocks(self) -> Iterator[Block]:
+        block, length = Block.at(self.end), FIRST_CHUNK
+        while count := read_into(block, self.read, self.size, length):
+            length = min(4 * length, LONGEST_CHUNK)
+            unexpected = self._find_unexpected(block) if self.missing_head else None
+            if unexpected is not None:
+                block.split_off(unexpected)
+            first_new = max(len(block.marks) - count, 0)
+            self._note_sync(block, first_new)
+            if complete := _end_of_saves(block.marks, first_new, len(block.marks)):
+                saves, block = block, block.split_off(complete)
+                yield saves
+            if unexpected is not None:
+                self.stop = self.end
+                return
+        self.stop = block.position(-1)
+
+    def _find_unexpected(self, block: Block) -> int | None:
+        """Return the number of the first frame that does not belong in the head, if there is one."""
+        pairs = enumerate(zip(block.types, self.missing_head, strict=False))
+        return next((number for number, (found, expected) in pairs if found != expected), None)
+
+    def _note_sync(self, block: Block, first_new: int) -> None:
+        marks = block.marks
+        for number in reversed(range(first_new, len(marks))):
+            if marks[number].synced_before:
+                self.last_sync = block.position(_end_of_saves(marks, 0, number))
+                return
+
+
+def _end_of_saves(marks: list[SaveMark], start: int, stop: int) -> int:
+    """Return the number of the frame after the last one in ``marks[start:stop]`` that ends a save, or 0."""
+    for number in reversed(range(start, stop)):
+        if marks[number].ends_save:
+            return number + 1
+    return 0
+
+
+SegmentReader = Decoder
