@@ -1,0 +1,74 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+Runs of entries with consecutive indexes, in etcd's format and in the packed one.
+
+A *plain* entry is an ``Entry`` of type 0, which its index and its data describe completely. In etcd's format, each is
+an ``ENTRY`` record with the message ``{1: index, 3: data}``. In a packed log, a whole run is one ``BATCH`` record::
+
+    index of the first entry     8 bytes, little endian
+    encoding                     8 bytes: 0 if each value is a marshalled entry, 1 if it is the data of a plain one
+    the values                   see ``values``
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import repeat
+from struct import Struct
+
+from .protobuf import VARINT_DIGITS, data_field, varint
+from .values import count_values, pack_lengths, unpack_values
+
+_BATCH_HEADER = Struct("<QQ")
+
+_SHORT_INDEXES = [b"\x08" + varint(index) for index in range(128)]
+_LOW_DIGITS = [b"\x08" + digit for digit in VARINT_DIGITS]
+
+
+def encode_plain(first: int, values: Sequence[bytes]) -> list[bytes]:
+    """Return what ``Entry(index, value).marshal()`` returns for each value, counting from ``first``."""
+    records: list[bytes] = []
+    while (done := len(records)) < len(values):  # 128 consecutive indexes differ only in their first digit
+        high, low = divmod(first + done, 128)
+        starts, rest = (_LOW_DIGITS, varint(high)) if high else (_SHORT_INDEXES, b"")
+        part = values[done : done + 128 - low]
+        records += map(b"".join, zip(starts[low:], repeat(rest), map(data_field, map(len, part)), part))
+    return records
+
+
+def decode_plain(first: int, records: list[bytes]) -> list[bytes] | None:
+    """Invert ``encode_plain`` for values below 16 KiB. ``None`` means that the records need a general parser."""
+    start = 3 + len(varint(first))  # where data of up to 127 bytes starts
+    longest, later = start + 127, start + 1
+    values = [data[start:] if len(data) <= longest else data[later:] for data in records]
+    return values if encode_plain(first, values) == records else None
+
+
+def encode_batch(first: int, values: Sequence[bytes], plain: bool) -> bytes:
+    """Return the data of a ``BATCH`` record with at least one entry."""
+    return b"".join([_BATCH_HEADER.pack(first, plain), pack_lengths(values), *values])
+
+
+def batch_range(data: bytes) -> range:
+    """Return the indexes in a ``BATCH`` record. Raise ``ValueError`` if it is malformed."""
+    if not data:
+        return range(0)  # the record in a segment's head that marks the log as packed
+    count = count_values(data, _BATCH_HEADER.size)
+    first, encoding = _BATCH_HEADER.unpack_from(data)
+    if encoding > 1 or not 0 < first <= 2**64 - count:
+        raise ValueError("the batch has an unknown encoding or an invalid index")
+    return range(first, first + count)
+
+
+def decode_batch(data: bytes) -> tuple[int, list[bytes], bool]:
+    """Invert ``encode_batch``. Raise ``ValueError`` if the record is malformed."""
+    if not batch_range(data):
+        return 0, [], False
+    first, plain = _BATCH_HEADER.unpack_from(data)
+    return first, unpack_values(data, _BATCH_HEADER.size), bool(plain)
+
+
+def batch_records(data: bytes) -> list[bytes]:
+    """Return the entries of a ``BATCH`` record as ``ENTRY`` records would hold them."""
+    first, values, plain = decode_batch(data)
+    return encode_plain(first, values) if plain else values
