@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from remote.servers import S3, Etcd, Postgres
+from remote.servers import S3, Azurite, Etcd, PgBouncer, Postgres
 from wal.stores import DirectoryStore, MemoryStore
 
 _names = (f"backend-{number}" for number in itertools.count())
@@ -52,12 +52,12 @@ def any_backend(request):
     return Backend(request)
 
 
-def running(kind):
+def running(kind, *arguments):
     if kind.missing:
         pytest.skip(kind.missing)
     with tempfile.TemporaryDirectory(prefix="wal-", ignore_cleanup_errors=True) as directory:
         os.chmod(directory, 0o755)  # PostgreSQL runs as another user
-        server = kind(Path(directory, "server"))
+        server = kind(Path(directory, "server"), *arguments)
         yield server
         server.kill()
 
@@ -75,3 +75,18 @@ def postgres():
 @pytest.fixture(scope="session")
 def s3():
     yield from running(S3)
+
+
+@pytest.fixture(scope="session")
+def azure():
+    yield from running(Azurite)
+
+
+@pytest.fixture(scope="session")
+def pgbouncer(postgres):
+    """A pooler for a database that commits asynchronously and hides warnings by default."""
+    with pytest.importorskip("psycopg").connect(postgres.url, autocommit=True) as admin:
+        admin.execute("CREATE DATABASE pooled")
+        admin.execute("ALTER DATABASE pooled SET synchronous_commit = off")
+        admin.execute("ALTER DATABASE pooled SET client_min_messages = error")
+    yield from running(PgBouncer, postgres)

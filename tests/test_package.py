@@ -42,6 +42,7 @@ LAYERS = [
     "_errors",
     "_deprecation",
     "_times",
+    "_locations",
     "_options",
     "_disk",
     "_segment",

@@ -1,13 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-Stores for ``wal.open`` and ``wal.open_storage``, where a URL is not enough: with certificates, passwords, and timeouts.
+Remote stores. Pass one instead of a URL to configure certificates, passwords or timeouts.
 
 ::
 
     store = wal.stores.EtcdStore(["10.0.0.1:2379"], "orders", ca=ca, user="orders", password=password)
     log = wal.open(store)
 
-``Store`` and ``Series`` say what another kind of store must do.
+To add a store of your own, implement ``Store`` and ``Series``.
 """
 
 from ._remote.directory import DirectoryStore

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from backends import azure, pgbouncer  # noqa: F401  # fixtures
 from remote.servers import Etcd
 from wal.stores import DirectoryStore, Store
 

@@ -1,9 +1,10 @@
-"""etcd clusters that ask for certificates or passwords."""
+"""etcd: certificates, passwords, learners and quotas."""
 
 from __future__ import annotations
 
 import json
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -63,13 +64,16 @@ def test_passwords(tmp_path: Path) -> None:
             name="clerk",
             perm={"permType": "READWRITE", "key": "b3JkZXJzLw==", "range_end": "b3JkZXJzMA=="},
         )
-        ask("enable")
-
         with wal.open_storage(cluster.store("orders", user="clerk", password="secret"))[0] as storage:
+            ask("enable")  # after the client has connected
             storage.save_entry([Entry(1)])
+            shared = cluster.store("orders", user="clerk", password="secret").series("log")
+            first = shared.read(1)
             cluster.kill()
             cluster.start()  # and does not know the token any more
             storage.save_entry([Entry(2)])
+            with ThreadPoolExecutor(4) as pool:
+                assert list(pool.map(shared.read, [1] * 4)) == [first] * 4
             assert storage.entries(1, 3) == [Entry(1), Entry(2)]
 
         for name, user in {
@@ -80,5 +84,38 @@ def test_passwords(tmp_path: Path) -> None:
             with pytest.raises(wal.StoreRefusedError) as caught:
                 wal.open_storage(cluster.store(name, **user))
             assert "secret" not in str(caught.value)
+    finally:
+        cluster.kill()
+
+
+@pytest.mark.parametrize("code", ["UNAVAILABLE", "FAILED_PRECONDITION"])  # up to etcd 3.5, and from 3.6
+def test_a_learner_is_skipped(etcd, code):
+    grpc = pytest.importorskip("grpc")
+
+    class Learner(grpc.GenericRpcHandler):
+        def service(self, _):
+            reason = "etcdserver: rpc not supported for learner"
+            return grpc.unary_unary_rpc_method_handler(lambda _, call: call.abort(grpc.StatusCode[code], reason))
+
+    with ThreadPoolExecutor(1) as pool:
+        learner = grpc.server(pool, [Learner()])
+        port = learner.add_insecure_port("127.0.0.1:0")
+        learner.start()
+        try:
+            with wal.open(f"etcd://127.0.0.1:{port},{etcd.endpoints[0]}/learner-{code}") as log:
+                assert log.append(b"order") == 1
+        finally:
+            learner.stop(0).wait()
+
+
+def test_a_full_cluster_refuses_and_has_exactly_what_was_acknowledged(tmp_path):
+    cluster = Etcd(tmp_path / "etcd", options=["--quota-backend-bytes=1000000"])
+    try:
+        with wal.open(cluster.store("full")) as log:
+            with pytest.raises(wal.WALFailedError, match="space exceeded") as caught:
+                list(map(log.append, [bytes(100_000)] * 1000))
+            assert isinstance(caught.value.__cause__, wal.StoreRefusedError)
+            with wal.open(cluster.store("full"), "r") as reader:
+                assert len(reader) == len(log) > 0
     finally:
         cluster.kill()

@@ -1,7 +1,8 @@
-"""A PostgreSQL server that does not answer, answers slowly, or waits for a standby."""
+"""PostgreSQL: timeouts, standbys, poolers, roles and refusals."""
 
 from __future__ import annotations
 
+import copy
 import os
 import signal
 import socket
@@ -11,12 +12,13 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
-import psycopg
 import pytest
 
 import wal
 from remote.servers import HOST, Postgres, wait_until
 from wal.stores import PostgresStore
+
+psycopg = pytest.importorskip("psycopg")
 
 
 def test_a_server_that_hangs_is_not_waited_for(postgres: Postgres) -> None:
@@ -66,14 +68,15 @@ def test_a_long_answer_may_take_longer_than_the_timeout(postgres: Postgres, slow
     store.close()
 
 
-def test_a_save_is_not_acknowledged_before_a_standby_has_it(postgres: Postgres) -> None:
+@pytest.mark.parametrize("server", ["postgres", "pgbouncer"])
+def test_a_save_is_not_acknowledged_before_a_standby_has_it(postgres, server, request):
     """Also if the session that waits for the standby ends: then the server has the value, but only this one."""
     with psycopg.connect(postgres.url, autocommit=True) as admin, ThreadPoolExecutor(1) as pool:
 
         def sessions(call: str = "pid") -> list[tuple[object]]:
             return admin.execute(f"SELECT {call} FROM pg_stat_activity WHERE wait_event = 'SyncRep'").fetchall()
 
-        with wal.open(postgres.store("standby")) as log:
+        with wal.open(request.getfixturevalue(server).store("standby")) as log:
             admin.execute("ALTER SYSTEM SET synchronous_standby_names = 'missing'")
             admin.execute("SELECT pg_reload_conf()")
             wait_until(lambda: admin.execute("SHOW synchronous_standby_names").fetchone() == ("missing",))
@@ -88,3 +91,62 @@ def test_a_save_is_not_acknowledged_before_a_standby_has_it(postgres: Postgres) 
                 admin.execute("ALTER SYSTEM RESET synchronous_standby_names")
                 admin.execute("SELECT pg_reload_conf()")
             assert appending.result() == 1
+
+
+def test_every_pooled_session_commits_synchronously_and_keeps_its_settings(pgbouncer):
+    with wal.open(pgbouncer.store("pooled")) as log, psycopg.connect(pgbouncer.url, autocommit=True) as other:
+        other.execute("ALTER TABLE wal_objects ADD setting text DEFAULT current_setting('synchronous_commit')")
+        for _ in range(10):  # psycopg would prepare the statement after five
+            with other.transaction():  # occupies a session
+                log.append(b"order")
+                assert other.execute("SHOW synchronous_commit", prepare=False).fetchone() == ("off",)
+                assert other.execute("SHOW lock_timeout", prepare=False).fetchone() == ("0",)
+        query = "SELECT setting FROM wal_objects WHERE series = 'pooled/log' AND number > 1"
+        assert other.execute(query).fetchall() == [("on",)] * 10
+
+
+def test_a_read_only_role_reads_and_is_refused_writes(postgres):
+    with wal.open(postgres.store("viewed")) as log, psycopg.connect(postgres.url, autocommit=True) as admin:
+        log.append(b"order")
+        admin.execute("CREATE ROLE viewer LOGIN SUPERUSER; ALTER ROLE viewer SET default_transaction_read_only = on")
+    store = PostgresStore(f"{postgres.url}?user=viewer", "viewed")
+    with wal.open(store, "r") as reader:
+        assert list(reader) == [(1, b"order")]
+    with pytest.raises(wal.StoreRefusedError, match="read-only transaction"):
+        wal.open(store)
+
+
+@pytest.mark.parametrize(
+    ("option", "reason"),
+    [
+        ("user=nobody", 'role "nobody" does not exist'),
+        ("user=pg_monitor", "not permitted to log in"),
+        ("dbname=nothing", 'database "nothing" does not exist'),
+        ("sslmode=require", "does not support SSL"),
+        ("sslmode=perhaps", "invalid sslmode"),
+    ],
+)
+def test_a_rejected_connection_is_a_refusal(postgres, option, reason):
+    with pytest.raises(wal.StoreRefusedError, match=reason):
+        wal.open(PostgresStore(f"{postgres.url}?{option}", "orders", timeout_s=3))
+
+
+def test_a_full_disk_is_a_refusal_and_a_deadlock_is_not(postgres):
+    for state, error in ("disk_full", wal.StoreRefusedError), ("deadlock_detected", wal.StoreUnavailableError):
+        with pytest.raises(error, match=state):
+            postgres.store("errors").run(f"DO $$ BEGIN RAISE {state}; END $$")
+
+
+def test_clients_race_to_create_the_table(postgres, effort):
+    stores = [PostgresStore(f"{postgres.url}?options=-csearch_path%3Drace", f"log{n}") for n in range(6)]
+    with psycopg.connect(postgres.url, autocommit=True) as admin, ThreadPoolExecutor(6) as pool:
+        for _ in range(effort(quick=10, full=200, deep=2000)):
+            admin.execute("DROP SCHEMA IF EXISTS race CASCADE; CREATE SCHEMA race")
+            assert all(pool.map(lambda store: store.series("log").create(1, b""), stores))
+
+
+def test_a_copy_of_a_store_has_its_own_connections(postgres):
+    store, query = postgres.store("copied"), "SELECT pg_backend_pid()"
+    session = store.run(query)
+    assert copy.deepcopy(store).run(query) != session
+    assert store.run(query) == session

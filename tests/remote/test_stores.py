@@ -13,11 +13,10 @@ import pytest
 
 import wal
 from logs import HANG
-from wal._remote import objects
-from wal.stores import DirectoryStore, MemoryStore, ObjectStore, Store
+from wal.stores import DirectoryStore, MemoryStore, Store
 from wal.testing import StorageConformance
 
-KINDS = ("directory", "etcd", "postgres", "s3")
+KINDS = ("directory", "etcd", "postgres", "pgbouncer", "s3", "azure")
 _names = (f"log-{number}" for number in itertools.count())
 
 
@@ -84,6 +83,31 @@ def test_objects_of_all_sizes_are_listed(store: Store) -> None:
     assert [len(data) for _, data in log.objects(1)] == sizes
 
 
+def test_a_listing_continues_over_several_pages(store, monkeypatch):
+    monkeypatch.setattr("wal._remote.etcd.PAGE_KEYS", 3)
+    monkeypatch.setattr("wal._remote.postgres.PAGE_ROWS", 3)
+    log = store.series("log")
+    for number in range(1, 12):
+        log.create(number, b"%d" % number)
+    assert list(log.numbers(2)) == list(range(2, 12))
+    assert list(log.objects(2)) == [(number, b"%d" % number) for number in range(2, 12)]
+
+
+def test_an_object_that_a_listing_skips_is_not_reported_missing(monkeypatch):
+    store = MemoryStore()
+    with wal.open(store) as log:
+        for number in range(9):
+            log.append(b"%d" % number)
+    series = store.series("log")
+    numbers = series.numbers
+    monkeypatch.setattr(series, "numbers", lambda start=1: (n for n in numbers(start) if n not in (5, 6)))
+    with wal.open(store, "r") as reader:
+        assert b"".join(value for _, value in reader) == b"012345678"
+        series.delete([6])
+        with pytest.raises(wal.CorruptionError, match="missing"):
+            list(reader)
+
+
 def test_deleted_objects_are_gone(store: Store) -> None:
     log = store.series("log")
     for number in range(1, 121):
@@ -92,20 +116,6 @@ def test_deleted_objects_are_gone(store: Store) -> None:
     log.delete([])
     assert list(log.numbers()) == [1, 120]
     assert log.read(2) is None
-
-
-def test_a_conflict_in_object_storage_does_not_mean_that_the_object_exists(monkeypatch: pytest.MonkeyPatch) -> None:
-    """S3 documents it as temporary."""
-    answers = iter(["ConditionalRequestConflict", "PreconditionFailed"])
-
-    def put(*_: object, **__: object) -> None:
-        raise objects.obstore.exceptions.AlreadyExistsError(f"409 Conflict: <Code>{next(answers)}</Code>")
-
-    monkeypatch.setattr(objects.obstore, "put", put)
-    series = ObjectStore("s3://bucket/log", config={"region": "us-east-1"}).series("log")
-    with pytest.raises(wal.StoreUnavailableError):
-        series.create(1, b"")
-    assert not series.create(1, b"")
 
 
 @pytest.mark.parametrize("kind", KINDS)

@@ -29,11 +29,15 @@ def test_a_url_opens_the_storage(tmp_path: Path, etcd: Etcd, postgres: Postgres)
 
 
 def test_buckets_have_urls() -> None:
+    pytest.importorskip("obstore")
     for url in ("s3://bucket/orders", "gs://bucket/orders/eu"):
         assert open_store(url).name == url
 
 
 def test_options_of_postgresql_are_passed_on() -> None:
+    pytest.importorskip("psycopg")
+    with pytest.raises(ValueError, match=r"connection string.*unknown"):
+        open_store("postgresql://db/app?log=orders&unknown=1")
     store = open_store("postgresql:///app?log=orders&options=-c%20search_path%3Dlogs")
     assert isinstance(store, PostgresStore)
     assert store._options["options"] == "-c search_path=logs"
@@ -56,15 +60,14 @@ def test_incomplete_urls_say_what_is_missing() -> None:
     for url, words in {
         "s3://bucket": "s3://bucket/NAME",
         "etcd://h1:2379,h2:2379": "/NAME",
-        "etcd:///orders": "etcd://PLACE/NAME",
+        "etcd:///orders": "etcd://HOST:PORT/NAME",
         "postgresql://db/app": "log=NAME",
         "file://host/path": "three slashes",
         "s3://bucket/orders?region=eu": "options",
         "file:///data/orders?": "%3F",
         "file:///data/orders?2": "%3F",
         "file:///data/orders#2": "%23",
-        "postgresql://db/app?log=orders&unknown=1": "how to connect",
-        "http://example.org/orders": "these are known",
+        "http://example.org/orders": "Use one of",
         "data": "WALReader",
     }.items():
         with pytest.raises(ValueError, match=words):
@@ -88,6 +91,6 @@ def test_functions_for_directories_refuse_urls(tmp_path: Path, monkeypatch: pyte
     monkeypatch.chdir(tmp_path)
     for url in "s3://bucket/orders", Path("s3://bucket/orders"):
         for call in wal.WAL.create, wal.WALReader, wal.verify, lambda url: wal.open(Path(url)):
-            with pytest.raises(ValueError, match="is a URL, and this takes a directory"):
+            with pytest.raises(ValueError, match="is a URL"):
                 call(url)
     assert not list(tmp_path.iterdir())

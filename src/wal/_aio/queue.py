@@ -15,6 +15,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Generic, Self, TypeVar, overload
 
+from .._disk.ownership import Uncopyable
 from .._doors import queue as doors
 from .._doors.attempts import Job
 from .._doors.codec import Codec
@@ -24,12 +25,13 @@ from .._doors.taker import report_attempt, report_no_files, report_standby
 from .._errors import WALClosedError, WALError, WALLockedError
 from .._log.calls import find_interrupt
 from .._remote.store import Store
+from .._times import Duration, timeout
 from .tasks import Changes, GroupSaves, Worker, refuse_in_loop, wait_for
 
 V = TypeVar("V")
 
 
-class Queue(Generic[V]):
+class Queue(Uncopyable, Generic[V]):
     """
     A queue of jobs on disk, for any number of tasks::
 
@@ -49,11 +51,16 @@ class Queue(Generic[V]):
         codec: None = None,
         *,
         attempts: int = ...,
-        retry_delay_s: float = ...,
+        retry_delay_s: Duration = ...,
     ) -> None: ...
     @overload
     def __init__(
-        self, path: str | os.PathLike[str] | Store, codec: Codec[V], *, attempts: int = ..., retry_delay_s: float = ...
+        self,
+        path: str | os.PathLike[str] | Store,
+        codec: Codec[V],
+        *,
+        attempts: int = ...,
+        retry_delay_s: Duration = ...,
     ) -> None: ...
     def __init__(
         self,
@@ -61,7 +68,7 @@ class Queue(Generic[V]):
         codec: Codec[Any] | None = None,
         *,
         attempts: int = 10,
-        retry_delay_s: float = 1.0,
+        retry_delay_s: Duration = 1.0,
     ) -> None:
         self._path = path
         self._new_queue: Callable[[], Any] = partial(
@@ -117,7 +124,7 @@ class Queue(Generic[V]):
         return saves.save(queue._records, jobs)
 
     @asynccontextmanager
-    async def take(self, timeout_s: float | None = None) -> AsyncIterator[V]:
+    async def take(self, timeout_s: Duration | None = None) -> AsyncIterator[V]:
         """
         Take the next job. It is done when the ``async with`` block ends, and then never delivered again.
 
@@ -134,7 +141,7 @@ class Queue(Generic[V]):
         queue, _, saves = self._get()
         with self._use():
             taker = self._get_taker()
-            job = await taker.next(timeout_s, self._users[asyncio.current_task()] > 1)
+            job = await taker.next(timeout("timeout_s", timeout_s), self._users[asyncio.current_task()] > 1)
             cancelled = _times_cancelled()
             try:
                 yield queue._decode(job.data)

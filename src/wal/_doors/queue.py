@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import inspect
+import math
 import os
 import threading
 import time
@@ -16,10 +17,13 @@ from typing import Any, Generic, Self, TypeVar, overload
 
 from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._disk.forks import call_in_child, current_process
+from .._disk.ownership import Uncopyable
 from .._errors import EntryTooLargeError, LogFullError, WALClosedError, WALFailedError, WALLockedError
 from .._log.batch import QUEUE
 from .._log.calls import Calls, is_in_signal_handler
+from .._options import integer
 from .._remote.store import Store
+from .._times import Duration, seconds, timeout
 from .attempts import AttemptRecords, AttemptsFile, Job
 from .codec import Codec, check_codec, check_not_a_class
 from .jobs import DONE, JOB, MOST_EXTRA_BYTES, FailedJob, count_jobs, find_failed, pack, read_jobs
@@ -67,7 +71,7 @@ class _User:
     may_have_job = False
 
 
-class Queue(Generic[V]):
+class Queue(Uncopyable, Generic[V]):
     """
     A queue of jobs on disk::
 
@@ -102,11 +106,16 @@ class Queue(Generic[V]):
         codec: None = None,
         *,
         attempts: int = ...,
-        retry_delay_s: float = ...,
+        retry_delay_s: Duration = ...,
     ) -> None: ...
     @overload
     def __init__(
-        self, path: str | os.PathLike[str] | Store, codec: Codec[V], *, attempts: int = ..., retry_delay_s: float = ...
+        self,
+        path: str | os.PathLike[str] | Store,
+        codec: Codec[V],
+        *,
+        attempts: int = ...,
+        retry_delay_s: Duration = ...,
     ) -> None: ...
     def __init__(
         self,
@@ -114,13 +123,11 @@ class Queue(Generic[V]):
         codec: Codec[Any] | None = None,
         *,
         attempts: int = 10,
-        retry_delay_s: float = 1.0,
+        retry_delay_s: Duration = 1.0,
     ) -> None:
         check_codec(codec)
-        if attempts < 1:
-            raise ValueError(f"attempts must be at least 1, not {attempts}")
-        if retry_delay_s < 0:
-            raise ValueError(f"retry_delay_s must be 0 or greater, not {retry_delay_s}")
+        attempts = attempts if attempts == math.inf else integer("attempts", attempts, minimum=1)
+        retry_delay_s = seconds("retry_delay_s", retry_delay_s)
         place = locate(path)
         self._log: Log[bytes]
         self._open_attempts: Callable[[], AttemptsFile | AttemptRecords]
@@ -198,7 +205,7 @@ class Queue(Generic[V]):
         return data
 
     @contextmanager
-    def take(self, timeout_s: float | None = None) -> Iterator[V]:
+    def take(self, timeout_s: Duration | None = None) -> Iterator[V]:
         """
         Take the next job. It is done when the ``with`` block ends, and then never delivered again.
 
@@ -214,6 +221,7 @@ class Queue(Generic[V]):
             FencedError: Another process has opened the queue at the URL. At the end of the block, this means that the
                 job is delivered again there.
         """
+        timeout_s = timeout("timeout_s", timeout_s)
         with self._use() as user:
             taker = self._open_taker()
             user.may_have_job = True

@@ -18,7 +18,7 @@ from .._remote.storage import RemoteStorage, open_remote_storage
 from .._remote.store import Store
 from .._storage.file_storage import DEFAULT_RETENTION, FileStorage, open_file_storage
 from .._storage.protocol import Recovered, Retention
-from .urls import locate, open_store
+from .urls import locate, open_store, resolve
 
 
 @overload
@@ -93,11 +93,11 @@ def open_storage(
 
 def exists(path: str | os.PathLike[str] | Store, *, fs: FileSystem = OPERATING_SYSTEM) -> bool:
     """Return whether there is a log in a directory, at a URL, or in a store of ``wal.stores``."""
-    place = locate(path)
+    place = resolve(path)
     if isinstance(place, Path):
         return directory.exists(place, fs=fs)
     try:
-        return LogObjects(place).find(1) is not None  # the first object is never deleted
+        return LogObjects(place).exists()
     finally:
         place.close()
 
@@ -110,4 +110,4 @@ def open_reader(path: str | Store, *, registry: RecordRegistry[NewEntryT] | None
         path: A URL, or a store of ``wal.stores``.
         registry: The record classes.
     """
-    return RemoteReader(open_store(path) if isinstance(path, str) else path, registry=registry)
+    return RemoteReader(open_store(path, "path"), registry=registry)

@@ -1,85 +1,71 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Where URLs meet engines."""
+"""Select a local directory or a store from a location. A store's client library is imported on first use."""
 
 from __future__ import annotations
 
 import os
 from pathlib import Path
-from urllib.parse import parse_qsl, quote, unquote, urlencode, urlsplit
+from urllib.parse import quote, urlencode
 
-from .._disk.files import real_path
+from .._locations import URL, check_not_a_store, local_path, parse_url
+from .._locations import is_url as is_url
 from .._remote.store import Store
 
-BUCKETS = ("s3", "gs", "az")
-SCHEMES = (*BUCKETS, "etcd", "postgresql", "file")
+
+def resolve(location: str | os.PathLike[str] | Store, argument: str = "path") -> Path | Store:
+    """Return the directory or the store that a location names, whatever it contains."""
+    if isinstance(location, (str, os.PathLike)):
+        return open_store(location, argument) if is_url(location) else local_path(location, argument)
+    if not hasattr(location, "series"):
+        kind = type(location).__name__
+        raise TypeError(f"{argument} must be a directory, a URL, or a store from wal.stores, not {kind}")
+    return location
 
 
-def is_url(path: object) -> bool:
-    """Return whether this is a URL, and not a local path."""
-    return isinstance(path, str) and "://" in path
+def locate(location: str | os.PathLike[str] | Store, argument: str = "path") -> Path | Store:
+    """Resolve the location of a log that is about to be opened. Refuse the plain path of a ``file://`` store."""
+    resolved = resolve(location, argument)
+    if isinstance(resolved, Path):
+        check_not_a_store(resolved)
+    return resolved
 
 
-def locate(path: str | os.PathLike[str] | Store) -> Path | Store:
+def open_store(location: str | os.PathLike[str] | Store, argument: str = "store") -> Store:
     """
-    Return the directory of a log, or its store if this is one, or a URL.
+    Return the store at a URL, or ``location`` itself if it is a store.
 
     Raises:
-        TypeError: It is nothing of that.
+        ValueError: It is a local path or an invalid URL.
+        ModuleNotFoundError: The store's client library is not installed.
     """
-    if isinstance(path, str) and is_url(path):
-        return open_store(path)
-    if isinstance(path, (str, os.PathLike)):
-        return real_path(path)
-    if not hasattr(path, "series"):
-        raise TypeError(f"a log needs a directory, a URL, or a store of wal.stores, not {path!r:.80}")
-    return path
-
-
-def open_store(url: str) -> Store:
-    """
-    Return the store at a URL.
-
-    Raises:
-        ValueError: The URL contains a password, or it is not complete. The message does not repeat it.
-        ModuleNotFoundError: The extra for this kind of store is not installed.
-    """
-    if not is_url(url):
+    if isinstance(location, str) and is_url(location):
+        return _new_store(parse_url(location, argument))
+    if isinstance(location, (str, os.PathLike)):
         raise ValueError(
-            f"{url} is not a URL. A store in this directory has the URL file://{os.path.abspath(url)}. To read a local"
-            " log, use WALReader"
+            f"invalid {argument}: {location} is not a URL. For a store in that directory, write"
+            f" {local_path(location, argument).as_uri()}. To read a local log, use WALReader"
         )
-    if "#" in url:
-        raise ValueError("a URL of a log must not contain #; in a name, write %23")
-    scheme, netloc, path, query, _ = urlsplit(url)
-    user, _, hosts = netloc.rpartition("@")
-    options = dict(parse_qsl(query, keep_blank_values=True))
-    if ":" in user or any("password" in name.lower() for name in options):
-        raise ValueError("a URL must not contain a password, since URLs end up in logs; pass a store of wal.stores")
-    name = unquote(path).strip("/")
-    if scheme == "postgresql":
-        from .._remote.postgres import PostgresStore
+    if not hasattr(location, "series"):
+        raise TypeError(f"{argument} must be a URL or a store from wal.stores, not {type(location).__name__}")
+    return location
 
-        log = options.pop("log", "")
-        if not log:
-            raise ValueError("the URL must name the log: postgresql://HOST/DATABASE?log=NAME")
-        return PostgresStore(f"{scheme}://{netloc}{path}?{urlencode(options, quote_via=quote)}", log)
-    if user or "?" in url:
-        reason = "can have neither a user nor options; pass a store of wal.stores. In a name, write %3F for ?"
-        raise ValueError(f"a URL with {scheme}:// {reason}")
-    if scheme == "file":
-        from .._remote.directory import DirectoryStore
 
-        if hosts:
-            raise ValueError(f"a URL of a directory has three slashes: file:///{hosts}{path}")
-        return DirectoryStore(unquote(path))
-    if scheme in SCHEMES and not (hosts and name):
-        raise ValueError(f"{url} must name the log: {scheme}://{hosts or 'PLACE'}/NAME")
-    if scheme == "etcd":
-        from .._remote.etcd import EtcdStore
+def _new_store(url: URL) -> Store:
+    address = f"{url.scheme}://{url.authority}{url.path}"
+    match url.scheme:
+        case "file":
+            from .._remote.directory import DirectoryStore
 
-        return EtcdStore(hosts.split(","), name)
-    if scheme in BUCKETS:
-        from .._remote.objects import ObjectStore
+            return DirectoryStore(url.name)
+        case "etcd":
+            from .._remote.etcd import EtcdStore
 
-        return ObjectStore(url)
-    raise ValueError(f"{scheme}:// is unknown; these are known: {', '.join(SCHEMES)}")
+            return EtcdStore([host.strip() for host in url.authority.split(",")], url.name)
+        case "postgresql":
+            from .._remote.postgres import PostgresStore
+
+            return PostgresStore(f"{address}?{urlencode(url.options, quote_via=quote)}", url.name)
+        case _:
+            from .._remote.objects import ObjectStore
+
+            return ObjectStore(address)

@@ -22,6 +22,7 @@ from .._disk.files import (
     sync_directory,
 )
 from .._errors import CorruptionError, RecordTypeError, WALExistsError, WALLockedError
+from .._locations import check_not_a_store
 from .._segment.format import Payload, RecordType
 from .._segment.writer import SegmentWriter, encode, rewrite_unsynced
 from .batch import MAKERS
@@ -103,6 +104,7 @@ def create_log(
         raise RecordTypeError(f"{nothing!r:.80} is not the marker of a snapshot that covers nothing")
     marker = marshaller.marshal_snapshot(nothing)
     fs = settings.fs
+    check_not_a_store(path)
     made = make_directories(fs, path)
     try:
         directory = LogDirectory(fs, path)

@@ -15,14 +15,32 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from .._disk.files import CREATE, OPERATING_SYSTEM, File, make_directories, real_path, sync_directory
+from .._deprecation import LegacyFormatError
+from .._disk.files import CREATE, OPERATING_SYSTEM, READ, File, make_directories, sync_directory
+from .._disk.names import to_file_name
+from .._disk.system import rename_exclusive
 from .._errors import StoreRefusedError, StoreUnavailableError
-from .store import Series, Store
+from .._locations import check_not_a_local_log, local_path
+from .._times import Duration, seconds
+from .store import ProbedSeries, Store
 
 DIGITS = 20
 
 
-_REFUSALS = {errno.EACCES, errno.EPERM, errno.EROFS, errno.ENOTDIR}
+_REFUSALS = {
+    errno.EACCES,
+    errno.EPERM,
+    errno.EROFS,
+    errno.ENOTDIR,
+    errno.EISDIR,
+    errno.ELOOP,
+    errno.ENAMETOOLONG,
+    errno.EINVAL,
+    errno.ENOSPC,
+    errno.EDQUOT,
+    errno.EOPNOTSUPP,
+    errno.ENOSYS,
+}
 
 
 @contextmanager
@@ -35,19 +53,23 @@ def _translated_errors(path: Path) -> Iterator[None]:
         raise kind(f"{path}: {error.strerror}") from error
 
 
-class DirectorySeries(Series):
+class DirectorySeries(ProbedSeries):
     """The objects of one kind: files whose names are numbers."""
 
     max_bytes = 16 << 20
 
-    def __init__(self, path: Path, poll_s: float) -> None:
-        self._path = path
+    def __init__(self, root: Path, name: str, poll_s: float) -> None:
+        self._root = root
+        self._path = root / name
+        self._deletes_until_sweep = 0
         self.poll_s = poll_s
 
     def _file(self, number: int) -> Path:
         return self._path / f"{number:0{DIGITS}}"
 
     def create(self, number: int, data: bytes, after: bytes = b"") -> bool:
+        if number == 1:
+            check_not_a_local_log(self._root)
         target = self._file(number)
         temporary = target.with_name(f"{target.name}.{secrets.token_hex(8)}.tmp")
         try:
@@ -58,59 +80,96 @@ class DirectorySeries(Series):
                     OPERATING_SYSTEM.fsync(file.fd)
             except OSError as error:
                 raise StoreRefusedError(f"{target}: {error.strerror}") from error
-            if not after or self._begins_with(number - 1, after):
-                with _translated_errors(target), suppress(FileExistsError):
-                    os.link(temporary, target)
-            # A server may have linked it although its answer was lost. Then the file has two names.
-            with _translated_errors(target):  # it is gone if the owner of the log has just trimmed what has this number
-                created = os.stat(temporary).st_nlink == 2
+            created = (not after or self.has(number - 1, after)) and self._publish(temporary, number)
         finally:
-            with suppress(FileNotFoundError):
-                os.unlink(temporary)
+            with suppress(OSError):  # a later sweep removes it
+                OPERATING_SYSTEM.unlink(temporary)
         sync_directory(OPERATING_SYSTEM, self._path)  # also for another's object: it may have died before its sync
         return created
 
-    def _begins_with(self, number: int, start: bytes) -> bool:
-        try:
-            with self._file(number).open("rb") as file:
-                return file.read(len(start)) == start
-        except FileNotFoundError:
-            return False
+    def _publish(self, temporary: Path, number: int) -> bool:
+        with _translated_errors(self._file(number)):
+            try:
+                rename_exclusive(temporary, self._file(number))
+            except OSError as error:
+                # The link may have succeeded before the error. The caller compares the object with its own.
+                if isinstance(error, FileExistsError) or self.has(number):
+                    return False
+                raise
+        return True
+
+    def has(self, number: int, prefix: bytes = b"") -> bool:
+        with _translated_errors(self._path), suppress(FileNotFoundError), self._open(number) as file:
+            return file.read(0, len(prefix)) == prefix
+        return False
 
     def read(self, number: int) -> bytes | None:
-        with _translated_errors(self._path), suppress(FileNotFoundError):
-            return self._file(number).read_bytes()
+        with _translated_errors(self._path), suppress(FileNotFoundError), self._open(number) as file:
+            return file.read(0, file.size())
         return None
 
+    def _open(self, number: int) -> File:
+        return File(OPERATING_SYSTEM, self._file(number), READ)
+
     def numbers(self, start: int = 1) -> Iterator[int]:
-        names = []
+        names: set[str] = set()
         with _translated_errors(self._path), suppress(FileNotFoundError):  # only `create` creates the directory
-            names = os.listdir(self._path)
+            modified = os.stat(self._path).st_mtime_ns
+            names.update(os.listdir(self._path))
+            # Directories are unordered, so one pass can miss both a deleted object and the successor that replaced it.
+            if os.stat(self._path).st_mtime_ns != modified:
+                names.update(os.listdir(self._path))
         numbers = (int(name) for name in names if len(name) == DIGITS and name.isdecimal())
         return iter(sorted(number for number in numbers if number >= start))
 
+    def check_vacant(self) -> None:
+        """Raise if the store holds a log in another format."""
+        check_not_a_local_log(self._root)
+        with _translated_errors(self._root):
+            is_archive = any(self._root.glob(f"manifest/{'[0-9]' * DIGITS}.json"))
+        if is_archive:
+            raise LegacyFormatError(str(self._root))
+
     def delete(self, numbers: Sequence[int]) -> None:
         with _translated_errors(self._path):
-            paths = [self._file(number) for number in numbers]
-            if paths:  # also what writers have left that were killed
-                paths += [path for path in self._path.glob("*.tmp") if path.name < self._file(max(numbers) + 1).name]
-            for path in paths:
-                path.unlink(missing_ok=True)
+            for number in sorted(numbers):
+                with suppress(FileNotFoundError):
+                    OPERATING_SYSTEM.unlink(self._file(number))
+            self._deletes_until_sweep -= len(numbers)
+            if numbers and self._deletes_until_sweep < 0:
+                with suppress(FileNotFoundError):
+                    self._sweep(max(numbers))
+
+    def _sweep(self, last: int) -> None:
+        """Remove the temporary files that killed writers left for objects up to ``last``."""
+        names = os.listdir(self._path)
+        for name in names:
+            if name.endswith(".tmp") and name < self._file(last + 1).name:
+                OPERATING_SYSTEM.unlink(self._path / name)
+        self._deletes_until_sweep = len(names)  # amortizes the listing
 
 
 class DirectoryStore(Store):
     """
-    A store in a directory.
+    A store in a directory, typically on a network file system. It needs hard links, but no locks.
+
+    The format differs from that of a local log, so the directory cannot be opened by its plain path.
 
     Args:
-        path: The directory. It is created if it does not exist.
-        poll_s: How often followers look for new objects, in seconds.
+        path: The directory. The first write creates it.
+        poll_s: How often followers poll for new objects.
     """
 
-    def __init__(self, path: str | os.PathLike[str], *, poll_s: float = 0.05) -> None:
-        self.name = str(real_path(path))
+    def __init__(self, path: str | os.PathLike[str], *, poll_s: Duration = 0.05) -> None:
+        self.name = str(local_path(path))
         self.timeout_s = 30.0
-        self._poll_s = poll_s
+        self._poll_s = seconds("poll_s", poll_s)
 
     def series(self, name: str) -> DirectorySeries:
-        return DirectorySeries(Path(self.name, name), self._poll_s)
+        parent, _, consumer = name.partition("/")
+        if parent == "consumers":
+            path, existing = Path(self.name, parent), []
+            with _translated_errors(path), suppress(FileNotFoundError):
+                existing = os.listdir(path)
+            name = f"{parent}/{to_file_name(consumer, existing)}"
+        return DirectorySeries(Path(self.name), name, self._poll_s)

@@ -17,8 +17,10 @@ from functools import partial
 from importlib import import_module
 from typing import Any
 
+from .._deprecation import LegacyFormatError
 from .._errors import StoreRefusedError, StoreUnavailableError
 from .._segment.protobuf import read_varint, varint
+from .._times import Duration, seconds
 from .store import Connections, Series, Store, check_process
 
 grpc: Any = None
@@ -56,6 +58,7 @@ _REFUSALS = {
     "UNIMPLEMENTED",
 }
 _OLD_TOKEN = ("invalid auth token", "revision of auth store is old", "user name is empty")
+_NO_SPACE = "database space exceeded"
 
 
 # ------------------------------------------------------------------------------------------------ messages
@@ -97,6 +100,7 @@ class EtcdSeries(Series):
     def __init__(self, store: EtcdStore, prefix: str, max_bytes: int) -> None:
         self.max_bytes = max_bytes
         self._call = store.call
+        self._name = store.name
         self.poll_s = store.poll_s
         self._prefix = prefix.encode() + b"/"
 
@@ -108,8 +112,13 @@ class EtcdSeries(Series):
         conditions = [message(_2=1, _3=key, _5=0)]  # it does not exist: its revision of creation is 0
         if after:  # the value before is greater than these bytes, and less than these and the greatest byte
             conditions += [message(_1=1, _2=3, _3=before, _7=after), message(_1=2, _2=3, _3=before, _7=after + b"\xff")]
-        answer = self._call(_TXN, message(_1=conditions, _2=message(_2=message(_1=key, _2=data))))
-        return 2 in answer
+        try:
+            return 2 in self._call(_TXN, message(_1=conditions, _2=message(_2=message(_1=key, _2=data))))
+        except StoreRefusedError as refusal:
+            # etcd applies the write that exceeds its quota, and still reports an error.
+            if _NO_SPACE in refusal.reason and self.read(number) is not None:
+                return False
+            raise
 
     def read(self, number: int) -> bytes | None:
         found = self._call(_RANGE, message(_1=self._key(number))).get(2)
@@ -136,6 +145,12 @@ class EtcdSeries(Series):
             key += b"\0"
             more = 3 in answer
 
+    def check_vacant(self) -> None:
+        """Raise if the store holds a log in another format."""
+        root = self._prefix.removesuffix(b"log/")
+        if any(2 in self._call(_RANGE, message(_1=root + key)) for key in (b"format", b"tail")):
+            raise LegacyFormatError(self._name)
+
     def delete(self, numbers: Sequence[int]) -> None:
         for first in range(0, len(numbers), MOST_DELETES):
             some = numbers[first : first + MOST_DELETES]
@@ -147,18 +162,17 @@ class EtcdStore(Store):
     A store on an etcd cluster.
 
     Args:
-        endpoints: The addresses of members, such as ``10.0.0.1:2379``. If one does not answer, the next one is asked.
-        name: A name for the log, which its keys begin with.
-        ca: The certificates, as PEM, that the members' ones must be signed with. With any of ``ca`` and
-            ``certificate``, connections use TLS.
-        certificate: The certificate of this client, as PEM.
-        key: Its private key, as PEM.
-        user: The user's name, if the cluster has authentication enabled.
+        endpoints: Member addresses, such as ``10.0.0.1:2379``. Unreachable members and learners are skipped.
+        name: The name of the log, used as the prefix of its keys.
+        ca: The PEM certificates that verify the members. Passing ``ca`` or ``certificate`` enables TLS.
+        certificate: The client's PEM certificate.
+        key: The client's PEM private key.
+        user: The user name. It may be set before authentication is enabled. Expired tokens are renewed.
         password: The user's password.
         max_request_bytes: The members' ``--max-request-bytes``.
-        request_timeout_s: Repeat a request if it was not answered after this time.
-        timeout_s: Give up if it was not answered after this time.
-        poll_s: How often followers look for new objects, in seconds.
+        request_timeout_s: The timeout of a single attempt.
+        timeout_s: How long to retry a failing request.
+        poll_s: How often followers poll for new objects.
     """
 
     def __init__(
@@ -172,17 +186,19 @@ class EtcdStore(Store):
         user: str | None = None,
         password: str | None = None,
         max_request_bytes: int = MAX_REQUEST_BYTES,
-        request_timeout_s: float = 3.0,
-        timeout_s: float = 30.0,
-        poll_s: float = 0.05,
+        request_timeout_s: Duration = 3.0,
+        timeout_s: Duration = 30.0,
+        poll_s: Duration = 0.05,
     ) -> None:
         if grpc is None:
-            raise ModuleNotFoundError("grpcio is missing: pip install 'wal[etcd]'", name="grpc")
-        if isinstance(endpoints, str) or not endpoints or not name:
-            raise ValueError(f"endpoints and a name are needed, not {endpoints!r} and {name!r}")
+            raise ModuleNotFoundError("etcd needs grpcio: pip install grpcio", name="grpc")
+        if isinstance(endpoints, str) or not endpoints:
+            raise ValueError(f"endpoints must be a non-empty list of HOST:PORT strings, not {endpoints!r}")
+        if not name:
+            raise ValueError("name must not be empty")
         self.name = f"etcd://{','.join(sorted(endpoints))}/{name}"
-        self.timeout_s = timeout_s
-        self.poll_s = poll_s
+        self.timeout_s = seconds("timeout_s", timeout_s)
+        self.poll_s = seconds("poll_s", poll_s)
         self._prefix = name
         self._endpoints = endpoints
         self._tls = (
@@ -190,10 +206,10 @@ class EtcdStore(Store):
         )
         self._login = None if user is None else message(_1=user.encode(), _2=(password or "").encode())
         self._max_bytes = max_request_bytes - 1024 - 2 * len(name.encode())
-        self._request_timeout_s = request_timeout_s
+        self._request_timeout_s = seconds("request_timeout_s", request_timeout_s, positive=True)
         self._connections = [Connections(partial(self._connect, endpoint)) for endpoint in endpoints]
         self._member = 0
-        self._token = ""
+        self._token: str | None = None  # None: not logged in. Empty: the cluster needs no token
 
     def series(self, name: str) -> EtcdSeries:
         return EtcdSeries(self, f"{self._prefix}/{name}", self._max_bytes)
@@ -204,9 +220,7 @@ class EtcdStore(Store):
         member = self._member
         try:
             with self._connections[member].use() as channel:
-                if self._login and not self._token:
-                    self._token = parse(self._send(channel, _AUTHENTICATE, self._login))[2][0].decode()
-                return parse(self._send(channel, method, request))
+                return parse(self._send_authenticated(channel, method, request))
         except grpc.RpcError as error:
             raise self._translate(error, member) from error
 
@@ -215,22 +229,40 @@ class EtcdStore(Store):
             return grpc.insecure_channel(endpoint, options=_CHANNEL_OPTIONS)
         return grpc.secure_channel(endpoint, self._tls, options=_CHANNEL_OPTIONS)
 
-    def _send(self, channel: Any, method: str, request: bytes) -> bytes:
-        # A member without a leader must say so at once, instead of waiting for one.
-        metadata = [("hasleader", "true"), *([("token", self._token)] if self._token else [])]
+    def _send_authenticated(self, channel: Any, method: str, request: bytes) -> bytes:
+        if self._login is None:
+            return self._send(channel, method, request)
+        if (token := self._token) is not None:
+            try:
+                return self._send(channel, method, request, token)
+            except grpc.RpcError as error:
+                if not _is_old_token(error):  # otherwise the request had no effect, and can be resent
+                    raise
+        token = self._token = self._authenticate(channel, self._login)
+        return self._send(channel, method, request, token)
+
+    def _authenticate(self, channel: Any, login: bytes) -> str:
+        try:
+            token: bytes = parse(self._send(channel, _AUTHENTICATE, login))[2][0]
+        except grpc.RpcError as error:
+            if "authentication is not enabled" in (error.details() or ""):
+                return ""
+            raise
+        return token.decode()
+
+    def _send(self, channel: Any, method: str, request: bytes, token: str = "") -> bytes:
+        # A member without a leader must fail at once instead of waiting for one.
+        metadata = [("hasleader", "true"), *([("token", token)] if token else [])]
         answer: bytes = channel.unary_unary(method)(request, timeout=self._request_timeout_s, metadata=metadata)
         return answer
 
     def _translate(self, error: Any, member: int) -> StoreUnavailableError | StoreRefusedError:
         code, details = error.code().name, error.details() or ""
-        reason = f"{self.name}: {self._endpoints[member]} says {code}: {details}"
-        if self._token and any(words in details for words in _OLD_TOKEN):
-            self._token = ""
-            return StoreUnavailableError(reason)  # the next attempt gets a new one
-        if "database space exceeded" in details:
-            # etcd may have kept what has filled the database.
-            return StoreUnavailableError(f"{reason}. Compact and defragment it, and disarm its alarm")
-        if code in _REFUSALS:
+        reason = f"{self.name}: {self._endpoints[member]} returned {code}: {details}"
+        if _NO_SPACE in details:
+            return StoreRefusedError(f"{reason}. Compact and defragment the database, then disarm the alarm")
+        is_transient = "not supported for learner" in details or (self._login and _is_old_token(error))
+        if (code in _REFUSALS and not is_transient) or "message larger than max" in details:
             return StoreRefusedError(reason)
         if self._member == member:
             self._member = (member + 1) % len(self._endpoints)
@@ -239,3 +271,7 @@ class EtcdStore(Store):
     def close(self) -> None:
         for connections in self._connections:
             connections.close()
+
+
+def _is_old_token(error: Any) -> bool:
+    return any(words in (error.details() or "") for words in _OLD_TOKEN)

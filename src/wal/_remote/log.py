@@ -43,12 +43,14 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
+from .._deprecation import LegacyFormatError
 from .._errors import (
     CorruptionError,
     FencedError,
     StoreRefusedError,
     StoreUnavailableError,
     WALError,
+    WALExistsError,
     WALFailedError,
     WALNotFoundError,
 )
@@ -165,9 +167,21 @@ class LogObjects:
             numbers = self.requests.numbers(last or 1)
             if last and not numbers:
                 raise CorruptionError(self.path / str(last), 0, WENT_BACK)
+            if not numbers:
+                self.requests.check_vacant()
             found = self.find(numbers[-1]) if numbers else None
             if found or not numbers:  # otherwise it was trimmed just now
                 return claims, found
+
+    def exists(self) -> bool:
+        """Return whether the store has a log, including one that must be imported first."""
+        if self.find(1):  # the first object is never deleted
+            return True
+        try:
+            self.requests.check_vacant()
+        except (StoreRefusedError, WALExistsError) as error:  # a missing bucket has no log either
+            return isinstance(error, LegacyFormatError)
+        return False
 
     def read_claim(self, number: int) -> LogObject:
         """Return a claim. If it is damaged, or was deleted just now, it says nothing."""
@@ -209,9 +223,9 @@ class LogObjects:
         """Yield the objects from a number on. Every one must exist."""
         expected = start
         for number, data in self.requests.objects(start):
-            if number != expected:
-                raise self.missing(expected)
-            expected += 1
+            # A listing may skip objects that are created while it runs. Only a read proves that one is missing.
+            yield from map(self.read, range(expected, number))
+            expected = number + 1
             yield LogObject.decode(self.path, number, data)
 
 

@@ -12,15 +12,18 @@ happens at most once a second.
 from __future__ import annotations
 
 import os
+import re
 import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from importlib import import_module
 from itertools import islice
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
-from .._errors import StoreRefusedError, StoreUnavailableError
+from .._deprecation import LegacyFormatError
+from .._errors import StoreRefusedError, StoreUnavailableError, WALError
+from .._times import Duration, seconds
 from .store import Series, Store, check_process
 
 obstore: Any = None
@@ -38,26 +41,67 @@ LOOK_S = 1.0
 
 _T = TypeVar("_T")
 
-_CONFLICT = "ConditionalRequestConflict"
-"""S3 answers so if the same object is created or deleted at the same time. Then it may not exist."""
-
-_REFUSALS = {
+_REFUSAL_CLASSES = {
     "PermissionDeniedError",
     "UnauthenticatedError",
     "NotSupportedError",
     "InvalidPathError",
+    "UnknownConfigurationKeyError",
     "FileNotFoundError",
 }
+_REFUSAL_STATUSES = {*range(300, 500), 501, 507} - {408, 409, 423, 425, 429, 499}
+
+# Error codes that contradict their HTTP status.
+_TRANSIENT_CODES = {"RequestTimeout", "IncompleteBody", "BadDigest", "SlowDown", "Throttling"}
+_REFUSAL_CODES = {
+    "BlobArchived",
+    "BlobImmutableDueToLegalHold",
+    "BlobImmutableDueToPolicy",
+    "ContainerBeingDeleted",
+    "ContainerDisabled",
+    "InvalidBucketState",
+    "PublicAccessNotPermitted",
+}
+
+
+class _Failure(NamedTuple):
+    """A failed request. obstore exposes the response only as text, and its error class depends on the operation."""
+
+    status: int  # 0 without a response
+    code: str
+    reason: str
+
+    @classmethod
+    def of(cls, error: Exception) -> _Failure:
+        text = " ".join(str(error).partition("\n\nDebug source:")[0].split())
+        response = re.search(r"status code: (([0-9]{3})[^:]*):?(.*)", text)
+        if not response:
+            return cls(301 if "redirect without LOCATION" in text else 0, "", _without_secrets(text))
+        # The other elements of the body can echo the request, including its session token.
+        fields = dict(re.findall(r"<(Code|Message)>(.*?)</\1>", response[3]))
+        details = ": ".join(fields.values()) or response[3].strip()[:500]
+        return cls(int(response[2]), fields.get("Code", ""), f"{response[1]}: {details}".rstrip(": "))
+
+    @property
+    def is_permanent(self) -> bool:
+        return self.code in _REFUSAL_CODES or (self.status in _REFUSAL_STATUSES and self.code not in _TRANSIENT_CODES)
+
+
+def _without_secrets(text: str) -> str:
+    """Remove credentials and query strings from the URLs in a text."""
+    return re.sub(r"(?<=://)[^/\s]*:[^/\s]*@|\?\S+", "", text)
 
 
 @contextmanager
 def _translated_errors(name: str) -> Iterator[None]:
     try:
         yield
+    except WALError:
+        raise
     except (obstore.exceptions.BaseError, OSError) as error:
-        reason = f"{name}: {str(error).partition(chr(10))[0]}"  # the rest is for developers of obstore
-        is_refusal = type(error).__name__ in _REFUSALS or "NoSuchBucket" in str(error)
-        raise (StoreRefusedError if is_refusal else StoreUnavailableError)(reason) from error
+        failure = _Failure.of(error)
+        is_refusal = failure.is_permanent or (not failure.status and type(error).__name__ in _REFUSAL_CLASSES)
+        raise (StoreRefusedError if is_refusal else StoreUnavailableError)(f"{name}: {failure.reason}") from error
 
 
 @contextmanager
@@ -99,8 +143,10 @@ class ObjectSeries(Series):
             try:
                 obstore.put(self._bucket, self._path(number), data, mode="create", use_multipart=False)
             except obstore.exceptions.AlreadyExistsError as error:
-                if _CONFLICT in str(error):
-                    raise StoreUnavailableError(f"{self._name}: {_CONFLICT}") from error
+                # obstore raises this for every 409, but most of them report a transient conflict.
+                failure = _Failure.of(error)
+                if failure.status == 409 and failure.code != "BlobAlreadyExists" and self.read(number) is None:
+                    raise
                 return False
             return True
 
@@ -112,12 +158,13 @@ class ObjectSeries(Series):
                 return None
 
     def numbers(self, start: int = 1) -> Iterator[int]:
+        numbers: list[int] = []
         with _request(self._name):
-            pages = obstore.list(self._bucket, self._prefix, offset=self._path(start - 1))
-            paths = [found["path"] for page in pages for found in page]
-        # A log whose name begins with ours may have objects with longer paths.
-        names = (path.removeprefix(f"{self._prefix}/") for path in paths)
-        return iter(sorted(int(name) for name in names if name.isdecimal() and int(name) >= start))
+            for page in obstore.list(self._bucket, self._prefix, offset=self._path(start - 1)):
+                # A log whose name begins with ours may have objects with longer paths.
+                names = (found["path"].removeprefix(f"{self._prefix}/") for found in page)
+                numbers += (int(name) for name in names if name.isdecimal() and int(name) >= start)
+        return iter(sorted(numbers))
 
     def objects(self, start: int) -> Iterator[tuple[int, bytes]]:
         numbers, count = self.numbers(start), FEW
@@ -130,6 +177,13 @@ class ObjectSeries(Series):
                         yield number, data
                 count = min(2 * count, REQUESTS) if size < MUCH_BYTES else FEW
 
+    def check_vacant(self) -> None:
+        """Raise if the store holds a log in another format."""
+        with _request(self._name):
+            paths = (found["path"] for page in obstore.list(self._bucket, "manifest") for found in page)
+            if any(re.fullmatch(r"manifest/[0-9]{20}\.json", path) for path in paths):
+                raise LegacyFormatError(self._name)
+
     def delete(self, numbers: Sequence[int]) -> None:
         with ThreadPoolExecutor(REQUESTS, "wal-delete") as pool:
             list(_map(pool, self._delete, numbers))
@@ -141,34 +195,63 @@ class ObjectSeries(Series):
 
 class ObjectStore(Store):
     """
-    A store in a bucket.
+    A store in a bucket of S3, Google Cloud Storage or Azure Blob Storage. It needs conditional writes.
 
     Args:
         url: The bucket and a prefix, such as ``s3://bucket/orders``.
-        request_timeout_s: Repeat a request if it was not answered after this time.
-        timeout_s: Give up if it was not answered after this time.
-        poll_s: How often followers look for new objects, in seconds. Each look costs a request.
-        options: Passed to ``obstore.store.from_url``: ``config``, ``credential_provider``, ``client_options``, and so
-            on. By default, credentials come from the environment, as with the provider's own tools.
+        request_timeout_s: The timeout of a single attempt.
+        timeout_s: How long to retry a failing request.
+        poll_s: How often followers poll for new objects. Each poll is one request.
+        options: Passed to ``obstore.store.from_url``, such as ``config``, ``credential_provider`` and
+            ``client_options``. By default, credentials come from environment variables or the machine's role.
     """
 
     def __init__(
-        self, url: str, *, request_timeout_s: float = 10.0, timeout_s: float = 60.0, poll_s: float = 1.0, **options: Any
+        self,
+        url: str,
+        *,
+        request_timeout_s: Duration = 10.0,
+        timeout_s: Duration = 60.0,
+        poll_s: Duration = 1.0,
+        **options: Any,
     ) -> None:
         if obstore is None:
-            raise ModuleNotFoundError("obstore is missing: pip install 'wal[s3]'", name="obstore")
-        self.name = url.rstrip("/")
-        self.timeout_s = timeout_s
-        self._poll_s = poll_s
+            raise ModuleNotFoundError("object storage needs obstore: pip install obstore", name="obstore")
+        self.name = _without_secrets(url).rstrip("/")
+        self.timeout_s = seconds("timeout_s", timeout_s)
+        self._poll_s = seconds("poll_s", poll_s)
         # An endpoint with http:// works as with the provider's own tools. All others have https:// anyway.
+        request_timeout_s = seconds("request_timeout_s", request_timeout_s, positive=True)
         defaults = {"timeout": f"{request_timeout_s}s", "allow_http": True}
         client_options = {**defaults, **options.pop("client_options", {})}
         # Requests are repeated in one place, which must know of each one that was not answered.
         options["retry_config"] = {"max_retries": 0}
-        with _translated_errors(url):
+        with _translated_errors(self.name):
             self._bucket: Any = obstore.store.from_url(url, client_options=client_options, **options)
         endpoint = getattr(self._bucket, "config", {}).get("endpoint") or os.environ.get("AWS_ENDPOINT_URL", "")
-        self.place = f"{self.name} {endpoint}".strip()
+        self._former_place = f"{url.rstrip('/')} {endpoint}".strip()
+        self.place = " ".join([self.name, *filter(None, _host_and_account(self._bucket))])
 
     def series(self, name: str) -> ObjectSeries:
         return ObjectSeries(self._bucket, self.name, name, self._poll_s)
+
+
+def _host_and_account(bucket: Any) -> list[str]:
+    """Return the settings that scope the name of a bucket. ``bucket.config`` omits those from the environment."""
+
+    def setting(key: str, *variables: str) -> str:
+        values = [bucket.config.get(key), *map(os.environ.get, variables)]
+        return _without_secrets(next(filter(None, values), "")).rstrip("/")
+
+    match type(bucket).__name__:
+        case "S3Store":
+            return [setting("endpoint", "AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT")]
+        case "GCSStore":
+            return [setting("base_url", "GOOGLE_BASE_URL")]
+        case "AzureStore":
+            host = setting("endpoint", "AZURE_STORAGE_ENDPOINT", "AZURE_ENDPOINT")
+            if setting("use_emulator", "AZURE_STORAGE_USE_EMULATOR").lower() in ("1", "true", "on", "yes", "y"):
+                host = _without_secrets(os.environ.get("AZURITE_BLOB_STORAGE_URL", "emulator"))
+            return [host, setting("account_name", "AZURE_STORAGE_ACCOUNT_NAME")]
+        case _:
+            return []

@@ -2,13 +2,17 @@
 """
 A store in a PostgreSQL database: ``postgresql://db.example.org/app?log=orders``.
 
-An object is a row of the table ``wal_objects``. This relies on its primary key, and on ``synchronous_commit``, which is
-switched on for each connection. Only the primary server is asked, never a standby.
+An object is a row of the table ``wal_objects``, whose primary key makes it write-once. Only the primary is queried.
+
+Each request is a single statement, so a paused client holds no locks. Behind a pooler such as PgBouncer, each statement
+may run in a different session. Durability therefore never depends on session state.
 """
 
 from __future__ import annotations
 
 import math
+import os
+import re
 import time
 from collections.abc import Generator, Iterator, Sequence
 from contextlib import suppress
@@ -16,6 +20,7 @@ from importlib import import_module
 from typing import Any
 
 from .._errors import StoreRefusedError, StoreUnavailableError
+from .._times import Duration, seconds
 from .store import Connections, Series, Store
 
 psycopg: Any = None
@@ -31,7 +36,14 @@ lock.
 PAGE_BYTES = 8 << 20
 PAGE_ROWS = 1000
 
-_CREATE = """INSERT INTO wal_objects SELECT %(series)s, %(number)s, %(data)s::bytea
+_DURABLY = """(
+    SELECT set_config('synchronous_commit', 'on', true), set_config('client_min_messages', 'warning', true)
+) AS settings"""
+"""Overrides the role's settings for one transaction. A warning is the only sign of a cancelled wait for a standby."""
+
+_DELETE = f"DELETE FROM wal_objects USING {_DURABLY} WHERE series = %s AND number = ANY(%s) RETURNING 1"
+
+_CREATE = f"""INSERT INTO wal_objects SELECT %(series)s, %(number)s, %(data)s::bytea FROM {_DURABLY}
 WHERE %(after)s::bytea = '' OR EXISTS (
     SELECT FROM wal_objects
     WHERE series = %(series)s AND number = %(number)s - 1 AND substr(data, 1, %(length)s) = %(after)s
@@ -54,6 +66,28 @@ SELECT number, data FROM (
 ) AS page WHERE bytes_before < %s ORDER BY number
 """
 
+_SESSION = "SELECT pg_backend_pid(), current_setting('transaction_read_only')::bool AND NOT pg_is_in_recovery()"
+
+_REFUSED_STATES = ("28", "53100", "53400", "54", "55000")
+"""Operational errors that a retry does not fix: authorization, a full disk, limits, and an unusable table."""
+
+_REFUSED_LOGIN = re.compile(
+    r"authentication failed|no password supplied|pg_hba\.conf|does not exist|not permitted to log in"
+    r"|permission denied for|no such (database|user)|unsupported startup parameter|unrecognized configuration"
+    r"|certificate verify failed|does not match host name|does not support SSL|SSL required|invalid \S* ?value"
+)
+"""libpq reports no SQLSTATE for a failed connection."""
+
+_IDENTITY = {
+    "service": "PGSERVICE",
+    "host": "PGHOST",
+    "hostaddr": "PGHOSTADDR",
+    "port": "PGPORT",
+    "dbname": "PGDATABASE",
+    "user": "PGUSER",
+}
+"""The connection parameters that select a table, and the environment variables that supply their defaults."""
+
 
 if psycopg is not None:
 
@@ -61,6 +95,8 @@ if psycopg is not None:
         """psycopg waits for an answer without a limit. This connection has one, which a slow network does not reach."""
 
         silence_s = math.inf
+        is_read_only = False
+        """Whether the session is read-only by configuration, rather than because of a failover."""
         is_replicated = True
         """Whether the standbys have what was committed last, as far as the server was told to wait for them."""
 
@@ -115,41 +151,43 @@ class PostgresSeries(Series):
             start = rows[-1][0] + 1
 
     def delete(self, numbers: Sequence[int]) -> None:
-        query = "DELETE FROM wal_objects WHERE series = %s AND number = ANY(%s) RETURNING 1"
-        self._run(query, (self._name, list(numbers)))
+        self._run(_DELETE, (self._name, list(numbers)))
 
 
 class PostgresStore(Store):
     """
-    A store in a database. The table is created if it does not exist.
+    A store in a PostgreSQL database, reached directly or through PgBouncer. The first write creates the table.
 
     Args:
-        conninfo: How to connect, as libpq understands it: a URL, or ``"host=db dbname=app"``.
-        name: A name for the log. A table has room for many.
-        timeout_s: Give up if a request was not answered after this time, in which it is repeated at least every ten
-            seconds.
-        poll_s: How often followers look for new objects, in seconds.
+        conninfo: A libpq connection string: a URL, or ``"host=db dbname=app"``.
+        name: The name of the log. Many logs can share the table ``wal_objects``.
+        timeout_s: How long to retry a failing request. An attempt fails after at most ten seconds of silence.
+        poll_s: How often followers poll for new objects.
     """
 
-    def __init__(self, conninfo: str, name: str, *, timeout_s: float = 30.0, poll_s: float = 0.05) -> None:
+    def __init__(self, conninfo: str, name: str, *, timeout_s: Duration = 30.0, poll_s: Duration = 0.05) -> None:
         if psycopg is None:
-            raise ModuleNotFoundError("psycopg is missing: pip install 'wal[postgresql]'", name="psycopg")
+            raise ModuleNotFoundError('PostgreSQL needs psycopg: pip install "psycopg[binary]"', name="psycopg")
         try:
             parts = psycopg.conninfo.conninfo_to_dict(conninfo)
         except psycopg.ProgrammingError as error:
-            raise ValueError(f"this does not say how to connect to PostgreSQL: {error}") from None
+            has_secret = re.search(r"password|secret|://.*:.*@", conninfo)
+            reason = str(error).partition('"')[0] + "..." if has_secret else str(error).strip()
+            raise ValueError(f"conninfo is not a valid PostgreSQL connection string: {reason}") from None
         host, port = parts.get("host", "localhost"), f":{parts['port']}" if "port" in parts else ""
         self.name = f"postgresql://{host}{port}/{parts.get('dbname', '')}?log={name}"
         more = {key: value for key, value in parts.items() if key not in ("host", "port", "dbname", "user", "password")}
-        self.place = f"{self.name} {more or ''}".strip()
-        self.timeout_s = timeout_s
-        self.poll_s = poll_s
+        self._former_place = f"{self.name} {more or ''}".strip()
+        self.place = _identity(parts, name)
+        self.timeout_s = seconds("timeout_s", timeout_s)
+        self.poll_s = seconds("poll_s", poll_s)
         self._prefix = name
-        self._request_s = timeout_s / max(1, math.ceil(timeout_s / REQUEST_S))  # so that the last attempt ends in time
-        # Notice a server that is gone. A standby would refuse to write.
+        total_s = self.timeout_s if math.isfinite(self.timeout_s) else REQUEST_S
+        self._request_s = total_s / max(1, math.ceil(total_s / REQUEST_S))  # so that the last attempt ends in time
+        # Notice a server that is gone.
         defaults = {"keepalives_idle": 5, "keepalives_interval": 2, "keepalives_count": 3}
         defaults["connect_timeout"] = min(5, math.ceil(self._request_s))
-        self._options: dict[str, Any] = {**defaults, "target_session_attrs": "read-write", **parts}
+        self._options: dict[str, Any] = {**defaults, **parts}
         self._connections = Connections(self._connect)
 
     def series(self, name: str) -> PostgresSeries:
@@ -157,6 +195,7 @@ class PostgresStore(Store):
 
     def run(self, query: str, arguments: Any = ()) -> list[Any]:
         """Execute one statement, which is a transaction, and return its rows."""
+        connection = None
         try:
             with self._connections.use() as connection:
                 try:
@@ -164,21 +203,35 @@ class PostgresStore(Store):
                 except psycopg.errors.UndefinedTable:
                     if not query.startswith("INSERT"):
                         return []  # readers change nothing
-                    with suppress(psycopg.errors.UniqueViolation, psycopg.errors.DuplicateTable):
-                        connection.execute(_TABLE)  # unless another process was faster
+                    _create_table(connection)
                     return _execute(connection, query, arguments)
-        except (psycopg.OperationalError, psycopg.InterfaceError, psycopg.errors.ReadOnlySqlTransaction) as error:
-            raise StoreUnavailableError(f"{self.name}: {error}") from error
         except psycopg.Error as error:
-            raise StoreRefusedError(f"{self.name}: {error}") from error
+            is_refusal = _is_refusal(error, connection)
+            raise (StoreRefusedError if is_refusal else StoreUnavailableError)(f"{self.name}: {error}") from error
 
     def _connect(self) -> Any:
-        connection: Any = _Connection.connect(**self._options, autocommit=True)
-        connection.silence_s = self._request_s
-        connection.add_notice_handler(connection.note)
-        limit_ms = math.ceil(1000 * self._request_s)
-        connection.execute(f"SET synchronous_commit = on; SET statement_timeout = 0; SET lock_timeout = {limit_ms}")
+        connection = self._connect_to_primary()
+        try:
+            connection.silence_s = self._request_s
+            connection.add_notice_handler(connection.note)
+            backend, connection.is_read_only = connection.execute(_SESSION).fetchone()
+            if backend == connection.info.backend_pid:
+                connection.execute(f"SET statement_timeout = 0; SET lock_timeout = {math.ceil(1000 * self._request_s)}")
+            else:  # a pooler, which would pass settings and prepared statements on to its other clients
+                connection.prepare_threshold = None
+        except BaseException:
+            connection.close()
+            raise
         return connection
+
+    def _connect_to_primary(self) -> Any:
+        """Prefer a host that accepts writes. A read-only role finds none, but may still read from the primary."""
+        try:
+            return _Connection.connect(**{"target_session_attrs": "read-write", **self._options}, autocommit=True)
+        except psycopg.OperationalError as error:
+            if "read-only" not in str(error):
+                raise
+        return _Connection.connect(**{"target_session_attrs": "primary", **self._options}, autocommit=True)
 
     def close(self) -> None:
         self._connections.close()
@@ -188,9 +241,38 @@ class PostgresStore(Store):
             self.close()  # a request that was on its way during ``close`` has left a connection
 
 
+def _identity(parts: dict[str, str], log: str) -> str:
+    """Describe where a log is. Only known parameters are included, since any other may be a secret."""
+    values = {key: parts.get(key) or os.environ.get(variable) for key, variable in _IDENTITY.items()}
+    if values["port"] == "5432":
+        del values["port"]
+    options = parts.get("options") or os.environ.get("PGOPTIONS", "")
+    values.update(re.findall(r"(search[_-]path|role)=((?:\\.|\S)+)", options))
+    return " ".join(["postgresql", *(f"{key}={value}" for key, value in values.items() if value), f"log={log}"])
+
+
+def _is_refusal(error: Any, connection: Any) -> bool:
+    """Return whether a request had no effect and would fail again. ``connection`` is ``None`` if connecting failed."""
+    if connection is None and _REFUSED_LOGIN.search(str(error)):
+        return True
+    if error.diag.severity_nonlocalized in ("FATAL", "PANIC"):  # the session may have ended during the commit
+        return False
+    if isinstance(error, psycopg.errors.ReadOnlySqlTransaction):
+        return bool(connection.is_read_only)
+    if isinstance(error, (psycopg.OperationalError, psycopg.InterfaceError)):
+        return str(error.sqlstate).startswith(_REFUSED_STATES)
+    return True
+
+
+def _create_table(connection: Any) -> None:
+    """Create the table, unless another client is faster. The error depends on which catalog detects that."""
+    with suppress(psycopg.errors.UniqueViolation, psycopg.errors.DuplicateTable, psycopg.errors.DuplicateObject):
+        connection.execute(_TABLE)
+
+
 def _execute(connection: Any, query: str, arguments: Any) -> list[Any]:
     connection.is_replicated = True
     rows: list[Any] = connection.execute(query, arguments, binary=True).fetchall()
     if not connection.is_replicated:
-        raise psycopg.OperationalError("the server was told not to wait for its standbys")
+        raise psycopg.OperationalError("the wait for synchronous replication was cancelled")
     return rows

@@ -115,6 +115,11 @@ class RepeatedRequests:
         """Delete objects."""
         self._repeat(lambda: self.series.delete(numbers))
 
+    def check_vacant(self) -> None:
+        """Raise if a store without objects holds a log in another format. Only the built-in stores can tell."""
+        if check := getattr(self.series, "check_vacant", None):
+            self._repeat(check)
+
     def _repeat(self, request: Callable[[], _T]) -> _T:
         patience = Patience(self._timeout_s)
         while True:

@@ -1,22 +1,23 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-What a log needs of the system that keeps it: numbered objects that are created once.
+The store protocol: numbered, write-once objects.
 
-An engine is a subclass of ``Store``, and one of ``Series``. It must keep these promises, since every
-rule of ``log`` builds on them:
+An implementation subclasses ``Store`` and ``Series``. The fenced log depends on these guarantees:
 
-* An object is durable when ``create`` returns ``True``, and every later request sees it, of whatever client.
-* ``create`` never replaces an object. It returns ``False``.
-* A store that loses its newest objects, such as a standby that was behind when the server failed, must not accept the
-  next one as if nothing had happened. So the owner of a sequence says what the object before must begin with.
-* A request has one of three outcomes: an answer; ``StoreRefusedError``, if the store has said no, and will not do it
-  later either; or ``StoreUnavailableError``, if nobody knows. When in doubt, raise the last one.
+* When ``create`` returns ``True``, the object is durable and visible to every later request from any client.
+* ``create`` never replaces an object; it returns ``False``.
+* A store that has lost its newest objects, such as a lagging standby after a failover, must not accept the next one.
+  The writer therefore states the prefix that the preceding object must have.
+* A listing includes every object that exists for its whole duration. It need not be a snapshot.
+* A request returns, raises ``StoreRefusedError`` if it was permanently rejected and had no effect, or raises
+  ``StoreUnavailableError`` if its outcome is unknown or a retry may succeed. When in doubt, raise the latter.
 """
 
 from __future__ import annotations
 
 import os
 import threading
+from abc import abstractmethod
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Generic, Protocol, TypeVar
@@ -45,8 +46,8 @@ def check_process(library: str, name: str) -> None:
     """
     if _processes.setdefault(library, os.getpid()) != os.getpid():
         raise StoreRefusedError(
-            f"{name}: {library} does not work in the forked child of a process that has used it. Start the child with"
-            " the method 'spawn' or 'forkserver' of multiprocessing, or use this kind of store only in children"
+            f"{name}: {library} does not work in the forked child of a process that has used it. Use the 'spawn' or"
+            " 'forkserver' start method of multiprocessing, or use this kind of store only in the children"
         )
 
 
@@ -82,59 +83,94 @@ class Connections(Generic[_ConnectionT]):
     def close(self) -> None:
         """Close the connections that are not in use."""
         idle = self._idle.get(os.getpid(), [])
-        while idle:
-            idle.pop().close()
+        with suppress(IndexError):  # another thread may take the last one
+            while True:
+                idle.pop().close()
+
+    def __getstate__(self) -> dict[str, object]:
+        return {**vars(self), "_idle": {}}  # a copy opens its own connections
 
 
 class Series(Protocol):
-    """Objects with numbers from 1 on."""
+    """A set of write-once objects, numbered from 1."""
 
     max_bytes: int
-    """The longest object."""
+    """The maximum size of an object."""
     poll_s: float
-    """How often to look for new objects, in seconds."""
+    """How often followers poll for new objects, in seconds."""
 
     def create(self, number: int, data: bytes, after: bytes = b"") -> bool:
         """
-        Create an object. Return ``False`` if there is one with this number.
+        Create an object atomically and durably. Return ``False`` if the number is taken.
 
-        With ``after``, also return ``False`` if the object before does not begin with these bytes. They are never the
-        whole object, and an ASCII character follows them, since etcd can only compare whole objects.
+        With ``after``, also return ``False`` unless the preceding object starts with these bytes. They are a proper
+        prefix followed by an ASCII character, so a range comparison can implement the check.
         """
 
     def read(self, number: int) -> bytes | None:
         """Return an object, or ``None`` if it does not exist."""
 
     def numbers(self, start: int = 1) -> Iterator[int]:
-        """Yield the numbers of all objects from ``start`` on, in order."""
+        """Yield object numbers from ``start``, in order. Objects created or deleted meanwhile may be omitted."""
 
     def objects(self, start: int) -> Iterator[tuple[int, bytes]]:
-        """Yield all objects from ``start`` on, in order. Far from the store, reading one by one would take too long."""
+        """Yield ``(number, data)`` from ``start``, in order. Override this to save a round trip per object."""
         for number in self.numbers(start):
             if (data := self.read(number)) is not None:
                 yield number, data
 
     def delete(self, numbers: Sequence[int]) -> None:
-        """Delete objects. Those that do not exist are ignored."""
+        """Delete objects, ignoring those that do not exist."""
+
+
+class ProbedSeries(Series):
+    """
+    A series that cannot list a range without listing everything, but can cheaply test for one object.
+
+    It must delete objects in ascending order, which lets a reader find the end of a log by probing.
+    """
+
+    @abstractmethod
+    def has(self, number: int, prefix: bytes = b"") -> bool:
+        """Return whether an object exists and starts with ``prefix``."""
 
 
 class Store(Protocol):
-    """The place of one log. All methods of it, and of its series, must be thread-safe."""
+    """
+    Remote storage for one log. The store and its series must be thread-safe and strongly consistent.
+
+    A request raises ``StoreRefusedError`` if it was permanently rejected and had no effect. For any other failure it
+    raises ``StoreUnavailableError``, and the log retries it.
+    """
 
     name: str
     """
-    What messages call it, and how a ``Replicator`` tells places apart. It must not contain a password. If the same name
-    can be on several servers, add an attribute ``place`` for the latter.
+    Identifies the store in messages and to a ``Replicator``. If stores on different servers or accounts can have the
+    same name, add a string attribute ``place`` that distinguishes them. Neither may contain a secret.
     """
     timeout_s: float
-    """Give up if a request was not answered after this time, in which it is repeated."""
+    """How long to retry a failing request, in seconds."""
 
     def series(self, name: str) -> Series:
-        """Return the objects of one kind, such as ``"log"``, ``"claims"``, or ``"consumers/shipper"``."""
+        """Return a series by name, such as ``"log"``, ``"claims"`` or ``"consumers/shipper"``."""
 
     def close(self) -> None:
-        """Close all connections. The next request opens them again."""
+        """Close all connections. The next request reconnects."""
         return  # there may be none
+
+
+def identity_of(store: Store) -> str:
+    """Return a string that distinguishes a store from all others. It is safe to write and to log."""
+    return getattr(store, "place", store.name)
+
+
+def former_identity_of(store: Store) -> str:
+    """
+    Return the identity under which version 0.1 registered a replica in this store.
+
+    It may contain a secret, and different stores may share it. Use it only to recognize existing files.
+    """
+    return getattr(store, "_former_place", identity_of(store))
 
 
 class SubStore(Store):
@@ -180,7 +216,7 @@ class MemorySeries(Series):
 
 
 class MemoryStore(Store):
-    """A store in memory, for tests. It lives as long as this object."""
+    """An in-memory store for tests. Its contents last as long as the object."""
 
     timeout_s = 30.0
 

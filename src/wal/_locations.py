@@ -1,0 +1,177 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+Parse the location of a log: a local path or the URL of a store.
+
+Each function takes the name of the caller's argument for its error messages. A message never quotes a URL that might
+contain a password.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from pathlib import Path
+from typing import NamedTuple
+from urllib.parse import parse_qsl, unquote
+
+from ._errors import WALExistsError
+
+SCHEMES = ("s3", "gs", "az", "etcd", "postgresql", "file")
+_ALIASES = {
+    "s3a": "s3",
+    "gcs": "gs",
+    "azure": "az",
+    "postgres": "postgresql",
+    "postgresql+psycopg": "postgresql",
+    "postgresql+psycopg2": "postgresql",
+    "postgresql+asyncpg": "postgresql",
+}
+
+
+class URL(NamedTuple):
+    """
+    A validated URL.
+
+    Attributes:
+        scheme: One of ``SCHEMES``.
+        authority: The bucket, or the user and a comma-separated list of hosts.
+        path: The path, still percent-encoded.
+        name: The decoded name of the log; for ``file``, its directory.
+        options: The remaining query parameters.
+    """
+
+    scheme: str
+    authority: str
+    path: str
+    name: str
+    options: dict[str, str]
+
+
+def is_url(location: object) -> bool:
+    """Return whether a location is a URL rather than a local path."""
+    return isinstance(location, str) and "://" in location
+
+
+def local_path(path: str | os.PathLike[str], argument: str = "path") -> Path:
+    """
+    Return an absolute path without symbolic links, so that a later ``chdir`` has no effect on it.
+
+    A leading ``~`` is expanded, unless the path names an existing directory as written.
+
+    Raises:
+        TypeError: ``path`` is not a path.
+        ValueError: It is a URL, or otherwise invalid.
+    """
+    name = os.fspath(path) if isinstance(path, (str, os.PathLike)) else None
+    if not isinstance(name, str):
+        raise TypeError(f"{argument} must be a directory, as str or os.PathLike, not {type(path).__name__}")
+    if "\0" in name:
+        raise ValueError(f"{argument} must not contain a null character")
+    # A single letter is a drive. pathlib collapses the slashes of a URL, and reverses them on Windows.
+    if (url := re.match(r"\s*([A-Za-z][A-Za-z0-9+]+):[/\\]", name)) and not os.path.isdir(name):
+        scheme, rest = url[1].lower(), name[url.end() :]
+        if isinstance(path, str) and not is_url(path):
+            slashes = "///" if scheme == "file" else "//"
+            shown = "..." if "@" in rest or "?" in rest else rest
+            raise ValueError(f"{argument} is a URL that lacks slashes. Write: {scheme}:{slashes}{shown}")
+        raise ValueError(
+            f"{argument} must be a directory, but {scheme}://... is a URL. wal.open() and wal.open_storage() accept"
+            " URLs, as str"
+        )
+    if name.startswith("~") and not os.path.isdir(name):
+        name = os.path.expanduser(name)
+        if Path(name).parts[:1] == ("~",):
+            raise ValueError(f"{argument} starts with ~, but the home directory is unknown")
+    return Path(os.path.realpath(name))
+
+
+def parse_url(text: str, argument: str = "path") -> URL:
+    """
+    Parse the URL of a store.
+
+    Raises:
+        ValueError: The URL is malformed or incomplete, or contains a password.
+    """
+    try:
+        return _parse_url(text)
+    except ValueError as error:
+        raise ValueError(f"invalid URL for {argument}: {error}") from None
+
+
+def _parse_url(text: str) -> URL:
+    # urlsplit() rejects a list of hosts that includes an IPv6 address.
+    parts = re.fullmatch(r" *([\w+.-]+)://([^/?]*)([^?]*)(?:\?(.*))?", re.sub(r"[\t\r\n]", "", text))
+    if not parts:
+        raise ValueError("it must start with a scheme, such as s3://")
+    if "#" in text:
+        raise ValueError("it must not contain #. In a name, write %23")
+    scheme, authority, path, query = parts.groups()
+    scheme = _ALIASES.get(scheme.lower(), scheme.lower())
+    user, _, hosts = authority.rpartition("@")
+    options = dict(parse_qsl(query or "", keep_blank_values=True))
+    if ":" in user or any("password" in option.lower() for option in options):
+        raise ValueError("it must not contain a password, because URLs get logged. Pass a store from wal.stores")
+    if scheme not in SCHEMES:
+        raise ValueError(f"{scheme}:// is not supported. Use one of: {', '.join(SCHEMES)}")
+    if scheme != "file":
+        _check_hosts(hosts)
+    if scheme == "postgresql":
+        if not (name := options.pop("log", "")):
+            raise ValueError("it must name the log: postgresql://HOST/DATABASE?log=NAME")
+    elif user or query is not None:
+        raise ValueError(
+            f"{scheme}:// accepts neither a user nor options. Pass a store from wal.stores. In a name, write %3F for ?"
+        )
+    elif scheme == "file":
+        authority, name = "", _file_url_path(hosts, path)
+    elif not (name := unquote(path).strip("/")) or not hosts:
+        where = "HOST:PORT" if scheme == "etcd" else "BUCKET"
+        raise ValueError(f"it must name the log: {scheme}://{hosts or where}/NAME")
+    return URL(scheme, authority, path, name, options)
+
+
+def _check_hosts(hosts: str) -> None:
+    for host in hosts.split(","):
+        parts = re.fullmatch(r"(?:\[[^\]]+\]|[^:\[\]]*)(?::([0-9]{0,5}))?", host.strip())
+        if not parts or int(parts[1] or 0) > 65535:
+            raise ValueError("write each host as HOST:PORT or [IPV6]:PORT, with a port up to 65535")
+
+
+def _file_url_path(host: str, path: str) -> str:
+    if host.lower() not in ("", "localhost"):
+        is_path = host.startswith((".", "~")) or os.path.splitdrive(host)[0]
+        meant = local_path(unquote(host + path)).as_uri() if is_path else f"file:///{host}{path}"
+        raise ValueError(f"a file URL has three slashes and an absolute path: {meant}")
+    if not path:
+        raise ValueError("it must name a directory: file:///DIRECTORY")
+    name = unquote(path)
+    return name[1:] if os.path.splitdrive(name[1:])[0] else name  # file:///C:/logs
+
+
+# A directory holds either segments (/x) or the objects of a store (file:///x). If it has both, both logs still open.
+
+
+def check_not_a_store(directory: Path) -> None:
+    """Raise ``WALExistsError`` if the only log in a directory was created through its ``file://`` URL."""
+    if _has_objects(directory) and not _has_segments(directory):
+        reason = f"this log was created through a URL, which uses a different format. Open it as {directory.as_uri()}"
+        raise WALExistsError(directory, reason)
+
+
+def check_not_a_local_log(directory: Path) -> None:
+    """Raise ``WALExistsError`` if the only log in a directory was created through its path."""
+    if not _has_objects(directory) and _has_segments(directory):
+        reason = (
+            "this is a local log, and file:// uses a different format. Open it by its path, or use another directory"
+        )
+        raise WALExistsError(directory, reason)
+
+
+def _has_objects(directory: Path) -> bool:
+    return os.path.isfile(directory / "log" / f"{1:020}")  # the first object is never deleted
+
+
+def _has_segments(directory: Path) -> bool:
+    segment = f"{'?' * 16}-{'?' * 16}.wal"
+    patterns = [segment, f"wal/{segment}"] if os.path.isdir(directory / "snap") else [segment]  # etcd's layout
+    return os.path.isdir(directory) and any(any(directory.glob(pattern)) for pattern in patterns)

@@ -1,0 +1,100 @@
+"""Object storage: error responses, pagination, and Azure."""
+
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import pytest
+
+import wal
+from wal.stores import ObjectStore
+
+pytest.importorskip("obstore")
+
+
+@pytest.fixture
+def failing():
+    """``failing(status, code)`` returns a series whose server responds with that error."""
+    responses = {}
+
+    class Handler(BaseHTTPRequestHandler):
+        def respond(self):
+            self.rfile.read(int(self.headers.get("Content-Length", 0)))
+            status, code = responses.get(self.command, (404, "NoSuchKey"))
+            body = f"<?xml?>\n<Error><Code>{code}</Code><Message>Why</Message><Token>secret</Token></Error>".encode()
+            self.send_response(status)
+            self.send_header("Content-Length", len(body))
+            self.end_headers()
+            self.wfile.write(body)
+
+        do_GET = do_PUT = do_POST = do_DELETE = respond
+
+    def series(status, code, methods=("GET", "PUT", "POST", "DELETE")):
+        responses.update(dict.fromkeys(methods, (status, code)))
+        config = {"access_key_id": "dummy", "secret_access_key": "dummy", "region": "us-east-1"}
+        return ObjectStore("s3://bucket/log", endpoint=f"http://127.0.0.1:{server.server_port}", **config).series("log")
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, args=[0.01]).start()
+        yield series
+        server.shutdown()
+
+
+@pytest.mark.parametrize(
+    ("status", "code", "error"),
+    [
+        (400, "ExpiredToken", wal.StoreRefusedError),
+        (401, "Unauthorized", wal.StoreRefusedError),
+        (403, "InvalidAccessKeyId", wal.StoreRefusedError),
+        (409, "ContainerDisabled", wal.StoreRefusedError),
+        (501, "NotImplemented", wal.StoreRefusedError),
+        (507, "XMinioStorageFull", wal.StoreRefusedError),
+        (400, "RequestTimeout", wal.StoreUnavailableError),
+        (429, "TooManyRequests", wal.StoreUnavailableError),
+        (500, "InternalError", wal.StoreUnavailableError),
+        (503, "SlowDown", wal.StoreUnavailableError),
+    ],
+)
+def test_every_request_classifies_an_error_and_gives_its_reason(failing, status, code, error):
+    series = failing(status, code)
+    for request in lambda: series.create(1, b""), lambda: series.read(1), series.numbers, lambda: series.delete([1]):
+        with pytest.raises(error, match=f"{status}.*{code}: Why$"):
+            request()
+
+
+@pytest.mark.parametrize("code", ["ConditionalRequestConflict", "OperationAborted", "Unknown"])
+def test_a_conflict_does_not_mean_that_the_object_exists(failing, code):
+    with pytest.raises(wal.StoreUnavailableError, match=code):
+        failing(409, code, ["PUT"]).create(1, b"")
+
+
+def test_a_wrong_region_is_a_refusal(failing):
+    with pytest.raises(wal.StoreRefusedError, match="region"):
+        failing(301, "PermanentRedirect").numbers()
+
+
+def test_a_listing_exceeds_the_page_size_of_s3(s3):
+    series, numbers = s3.store("paged").series("log"), range(1, 1021)
+    with ThreadPoolExecutor(4) as pool:
+        assert all(pool.map(lambda number: series.create(number, b""), numbers))
+    assert list(series.numbers(10)) == list(numbers[9:])
+
+
+def test_azure_refuses_a_wrong_key_and_a_missing_container(azure):
+    with pytest.raises(wal.StoreRefusedError, match=r"403.*Auth"):
+        wal.open(azure.store("log", key="d3Jvbmc="))
+    with pytest.raises(wal.StoreRefusedError, match="ContainerNotFound"):
+        wal.open(azure.store("log", container="missing"))
+
+
+def test_a_log_on_azure_is_fenced_and_trimmed(azure):
+    with wal.open(azure.store("büro 1")) as first:
+        first.append(b"a")
+        with wal.open(azure.store("büro 1")) as second:
+            with pytest.raises(wal.FencedError):
+                first.append(b"late")
+            second.append(b"b")
+            assert second.trim(2) == 2
+    with wal.open(azure.store("büro 1"), "r") as reader:
+        assert list(reader) == [(2, b"b")]
+    assert not wal.exists(azure.store("büro 1", "west"))

@@ -1,0 +1,119 @@
+"""Paths and URLs as users type them."""
+
+import os
+import re
+import shutil
+from pathlib import Path
+
+import pytest
+
+import wal
+from wal._locations import local_path, parse_url
+
+OPENERS = {
+    "log": wal.open,
+    "queue": wal.Queue,
+    "storage": lambda location: wal.open_storage(location)[0],
+}
+LOCAL_OPENERS = {**OPENERS, "wal": wal.WAL.create}
+
+
+@pytest.fixture(autouse=True)
+def home(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    for variable in "HOME", "USERPROFILE":
+        monkeypatch.setenv(variable, str(tmp_path / "home"))
+    return tmp_path / "home"
+
+
+@pytest.mark.parametrize("kind", LOCAL_OPENERS)
+def test_a_tilde_is_expanded(home, kind):
+    LOCAL_OPENERS[kind]("~/events").close()
+    assert os.listdir() == ["home"]
+    assert wal.exists(home / "events")
+    assert wal.exists(Path("~/events"))
+
+
+def test_a_log_in_a_directory_named_tilde_still_opens(home):
+    with wal.open("./~/events") as log:
+        log.append(b"kept")
+    with wal.open("~/events") as log:
+        assert list(log) == [(1, b"kept")]
+    assert local_path("~/other") == home / "other"
+
+
+@pytest.mark.parametrize("kind", OPENERS)
+def test_the_path_of_a_store_is_refused(path, kind):
+    OPENERS[kind](path.as_uri()).close()
+    before = sorted(path.rglob("*"))
+    for opener in *LOCAL_OPENERS.values(), lambda location: wal.consumer(location, "shipper"):
+        with pytest.raises(wal.WALExistsError, match=re.escape(path.as_uri())):
+            opener(path)
+    assert sorted(path.rglob("*")) == before
+
+
+@pytest.mark.parametrize("kind", LOCAL_OPENERS)
+def test_the_url_of_a_local_log_is_refused(path, kind):
+    LOCAL_OPENERS[kind](path).close()
+    before = sorted(path.rglob("*"))
+    for opener in *OPENERS.values(), lambda location: wal.consumer(location, "shipper"):
+        with pytest.raises(wal.WALExistsError, match="by its path"):
+            opener(path.as_uri())
+    assert sorted(path.rglob("*")) == before
+
+
+def test_both_logs_open_in_a_directory_that_has_both(path, home):
+    for location, value in (path, b"local"), (home.as_uri(), b"stored"):
+        with wal.open(location) as log:
+            log.append(value)
+    shutil.copytree(home, path, dirs_exist_ok=True)
+    for location, value in (path, b"local"), (path.as_uri(), b"stored"):
+        with wal.open(location) as log:
+            log.append(b"more")
+            assert list(log) == [(1, value), (2, b"more")]
+
+
+@pytest.mark.parametrize(
+    ("text", "canonical"),
+    [
+        ("FILE://localhost/data/x", "file:///data/x"),
+        (" S3://bucket/x\n", "s3://bucket/x"),
+        ("gcs://bucket/x", "gs://bucket/x"),
+        ("postgres://db/app?log=x", "postgresql://db/app?log=x"),
+        ("postgresql+psycopg://db/app?log=x", "postgresql://db/app?log=x"),
+    ],
+)
+def test_spellings_of_a_url_are_equivalent(text, canonical):
+    assert parse_url(text) == parse_url(canonical)
+
+
+@pytest.mark.parametrize("hosts", ["127.0.0.1:1,[::1]:2", "[::1]:1,localhost:2,[::1]:3"])
+def test_a_host_list_may_mix_ipv4_and_ipv6(hosts):
+    assert parse_url(f"etcd://{hosts}/x").authority == hosts
+    assert parse_url(f"postgresql://me@{hosts}/app?log=x").authority == f"me@{hosts}"
+
+
+def test_the_advice_for_a_relative_url_names_the_same_directory(tmp_path, home):
+    for text, meant in ("file://./a%20b", tmp_path / "a b"), ("file://~/x", home / "x"):
+        with pytest.raises(ValueError, match=re.escape(meant.as_uri()) + "$"):
+            parse_url(text)
+
+
+@pytest.mark.parametrize(
+    ("parse", "text", "cause"),
+    [
+        (parse_url, "file://", "directory"),
+        (parse_url, "://x", "scheme"),
+        (parse_url, "etcd://localhost:99999/x", "port"),
+        (parse_url, "etcd://::1/x", "IPV6"),
+        (parse_url, "postgresql://me:secret/x@db/app?log=x", "port"),
+        (local_path, "POSTGRES://me:secret@db/app", "URL"),
+        (local_path, "a\0", "null"),
+        (local_path, b"data", "bytes"),
+        (local_path, None, "NoneType"),
+    ],
+)
+def test_an_error_names_the_argument_and_the_cause(parse, text, cause):
+    with pytest.raises((TypeError, ValueError), match=f"target.*{cause}") as caught:
+        parse(text, "target")
+    assert "secret" not in str(caught.value)
