@@ -320,7 +320,7 @@ def test_snapshots_are_checked() -> None:
         with pytest.raises(wal.IndexOrderError, match="has snapshot 3"):
             storage.save_snap(SnapshotData(3))
         with pytest.raises(wal.RecordTypeError):
-            storage.save_snap(wal.SnapshotMarker(4))  # type: ignore[arg-type]
+            storage.save_snap(Entry(4))
         with pytest.raises(wal.RecordTypeError):
             storage.save_snap(SnapshotData(4), marker=wal.SnapshotMarker(5))
 

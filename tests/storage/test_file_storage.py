@@ -540,7 +540,7 @@ def test_a_rejected_snapshot_changes_nothing(path: Path) -> None:
             with pytest.raises(error):
                 storage.save_snap(SnapshotData(index), state, marker=marker)
         with pytest.raises(wal.RecordTypeError):
-            storage.save_snap(SnapshotMarker(4))  # type: ignore[arg-type]
+            storage.save_snap(Entry(4))
         with pytest.raises(wal.IndexOrderError):
             storage.save_state(CommitState(2))  # or snapshot 3 would not count any more
         assert tree(path) == before

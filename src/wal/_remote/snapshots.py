@@ -19,6 +19,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Container
 from contextlib import suppress
+from io import BytesIO
 from pathlib import Path
 
 from .._errors import CorruptionError, WALExistsError
@@ -54,12 +55,17 @@ class StoredSnapshots(Snapshotter):
 
     def save(self, snapshot: SnapshotData) -> Path:
         """See ``Snapshotter``. There must be no snapshot with this index."""
-        number, data, metadata = snapshot.index << PART_BITS, snapshot.data + snapshot.metadata, len(snapshot.metadata)
+        number, data, metadata = snapshot.index << PART_BITS, bytes(snapshot.data), bytes(snapshot.metadata)
         size = min(PART_BYTES, self._requests.max_bytes - _END.size)
-        *parts, end = [data[start : start + size] for start in range(0, len(data) or 1, size)]
-        for place, part in enumerate(parts, 1):
-            self._create(number + place, part)
-        self._create(number, end + _END.pack(len(parts), metadata, _checksum(number, metadata, data)))
+
+        def part(start: int) -> bytes:
+            """Slice ``data + metadata`` without building it."""
+            return data[start : start + size] + metadata[max(start - len(data), 0) : max(start + size - len(data), 0)]
+
+        *starts, last = range(0, len(data) + len(metadata) or 1, size)
+        for position, start in enumerate(starts, 1):
+            self._create(number + position, part(start))
+        self._create(number, part(last) + _END.pack(len(starts), len(metadata), _checksum(number, data, metadata)))
         self._intact.add(snapshot.index)
         return self.path / str(number)
 
@@ -90,19 +96,20 @@ class StoredSnapshots(Snapshotter):
             raise FileNotFoundError(f"{path} does not exist")
         if len(end) < _END.size:
             raise CorruptionError(path, 0, "this is not the end of a snapshot")
-        count, metadata, crc = _END.unpack(end[-_END.size :])
-        pieces = []
-        for place in range(1, count + 1):
-            part = self._requests.read(number + place)
-            if part is None:
-                raise CorruptionError(path, 0, f"part {place} of this snapshot is missing")
-            pieces.append(part)
-        data = b"".join((*pieces, end[: -_END.size]))
-        if _checksum(number, metadata, data) != crc:
+        count, metadata_bytes, crc = _END.unpack(end[-_END.size :])
+        buffer = BytesIO()  # ``getvalue`` hands it over without a copy
+        for position in range(1, count + 1):
+            if not buffer.write(self._requests.read(number + position) or b""):
+                raise CorruptionError(path, 0, f"part {position} of this snapshot is missing")
+        buffer.write(memoryview(end)[: -_END.size])
+        size = buffer.seek(max(buffer.tell() - metadata_bytes, 0))
+        metadata = buffer.read()
+        buffer.truncate(size)
+        data = buffer.getvalue()
+        if _checksum(number, data, metadata) != crc:
             raise CorruptionError(path, 0, "the checksum of this snapshot is wrong")
         self._intact.add(index)
-        size = len(data) - metadata
-        return SnapshotData(index, data[:size], data[size:])
+        return SnapshotData(index, data, metadata)
 
     def is_intact(self, index: int) -> bool:
         """See ``Snapshotter``. What this object has written or read counts as intact."""
@@ -123,5 +130,5 @@ class StoredSnapshots(Snapshotter):
         """Do nothing: ``remove_before`` deletes them."""
 
 
-def _checksum(number: int, metadata: int, data: bytes) -> int:
-    return extend(extend(0, struct.pack("<QI", number, metadata)), data)
+def _checksum(number: int, data: bytes, metadata: bytes) -> int:
+    return extend(extend(extend(0, struct.pack("<QI", number, len(metadata))), data), metadata)

@@ -27,7 +27,8 @@ from .._log.records import DEFAULT_REGISTRY, EntryT, HardState, NewEntryT, Recor
 from .._log.wal import WAL
 from .._segment.format import RecordType
 from .._storage.marshal import StorageMarshaller
-from .._storage.protocol import Recovered, Retention, SnapshotData, limited, marker_of
+from .._storage.protocol import Recovered, Retention, limited
+from .._storage.snapshots import SnapshotData, marker_of
 from .recovery import KIND, Marker, Recovery, find_markers, read_up_to
 from .snapshots import StoredSnapshots
 from .store import Store
@@ -147,8 +148,8 @@ class RemoteStorage(WAL[EntryT]):
 
     # -------------------------------------------------------------------------------------------- snapshots
 
-    def save_snap(  # type: ignore[override]  # a log takes only the marker
-        self, snapshot: SnapshotData, state: HardState | None = None, *, marker: Snapshot | None = None
+    def save_snap(
+        self, snapshot: Snapshot | SnapshotData, state: HardState | None = None, *, marker: Snapshot | None = None
     ) -> None:
         """
         Save a snapshot. When this returns, it is durable, and the storage is recovered from it.
@@ -162,6 +163,7 @@ class RemoteStorage(WAL[EntryT]):
         """
         self._commits.call(self._commits.check_open)
         marker, index = marker_of(self.registry, snapshot, marker), snapshot.index
+        snapshot = snapshot if isinstance(snapshot, SnapshotData) else SnapshotData(index)
         record = self._marshaller.marshal_snapshot(marker)
         state_data = None if state is None else self._marshaller.marshal(state, self.registry.state)
         with self._snapshot_lock:

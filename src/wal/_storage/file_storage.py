@@ -41,8 +41,8 @@ from .._log.replay import LogContents, Replay
 from .._log.wal import WAL, Options
 from .layout import find_layout
 from .marshal import StorageMarshaller
-from .protocol import Recovered, Retention, SnapshotData, marker_of
-from .snapshots import Snapshotter
+from .protocol import Recovered, Retention
+from .snapshots import SnapshotData, Snapshotter, marker_of
 
 DEFAULT_RETENTION = Retention()
 
@@ -138,8 +138,8 @@ class FileStorage(WAL[EntryT]):
         self._known = {marker.index for marker in opened.snapshots}  # the snapshots at which the log can be opened
         self._snapshot_lock = threading.RLock()  # reentrant, for a signal handler that interrupts its owner
 
-    def save_snap(  # type: ignore[override]  # a log takes only the marker
-        self, snapshot: SnapshotData, state: HardState | None = None, *, marker: Snapshot | None = None
+    def save_snap(
+        self, snapshot: Snapshot | SnapshotData, state: HardState | None = None, *, marker: Snapshot | None = None
     ) -> None:
         """
         Save a snapshot. When this returns, it is durable, and the storage is recovered from it.
@@ -158,6 +158,7 @@ class FileStorage(WAL[EntryT]):
         """
         self._commits.call(self._commits.check_open)
         marker, index = marker_of(self.registry, snapshot, marker), snapshot.index
+        snapshot = snapshot if isinstance(snapshot, SnapshotData) else SnapshotData(index)
         with self._snapshot_lock:
             self._marshaller.check_snapshot(self._commits.saves[-1].state, marker, state)
             newer = [known for known in sorted(self._known) if known >= index]

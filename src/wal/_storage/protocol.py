@@ -8,9 +8,10 @@ from dataclasses import dataclass
 from typing import Any, Generic, NamedTuple, Protocol, TypeVar, runtime_checkable
 
 from .._deprecation import legacy
-from .._errors import CorruptionError, RecordTypeError
-from .._log.records import EntryT, HardState, LogEntry, RecordRegistry, Snapshot
+from .._errors import CorruptionError
+from .._log.records import EntryT, HardState, LogEntry
 from .._log.repair import RepairReport
+from .snapshots import SnapshotData as SnapshotData
 
 EntryT_co = TypeVar("EntryT_co", bound=LogEntry, covariant=True)
 
@@ -76,22 +77,6 @@ class EntrySource(Protocol[EntryT_co]):
         """
 
 
-@dataclass(frozen=True, slots=True)
-class SnapshotData:
-    """
-    A snapshot of a state machine.
-
-    Attributes:
-        index: The index of the last entry that it covers.
-        data: The state, in the application's own format.
-        metadata: Whatever else belongs to it, such as the members of a cluster.
-    """
-
-    index: int
-    data: bytes = b""
-    metadata: bytes = b""
-
-
 @legacy
 @dataclass(frozen=True, slots=True)
 class Retention:
@@ -128,22 +113,6 @@ class Recovered(NamedTuple, Generic[EntryT]):
     entries: list[EntryT]
     repaired: RepairReport | None
     skipped: tuple[CorruptionError, ...]
-
-
-def marker_of(registry: RecordRegistry[Any], snapshot: SnapshotData, marker: Snapshot | None) -> Snapshot:
-    """Return the marker of a snapshot; by default a new one of the registered class."""
-    if not isinstance(snapshot, SnapshotData):
-        raise RecordTypeError(f"{snapshot!r:.80} is not a SnapshotData")
-    cls: Any = registry.snapshot
-    try:
-        marker = marker or cls(index=snapshot.index)
-    except TypeError as error:
-        reason = f"{cls.__qualname__} needs more than an index ({error}); pass marker="
-        raise RecordTypeError(reason) from error
-    assert marker is not None
-    if marker.index != snapshot.index:
-        raise RecordTypeError(f"the marker has index {marker.index}, and the snapshot {snapshot.index}")
-    return marker
 
 
 def limited(entries: Iterable[EntryT], max_size: int | None) -> list[EntryT]:

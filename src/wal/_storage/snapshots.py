@@ -19,7 +19,10 @@ import re
 import time
 from collections.abc import Container
 from contextlib import suppress
+from dataclasses import dataclass
+from io import BytesIO
 from pathlib import Path
+from typing import Any
 
 from .._deprecation import legacy
 from .._disk.files import (
@@ -31,12 +34,13 @@ from .._disk.files import (
     make_directories,
     real_path,
     sync_directory,
+    sync_parent,
 )
 from .._errors import CorruptionError, RecordTypeError
 from .._log.observer import Observer, SnapshotSave, notify
+from .._log.records import RecordRegistry, Snapshot
 from .._segment.checksum import extend
 from .._segment.protobuf import data_field, read_varint, varint
-from .protocol import SnapshotData
 
 CHUNK_BYTES = 1 << 20
 
@@ -45,16 +49,55 @@ _NAME = re.compile(r"([0-9a-f]{16})\.snap(\.tmp)?", re.ASCII)
 _logger = logging.getLogger("wal")
 
 
+@dataclass(frozen=True, slots=True)
+class SnapshotData:
+    """
+    A snapshot of the application's state.
+
+    Attributes:
+        index: The index of the last entry that it covers.
+        data: The state, in the application's own format.
+        metadata: Additional bytes, such as the cluster membership.
+    """
+
+    index: int
+    data: bytes = b""
+    metadata: bytes = b""
+
+
+def marker_of(registry: RecordRegistry[Any], snapshot: Snapshot | SnapshotData, marker: Snapshot | None) -> Snapshot:
+    """Return the marker for the arguments of ``save_snap``. By default, it is built from the snapshot's index."""
+    codec = registry.snapshot_codec
+    if not isinstance(snapshot, SnapshotData):
+        if not isinstance(snapshot, codec.classes):
+            raise RecordTypeError(
+                f"{snapshot!r:.80} is neither a SnapshotData nor of the registered class {codec.name}"
+            )
+        if marker is not None:
+            raise RecordTypeError("marker= accompanies a SnapshotData, but the snapshot is itself a marker")
+        return snapshot
+    for name in "data", "metadata":
+        if not isinstance(value := getattr(snapshot, name), bytes | bytearray | memoryview):
+            raise RecordTypeError(f"SnapshotData.{name} must be bytes, not {type(value).__name__}")
+    try:
+        found: Snapshot = codec.classes[0](index=snapshot.index) if marker is None else marker
+    except (TypeError, ValueError) as error:
+        raise RecordTypeError(f"{codec.name} needs more than an index ({error}); pass marker=") from error
+    if getattr(found, "index", None) != snapshot.index:
+        raise RecordTypeError(f"the marker {found!r:.80} must have the snapshot's index, {snapshot.index}")
+    return found
+
+
 @legacy
 class Snapshotter:
     """
-    The snapshot files in a directory. Other files there are left alone.
+    The snapshot files in a directory. Other files are ignored.
 
-    Only one process may save and remove snapshots at a time; ``FileStorage`` sees to that. Any number may read them.
+    Only one process may save and remove snapshots at a time; ``FileStorage`` enforces this. Any number may read them.
 
     Attributes:
         path: The directory.
-        skipped: What is wrong with the newer snapshots that the last ``load`` has skipped, the newest first.
+        skipped: The errors for damaged snapshots that the last ``load`` skipped, newest first.
     """
 
     def __init__(
@@ -67,9 +110,9 @@ class Snapshotter:
 
     def save(self, snapshot: SnapshotData) -> Path:
         """
-        Write a snapshot, and return its file. When this returns, it is durable.
+        Write a snapshot durably, and return its path.
 
-        It replaces a snapshot with the same index. If this raises, no snapshot has changed.
+        A snapshot with the same index is replaced atomically.
         """
         if not isinstance(snapshot, SnapshotData):
             raise RecordTypeError(f"{snapshot!r:.80} is not a SnapshotData")
@@ -79,7 +122,7 @@ class Snapshotter:
         started, size = time.perf_counter(), 0
         temporary = path.with_name(f"{path.name}.tmp")
         make_directories(fs, self.path)
-        sync_directory(fs, self.path.parent)  # the process that created the directory may have been killed before
+        sync_parent(fs, self.path)  # the process that created the directory may have been killed before
         with suppress(FileNotFoundError):
             fs.unlink(temporary)
         try:
@@ -109,8 +152,8 @@ class Snapshotter:
             indexes: Consider only these.
 
         Raises:
-            CorruptionError: There are snapshots, but none is intact. This is about the newest one.
-            OSError: A file cannot be read. That says nothing about its content.
+            CorruptionError: There are snapshots, but none is intact. The error describes the newest.
+            OSError: A file cannot be read. It is not treated as damaged.
         """
         self.skipped = ()
         for index in self.indexes():
@@ -130,10 +173,10 @@ class Snapshotter:
         """Return one snapshot. Raise ``CorruptionError`` if it is damaged."""
         with File(self._fs, self._file(index), READ) as file:
             data, metadata = _check(file, index)
-            return SnapshotData(index, file.read(*data), file.read(*metadata))
+            return SnapshotData(index, _read(file, *data), _read(file, *metadata))
 
     def is_intact(self, index: int) -> bool:
-        """Read a snapshot, and return whether it is there and intact."""
+        """Read a snapshot, and return whether it exists and is intact."""
         try:
             with File(self._fs, self._file(index), READ) as file:
                 _check(file, index)
@@ -158,7 +201,7 @@ class Snapshotter:
             sync_directory(self._fs, self.path)
 
     def remove_temporary_files(self) -> None:
-        """Remove the snapshots that a crashed process has not completed."""
+        """Remove incomplete snapshots left by a crash."""
         for match in self._list():
             if match[2]:
                 with suppress(IsADirectoryError):
@@ -177,7 +220,7 @@ class Snapshotter:
 
 def _encode(snapshot: SnapshotData) -> list[bytes]:
     """Return the content of a file in pieces, so that the data, which may be large, is not copied."""
-    data, metadata = snapshot.data, snapshot.metadata
+    data, metadata = b"".join([snapshot.data]), b"".join([snapshot.metadata])  # copies buffers, but not bytes
     start = b"\x08" + varint(snapshot.index) + (b"\x12" + varint(len(data)) if data else b"")
     end = data_field(len(metadata)) + metadata
     crc = 0
@@ -185,6 +228,14 @@ def _encode(snapshot: SnapshotData) -> list[bytes]:
         crc = extend(crc, piece)
     length = len(start) + len(data) + len(end)
     return [(b"\x08" + varint(crc) if crc else b"") + b"\x12" + varint(length) + start, data, end]
+
+
+def _read(file: File, offset: int, length: int) -> bytes:
+    """Read a large field. Joining chunks would hold it twice, whereas ``getvalue`` hands over the buffer."""
+    buffer = BytesIO()
+    for at in range(0, length, CHUNK_BYTES):
+        buffer.write(file.read(offset + at, min(CHUNK_BYTES, length - at)))
+    return buffer.getvalue()
 
 
 def _check(file: File, index: int) -> tuple[tuple[int, int], tuple[int, int]]:
@@ -223,4 +274,4 @@ def _check(file: File, index: int) -> tuple[tuple[int, int], tuple[int, int]]:
 
 def _log_damage(error: CorruptionError) -> None:
     extra = {"wal_event": "damaged_snapshot", "wal_path": str(error.path), "wal_offset": error.offset}
-    _logger.error("%s. It does not count; save a new snapshot", error, extra=extra)
+    _logger.error("%s. The snapshot is ignored; save a new snapshot", error, extra=extra)
