@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from importlib.util import find_spec
 
 import pytest
 
@@ -31,6 +32,8 @@ print(extend.__module__, "crcmod" in sys.modules)
         (["google_crc32c.cext", "crcmod._crcfunext"], "wal._segment.checksum True"),
     ],
 )
-def test_checksums_are_right_and_silent_whatever_has_no_c_part(missing: list[str], used: str) -> None:
+def test_checksums_are_right_and_only_pure_python_warns(missing: list[str], used: str) -> None:
     found = subprocess.run([sys.executable, "-c", PROGRAM, *missing], check=False, capture_output=True, text=True)
-    assert (found.stdout.strip(), found.stderr) == (used, "")
+    assert found.stdout.strip() == used
+    is_pure = "crcmod._crcfunext" in missing or (missing and not find_spec("crcmod._crcfunext"))
+    assert ["pure Python" in line for line in found.stderr.splitlines()] == ([True] if is_pure else [])
