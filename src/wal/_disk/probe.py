@@ -8,7 +8,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
-from .files import READ, READ_WRITE, File, FileSystem, OperatingSystem
+from .files import READ, READ_WRITE, File, FileSystem, OperatingSystem, open_directory
 
 PROBE_ATTEMPTS = 20
 PROBE_DELAY_S = 0.001
@@ -46,7 +46,10 @@ def _probe(file: File) -> bool:
 
 def is_directory_locked(fs: FileSystem, path: Path) -> bool:
     """Return whether any descriptor keeps holding ``lock_directory`` on a directory or a file."""
-    with File(fs, path, READ) as file:
+    is_directory = fs.is_directory(path)
+    if is_directory and isinstance(fs, OperatingSystem) and fs.was_never_locked(path):
+        return False
+    with open_directory(fs, path) if is_directory else File(fs, path, READ) as file:
         try:
             acquire(fs.relock_directory, file.fd)
         except BlockingIOError:

@@ -3,7 +3,7 @@
 What ``/proc`` says about processes. Without it, as on macOS and Windows, every answer is "unknown".
 
 These are hints for messages and monitoring. Processes of other users and containers are invisible, so decide whether a
-log is in use with ``files.is_locked``.
+log is in use with ``probe``.
 """
 
 from __future__ import annotations

@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING
 from .forks import call_in_child, current_process
 from .ownership import Uncopyable
 from .system import OperatingSystem
+from .threads import Lock, RLock
 
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
@@ -119,8 +120,8 @@ class Watch(Uncopyable):
         self._subscribe()
 
     def _reset(self) -> None:
-        self._waiting = threading.Lock()
-        self._closing = threading.RLock()  # reentrant, since a signal handler may interrupt its holder
+        self._waiting = Lock()
+        self._closing = RLock()  # reentrant, since a signal handler may interrupt its holder
         self._listener: tuple[AbstractEventLoop, Callable[[], None]] | None = None
         self._is_subscribed = False
         self._events = _Wakeups()

@@ -28,13 +28,14 @@ from __future__ import annotations
 import errno
 import os
 import sys
-import time
 from collections.abc import Callable, Container
 from contextlib import suppress
 from pathlib import Path
 from threading import get_ident
+from time import sleep
 from typing import Any, TypeVar
 
+from .._errors import WALLockedError
 from .native import NativeFileSystem, warn_no_directory_sync
 from .protocol import DIRECTORY
 
@@ -122,7 +123,13 @@ class Windows(NativeFileSystem):
             win32.close(named)
 
     def pread(self, fd: int, length: int, offset: int) -> bytes:
-        data: bytes = win32.read(fd, length, offset)
+        try:
+            data: bytes = win32.read(fd, length, offset)
+        except PermissionError as error:
+            if getattr(error, "winerror", 0) != LOCK_VIOLATION:
+                raise
+            reason = "another program, such as etcd, has locked this file, and on Windows that also blocks readers"
+            raise WALLockedError(_state(fd).path, reason) from error
         return data
 
     def pwrite(self, fd: int, data: bytes | memoryview, offset: int) -> int:
@@ -186,7 +193,7 @@ class Windows(NativeFileSystem):
             win32.unlock_content(state.lock_file)
 
     def was_never_locked(self, directory: Path) -> bool:
-        return not os.path.exists(directory / LOCK_FILE)
+        return LOCK_FILE not in win32.listdir(directory)
 
     def rename(self, old: Path, new: Path) -> None:
         is_directory = win32.is_directory(old)
@@ -238,7 +245,7 @@ def _retry(call: Callable[[], _T], transient: Container[int] = (SHARING_VIOLATIO
         except PermissionError as error:
             if getattr(error, "winerror", 0) not in transient:
                 raise
-        time.sleep(RETRY_S)
+        sleep(RETRY_S)
     return call()
 
 

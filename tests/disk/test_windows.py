@@ -1,0 +1,163 @@
+"""The Windows platform module: everywhere against a model of NTFS, and on Windows also against the real API."""
+
+import gc
+import logging
+import os
+from functools import partial
+
+import pytest
+
+import wal
+from crash.crashes import PATH, Watch, check
+from crash.plan import SMALL, Plan, write
+from support.ntfs import NTFS, ModelledWindows, refusal
+from wal._disk import windows
+from wal._disk.files import CREATE, OPERATING_SYSTEM, READ, READ_WRITE, File, open_directory, sync_directory
+from wal.testing import SimulatedDisk
+
+
+@pytest.fixture
+def ntfs(monkeypatch):
+    gc.collect()  # finalizers of real files must not reach the model, and vice versa
+    model = NTFS(SimulatedDisk())
+    monkeypatch.setattr(windows, "win32", model)
+    monkeypatch.setattr(windows, "_descriptors", {})
+    monkeypatch.setattr(windows, "RETRY_S", 0)
+    yield model
+    gc.collect()
+    assert not model.handles
+
+
+@pytest.fixture(params=["model", "real"] if os.name == "nt" else ["model"])
+def top(request, tmp_path):
+    return request.getfixturevalue("ntfs").disk.top if request.param == "model" else tmp_path
+
+
+@pytest.fixture
+def fs(top):
+    return ModelledWindows() if top == SimulatedDisk.top else OPERATING_SYSTEM
+
+
+def test_locks_do_not_block_reads_or_writes(fs, top):
+    with File(fs, top / "tail", CREATE) as first, File(fs, top / "tail", READ_WRITE) as second:
+        for number, lock in enumerate([fs.lock_shared, fs.lock, fs.relock_directory]):
+            lock(first.fd)
+            first.write(b"a", 0)
+            second.write(b"%d" % number, 1)
+            assert second.read(0, 1 << 20) == b"a%d" % number
+
+
+def test_repeated_and_converted_locks_need_one_unlock(fs, top):
+    with File(fs, top / "tail", CREATE) as first, File(fs, top / "tail", READ_WRITE) as second:
+        for lock in fs.lock_shared, fs.lock_shared, fs.lock, fs.lock, fs.lock_shared:
+            lock(first.fd)
+            with pytest.raises(BlockingIOError):
+                fs.lock(second.fd)
+        fs.unlock(first.fd)
+        fs.lock(second.fd)
+
+
+def test_a_writer_and_the_lock_of_etcd_exclude_each_other(fs, top):
+    with wal.WAL.create(top / "log", fs=fs, **SMALL) as log:
+        log.save(None, [wal.Entry(1, b"one")])
+        etcd = File(fs, top / "log" / f"{0:016x}-{0:016x}.wal", READ_WRITE)
+        with pytest.raises(BlockingIOError):
+            windows.win32.lock_byte(etcd.fd, 0, exclusive=True)
+        assert wal.WALReader(top / "log", fs=fs).read_all().entries == [wal.Entry(1, b"one")]
+    with etcd:
+        windows.win32.lock_byte(etcd.fd, 0, exclusive=True)
+        with pytest.raises(wal.WALLockedError):
+            wal.read_wal(top / "log", fs=fs)
+        windows.win32.unlock_byte(etcd.fd, 0)
+
+
+def test_the_name_of_a_deleted_file_is_free_while_a_reader_has_it_open(fs, top):
+    with File(fs, top / "file", CREATE) as old:
+        old.write(b"old", 0)
+        fs.unlink(old.path)
+        assert fs.listdir(top) == []
+        with pytest.raises(FileNotFoundError):
+            File(fs, old.path, READ)
+        File(fs, old.path, CREATE).close()
+        assert not fs.is_at(old.fd, old.path)
+        assert old.read(0, 9) == b"old"
+    assert windows.win32.listdir(top) == ["file"]
+
+
+def test_a_half_deleted_file_goes_with_the_next_deletion(fs, top):
+    for name in ".deleted-0123", "file":
+        File(fs, top / name, CREATE).close()
+    assert fs.listdir(top) == ["file"]
+    assert len(windows.win32.listdir(top)) == 2, "readers change nothing"
+    fs.unlink(top / "file")
+    assert windows.win32.listdir(top) == []
+
+
+def test_the_lock_file_cannot_be_deleted_except_with_its_directory(fs, top):
+    fs.mkdir(top / "log")
+    with open_directory(fs, top / "log") as directory:
+        fs.lock_directory(directory.fd)
+        with pytest.raises(PermissionError):
+            windows.win32.delete(top / "log" / ".lock")
+        fs.rmdir(top / "log")
+        fs.unlock_directory(directory.fd)
+    assert fs.listdir(top) == []
+
+
+def test_deleting_waits_for_a_virus_scanner(fs, top, monkeypatch):
+    File(fs, top / "file", CREATE).close()
+    scanners = [windows.win32.create_file(top / "file", windows.GENERIC_READ, 0, deletable=False) for _ in range(3)]
+    monkeypatch.setattr(windows, "sleep", lambda _: None)
+    with pytest.raises(PermissionError):
+        fs.unlink(top / "file")
+    monkeypatch.setattr(windows, "sleep", lambda _: windows.win32.close(scanners.pop()))
+    fs.unlink(top / "file")
+    assert (scanners, fs.listdir(top)) == ([], [])
+
+
+def test_read_only_descriptors_can_be_synced(ntfs):
+    fs = ModelledWindows()
+    with File(fs, PATH, CREATE) as writer, File(fs, PATH, READ) as reader:
+        writer.write(b"data", 0)
+        reader.sync()
+    sync_directory(fs, PATH.parent)
+    assert ntfs.disk.synced_files() == {PATH.name: b"data"}
+
+
+def test_a_failed_flush_is_never_retried(ntfs):
+    flushes = []
+
+    def flush(fd):
+        flushes.append(fd)
+        raise refusal(windows.SHARING_VIOLATION)
+
+    ntfs.flush = flush
+    with File(ModelledWindows(), PATH, CREATE) as file, pytest.raises(PermissionError):
+        file.sync()
+    with pytest.raises(PermissionError):
+        sync_directory(ModelledWindows(), PATH.parent)
+    assert len(flushes) == 2
+
+
+def test_two_writers_rotate_and_trim_while_others_read(fs, top):
+    open_log = partial(wal.Log, top / "log", None, keep=wal.Keep(consumed=True), segment_bytes=2000, fs=fs)
+    with open_log() as first, open_log() as second, wal.Consumer(top / "log", "c", None, "oldest", fs=fs) as consumer:
+        with File(fs, top / "log" / f"{0:016x}-{0:016x}.wal", READ):
+            for index in range(1, 41):
+                value = b"%500d" % index
+                assert (first, second)[index % 2].append(value) == index
+                assert consumer.poll(timeout_s=0) == [(index, value)]
+                consumer.commit()
+            assert first.first_index > 20
+
+
+@pytest.mark.proof
+def test_a_power_cut_on_windows_loses_nothing_and_the_log_opens_on_posix(ntfs, effort, count, caplog):
+    caplog.set_level(logging.CRITICAL, logger="wal")
+    for seed in range(effort(quick=1, full=10, deep=100)):
+        plan, ntfs.disk = Plan(seed), SimulatedDisk()
+        with Watch(ntfs.disk, partial(check, plan), subsets=effort(quick=0, full=10, deep=50), seed=seed) as watch:
+            write(PATH, plan, -1, effort(quick=12, full=30, deep=30), watch.report, fs=ModelledWindows(), **SMALL)
+            watch.look()
+        assert not watch.failure, f"seed {seed}"
+        count(crashes_of_simulated_windows=watch.crashes)
