@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 from hypothesis import settings
 
-from backends import any_backend, backend, etcd, postgres, s3  # noqa: F401  # fixtures
-from wal._log.records import DEFAULT_REGISTRY
+from support.backends import any_backend, backend, etcd, postgres, s3  # noqa: F401  # fixtures
+from wal._wal.records import DEFAULT_REGISTRY
 
 settings.register_profile("wal", deadline=None)  # a busy machine is not a bug
 settings.load_profile("wal")

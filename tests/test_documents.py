@@ -26,7 +26,7 @@ from sybil import Document, Example
 from sybil.parsers.markdown import CodeBlockParser
 
 import wal
-from commands import run
+from support.commands import run
 
 ROOT = Path(__file__).parents[1]
 DOCUMENTS = [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")]

@@ -29,17 +29,15 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from . import etcd
+from ._backup.replicator import Replicator
+from ._backup.restore import restore
+from ._codec.codec import JSON, Codec
 from ._deprecation import legacy_name
 from ._disk.files import FileSystem
-from ._doors.codec import JSON, Codec
-from ._doors.consumer import Consumer, consumer, remove_consumer
-from ._doors.jobs import FailedJob
-from ._doors.log import Log, LogReader, Pending, open
-from ._doors.queue import Queue
-from ._doors.replicator import Replicator
-from ._doors.restore import restore
-from ._doors.state_machine import StateMachine
-from ._doors.storage import exists, open_reader, open_storage
+from ._engine.commit import PendingSave
+from ._engine.inspection import LogReport, RawRecord, SegmentReport, inspect, salvage, verify
+from ._engine.observer import Commit, Observer, Rotation, SnapshotSave
+from ._engine.repair import RepairReport, repair
 from ._errors import (
     CompactedError,
     CorruptionError,
@@ -61,12 +59,23 @@ from ._errors import (
     WALLockedError,
     WALNotFoundError,
 )
-from ._log.commit import PendingSave
-from ._log.follower import Follower
-from ._log.inspection import LogReport, RawRecord, SegmentReport, inspect, salvage, verify
-from ._log.observer import Commit, Observer, Rotation, SnapshotSave
-from ._log.reader import WALReader, valid_snapshots
-from ._log.records import (
+from ._log.consumer import Consumer, consumer, remove_consumer
+from ._log.local.retention import Keep
+from ._log.log import Log, LogReader, Pending, open
+from ._log.state_machine import StateMachine
+from ._queue.jobs import FailedJob
+from ._queue.queue import Queue
+from ._segment.format import RecordType
+from ._storage.file_storage import FileStorage
+from ._storage.memory import MemoryStorage
+from ._storage.opening import exists, open_reader, open_storage
+from ._storage.protocol import EntrySource, Recovered, Retention, SnapshotData, Storage
+from ._storage.purge import purge
+from ._storage.remote.reader import RemoteReader
+from ._storage.remote.storage import RemoteStorage
+from ._wal.follower import Follower
+from ._wal.reader import WALReader, valid_snapshots
+from ._wal.records import (
     CommitState,
     Entry,
     HardState,
@@ -77,18 +86,9 @@ from ._log.records import (
     SnapshotMarker,
     register_record,
 )
-from ._log.repair import RepairReport, repair
-from ._log.replay import LogContents, LogRecord
-from ._log.retention import Keep
-from ._log.wal import WAL, OpenedLog, read_wal
-from ._remote.reader import RemoteReader
-from ._remote.storage import RemoteStorage
-from ._segment.format import RecordType
-from ._storage.file_storage import FileStorage
-from ._storage.memory import MemoryStorage
-from ._storage.protocol import EntrySource, Recovered, Retention, SnapshotData, Storage
-from ._storage.purge import purge
-from ._storage.snapshots import Snapshotter
+from ._wal.replay import LogContents, LogRecord
+from ._wal.snapshots import Snapshotter
+from ._wal.wal import WAL, OpenedLog, read_wal
 
 __all__ = [
     "JSON",

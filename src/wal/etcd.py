@@ -16,8 +16,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Self
 
-from ._log import records
 from ._segment.protobuf import data_field, decode_message, varint
+from ._wal import records
 
 
 @dataclass(slots=True, unsafe_hash=True, kw_only=True)

@@ -21,8 +21,8 @@ try:
 except ModuleNotFoundError as _missing:
     raise ModuleNotFoundError(f"{_missing}; install wal[prometheus]", name=_missing.name) from _missing
 
-from ._log.observer import Commit, Observer, Rotation, SnapshotSave
-from ._log.repair import RepairReport
+from ._engine.observer import Commit, Observer, Rotation, SnapshotSave
+from ._engine.repair import RepairReport
 
 __all__ = ["PrometheusObserver"]
 

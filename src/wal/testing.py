@@ -29,8 +29,8 @@ from typing import Any
 
 from ._disk.simulated import Crash, SimulatedDisk
 from ._errors import FencedError, IndexOrderError, RecordTypeError, WALClosedError, WALLockedError
-from ._log.records import CommitState, Entry, HardState, LogEntry, SnapshotMarker
 from ._storage.protocol import Storage
+from ._wal.records import CommitState, Entry, HardState, LogEntry, SnapshotMarker
 
 __all__ = ["Crash", "SimulatedDisk", "StorageConformance"]
 

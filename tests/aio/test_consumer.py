@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 import wal.aio
-from logs import HANG
-from tasks import run
+from support.logs import HANG
+from support.tasks import run
 
 
 def test_a_consumer_continues_after_its_last_commit(path: Path) -> None:

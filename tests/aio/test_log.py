@@ -14,13 +14,13 @@ from pathlib import Path
 import pytest
 
 import wal.aio
-from faults import FaultyFileSystem
-from logs import HANG, HeldDisk, in_child
-from tasks import in_sync, run, threads
+from support.faults import FaultyFileSystem
+from support.logs import HANG, HeldDisk, in_child
+from support.tasks import in_sync, run, threads
 from wal._aio.log import Log
 from wal._aio.tasks import Worker
 from wal._disk.files import FileSystem
-from wal._doors import log as doors
+from wal._log import log as doors
 
 
 async def open_on(path: Path, fs: FileSystem) -> Log[bytes]:

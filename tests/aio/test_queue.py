@@ -14,10 +14,10 @@ from pathlib import Path
 import pytest
 
 import wal.aio
-from logs import HANG, logged, stop_service
-from tasks import run
-from wal._doors import queue as queue_module
-from wal._doors.attempts import AttemptsFile
+from support.logs import HANG, logged, stop_service
+from support.tasks import run
+from wal._queue import queue as queue_module
+from wal._queue.attempts import AttemptsFile
 
 
 async def take(queue: wal.aio.Queue[bytes], timeout_s: float = HANG) -> bytes:

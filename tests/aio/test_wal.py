@@ -13,10 +13,10 @@ from typing import Any
 import pytest
 
 import wal
-from faults import FaultyFileSystem
-from logs import HANG, SMALL, HeldDisk
-from tasks import in_sync, run, threads
-from unsynced import UNSYNCED
+from support.faults import FaultyFileSystem
+from support.logs import HANG, SMALL, HeldDisk
+from support.tasks import in_sync, run, threads
+from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, RecordType, SnapshotMarker, WALReader
 from wal.aio import AsyncWAL, follow, read_wal
 

@@ -31,7 +31,7 @@ sys.path.insert(0, str(ROOT / "tests"))
 
 from benchmarks.report import write  # noqa: E402
 from benchmarks.timing import VALUE, median_us, rate_of_threads, seconds  # noqa: E402
-from remote.servers import S3, Etcd, Postgres  # noqa: E402
+from support.servers import S3, Etcd, Postgres  # noqa: E402
 
 START = "<!-- Written by `make bench-stores OPTIONS=--write`: -->"
 SAVE_BYTES = 4_000_000

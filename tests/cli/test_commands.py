@@ -14,9 +14,9 @@ from pathlib import Path
 import pytest
 
 import wal
-from commands import run
-from damage import remove_footer, truncate
-from logs import HANG, SMALL, segments, tree
+from support.commands import run
+from support.damage import remove_footer, truncate
+from support.logs import HANG, SMALL, segments, tree
 from wal._cli.app import Exit
 from wal._cli.rows import LogRows
 

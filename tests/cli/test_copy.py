@@ -12,13 +12,13 @@ from typing import Any
 import pytest
 
 import wal
-from commands import run
-from logs import SMALL, segments
+from support.commands import run
+from support.logs import SMALL, segments
+from wal._backup import copy
 from wal._cli.app import Exit
-from wal._doors import copy
-from wal._doors.log import Log
-from wal._log.saves import SaveReader
-from wal._segment.reader import Position
+from wal._engine.saves import SaveReader
+from wal._log.log import Log
+from wal._segment.decoder import Position
 
 COPIES = 5
 

@@ -9,11 +9,10 @@ from pathlib import Path
 import pytest
 
 import wal
-from commands import run
-from damage import overwrite
-from wal._cli import screen
+from support.commands import run
+from support.damage import overwrite
+from wal._cli import screen, status
 from wal._cli.app import Exit
-from wal._doors import status
 
 
 @pytest.fixture(autouse=True)

@@ -16,8 +16,8 @@ from pathlib import Path
 import pytest
 
 import wal
-from commands import run
-from damage import overwrite
+from support.commands import run
+from support.damage import overwrite
 from wal._cli import screen
 from wal._cli.app import Exit
 

@@ -12,12 +12,12 @@ from typing import Any
 import pytest
 
 import wal
-from commands import run
-from damage import overwrite
+from support.commands import run
+from support.damage import overwrite
 from wal._cli.app import Exit
 from wal._cli.rows import LogRows
 from wal._disk import processes
-from wal._doors.log import Log
+from wal._log.log import Log
 
 
 def salvage(path: Path, value: bytes) -> tuple[Path, str]:

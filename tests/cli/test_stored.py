@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 import wal
-from commands import run
-from logs import tree
+from support.commands import run
+from support.logs import tree
 from wal._cli.app import Exit
 from wal._cli.stored import StoredLog
 

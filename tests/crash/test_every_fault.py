@@ -13,7 +13,7 @@ import pytest
 
 import wal
 from crash.plan import NO_LOG, SMALL, Plan, recovered_steps, write
-from logs import Disk
+from support.logs import Disk
 
 pytestmark = pytest.mark.proof
 

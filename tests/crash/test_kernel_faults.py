@@ -21,7 +21,7 @@ import pytest
 
 import wal
 from crash.plan import NO_LOG, SMALL, Plan, recovered_steps, write
-from logs import fork
+from support.logs import fork
 
 CALLS = ["openat", "pwrite64", "fdatasync", "fsync", "ftruncate", "/rename", "/unlink", "fcntl", "flock", "close"]
 """In the words of strace: a slash starts a pattern, since the C library chooses between several calls."""

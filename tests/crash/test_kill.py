@@ -14,7 +14,7 @@ import pytest
 
 import wal
 from crash.plan import NO_LOG, SMALL, Plan, recovered_steps, write
-from logs import fork
+from support.logs import fork
 
 pytestmark = [pytest.mark.proof, pytest.mark.skipif(not hasattr(os, "fork"), reason="needs fork")]
 

@@ -14,8 +14,8 @@ import pytest
 
 import wal
 from crash.plan import SMALL
-from frames import ENTRY, frames
-from logs import Child, Disk
+from support.frames import ENTRY, frames
+from support.logs import Child, Disk
 from wal import CommitState, Entry
 
 

@@ -19,17 +19,19 @@ import wal
 from crash.crashes import PATH, Watch, check
 from crash.plan import SMALL, Plan, write
 from crash.test_simulation import check_failed_sync
-from damage import flipped, noise, overwrite, remove_footer
-from frames import frames
+from support.damage import flipped, noise, overwrite, remove_footer
+from support.frames import frames
 from wal import Entry
 from wal._disk.files import CREATE, File, sync_directory
-from wal._log import opening, removal, repair
-from wal._log.commit import PendingSave
-from wal._log.directory import LogDirectory, first_needed, list_segments
-from wal._segment import ending, reader
-from wal._segment import writer as segment
-from wal._segment.writer import SegmentWriter
+from wal._engine import removal, repair
+from wal._engine.commit import PendingSave
+from wal._engine.directory import LogDirectory, first_needed, list_segments
+from wal._segment import decoder as reader
+from wal._segment import encoder as segment
+from wal._segment import ending
+from wal._segment.encoder import SegmentWriter
 from wal._storage import purge
+from wal._wal import opening
 from wal.testing import SimulatedDisk
 
 pytestmark = pytest.mark.filterwarnings("ignore::ResourceWarning")  # a bug can leave logs open

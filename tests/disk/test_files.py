@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 import wal
-from faults import FaultyFileSystem
-from logs import in_child
+from support.faults import FaultyFileSystem
+from support.logs import in_child
 from wal._disk.files import (
     CREATE,
     OPERATING_SYSTEM,

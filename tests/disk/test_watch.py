@@ -7,7 +7,7 @@ from contextlib import closing
 
 import pytest
 
-from logs import in_child
+from support.logs import in_child
 from wal._disk import watch
 from wal._disk.watch import Watch
 

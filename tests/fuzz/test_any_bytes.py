@@ -23,8 +23,8 @@ from google_crc32c import extend
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-import frames
 import wal
+from support import frames
 from wal import CommitState, Entry, SnapshotMarker
 from wal.testing import SimulatedDisk
 

@@ -11,9 +11,9 @@ from random import Random
 import pytest
 
 import wal
-from damage import truncate
-from frames import frames
 from interop.gowal import TORN, Contents, GoError, GoWAL
+from support.damage import truncate
+from support.frames import frames
 from wal.etcd import Entry, HardState, Snapshot
 
 pytestmark = pytest.mark.proof

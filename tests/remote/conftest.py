@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from backends import azure, pgbouncer  # noqa: F401  # fixtures
-from remote.servers import Etcd
+from support.backends import azure, pgbouncer  # noqa: F401  # fixtures
+from support.servers import Etcd
 from wal.stores import DirectoryStore, Store
 
 _names = (f"values-{number}" for number in itertools.count())

@@ -16,8 +16,8 @@ from collections.abc import Collection
 from contextlib import ExitStack
 from pathlib import Path
 
-from remote.servers import Etcd
 from remote.work import Work
+from support.servers import Etcd
 
 MEMBERS = 3
 ELECTION_S = 2.0

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from remote.servers import HOST
+from support.servers import HOST
 
 PROGRAM = Path(__file__).parents[2] / "examples" / "anywhere.py"
 

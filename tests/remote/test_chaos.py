@@ -11,7 +11,7 @@ from contextlib import suppress
 import pytest
 
 import wal
-from remote.unreliable import UnreliableStore
+from support.unreliable import UnreliableStore
 from wal import stores
 from wal._remote import log, requests
 

@@ -12,7 +12,7 @@ import pytest
 import trustme
 
 import wal
-from remote.servers import Etcd
+from support.servers import Etcd
 from wal import Entry
 from wal.stores import EtcdStore
 

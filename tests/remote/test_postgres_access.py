@@ -15,7 +15,7 @@ from contextlib import suppress
 import pytest
 
 import wal
-from remote.servers import HOST, Postgres, wait_until
+from support.servers import HOST, Postgres, wait_until
 from wal.stores import PostgresStore
 
 psycopg = pytest.importorskip("psycopg")

@@ -14,8 +14,8 @@ from typing import Any
 
 import pytest
 
-from remote.servers import Etcd
 from remote.work import Work
+from support.servers import Etcd
 
 
 @pytest.mark.proof

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 import wal
-from logs import HANG
+from support.logs import HANG
 from wal.stores import DirectoryStore, MemoryStore, Store
 from wal.testing import StorageConformance
 

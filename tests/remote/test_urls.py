@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 import wal
-from remote.servers import Etcd, Postgres
-from wal._doors.urls import open_store
+from support.servers import Etcd, Postgres
+from wal._remote.urls import open_store
 from wal.stores import MemoryStore, PostgresStore
 
 

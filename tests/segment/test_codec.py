@@ -7,11 +7,11 @@ import tarfile
 from collections.abc import Iterator
 from pathlib import Path
 
-import frames
-from frames import CRC, ENTRY, METADATA, SNAPSHOT, STATE, Save
+from support import frames
+from support.frames import CRC, ENTRY, METADATA, SNAPSHOT, STATE, Save
+from wal._segment.decoder import CHUNK_BYTES, START, Position, SegmentReader, parse_frame
+from wal._segment.encoder import encode
 from wal._segment.format import RecordType
-from wal._segment.reader import CHUNK_BYTES, START, Position, SegmentReader, parse_frame
-from wal._segment.writer import encode
 
 DATA = Path(__file__).parents[1] / "data"
 

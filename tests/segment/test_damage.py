@@ -14,9 +14,9 @@ from itertools import pairwise
 from typing import Any, NamedTuple
 
 import wal
-from damage import SECTOR, flipped, noise
-from frames import CRC, ENTRY, FIRST_HEAD, METADATA, SNAPSHOT, STATE, frames, segment
-from images import HERE, Files, read
+from support.damage import SECTOR, flipped, noise
+from support.frames import CRC, ENTRY, FIRST_HEAD, METADATA, SNAPSHOT, STATE, frames, segment
+from support.images import HERE, Files, read
 from wal import CommitState, Entry, SnapshotMarker
 
 SAVES: list[list[Entry | CommitState | SnapshotMarker]] = [

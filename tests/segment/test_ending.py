@@ -6,12 +6,12 @@ import random
 from collections.abc import Callable
 from pathlib import Path
 
-from damage import PAGE, SECTOR, flipped, noise
-from frames import CRC, ENTRY, FIRST_HEAD, METADATA, SNAPSHOT, STATE, Save, frame, frames, segment
+from support.damage import PAGE, SECTOR, flipped, noise
+from support.frames import CRC, ENTRY, FIRST_HEAD, METADATA, SNAPSHOT, STATE, Save, frame, frames, segment
 from wal import TornWriteError
+from wal._segment.decoder import FIRST_HEAD as FIRST_HEAD_TYPES
+from wal._segment.decoder import SegmentReader
 from wal._segment.ending import classify, footer
-from wal._segment.reader import FIRST_HEAD as FIRST_HEAD_TYPES
-from wal._segment.reader import SegmentReader
 
 ONE: Save = [(ENTRY, b"one " * 20)]
 TWO: Save = [(ENTRY, b"two " * 20), (ENTRY, b"three " * 20), (STATE, b"four")]

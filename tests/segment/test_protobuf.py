@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-import frames
+from support import frames
 from wal._segment.protobuf import data_field, decode_message, read_varint, varint
 
 

@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 import wal
-from damage import noise
-from frames import frames
-from images import HERE, load, read, store
-from unsynced import UNSYNCED
+from support.damage import noise
+from support.frames import frames
+from support.images import HERE, load, read, store
+from support.unsynced import UNSYNCED
 from wal import CommitState, Entry
 
 

@@ -8,13 +8,13 @@ from pathlib import Path
 import pytest
 
 import wal
-from frames import ENTRY, FIRST_HEAD, Save, frames, segment
-from unsynced import Unsynced
+from support.frames import ENTRY, FIRST_HEAD, Save, frames, segment
+from support.unsynced import Unsynced
 from wal import CommitState, CorruptionError, Entry
 from wal._disk.files import CREATE, READ_WRITE, File
 from wal._disk.simulated import SimulatedDisk
-from wal._segment.reader import SegmentReader
-from wal._segment.writer import MOST_ZEROS_AHEAD, ZEROS_AHEAD, SegmentWriter, rewrite_unsynced
+from wal._segment.decoder import SegmentReader
+from wal._segment.encoder import MOST_ZEROS_AHEAD, ZEROS_AHEAD, SegmentWriter, rewrite_unsynced
 
 
 class Writes(Unsynced):

@@ -6,8 +6,8 @@ from pathlib import Path
 from typing import Any
 
 import wal
-from logs import segments
-from unsynced import UNSYNCED
+from support.logs import segments
+from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, FileStorage, Recovered, SnapshotData
 
 

@@ -9,7 +9,7 @@ from typing import Any, ClassVar
 import pytest
 
 import wal
-from unsynced import UNSYNCED, Unsynced
+from support.unsynced import UNSYNCED, Unsynced
 from wal import CommitState, Entry, HardState, LogEntry, SnapshotData, SnapshotMarker
 from wal.testing import StorageConformance
 

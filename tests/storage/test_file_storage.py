@@ -20,8 +20,6 @@ import pytest
 
 import wal
 from crash.crashes import Watch
-from damage import append, flip_bit, truncate, zero
-from logs import Disk, in_child, segments, tree, untouched
 from storage.stores import (
     entries,
     entry,
@@ -32,6 +30,8 @@ from storage.stores import (
     snapshot,
     snapshot_file,
 )
+from support.damage import append, flip_bit, truncate, zero
+from support.logs import Disk, in_child, segments, tree, untouched
 from wal import CommitState, Entry, FileStorage, Recovered, Retention, SnapshotData, SnapshotMarker, Snapshotter
 from wal.testing import SimulatedDisk
 

@@ -16,8 +16,6 @@ from hypothesis import strategies as st
 
 import wal
 from crash.crashes import Watch
-from damage import truncate
-from logs import Disk, segments, tree
 from storage.stores import (
     entries,
     first_indexes,
@@ -29,7 +27,9 @@ from storage.stores import (
     snapshot_file,
     snapshot_indexes,
 )
-from unsynced import Unsynced
+from support.damage import truncate
+from support.logs import Disk, segments, tree
+from support.unsynced import Unsynced
 from wal import CommitState, Entry, FileStorage, Retention, SnapshotData, SnapshotMarker
 from wal._disk.files import OPERATING_SYSTEM, File
 from wal.testing import SimulatedDisk

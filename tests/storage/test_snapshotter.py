@@ -19,10 +19,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import wal
-from damage import truncate
-from logs import Disk, tree, untouched
 from storage.stores import snapshot, snapshot_file
-from unsynced import UNSYNCED
+from support.damage import truncate
+from support.logs import Disk, tree, untouched
+from support.unsynced import UNSYNCED
 from wal import SnapshotData, Snapshotter
 from wal.testing import SimulatedDisk
 

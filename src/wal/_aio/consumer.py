@@ -9,12 +9,12 @@ from contextlib import contextmanager
 from functools import partial
 from typing import Any, Generic, Self, TypeVar, overload
 
+from .._codec.codec import Codec
 from .._disk.ownership import Uncopyable
-from .._doors import consumer as doors
-from .._doors.codec import Codec
-from .._doors.consumer import Start
-from .._doors.remote_consumer import RemoteConsumer
-from .._log.tail import published
+from .._engine.tail import published
+from .._log import consumer as doors
+from .._log.consumer import Start
+from .._log.remote.consumer import RemoteConsumer
 from .._remote.store import Store
 from .tasks import Changes, Opening, StoreChanges, Waiting, Worker, refuse_in_loop
 

@@ -12,17 +12,17 @@ from itertools import accumulate, pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Generic, Literal, Self, TypeVar, overload
 
+from .._codec.codec import Codec
 from .._disk.ownership import Uncopyable
 from .._disk.watch import Watch
-from .._doors import log as doors
-from .._doors.codec import Codec
-from .._doors.urls import is_url
+from .._engine.observer import Observer
+from .._engine.tail import published
 from .._errors import WALClosedError
-from .._log.cursor import ValueCursor
-from .._log.observer import Observer
-from .._log.retention import Keep
-from .._log.tail import published
+from .._log import log as doors
+from .._log.local.cursor import ValueCursor
+from .._log.local.retention import Keep
 from .._remote.store import Store
+from .._remote.urls import is_url
 from .._remote.values import StoredValues, ValueWriter
 from .follower import AsyncFollower
 from .tasks import Changes, GroupSaves, Opening, StoreChanges, Waiting, Worker, refuse_in_loop

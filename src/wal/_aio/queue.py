@@ -15,15 +15,15 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Generic, Self, TypeVar, overload
 
+from .._codec.codec import Codec
 from .._disk.ownership import Uncopyable
-from .._doors import queue as doors
-from .._doors.attempts import Job
-from .._doors.codec import Codec
-from .._doors.jobs import FailedJob
-from .._doors.log import Pending
-from .._doors.taker import report_attempt, report_no_files, report_standby
+from .._engine.calls import find_interrupt
 from .._errors import WALClosedError, WALError, WALLockedError
-from .._log.calls import find_interrupt
+from .._log.log import Pending
+from .._queue import queue as doors
+from .._queue.attempts import Job
+from .._queue.dispatcher import report_attempt, report_no_files, report_standby
+from .._queue.jobs import FailedJob
 from .._remote.store import Store
 from .._times import Duration, timeout
 from .tasks import Changes, GroupSaves, Worker, refuse_in_loop, wait_for

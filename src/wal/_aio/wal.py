@@ -9,12 +9,12 @@ from functools import partial
 from typing import Any, Generic, NamedTuple, NoReturn, Self, Unpack
 
 from .._deprecation import legacy
-from .._log.follower import Follower
-from .._log.reader import WALReader
-from .._log.records import EntryT, HardState, NewEntryT, RecordRegistry, Snapshot
-from .._log.replay import LogRecord
-from .._log.wal import WAL, OpenedLog, Options
-from .._log.wal import read_wal as _read_wal
+from .._wal.follower import Follower
+from .._wal.reader import WALReader
+from .._wal.records import EntryT, HardState, NewEntryT, RecordRegistry, Snapshot
+from .._wal.replay import LogRecord
+from .._wal.wal import WAL, OpenedLog, Options
+from .._wal.wal import read_wal as _read_wal
 from .follower import AsyncFollower
 from .tasks import Changes, GroupSaves, Opening, Worker, wait_for
 

@@ -26,8 +26,8 @@ from rich.progress import Progress
 import wal
 
 from .._deprecation import run_legacy_command
-from .._doors.urls import is_url, open_store
 from .._errors import SALVAGE
+from .._remote.urls import is_url, open_store
 
 _P = ParamSpec("_P")
 _Path = TypeVar("_Path", str, Path)

@@ -9,8 +9,8 @@ from collections.abc import Iterator
 from enum import IntEnum
 from typing import NamedTuple
 
-from .._doors.status import LogStatus, Process, QueueStatus
 from .app import next_step
+from .status import LogStatus, Process, QueueStatus
 
 LOW_SPACE_BYTES = 64_000_000
 """Less than a segment."""

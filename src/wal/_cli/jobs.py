@@ -13,13 +13,13 @@ import typer
 
 import wal
 
-from .._doors.jobs import FailedJob, find_failed
-from .._doors.status import Meter
-from .._doors.urls import is_url
+from .._queue.jobs import FailedJob, find_failed
+from .._remote.urls import is_url
 from .app import AsJson, Exit, LogPlace, argument, command, complain, explain, next_step, say, say_json
 from .findings import count, retries
 from .records import Full, open_log, shorten
 from .rows import Row, text_or_hex
+from .status import Meter
 
 IN_STORE = "The program that has opened the queue can call queue.retry() or queue.discard()."
 

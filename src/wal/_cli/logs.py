@@ -14,14 +14,13 @@ import typer
 
 import wal
 
+from .._backup.copy import copy_log, new_directory
+from .._backup.salvage import first_unused_index, maker_metadata, save_salvaged
+from .._backup.upload import copy_to_store
 from .._disk.files import real_path
-from .._doors.copy import copy_log, new_directory
-from .._doors.salvage import first_unused_index, maker_metadata, save_salvaged
-from .._doors.status import find_logs, open_files, users
-from .._doors.upload import copy_to_store
-from .._doors.urls import is_url, open_store
-from .._log.batch import LOG, MAKERS, Batch
-from .._log.cursor import last_index
+from .._log.local.cursor import last_index
+from .._remote.urls import is_url, open_store
+from .._segment.batch import LOG, MAKERS, Batch
 from .app import (
     AsJson,
     Exit,
@@ -42,6 +41,7 @@ from .app import (
 )
 from .findings import join, size
 from .rows import LogRows, Row
+from .status import find_logs, open_files, users
 from .stored import StoredLog
 
 MOST_GAPS = 5

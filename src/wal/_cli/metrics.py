@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from .._doors.status import LogStatus
 from .app import Exit, command, complain, say
 from .findings import findings
 from .screen import Directories, Screen
+from .status import LogStatus
 
 if TYPE_CHECKING:
     from prometheus_client import Metric

@@ -13,7 +13,7 @@ import typer
 
 import wal
 
-from .._doors.urls import is_url
+from .._remote.urls import is_url
 from .app import AsJson, Exit, LogPlaces, command, complain, for_each, next_step, say, say_json, visible
 from .rows import LogRows, Row
 from .stored import StoredLog

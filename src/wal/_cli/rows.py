@@ -16,17 +16,17 @@ from typing import Any, NamedTuple
 import wal
 from wal import RecordType
 
+from .._backup.copy import read_durable
+from .._backup.salvage import maker_metadata
 from .._disk.files import OPERATING_SYSTEM, real_path
-from .._doors import jobs
-from .._doors.attempts import Recorded
-from .._doors.copy import read_durable
-from .._doors.salvage import maker_metadata
-from .._log.batch import QUEUE, Batch, unpack
-from .._log.directory import SegmentName, first_needed, list_segments, segments_after
-from .._log.inspection import RawRecord, salvage_segments
-from .._log.saves import SaveReader
-from .._log.shared_writer import value_before
-from .._log.tail import published
+from .._engine.directory import SegmentName, first_needed, list_segments, segments_after
+from .._engine.inspection import RawRecord, salvage_segments
+from .._engine.saves import SaveReader
+from .._engine.tail import published
+from .._log.local.shared_writer import value_before
+from .._queue import jobs
+from .._queue.attempts import Recorded
+from .._segment.batch import QUEUE, Batch, unpack
 from .._times import format_time
 
 CHECK_S = 1.0

@@ -13,12 +13,12 @@ from typing import Annotated
 
 import wal
 
-from .._doors.status import LogStatus, Meter, find_logs, open_files
-from .._doors.urls import is_url
-from .._log.batch import QUEUE
+from .._remote.urls import is_url
 from .._remote.values import KINDS
+from .._segment.batch import QUEUE
 from .app import AsJson, Exit, argument, command, complain, directory, for_each, place, say, say_json, visible, wrap
 from .findings import Severity, duration, findings, join, retries, size
+from .status import LogStatus, Meter, find_logs, open_files
 from .stored import StoredLog, StoredStatus
 
 _HELP = "Logs, or directories with logs somewhere below; by default all logs that a process has open."

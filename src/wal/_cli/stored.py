@@ -19,17 +19,18 @@ from typing import Any, NoReturn
 
 import wal
 
-from .._doors.registry import Registry
-from .._doors.salvage import save_values
-from .._doors.urls import open_store
-from .._log.batch import MAKERS, QUEUE, unpack
-from .._remote import copy, recovery
+from .._backup import replica as copy
+from .._backup.salvage import save_values
+from .._log.remote.registry import Registry
 from .._remote.log import LogObject, LogObjects
-from .._remote.snapshots import StoredSnapshots
 from .._remote.store import Store
+from .._remote.urls import open_store
 from .._remote.values import KINDS, StoredCursor, StoredValues
+from .._segment.batch import MAKERS, QUEUE, unpack
 from .._segment.format import RecordType
-from .._storage.snapshots import Snapshotter
+from .._storage.remote import recovery
+from .._storage.remote.snapshots import StoredSnapshots
+from .._wal.snapshots import Snapshotter
 from .rows import Row, fields, value_row
 
 TIMEOUT_S = 10.0

@@ -27,9 +27,9 @@ from .._errors import (
     WALClosedError,
     WALExistsError,
 )
-from .._log.batch import LOG, MAKERS, STATE_MACHINE, pack, unpack
-from .._log.cursor import ValueCursor
-from .._log.shared_writer import Written
+from .._log.local.cursor import ValueCursor
+from .._log.local.shared_writer import Written
+from .._segment.batch import LOG, MAKERS, STATE_MACHINE, pack, unpack
 from .log import LogObject, LogObjects, open_log
 from .store import Store
 

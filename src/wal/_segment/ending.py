@@ -38,8 +38,7 @@ from pathlib import Path
 
 from .._errors import SALVAGE, CorruptionError, TornWriteError
 from .checksum import extend
-from .format import ALIGNMENT, SAVE_MARKS, UNMARKED, RecordType, frame_start
-from .reader import (
+from .decoder import (
     CHUNK_BYTES,
     FRAME_START_BYTES,
     Decoder,
@@ -48,6 +47,7 @@ from .reader import (
     find_frames,
     parse_frame,
 )
+from .format import ALIGNMENT, SAVE_MARKS, UNMARKED, RecordType, frame_start
 
 PAGE_BYTES = 4096
 SECTOR_BYTES = 512

@@ -25,6 +25,9 @@ from typing import Unpack
 
 from .._deprecation import legacy
 from .._disk.files import real_path
+from .._engine.directory import exists
+from .._engine.observer import notify
+from .._engine.removal import remove_segments
 from .._errors import (
     CorruptionError,
     IndexOrderError,
@@ -32,17 +35,14 @@ from .._errors import (
     WALExistsError,
     WALNotFoundError,
 )
-from .._log.directory import exists
-from .._log.observer import notify
-from .._log.opening import Opened, Settings, create_log, open_log
-from .._log.records import DEFAULT_REGISTRY, EntryT, HardState, RecordRegistry, Snapshot, SnapshotMarker
-from .._log.removal import remove_segments
-from .._log.replay import LogContents, Replay
-from .._log.wal import WAL, Options
+from .._wal.opening import Opened, Settings, create_log, open_log
+from .._wal.records import DEFAULT_REGISTRY, EntryT, HardState, RecordRegistry, Snapshot, SnapshotMarker
+from .._wal.replay import LogContents, Replay
+from .._wal.snapshots import SnapshotData, Snapshotter, marker_of
+from .._wal.wal import WAL, Options
 from .layout import find_layout
 from .marshal import StorageMarshaller
 from .protocol import Recovered, Retention
-from .snapshots import SnapshotData, Snapshotter, marker_of
 
 DEFAULT_RETENTION = Retention()
 

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from .._disk.files import OPERATING_SYSTEM, FileSystem
-from .._log.directory import exists
+from .._engine.directory import exists
 
 
 class Layout(NamedTuple):

@@ -9,9 +9,9 @@ covers would be lost, and if the state committed less, the snapshot itself would
 from __future__ import annotations
 
 from .._errors import IndexOrderError
-from .._log.marshal import LogState, Marshaller
-from .._log.records import HardState, Snapshot
 from .._segment.format import Payload
+from .._wal.marshal import LogState, Marshaller
+from .._wal.records import HardState, Snapshot
 
 
 class StorageMarshaller(Marshaller):

@@ -13,7 +13,7 @@ from itertools import pairwise
 from typing import Any, Generic
 
 from .._errors import CompactedError, IndexOrderError, UnavailableError
-from .._log.records import DEFAULT_REGISTRY, EntryT, HardState, RecordRegistry
+from .._wal.records import DEFAULT_REGISTRY, EntryT, HardState, RecordRegistry
 from .protocol import SnapshotData, limited
 
 

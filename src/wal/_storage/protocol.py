@@ -8,10 +8,10 @@ from dataclasses import dataclass
 from typing import Any, Generic, NamedTuple, Protocol, TypeVar, runtime_checkable
 
 from .._deprecation import legacy
+from .._engine.repair import RepairReport
 from .._errors import CorruptionError
-from .._log.records import EntryT, HardState, LogEntry
-from .._log.repair import RepairReport
-from .snapshots import SnapshotData as SnapshotData
+from .._wal.records import EntryT, HardState, LogEntry
+from .._wal.snapshots import SnapshotData as SnapshotData
 
 EntryT_co = TypeVar("EntryT_co", bound=LogEntry, covariant=True)
 

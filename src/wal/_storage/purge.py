@@ -8,13 +8,13 @@ from typing import Any
 
 from .._deprecation import legacy
 from .._disk.files import OPERATING_SYSTEM, READ_WRITE, File, FileSystem, real_path
+from .._engine.removal import remove_segments
+from .._engine.saves import SaveReader, retry_if_purged
 from .._errors import SnapshotNotFoundError, WALNotFoundError
-from .._log.records import RecordRegistry, Snapshot
-from .._log.removal import remove_segments
-from .._log.replay import Replay
-from .._log.saves import SaveReader, retry_if_purged
-from .._segment.writer import rewrite_unsynced
-from .snapshots import Snapshotter
+from .._segment.encoder import rewrite_unsynced
+from .._wal.records import RecordRegistry, Snapshot
+from .._wal.replay import Replay
+from .._wal.snapshots import Snapshotter
 
 
 @legacy

@@ -22,13 +22,13 @@ import pytest
 import wal
 from crash.powercut.cuts import Note, Work, cut_power
 from crash.powercut.disks import CANNOT_DELETE, TYPES, why_not
-from faults import Mortal
-from logs import Child, in_child
+from support.faults import Mortal
+from support.logs import Child, in_child
 from wal._disk.files import OPERATING_SYSTEM, FileSystem
-from wal._doors.attempts import Job
-from wal._doors.log import Log, Pending
-from wal._doors.taker import Taker
-from wal._log.owned_file import OwnedFile
+from wal._engine.owned_file import OwnedFile
+from wal._log.log import Log, Pending
+from wal._queue.attempts import Job
+from wal._queue.dispatcher import Taker
 
 pytestmark = [pytest.mark.proof, pytest.mark.skipif(bool(why_not()), reason=f"no disks to record: {why_not()}")]
 

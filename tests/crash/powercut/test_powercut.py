@@ -14,7 +14,7 @@ from crash.powercut.cuts import Note, Work, cut_power
 from crash.powercut.disks import CANNOT_DELETE, TYPES, loop_device, make_image, mounted, recorded, run, why_not
 from wal import Entry
 from wal._disk.files import OperatingSystem
-from wal._doors.log import Log
+from wal._log.log import Log
 
 pytestmark = [pytest.mark.proof, pytest.mark.skipif(bool(why_not()), reason=f"no disks to record: {why_not()}")]
 

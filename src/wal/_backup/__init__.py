@@ -1,0 +1,1 @@
+"""Backups: copy, replicate, restore and salvage a log."""

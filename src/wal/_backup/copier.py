@@ -1,0 +1,227 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+Copying a local log to a store. See ``copy`` for what is there.
+
+Only what is durable here is copied. So the copy never has anything that this machine can lose in a power cut, and then
+write differently.
+"""
+
+from __future__ import annotations
+
+import time
+from contextlib import suppress
+from pathlib import Path
+
+from .._disk.files import READ, File, FileSystem, sync_directory
+from .._engine.directory import SegmentName, list_segments, segments_after
+from .._engine.removal import forget_copy, keep_uncopied
+from .._engine.saves import SaveReader
+from .._engine.tail import UNSYNCED, published
+from .._errors import CorruptionError, FencedError, StoreUnavailableError, WALExistsError, WALNotFoundError
+from .._log.local.shared_writer import value_before
+from .._remote.log import LogObject, LogObjects
+from .._remote.store import Store, SubStore
+from .._remote.values import Extent, ValueWriter
+from .._segment.batch import MAKERS
+from .._segment.decoder import FRAME_START_BYTES, Frame, Position, parse_frame
+from .._storage.remote.snapshots import StoredSnapshots
+from .._wal.snapshots import Snapshotter
+from .replica import KIND, PIECE, CopiedSegment, CopyReader, needed_from, place_of
+
+MOST_BYTES = 4 << 20
+"""The longest object. Readers may have 32 of them in memory."""
+
+MOST_PIECES = 400
+"""Merge so many pieces, or reading them would take long."""
+
+
+class LogCopier:
+    """
+    Copies a log, and owns the copy. If a method raises, make a new object. Not thread-safe.
+
+    Args:
+        fs: The file system.
+        path: The directory of the log.
+        store: Where to copy it to.
+        keep_s: Remove from the copy what the log did not have any more this many seconds ago; ``None``: nothing.
+        owner: The ``owner`` of the object before, if that has raised. The copy must still be its own.
+
+    Raises:
+        WALNotFoundError: There is no log.
+        WALExistsError: The store has a copy of another log, or something else.
+        FencedError, CorruptionError, StoreUnavailableError, StoreRefusedError: See ``open_log``.
+    """
+
+    def __init__(self, fs: FileSystem, path: Path, store: Store, keep_s: float | None, owner: str = "") -> None:
+        self._fs = fs
+        self._path = path
+        self._name, self._place = store.name, place_of(store)
+        self._keep_s = keep_s
+        self._is_synced = False
+        self._listed: list[SegmentName] = []  # the segments that existed when snapshots were last copied
+        names = segments_after(fs, path, None)
+        is_new = keep_uncopied(fs, path, names[0], self._place, replace=False)
+        try:
+            self._open(store, owner)
+        except StoreUnavailableError:
+            raise  # nothing is removed until the store has answered
+        except BaseException:
+            if is_new:
+                forget_copy(fs, path, self._place)
+            raise
+        names = [name for name in names if str(name) >= self._copied.name]
+        self._oldest = self._copied.oldest or str(names[0])
+        keep_uncopied(fs, path, names[0], self._place)
+        start = Position(self._copied.size, self._copied.crc) if self._copied.name else None
+        self._reader = SaveReader(fs, path, names, start=start, limit=self._limit)
+
+    def _open(self, store: Store, owner: str) -> None:
+        """Take over the copy, or create it."""
+        with suppress(WALNotFoundError):
+            # Look at all of it first, since taking over stops another replicator, which may be the right one.
+            self._check_history(CopyReader(store).look()[0])
+
+        def check(last: LogObject) -> None:
+            self._check_history(CopiedSegment.of(Extent.of(last)))
+
+        def check_owner(last: LogObject) -> None:
+            if owner and owner != last.owner:
+                raise FencedError(f"{store.name}: {LogObjects(store).opener(last)} has taken over the copy")
+            check(last)
+
+        self._newest = ValueWriter(store, KIND, owner=owner, check=check_owner)
+        self._merged = ValueWriter(SubStore(store, "merged"), KIND, check=check)
+        self._snapshots = StoredSnapshots(store, self._newest)
+        self.owner = self._newest.log.fence.owner
+        self._most_bytes = min(MOST_BYTES, self._merged.max_bytes - PIECE.size - 4)
+        self._copied, merged = (CopiedSegment.of(log.extent()) for log in (self._newest, self._merged))
+        if merged >= self._copied:
+            self._copied = merged
+            self._remove_newest()  # unless the process before this one has done that
+        self._read_up_to = self._copied
+
+    def _limit(self) -> tuple[int, int] | None:
+        tail = published(self._path, fs=self._fs)
+        self._is_synced = tail is not None and not tail.flags & UNSYNCED
+        return (tail.sequence, tail.end) if tail else None
+
+    def _check_history(self, copied: CopiedSegment) -> None:
+        """Raise ``WALExistsError`` if the log does not have the last record that was copied."""
+        if copied.name:
+            found = None
+            with suppress(FileNotFoundError), File(self._fs, self._path / copied.name, READ) as file:
+                found = parse_frame(file.read(copied.last, FRAME_START_BYTES), 0, copied.last)
+            if found is None or (found.end, found.crc) != (copied.size, copied.crc):
+                reason = (
+                    f"this is not the log whose copy is in {self._name}, or it was restored to an earlier state,"
+                    " repaired, or purged by hand. Copy it to a new place"
+                )
+                raise WALExistsError(self._path, reason)
+
+    def copy(self) -> None:
+        """Copy everything that is complete. When this returns, it is durable here and in the store."""
+        try:
+            self._copy()
+        except FencedError as error:
+            self._newest.look()  # raises FencedError if another process has taken over
+            raise StoreUnavailableError(f"{error}, but not the copy") from error  # it was too late for the other log
+
+    def _copy(self) -> None:
+        before = self._copied
+        for save in self._reader:
+            if str(self._reader.name) != self._copied.name:
+                self._copy_saves()
+                self._start_segment(self._reader.name, save)
+            self._remember(save)
+            if self._read_up_to.size - self._copied.size >= self._most_bytes:
+                self._copy_saves()
+        self._copy_saves()
+        if self._copied == before:
+            # Another log or damage would look as if nothing was written.
+            self._check_history(before)
+            self._reader.check_end()
+
+    def _remember(self, save: list[Frame]) -> None:
+        self._read_up_to = self._copied._replace(size=save[-1].end, last=save[-1].offset, crc=save[-1].crc)
+
+    def _copy_saves(self) -> None:
+        """Copy what was read."""
+        copied, read = self._copied, self._read_up_to
+        if read == copied:
+            return
+        with File(self._fs, self._path / read.name, READ) as file:
+            if not self._is_synced:
+                # Nothing on disk says whether the last saves of a WAL are synced. Its writer stops if a sync fails.
+                file.sync()
+            records = file.read(copied.size, read.size - copied.size)
+        if len(records) < read.size - copied.size:
+            raise CorruptionError(file.path, copied.size, "the segment was truncated while it was copied")
+        is_long = len(records) > self._most_bytes
+        newest = self._newest.extent()
+        count = newest.last_index + 1 - newest.first_index
+        if is_long or not copied.size or count >= MOST_PIECES or self._newest.size + len(records) > self._most_bytes:
+            self._merge()
+        parts = [records[at : at + self._most_bytes] for at in range(0, len(records), self._most_bytes)]
+        log = self._newest if len(parts) == 1 and copied.size else self._merged
+        for part in parts[:-1]:
+            log.commit([PIECE.pack(0, 0, 0) + part])
+        log.commit([PIECE.pack(time.time(), copied.size, len(parts) - 1) + parts[-1]], read)
+        self._copied = read
+
+    def _merge(self) -> None:
+        """Move the newest pieces to the others."""
+        pieces: list[bytes] = []
+        with self._newest.cursor(self._newest.first_index) as cursor:
+            while values := cursor.read_batch(1 << 62):
+                pieces += values
+        if pieces:
+            self._merged.commit(pieces, self._copied)
+            self._remove_newest()
+
+    def _remove_newest(self) -> None:
+        extent = self._newest.extent()
+        if extent.last_index >= extent.first_index:
+            self._newest.delete_trimmed()  # what was merged the last time; somebody may still read the rest
+            self._newest.trim(extent.next())
+
+    def _start_segment(self, name: SegmentName, head: list[Frame]) -> None:
+        """Start to copy a new segment. The one before is complete."""
+        fs, path = self._fs, self._path
+        sync_directory(fs, path)  # the writer may not have done that yet
+        self._merge()
+        if not self._listed or name >= self._listed[-1]:  # one listing serves a whole backlog
+            self._listed = list_segments(fs, path)
+            self._copy_snapshots()
+        self._remove_old()
+        first_index = value_before(fs, path, name) + 1 if head[1].data in MAKERS else name.first_index
+        started = max(time.time(), self._copied.started)  # even if the clock was set back
+        self._copied = CopiedSegment(str(name), started=started, first_index=first_index, oldest=self._oldest)
+        self._remember(head)
+        self._copy_saves()
+        if name == self._listed[-1] == list_segments(fs, path)[-1]:
+            self._oldest = str(self._listed[0])  # the next segment comes after all that these snapshots cover
+        keep_uncopied(fs, path, name, self._place)
+
+    def _copy_snapshots(self) -> None:
+        """
+        Copy new snapshots.
+
+        A snapshot that came from another node starts a new segment, which cannot be used without it. All others only
+        save time: the copy has the entries that they cover.
+        """
+        snapshotter = Snapshotter(self._path, fs=self._fs)
+        newest = max(self._snapshots.indexes(), default=0)
+        for index in reversed(snapshotter.indexes()):
+            if index > newest:
+                with suppress(FileNotFoundError, CorruptionError):  # it was released just now, or is damaged
+                    self._snapshots.save(snapshotter.read(index))
+
+    def _remove_old(self) -> None:
+        """Remove what only a log from before the retained time needs."""
+        if self._keep_s is not None and self._copied.name:
+            limit = time.time() - self._keep_s
+            first = needed_from(self._merged, self._merged.extent(), lambda segment: segment.started <= limit)
+            if first.number > self._merged.extent().start:
+                self._merged.trim(first)
+                self._merged.delete_trimmed()
+                self._snapshots.remove_before(CopiedSegment.of(first).first_index - 1)

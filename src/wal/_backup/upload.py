@@ -1,0 +1,154 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+A local log, copied to a store, where ``wal.open`` continues with it.
+
+Only the last object of the copy says that this is a log. Until that exists, nobody can read or open it. If the copy is
+interrupted, the next one takes over, and starts with an object that makes the others superfluous.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from .._disk.files import OPERATING_SYSTEM
+from .._engine.directory import segments_after
+from .._engine.saves import SaveReader, retry_if_purged
+from .._errors import EntryTooLargeError, WALExistsError
+from .._log.consumer import committed_positions
+from .._log.local.shared_writer import read_metadata, value_before
+from .._log.remote.registry import Registry
+from .._remote.log import LogObject
+from .._remote.store import Store
+from .._remote.values import KINDS, Extent, ValueWriter
+from .._segment.batch import MAKERS, pack, unpack
+from .._segment.format import RecordType
+from .._storage.remote.snapshots import StoredSnapshots
+from .._wal.snapshots import Snapshotter
+from .copy import read_durable
+
+_FS = OPERATING_SYSTEM
+
+PARTIAL = "copy that is not finished (run wal copy again if it was interrupted)"
+"""What a store contains until everything was copied."""
+
+ENOUGH_BYTES = 1 << 20
+"""About how long the objects are. Each takes a request, and to read a single value, a reader needs a whole one."""
+
+
+class UploadWriter(ValueWriter):
+    """
+    Writes a log whose values have indexes already. Call ``add``, and then ``finish``.
+
+    It deletes what an interrupted copy has left.
+
+    Args:
+        store: The store.
+        kind: What the log contains.
+        first_index: The index at which it starts.
+
+    Raises:
+        WALExistsError: There is a log that has had values.
+    """
+
+    def __init__(self, store: Store, kind: str, first_index: int) -> None:
+        super().__init__(store, PARTIAL)
+        self._kind = kind
+        self.log.fence = replace(self.log.fence, kind=PARTIAL)  # there may have been a log without values
+        new, last = self._extent.next()._replace(start=self.log.next_number), first_index - 1
+        new = new._replace(last_index=last, index_before=last, first_index=first_index, trimmed_bytes=new.written_bytes)
+        self._append(b"", new)
+        self.delete_trimmed()
+
+    def extent_of(self, last: LogObject) -> Extent:
+        extent = Extent.of(last)
+        if last.kind != PARTIAL and (extent.number or last.kind not in KINDS.values()):
+            raise WALExistsError(self.objects.path.parent, f"there is a {last.kind} here already; name another place")
+        return extent
+
+    def add(self, first: int, time_ns: int, values: Sequence[bytes]) -> None:
+        """Append values. If there is a gap before them, it counts as a part of their object."""
+        self._advance(first + len(values) - 1, pack(self.log.next_number, first, time_ns, values))
+
+    def finish(self, last_index: int) -> None:
+        """Make the log available. ``last_index`` is greater than that of the last value if later ones were lost."""
+        self.log.fence = replace(self.log.fence, kind=self._kind)
+        self._advance(last_index, b"")
+
+    def _advance(self, last_index: int, batch: bytes) -> None:
+        self._append(batch, self._extent.next()._replace(last_index=last_index))
+
+
+def copy_to_store(source: Path, store: Store) -> str:
+    """
+    Copy a log with its newest snapshot and the positions of its consumers. The values keep their indexes.
+
+    The copy has everything that was durable when this was called. When this returns, it is complete and durable.
+
+    Returns:
+        What opens it, such as ``wal.open``.
+
+    Raises:
+        WALExistsError: There is a log in the store, or this is a log of ``WAL.create`` or a storage.
+        WALNotFoundError: There is no log in the directory.
+        CorruptionError: The log is damaged.
+        EntryTooLargeError: The store does not accept a value.
+        FencedError: Another process copies a log to the same place.
+    """
+    try:
+        return retry_if_purged(lambda: _copy(source, store))
+    finally:
+        store.close()
+
+
+def _copy(source: Path, store: Store) -> str:
+    names = segments_after(_FS, source, None)
+    metadata = read_metadata(_FS, source)
+    if metadata not in MAKERS:
+        makers = "wal.open, wal.Queue, and wal.StateMachine"
+        raise WALExistsError(
+            source, f"wal copy can copy only logs of {makers} to a URL. Use wal replicate for this one"
+        )
+    first = value_before(_FS, source, names[0]) + 1
+    # Read what refers to the log before its values, so that these go at least as far.
+    positions, snapshots = committed_positions(source), Snapshotter(source)
+    while (snapshot := snapshots.load()) is None and snapshots.indexes():
+        pass  # all of them have just been replaced
+    reader = read_durable(source, names)
+    writer = UploadWriter(store, KINDS[metadata], first)
+    last = first - 1
+    for start, time_ns, values in _groups(reader, writer.max_bytes):
+        writer.add(start, time_ns, values)
+        last = start + len(values) - 1
+    reader.check_end()
+    stored = StoredSnapshots(store, writer)
+    stored.remove_before(1 << 47)  # those of an interrupted copy
+    if snapshot:
+        stored.save(snapshot)
+    Registry(store, writer.objects.path.parent).add_all(first, positions)
+    writer.finish(max(last, value_before(_FS, source, reader.name)))
+    return MAKERS[metadata]
+
+
+def _groups(reader: SaveReader, most_bytes: int) -> Iterator[tuple[int, int, list[bytes]]]:
+    """Yield the values for each object, the index of the first one, and when the last one was appended."""
+    group: list[bytes] = []
+    start = size = time_ns = 0
+    for save in reader:
+        for batch in (unpack(frame.data) for frame in save if frame.type is RecordType.ENTRY):
+            for index, value in enumerate(batch.values, batch.first):
+                length = len(value) + 4
+                if length > most_bytes:
+                    reason = f"value {index} has {len(value):,} bytes, and this store accepts {most_bytes - 4:,}"
+                    raise EntryTooLargeError(len(value), most_bytes - 4, reason)
+                if group and (index != start + len(group) or size + length > min(ENOUGH_BYTES, most_bytes)):
+                    yield start, time_ns, group
+                    group = []
+                if not group:
+                    start, size = index, 0
+                group.append(value)
+                size += length
+                time_ns = batch.time_ns
+    if group:
+        yield start, time_ns, group

@@ -1,0 +1,1 @@
+"""Codecs convert values and records to bytes and back."""

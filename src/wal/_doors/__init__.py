@@ -1,1 +1,0 @@
-"""What applications use. Here URLs meet engines."""

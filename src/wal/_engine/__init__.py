@@ -1,0 +1,1 @@
+"""A directory of segments: group commit, rotation, recovery, repair and inspection."""

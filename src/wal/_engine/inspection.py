@@ -1,0 +1,316 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+Looking into a log, whatever state it is in: no lock, no record classes, and no end at the first damage.
+
+``salvage`` yields the records that can be trusted. ``inspect`` counts them, and ``verify`` raises the first damage.
+
+What can be trusted after damage
+    The CRC of a record covers the data of all records before it, so where bytes are lost, that chain is lost, too. But
+    each record repeats the chain so far. If the record after a record A has the CRC that continues A's, then it is
+    intact, and reading resumes there, if a save starts there. A itself is left out: its data may be wrong. In the next
+    segment, the first record has the chain.
+
+    Two things look like that and are not: pieces of a log that were stored as data, where the damage hides the start of
+    that data; and old records of the same log, if the damage is that a disk wrote them to the wrong place. So what is
+    salvaged was written once, but perhaps not there.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Generator, Iterator
+from contextlib import suppress
+from dataclasses import dataclass, field
+from itertools import accumulate, pairwise
+from pathlib import Path
+from typing import NamedTuple
+
+from .._deprecation import legacy
+from .._disk.files import OPERATING_SYSTEM, READ, File, FileSystem, real_path
+from .._errors import CorruptionError, TornWriteError
+from .._segment.batch import is_batch, unpack
+from .._segment.checksum import extend
+from .._segment.decoder import FIRST_HEAD, HEAD, Position, SegmentReader, find_frames, read_frame
+from .._segment.ending import classify
+from .._segment.format import RecordType
+from .._wal.replay import metadata_differs
+from .directory import SegmentName, list_segments, segments_after
+from .locks import is_held
+from .saves import has_changed
+from .tail import TAIL, closed_end, find_lost_save, find_missing_end, read_tail
+
+Progress = Callable[[int, int], None]
+"""``progress(bytes_done, bytes_total)``"""
+
+PROGRESS_BYTES = 1 << 20
+
+_MOST_READS = 16
+"""A search reads no more than this many times the length of the segment, whatever bytes are there."""
+
+
+@legacy
+class RawRecord(NamedTuple):
+    """A record as bytes, and where it is on disk: in the segment ``path``, from ``offset`` up to ``end``."""
+
+    type: RecordType
+    data: bytes
+    path: Path
+    offset: int
+    end: int
+
+    @property
+    def values(self) -> list[tuple[int, bytes]]:
+        """If ``wal.open`` has written this record: its values, with their indexes."""
+        if self.type is not RecordType.ENTRY or not is_batch(self.data):
+            return []
+        batch = unpack(self.data)
+        return list(enumerate(batch.values, batch.first))
+
+
+@dataclass(slots=True)
+class SegmentReport:
+    """
+    What is in one segment.
+
+    Attributes:
+        path: The file.
+        first_index: The log's last index plus one when the segment was started; 0 for the first segment.
+        size: The length of the file in bytes, with the space that is reserved for later saves.
+        bytes: Where the last intact save ends.
+        records: How many intact records there are.
+        entries: How many of them are entries.
+        damage: The first damage in the segment, or ``None``. A torn write is in ``LogReport.tail``.
+    """
+
+    path: Path
+    first_index: int
+    size: int = 0
+    bytes: int = 0
+    records: int = 0
+    entries: int = 0
+    damage: CorruptionError | None = None
+
+
+@legacy
+@dataclass(slots=True)
+class LogReport:
+    """
+    What is in a log.
+
+    Attributes:
+        path: The directory.
+        segments: Its segments, in order.
+        metadata: The bytes given to ``WAL.create``, or ``None`` if they are lost.
+        state: The bytes of the last hard state, or ``None``.
+        tail: The torn write at the end, or ``None``. It is no damage: ``read_wal`` truncates it.
+    """
+
+    path: Path
+    segments: list[SegmentReport] = field(default_factory=list)
+    metadata: bytes | None = None
+    state: bytes | None = None
+    tail: TornWriteError | None = None
+
+    @property
+    def records(self) -> int:
+        """The number of intact records."""
+        return sum(segment.records for segment in self.segments)
+
+    @property
+    def entries(self) -> int:
+        """The number of intact entries, with those that later ones replace."""
+        return sum(segment.entries for segment in self.segments)
+
+    @property
+    def bytes(self) -> int:
+        """The bytes in use, without reserved space."""
+        return sum(segment.bytes for segment in self.segments)
+
+    @property
+    def damage(self) -> CorruptionError | None:
+        """The first damage, or ``None``."""
+        return next((segment.damage for segment in self.segments if segment.damage), None)
+
+
+def inspect(
+    path: str | os.PathLike[str], *, progress: Progress | None = None, fs: FileSystem = OPERATING_SYSTEM
+) -> LogReport:
+    """
+    Read a whole log, damaged or not, and return what is in it.
+
+    This takes no lock, changes nothing, and needs no record classes.
+
+    Args:
+        path: The directory of the log.
+        progress: Is called with the number of bytes that were read, and the length of the log.
+        fs: The file system.
+
+    Raises:
+        WALNotFoundError: There is no log.
+    """
+    directory = real_path(path)
+    closed = closed_end(directory, fs=fs)
+    names = _segments(fs, directory)
+    segments = {directory / str(name): SegmentReport(directory / str(name), name.first_index) for name in names}
+    for segment in segments.values():
+        with suppress(FileNotFoundError), File(fs, segment.path, READ) as file:
+            segment.size = file.size()
+    report = LogReport(directory)
+    for found in _report_progress(salvage_segments(fs, directory, names), segments, progress):
+        segment = segments[found.path]
+        if report.tail:
+            continue  # what may be intact after a torn write was never acknowledged
+        if isinstance(found, TornWriteError):
+            report.tail = found
+        elif isinstance(found, CorruptionError):
+            segment.damage = segment.damage or found
+        else:
+            segment.records += 1
+            segment.entries += found.type is RecordType.ENTRY
+            segment.bytes = found.end
+            if found.type is RecordType.STATE:
+                report.state = found.data
+            elif found.type is RecordType.METADATA:
+                if report.metadata not in (None, found.data):
+                    segment.damage = segment.damage or metadata_differs(found.path, found.offset, found.data)
+                report.metadata = found.data
+    last = segments[directory / str(names[-1])]
+    if missing := find_missing_end(fs, last.path, last.bytes, closed):
+        last.damage, report.tail = last.damage or missing, None
+    report.segments = [segment for segment in segments.values() if segment.size or segment.damage]  # others were purged
+    return report
+
+
+def _report_progress(
+    records: Iterator[RawRecord | CorruptionError], segments: dict[Path, SegmentReport], progress: Progress | None
+) -> Iterator[RawRecord | CorruptionError]:
+    """Pass records on, and call ``progress`` about once per MiB and at the end."""
+    if progress is None:
+        yield from records
+        return
+    ends = dict(zip(segments, accumulate(segment.size for segment in segments.values()), strict=True))
+    total = max(ends.values())
+    next_call = 0
+    for found in records:
+        yield found
+        if isinstance(found, RawRecord):
+            done = min(ends[found.path] - segments[found.path].size + found.end, total)
+            if done >= next_call:
+                next_call = done + PROGRESS_BYTES
+                progress(done, total)
+    progress(total, total)
+
+
+@legacy
+def verify(
+    path: str | os.PathLike[str], *, progress: Progress | None = None, fs: FileSystem = OPERATING_SYSTEM
+) -> LogReport:
+    """
+    Read a whole log and return what is in it, as ``inspect`` does, or raise the first damage.
+
+    Raises:
+        CorruptionError: The log is damaged.
+        WALNotFoundError: There is no log.
+    """
+    report = inspect(path, progress=progress, fs=fs)
+    if report.damage:
+        raise report.damage
+    return report
+
+
+def salvage(
+    path: str | os.PathLike[str], *, fs: FileSystem = OPERATING_SYSTEM
+) -> Iterator[RawRecord | CorruptionError]:
+    """
+    Yield all intact records of a log as bytes, oldest first, and an error for each gap between them.
+
+    Only whole saves are returned. A torn write at the end is a gap, too. This takes no lock, changes nothing, and needs
+    no record classes. What the records say is not checked.
+
+    Raises:
+        WALNotFoundError: There is no log.
+    """
+    directory = real_path(path)
+    return salvage_segments(fs, directory, _segments(fs, directory))
+
+
+def _segments(fs: FileSystem, directory: Path) -> list[SegmentName]:
+    try:
+        return segments_after(fs, directory, None)
+    except CorruptionError:
+        return list_segments(fs, directory)  # one is missing
+
+
+def salvage_segments(
+    fs: FileSystem, directory: Path, names: list[SegmentName]
+) -> Iterator[RawRecord | CorruptionError]:
+    """Do the same as ``salvage`` with some of the segments."""
+    crc = None if names[0].sequence else 0
+    for before, name in pairwise([None, *names]):
+        assert name
+        path = directory / str(name)
+        if before and name.sequence != before.sequence + 1:
+            yield CorruptionError(path, 0, f"the segments between {before} and this one are missing")
+            crc = None
+        try:
+            file = File(fs, path, READ)
+        except FileNotFoundError:
+            crc = None  # it was purged since it was listed
+            continue
+        with file:
+            crc = yield from _salvage_segment(file, name, crc, may_be_last=name == names[-1])
+
+
+def _salvage_segment(
+    file: File, name: SegmentName, crc: int | None, *, may_be_last: bool
+) -> Generator[RawRecord | CorruptionError, None, int | None]:
+    """Yield what is intact in a segment. Return the CRC at its end, or ``None`` if that is not known."""
+    tail = read_tail(file.path.parent / TAIL, file.fs) if may_be_last else None
+    segment = SegmentReader(file.read, file.size(), Position(0, crc), HEAD if name.sequence else FIRST_HEAD)
+    left = _MOST_READS * segment.size
+    is_damaged = False
+    while True:
+        for save in segment:
+            for frame in save:
+                if frame.type is not RecordType.CRC:
+                    yield RawRecord(frame.type, frame.data, file.path, frame.offset, frame.end)
+        start, left = _find_save(segment, left)
+        damage: CorruptionError | None
+        if start and is_damaged:
+            damage = CorruptionError(file.path, segment.stop.offset, "more is damaged or missing here")
+        else:
+            is_last = may_be_last and list_segments(file.fs, file.path.parent)[-1:] == [name]
+            damage = classify(segment, file.path, is_last=is_last)
+            is_locked = damage is not None and tail is not None and is_held(file.path.parent, fs=file.fs)
+            if damage is None or has_changed(segment, file):
+                return segment.end.crc
+            if isinstance(damage, TornWriteError):
+                lost = find_lost_save(damage.path, damage.offset, tail)
+                if is_locked and not lost:
+                    return segment.end.crc  # a writer is in the middle of this save
+                damage = lost or damage
+        yield damage
+        if start is None:
+            return None
+        segment = SegmentReader(file.read, segment.size, start)
+        is_damaged = True
+
+
+def _find_save(segment: SegmentReader, left: int) -> tuple[Position | None, int]:
+    """
+    Find the place after damage where reading can resume.
+
+    Args:
+        segment: Its reader, which has stopped at the damage.
+        left: How many bytes of data may be read. Bytes that look like very long frames would take forever.
+
+    Returns:
+        The place, or ``None`` if there is none, and how much may still be read.
+    """
+    for before in find_frames(segment.read, segment.size, segment.stop.offset):
+        frame = read_frame(segment.read, segment.size, before.end) if left > 0 else None
+        if frame and (before.mark.ends_save or frame.mark.synced_before):
+            left -= len(frame.data)
+            if extend(before.crc, frame.data) == frame.crc:
+                return Position(before.end, before.crc), left
+    return None, left

@@ -1,0 +1,206 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+Reading a log's files as one series of saves, again and again.
+
+Everything that reads a log builds on ``SaveReader``: replay, followers, entries by index, and repair. It knows nothing
+of what the records mean.
+
+A reader takes no lock. So it may find half a save, or a segment that is gone, next to a live writer. Three rules keep
+it right:
+
+* A segment is truncated to its last save and synced before the next one is started. So a segment that has a successor
+  never changes again, and whatever is wrong with it is damage.
+* The end of the last segment is damage only if it looks the same a moment later.
+* If a segment was purged before it was read, reading starts again (``retry_if_purged``).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TypeVar
+
+from .._disk.files import READ, File, FileSystem
+from .._errors import SALVAGE, CorruptionError, TornWriteError, WALNotFoundError
+from .._segment.decoder import FIRST_HEAD, HEAD, Block, Decoder, Frame, Position, read_into
+from .._segment.ending import classify
+from .directory import SegmentName, list_segments
+
+_T = TypeVar("_T")
+
+_HEAD_BYTES = 256
+
+Limit = Callable[[], tuple[int, int] | None]
+"""Returns the sequence number of a segment and an offset in it. ``None``: there is no limit."""
+
+
+class SaveReader:
+    """
+    Reads the complete saves of a log, oldest first. Iterate over it to get the records of each.
+
+    Iterate again to get the saves that were written since. No file stays open in between, and the cost does not depend
+    on the number of segments. Half a save is left for later.
+
+    Args:
+        fs: The file system.
+        directory: The directory of the log.
+        names: The segments to read. New ones are found.
+        start: Where a save starts in the first of them; by default at its beginning.
+        limit: Is called each time, and returns the place up to which to read.
+
+    Attributes:
+        path: The segment that was read last.
+        segment: Its reader, which knows where the last complete save ends.
+    """
+
+    def __init__(
+        self,
+        fs: FileSystem,
+        directory: Path,
+        names: list[SegmentName],
+        *,
+        start: Position | None = None,
+        limit: Limit | None = None,
+    ) -> None:
+        self.fs = fs
+        self.directory = directory
+        self.names = names
+        self._limit = limit
+        self._enter(0, start or Position(0, None if names[0].sequence else 0))
+
+    def _enter(self, place: int, start: Position) -> None:
+        self._place = place
+        self.path = self.directory / str(self.name)
+        head = () if start.offset else HEAD if self.name.sequence else FIRST_HEAD
+        self.segment = Decoder(lambda *_: b"", 0, start, head)
+
+    def __iter__(self) -> Iterator[list[Frame]]:
+        """
+        Yield the saves that are there now.
+
+        Raises:
+            CorruptionError: A segment that has a successor is damaged. For the end of the log, see ``check_end``.
+            WALNotFoundError: A segment was purged before it was read.
+        """
+        return self._read(Decoder.__iter__)
+
+    def blocks(self) -> Iterator[Block]:
+        """Yield the same saves as iteration does, many at a time."""
+        return self._read(Decoder.blocks)
+
+    def _read(self, decode: Callable[[Decoder], Iterator[_T]]) -> Iterator[_T]:
+        limit = self._limit() if self._limit else None
+        was_listed = False
+        while True:
+            segment = self.segment
+            with self._open():
+                if limit and self.name.sequence == limit[0]:
+                    segment.size = limit[1]
+                yield from decode(segment)
+                if limit and self.name.sequence >= limit[0]:
+                    return
+                if not self.is_last and (damage := classify(segment, self.path, is_last=False)):
+                    raise damage
+            if not self.is_last:
+                self._enter(self._place + 1, Position(0, segment.end.crc))
+            elif segment.end.offset < segment.size or was_listed:
+                return  # there is room, so no other segment was started
+            else:
+                self._find_new_segments()
+                was_listed = True  # only once, or a fast writer could keep a reader busy forever
+
+    @property
+    def name(self) -> SegmentName:
+        """The name of the segment that was read last."""
+        return self.names[self._place]
+
+    @property
+    def is_last(self) -> bool:
+        """Whether that is the last segment, as far as is known."""
+        return self._place == len(self.names) - 1
+
+    @contextmanager
+    def _open(self) -> Iterator[File]:
+        segment = self.segment
+        try:
+            file = File(self.fs, self.path, READ)
+        except FileNotFoundError:
+            raise WALNotFoundError(self.path, "the segment was purged while the log was read") from None
+        with file:
+            segment.read, segment.size = file.read, file.size()
+            if segment.size < segment.end.offset:
+                reason = f"the segment was truncated after it was read up to byte {segment.end.offset:,}"
+                raise CorruptionError(self.path, segment.size, reason)
+            yield file
+
+    def _find_new_segments(self) -> None:
+        current = self.name
+        last = None
+        while True:
+            names = [name for name in list_segments(self.fs, self.directory) if name >= current]
+            if names[:1] != [current]:
+                raise WALNotFoundError(self.path, "the segment was purged while the log was read")
+            if names[-1].sequence == current.sequence + len(names) - 1:
+                self.names[self._place :] = names
+                return
+            if names == last:  # otherwise, the directory has changed while it was listed
+                raise CorruptionError(self.directory, 0, f"a segment after {current} is missing")
+            last = names
+
+    def check_end(self) -> TornWriteError | None:
+        """
+        Return the torn write after the last save, if there is one.
+
+        Raises:
+            CorruptionError: Something else is wrong there.
+        """
+        with self._open() as file:
+            self._find_new_segments()
+            damage = classify(self.segment, self.path, is_last=self.is_last)
+            if damage is None or has_changed(self.segment, file):
+                return None
+        if isinstance(damage, TornWriteError):
+            return damage
+        raise damage
+
+
+def read_head(fs: FileSystem, path: Path, name: SegmentName, count: int = 3) -> list[Frame]:
+    """
+    Return the first ``count`` records of a segment, or all if it has fewer. The second one is the metadata.
+
+    Raises:
+        CorruptionError: They are damaged.
+    """
+    block = Block.at(Position(0, None))
+    with File(fs, path / str(name), READ) as file:
+        size = file.size()
+        while len(block.data) < count and read_into(block, file.read, size, _HEAD_BYTES):
+            pass
+    records = list(block.frames())[:count]
+    if [record.type for record in records[:2]] != [*HEAD]:
+        raise CorruptionError(path / str(name), 0, f"the head of the segment is damaged. {SALVAGE}")
+    return records
+
+
+def has_changed(segment: Decoder, file: File) -> bool:
+    """
+    Return whether a writer has completed or truncated what looked damaged at the end of the log.
+
+    Readers take no lock, so they may see part of a save that is just being written.
+    """
+    again = Decoder(file.read, file.size(), segment.end, segment.missing_head)
+    return next(iter(again), None) is not None or classify(again, file.path, is_last=True) is None
+
+
+def retry_if_purged(read: Callable[[], _T]) -> _T:
+    """Read a log again if a segment was purged meanwhile."""
+    purged = ""
+    while True:
+        try:
+            return read()
+        except FileNotFoundError as error:  # also a WALNotFoundError
+            path = str(error.path if isinstance(error, WALNotFoundError) else error.filename)
+            if path == purged:
+                raise
+            purged = path

@@ -1,0 +1,435 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+The file ``tail``: where a shared log ends, as its writers have last published it.
+
+Each writer reads it before a commit and writes it after. Followers read it to see what is durable. It is never synced,
+and nothing is lost with it: the log itself says where it ends.
+"""
+
+from __future__ import annotations
+
+import errno
+import logging
+import os
+import struct
+import threading
+import time
+import zlib
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from itertools import islice
+from pathlib import Path
+from typing import NamedTuple
+
+from .._disk import probe, processes
+from .._disk.clock import monotonic
+from .._disk.files import CREATE, OPERATING_SYSTEM, READ, READ_WRITE, File, FileSystem, open_directory
+from .._errors import SALVAGE, CorruptionError, WALFailedError, WALLockedError
+from .._segment.decoder import Position
+from .directory import SegmentName, has_exclusive_writer, list_segments, lock_holder, locking_process
+from .directory import check_place as check_place
+from .saves import SaveReader
+
+TAIL = "tail"
+LIVE = "live"
+"""The same for a log that has one writer: see ``LiveNumbers``."""
+CONSUMERS = "consumers"
+
+FAILED = 1
+"""A write or a sync has failed. Nobody appends until somebody opens the log."""
+UNSYNCED = 2
+"""A writer with ``sync=False`` has left something that is not durable."""
+OWNED = 4
+"""The writer keeps the lock until it closes the log."""
+FULL = 8
+"""The last append found the log at its limit. This is only for people."""
+
+LOCK_TIMEOUT_S = 30.0
+"""How long to wait for another process before giving up. It has the lock for one commit, so it must be stopped."""
+LOCK_WARNING_S = 10.0
+"""How often to log who has the lock."""
+LOOK_S = 1.0
+"""How often to look whether another process owns the log. At first, it may be about to close it."""
+MOST_POLL_S = 0.001
+"""How often to try to lock a log, after the first moments. This is the same for all who wait, so each gets its turn."""
+
+LATENCIES = 24
+
+_logger = logging.getLogger("wal")
+
+_FIELDS = struct.Struct(f"<8s11Q{8 * LATENCIES}s")
+_CHECK = struct.Struct("<I")
+_MAGIC = b"waltail1"
+_BYTES = _FIELDS.size + _CHECK.size
+
+_pack_number, _pack_end, _pack_check = struct.Struct("<Q").pack_into, struct.Struct("<5Q").pack_into, _CHECK.pack_into
+_SEGMENT_AT, _END_AT, _FLAGS_AT, _TIME_AT, _LATENCIES_AT = 8, 24, 64, 80, 96
+
+
+class Tail(NamedTuple):
+    """
+    Where a log ends.
+
+    Attributes:
+        sequence: The number of the last segment.
+        first_entry: The other number in its name.
+        end: Where in it the last save ends.
+        crc: The CRC there.
+        entry: The index of the last entry, which is a batch.
+        value: The index of the last value.
+        zeros_end: Up to where the segment has been filled with zeros.
+        flags: ``FAILED``, ``UNSYNCED``, ``OWNED``, ``FULL``.
+        process: Who has published this.
+        time_ns: When, in nanoseconds since 1970.
+        boot: The publisher's boot id, or 0. It is only a hint: see ``published``.
+        latencies: How many syncs took less than 1 µs, 2 µs, 4 µs, and so on: 8 bytes for each number.
+    """
+
+    sequence: int
+    first_entry: int
+    end: int
+    crc: int
+    entry: int
+    value: int
+    zeros_end: int
+    flags: int
+    process: int
+    time_ns: int
+    boot: int
+    latencies: bytes
+
+
+NOTHING = Tail(0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, bytes(8 * LATENCIES))
+
+
+def count_latency(latencies: bytes, seconds: float) -> bytes:
+    """Count a sync."""
+    place = min(int(seconds * 1e6).bit_length(), LATENCIES - 1)
+    return (int.from_bytes(latencies, "little") + (1 << 64 * place)).to_bytes(8 * LATENCIES, "little")
+
+
+def _encode(tail: Tail) -> bytes:
+    fields = _FIELDS.pack(_MAGIC, *tail)
+    return fields + _CHECK.pack(zlib.crc32(fields))
+
+
+def _decode(data: bytes) -> Tail | None:
+    if len(data) < _BYTES or _CHECK.unpack_from(data, _FIELDS.size)[0] != zlib.crc32(data[: _FIELDS.size]):
+        return None
+    magic, *fields = _FIELDS.unpack_from(data)
+    return Tail._make(fields) if magic == _MAGIC else None
+
+
+def published(path: Path, *, fs: FileSystem = OPERATING_SYSTEM, name: str = TAIL) -> Tail | None:
+    """
+    Return the end up to which a log may be read, or ``None`` if every complete save in it may be.
+
+    A power cut or a copy can leave any earlier tail behind. So the tail counts only while a writer is alive, or if the
+    segments agree with it.
+    """
+    if name == LIVE:
+        tail = read_tail(path / LIVE, fs)
+        return tail if tail and (_is_from_this_boot(tail) or has_exclusive_writer(fs, path)) else None
+    while True:
+        is_live = has_shared_writer(fs, path)  # first: a writer takes this lock after it has published
+        tail = read_tail(path / TAIL, fs)
+        if tail is None or is_live or _is_current(fs, path, tail):
+            return tail
+        if not tail.flags & UNSYNCED:
+            _sync_last_segment(fs, path)
+        if tail == read_tail(path / TAIL, fs):  # otherwise a writer has opened the log meanwhile
+            return None
+
+
+def has_shared_writer(fs: FileSystem, path: Path) -> bool:
+    """Return whether a ``SharedWriter`` has a log open."""
+    try:
+        return probe.is_locked(fs, path / TAIL)
+    except FileNotFoundError:
+        return False
+
+
+def _is_from_this_boot(tail: Tail) -> bool:
+    return tail.boot == processes.boot_id() != 0
+
+
+def _is_current(fs: FileSystem, path: Path, tail: Tail) -> bool:
+    """Return whether nothing was acknowledged after the tail of a log that has no writer."""
+    name, around = SegmentName(tail.sequence, tail.first_entry), b""
+    with suppress(FileNotFoundError), File(fs, path / str(name), READ) as file:
+        around = file.read(max(tail.end - 8, 0), 16)
+    is_at_end = around[8:] == bytes(8)
+    if _is_from_this_boot(tail) or (tail.flags & FAILED and tail.boot == processes.boot_id()):
+        return is_at_end or not _was_continued(fs, path, name, Position(tail.end, tail.crc))
+    return is_at_end and any(around) and not tail.flags & UNSYNCED
+
+
+def _was_continued(fs: FileSystem, path: Path, name: SegmentName, end: Position) -> bool:
+    """Return whether more follows a published end than the one save that a killed or failed writer can leave."""
+    names = [later for later in list_segments(fs, path) if later >= name]
+    if names[:1] != [name]:
+        return bool(names)
+    try:
+        return len(list(islice(SaveReader(fs, path, names, start=end), 2))) == 2
+    except (CorruptionError, FileNotFoundError):
+        return len(names) > 1
+
+
+def _sync_last_segment(fs: FileSystem, path: Path) -> None:
+    """Make the last save of a killed writer durable before a reader returns it."""
+    for name in list_segments(fs, path)[-1:]:
+        try:
+            with File(fs, path / str(name), READ) as file:
+                file.sync()
+        except OSError as error:  # read-only volumes refuse, and have nothing to sync
+            if error.errno in (None, errno.EIO):
+                raise
+
+
+def read_tail(path: Path, fs: FileSystem = OPERATING_SYSTEM) -> Tail | None:
+    """Return what a file says, whenever that was published, or ``None``."""
+    try:
+        with File(fs, path, READ) as file:
+            for _ in range(3):  # a write may be under way
+                if tail := _decode(file.read(0, _BYTES)):
+                    return tail
+    except FileNotFoundError:
+        pass
+    return None
+
+
+def closed_end(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> tuple[int, int]:
+    """
+    Return the segment and the offset where a shared log ended when it was closed, or zeros if it is in use.
+
+    It was synced up to there before this was published. So this counts also after a power cut.
+    """
+    tail = read_tail(path / TAIL, fs)
+    if not tail or tail.zeros_end != tail.end:
+        return (0, 0)
+    if tail.flags & (FAILED | UNSYNCED):  # the log is in use, and its last save has just filled the zeros
+        return (0, 0)
+    return (tail.sequence, tail.end)
+
+
+def find_missing_end(fs: FileSystem, path: Path, end: int, closed: tuple[int, int]) -> CorruptionError | None:
+    """
+    Return an error if a log was longer when it was closed.
+
+    Args:
+        fs: The file system.
+        path: The last segment that was found.
+        end: Where its last save ends.
+        closed: The ``closed_end`` from before the log was read.
+    """
+    if (SegmentName.parse(path.name).sequence, end) >= closed or closed != closed_end(path.parent, fs=fs):
+        return None  # in the second case, a writer has continued the log meanwhile
+    return CorruptionError(path, end, f"the rest of the log is damaged or missing. {SALVAGE}")
+
+
+def find_lost_save(path: Path, end: int, tail: Tail | None, *, is_torn: bool = True) -> CorruptionError | None:
+    """
+    Return an error if a log ends here, in its last segment, and was longer when its end was published.
+
+    Damage to its last save can look like a torn write. But a published save had been durable. Only a copy of a live log
+    from another machine may end cleanly before its tail.
+
+    Args:
+        path: The last segment.
+        end: Where its last intact save ends.
+        tail: What was published before the log was read.
+        is_torn: Whether part of a save follows ``end``.
+    """
+    if not tail or tail.flags & (FAILED | UNSYNCED) or not (is_torn or tail.boot == processes.boot_id()):
+        return None
+    if (SegmentName.parse(path.name).sequence, end) >= (tail.sequence, tail.end):
+        return None
+    reason = "the save that starts here was acknowledged, and is damaged or missing"
+    if tail.zeros_end == tail.end:
+        reason = "the rest of the log is damaged or missing"
+    return CorruptionError(path, end, f"{reason}. {SALVAGE}")
+
+
+class TailFile:
+    """
+    The open tail file of a writer. Call its methods only while you have the commit lock.
+
+    It also shows which writers are alive: each has a shared lock on it.
+    """
+
+    def __init__(self, fs: FileSystem, path: Path) -> None:
+        self._fs = fs
+        self._path = path / TAIL
+        self._data = b""
+        self._tail: Tail | None = None
+        self._file = self._open()
+
+    def _open(self) -> File:
+        try:
+            return File(self._fs, self._path, READ_WRITE)
+        except FileNotFoundError:
+            return File(self._fs, self._path, CREATE)
+
+    def was_deleted(self) -> bool:
+        """Return whether the file is not at its path any more."""
+        return not self._fs.is_at(self._file.fd, self._path)
+
+    def reopen(self) -> None:
+        """Open the file by its path again, since someone may have deleted it."""
+        old, self._file = self._file, self._open()
+        old.close()
+        self.join()
+
+    def join(self) -> None:
+        """Show that this writer is alive."""
+        probe.acquire(self._fs.lock_shared, self._file.fd)
+
+    def leave(self) -> None:
+        """Undo ``join``."""
+        self._fs.unlock(self._file.fd)
+
+    def sync(self) -> None:
+        """Make what was published durable."""
+        self._file.sync()
+
+    def read(self) -> Tail | None:
+        """Return what was published last: the same object if that has not changed."""
+        data = self._fs.pread(self._file.fd, _BYTES, 0)
+        if data != self._data:
+            self._data, self._tail = data, _decode(data)
+        return self._tail
+
+    def publish(self, tail: Tail) -> None:
+        """Publish the end of the log."""
+        self._data, self._tail = _encode(tail), tail
+        self._fs.pwrite(self._file.fd, self._data, 0)  # not through mapped memory: this wakes followers
+
+    def close(self, *, unlock: bool = True) -> None:
+        """Leave. A forked child closes without unlocking."""
+        if unlock and self._file.fd >= 0:
+            self._fs.unlock(self._file.fd)
+        self._file.close()
+
+
+class LiveNumbers:
+    """
+    The file ``live`` of a log that has one writer, a ``WAL``. It has the format of ``tail``.
+
+    It is for people, who see it with ``wal ls``. The log never reads it, and works without it. So errors do not matter
+    here, and a simulated disk does not get one.
+    """
+
+    def __init__(self, fs: FileSystem, path: Path, segment: tuple[int, int], end: int, index: int) -> None:
+        self._file: File | None = None
+        old = NOTHING
+        if fs is OPERATING_SYSTEM:
+            with suppress(OSError):
+                old = read_tail(path / LIVE) or NOTHING
+                self._file = File(fs, path / LIVE, os.O_CREAT | READ_WRITE)
+        self._latencies = list(struct.unpack(f"<{LATENCIES}Q", old.latencies))
+        new = Tail(
+            *segment, end, 0, index, index, end, OWNED, os.getpid(), old.time_ns, processes.boot_id(), old.latencies
+        )
+        self._data = bytearray(_encode(new))
+        self._view = memoryview(self._data)
+        self._fields = self._view[: _FIELDS.size]
+        self._publish()
+
+    def rotate(self, segment: tuple[int, int]) -> None:
+        """Publish the next commit with another segment."""
+        struct.pack_into("<QQ", self._data, _SEGMENT_AT, *segment)
+
+    def commit(self, end: int, index: int, sync_s: float) -> None:
+        """Publish a commit. This takes about 2 µs."""
+        data, place = self._data, int(sync_s * 1e6).bit_length()
+        if place >= LATENCIES:
+            place = LATENCIES - 1
+        self._latencies[place] = count = self._latencies[place] + 1
+        _pack_number(data, _LATENCIES_AT + 8 * place, count)
+        _pack_end(data, _END_AT, end, 0, index, index, end)
+        _pack_number(data, _TIME_AT, time.time_ns())
+        self._publish()
+
+    def fail(self) -> None:
+        """Publish that the log has stopped."""
+        _pack_number(self._data, _FLAGS_AT, OWNED | FAILED)
+        self._publish()
+
+    def _publish(self) -> None:
+        _pack_check(self._data, _FIELDS.size, zlib.crc32(self._fields))
+        try:
+            if file := self._file:
+                file.fs.pwrite(file.fd, self._view, 0)
+        except OSError:
+            pass
+
+    def close(self) -> None:
+        """Close the file. A second call does nothing."""
+        if self._file:
+            self._file.close()
+
+
+def check_failure(path: Path, tail: Tail | None) -> None:
+    """
+    Check what was published.
+
+    Raises:
+        WALFailedError: A write or a sync has failed, and nobody has opened the log since.
+    """
+    if tail is not None and tail.flags & FAILED:
+        reason = f"process {tail.process} could not write or sync. Close the log, and open it again"
+        raise WALFailedError(path, reason)
+
+
+def wait_for_lock(directory: File, timeout_s: float = LOCK_TIMEOUT_S) -> None:
+    """
+    Lock a directory, and wait for other processes if necessary.
+
+    Raises:
+        WALLockedError: A process has kept the lock for ``timeout_s`` seconds, or it owns the log.
+    """
+    fs, fd, start = directory.fs, directory.fd, 0.0
+    warning: threading.Thread | None = None
+    while True:
+        try:
+            return fs.relock_directory(fd)
+        except BlockingIOError:
+            if not start:
+                start = monotonic()
+                next_look, next_warning = start + LOOK_S, start + LOCK_WARNING_S
+        now = monotonic()
+        if now > next_look:
+            next_look = now + LOOK_S
+            if now > start + timeout_s or _is_owned(directory):
+                raise WALLockedError(directory.path, f"the log is locked by {lock_holder(directory.path)}")
+        if now > next_warning and not (warning and warning.is_alive()):
+            next_warning = now + LOCK_WARNING_S
+            extra = {"wal_event": "waits_for_lock", "wal_path": str(directory.path), "wal_seconds": now - start}
+            message = "%s: has waited %.0f seconds for %s, which has locked the log"
+            arguments = message, directory.path, now - start, locking_process(directory.path)
+            # In a thread, since a logging handler may wait for this one: see ``log_afterwards``.
+            warning = threading.Thread(target=_logger.warning, args=arguments, kwargs={"extra": extra}, daemon=True)
+            with suppress(RuntimeError):  # there are too many threads, or the program ends
+                warning.start()
+        # The system could wake us when the lock is free, but then we could not look at anything else meanwhile.
+        time.sleep(0.0001 if now < start + 0.01 else MOST_POLL_S)
+
+
+def _is_owned(directory: File) -> bool:
+    tail = read_tail(directory.path / TAIL, directory.fs)
+    return tail is not None and bool(tail.flags & OWNED) and has_shared_writer(directory.fs, directory.path)
+
+
+@contextmanager
+def retention_lock(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> Iterator[None]:
+    """Keep others from registering consumers and from removing segments."""
+    directory = path / CONSUMERS
+    if not fs.is_directory(directory):
+        with suppress(FileExistsError):
+            fs.mkdir(directory)
+    with open_directory(fs, directory) as file:
+        wait_for_lock(file)
+        try:
+            yield
+        finally:
+            fs.unlock_directory(file.fd)

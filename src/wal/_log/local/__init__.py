@@ -1,0 +1,1 @@
+"""The backend for a log in a directory, shared by any number of processes."""

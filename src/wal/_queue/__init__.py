@@ -1,0 +1,1 @@
+"""``Queue``: at-least-once job delivery on top of a log."""

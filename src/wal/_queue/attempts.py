@@ -1,0 +1,234 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+How often the jobs of a queue were started.
+
+That must survive the end of the process, for which a job may be to blame, but not a power cut. So it is in a file of
+its own, which needs no sync. In a store, it is in the log.
+"""
+
+from __future__ import annotations
+
+import os
+import struct
+import time
+import zlib
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import NamedTuple
+
+from .._disk.files import CREATE, File, FileSystem
+from .._engine.owned_file import OwnedFile
+from .._engine.tail import check_place
+from .._errors import WALFailedError
+from .._log.log import Log, Pending
+from .jobs import TRIED, pack
+
+WAITING, IN_PROGRESS, SUSPECT, ALONE = range(4)
+"""
+The states of a job that was started. If the process ends while several are in progress, each becomes a suspect. If it
+ends while one is alone, that one is to blame.
+"""
+
+CHECK_S = 0.1
+"""How often to look whether the file was deleted."""
+
+_RECORDED = struct.Struct("<IBd")
+
+
+class Recorded(NamedTuple):
+    """
+    What is recorded of a job that was started.
+
+    Attributes:
+        attempts: How often it was started.
+        state: One of the above.
+        time_s: When this was recorded, in seconds since 1970.
+    """
+
+    attempts: int = 0
+    state: int = WAITING
+    time_s: float = 0.0
+
+    @property
+    def in_progress(self) -> bool:
+        """Whether somebody was working on the job."""
+        return self.state in (IN_PROGRESS, ALONE)
+
+    def encode(self) -> bytes:
+        """Return this as bytes."""
+        return _RECORDED.pack(*self)
+
+    @classmethod
+    def decode(cls, data: bytes) -> Recorded:
+        """Undo ``encode``."""
+        return cls._make(_RECORDED.unpack(data))
+
+
+@dataclass(slots=True, eq=False)
+class Job:
+    """
+    A job that was read and is not done.
+
+    Attributes:
+        index: Its record.
+        number: The index that ``put`` has returned.
+        offset: How many bytes of the log were read before it.
+        size: The length of the record.
+        data: The encoded job. It is empty while a long one waits for another attempt, and if it has failed too often.
+        has_failed: Whether it has.
+        attempts: How often it was started.
+        state: One of the above.
+        interrupted: How often that was interrupted, which does not count as an attempt.
+        user: The call of ``Queue.take`` that has started it last.
+        slot: Its place in the file of attempts, or -1.
+        tried: In a store, the last record of its attempts.
+    """
+
+    index: int
+    number: int
+    offset: int
+    size: int
+    data: bytes
+    has_failed: bool
+    attempts: int = 0
+    state: int = WAITING
+    interrupted: int = 0
+    user: object = None
+    slot: int = -1
+    tried: Pending | None = None
+
+    @property
+    def in_progress(self) -> bool:
+        """Whether somebody works on it now."""
+        return self.state != WAITING
+
+    @property
+    def recorded(self) -> Recorded:
+        """What to record now."""
+        return Recorded(self.attempts, self.state, time.time())
+
+
+class AttemptsFile:
+    """
+    How often jobs were started.
+
+    Each job that was started and is not done has a slot: its index, what is recorded, and a checksum. Another job gets
+    the slot when it is done. The lock of this file makes its owner the taker.
+    """
+
+    _SLOT = struct.Struct(f"<Q{_RECORDED.size}sI")
+
+    def __init__(self, path: Path, fs: FileSystem) -> None:
+        with suppress(FileExistsError):
+            File(fs, path, CREATE).close()
+        reason = "{} takes the jobs of this queue. One process at a time can do that, and all can put jobs"
+        self._file = OwnedFile(fs, path, reason)
+        self._check_at = 0.0
+        self._free: list[int] = []
+        self._slots = 0
+
+    @property
+    def is_open(self) -> bool:
+        """Whether this process has the file open, and so locked."""
+        return self._file.is_open
+
+    def read(self, tried: dict[int, Recorded], is_left: Callable[[int], bool]) -> dict[int, tuple[int, Recorded]]:
+        """Return the slots of the jobs that are left, and what is recorded of them, by index."""
+        started = {}
+        data = self._file.read(0, self._file.size())
+        self._slots = len(data) // self._SLOT.size
+        for slot in range(self._slots):
+            index, recorded, _ = self._SLOT.unpack_from(data, slot * self._SLOT.size)
+            if data.startswith(self._pack(index, recorded), slot * self._SLOT.size) and is_left(index):
+                started[index] = slot, Recorded.decode(recorded)
+            else:
+                self._free.append(slot)
+        return started
+
+    def _pack(self, index: int, recorded: bytes) -> bytes:
+        return self._SLOT.pack(index, recorded, zlib.crc32(recorded, index & 0xFFFFFFFF))
+
+    def write(self, job: Job) -> None:
+        """
+        Record the attempts of a job.
+
+        Raises:
+            WALFailedError: The disk is full. Or the file was deleted, so that another process may take jobs, too.
+        """
+        if job.slot < 0:
+            if not self._free:
+                self._free.append(self._slots)
+                self._slots += 1
+            job.slot = self._free.pop()
+        if time.monotonic() > self._check_at:
+            check_place(self._file.path, self._file)
+            self._check_at = time.monotonic() + CHECK_S
+        self.record(job.index, job.slot, job.recorded)
+
+    def record(self, index: int, slot: int, recorded: Recorded) -> None:
+        """Write to a slot."""
+        try:
+            self._file.write(self._pack(index, recorded.encode()), slot * self._SLOT.size)
+        except OSError as error:
+            reason = f"cannot record the attempts of a job ({error!r}). Close the queue, and open it again"
+            raise WALFailedError(self._file.path, reason) from error
+
+    def free(self, job: Job) -> None:
+        """Let another job have the slot of one that is done."""
+        if job.slot >= 0:
+            with suppress(OSError):  # if it cannot be saved that the job is done, this was no failed attempt
+                earlier = Recorded(job.attempts - 1, WAITING, time.time())
+                self._file.write(self._pack(job.index, earlier.encode()), job.slot * self._SLOT.size)
+            self._free.append(job.slot)
+            job.slot = -1
+
+    def close(self) -> None:
+        """Let another process have the file."""
+        self._file.close()
+
+    @classmethod
+    def look(cls, path: Path) -> dict[int, Recorded]:
+        """Return what a file records of jobs, by index. Some jobs may be done."""
+        data = path.read_bytes()
+        slots = cls._SLOT.iter_unpack(data[: len(data) // cls._SLOT.size * cls._SLOT.size])
+        return {index: Recorded.decode(recorded) for index, recorded, _ in slots}
+
+
+class AttemptRecords:
+    """
+    The same for a queue in a store: records in the log itself, so that the next owner knows them.
+
+    The name in such a record is the index of the job. Instead of a job, it has what is recorded. The record of a
+    started job must be durable before the job is delivered. It shares a save with whatever is saved at that time. What
+    becomes of the job is recorded with the next save.
+    """
+
+    def __init__(self, log: Log[bytes]) -> None:
+        self._log = log
+        self._process = os.getpid()
+
+    @property
+    def is_open(self) -> bool:
+        """Whether this process takes the jobs."""
+        return self._process == os.getpid()
+
+    def read(self, tried: dict[int, Recorded], is_left: Callable[[int], bool]) -> dict[int, tuple[int, Recorded]]:
+        """See ``AttemptsFile``."""
+        return {index: (-1, recorded) for index, recorded in tried.items() if is_left(index)}
+
+    def write(self, job: Job) -> None:
+        """Record the attempts of a job. See ``Taker.confirm``."""
+        job.tried = self.record(job.index, job.slot, job.recorded)
+
+    def record(self, index: int, _: int, recorded: Recorded) -> Pending:
+        """See ``AttemptsFile``."""
+        return self._log.submit([pack(TRIED, 0, recorded.encode(), name=index)])
+
+    def free(self, job: Job) -> None:
+        """Do nothing: the records are removed with those of the job."""
+
+    def close(self) -> None:
+        """Take no more jobs."""
+        self._process = 0

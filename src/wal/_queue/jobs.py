@@ -1,0 +1,182 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+The records of a queue, and which jobs they leave.
+
+A queue is a log. Each of its values is a record, in little endian::
+
+    kind          4 bytes: "job ", "done", or "fail"; in a store also "try ", see ``AttemptRecords``
+    replaces      8 bytes: the index of an earlier record that does not count any more, or 0
+    name          8 bytes: the index of the record with which the job was put aside, if it was moved, retried, or
+                  discarded after that; otherwise 0
+    number        8 bytes: the index that ``put`` has returned for the job, if this is another record of it; otherwise 0
+    error         2 bytes for its length, and then what the last attempt has raised, if the job has failed too often
+    job           nothing if it is done
+
+So the jobs that are left are the records of the kinds "job " and "fail" that no other record replaces. A job that is
+put back, or that is moved so that old segments can be removed, is a new record that replaces the old one. Two processes
+may do that at the same time: see ``Replaced``.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Any, Generic, TypeVar
+
+from .._codec.codec import Codec
+from .._errors import CompactedError
+from .._log.log import LogReader
+
+T = TypeVar("T")
+V = TypeVar("V")
+
+JOB, DONE, FAILED, TRIED = b"job ", b"done", b"fail", b"try "
+
+_HEAD = struct.Struct("<4sQQQH")
+_MOST_ERROR_BYTES = 1000
+MOST_EXTRA_BYTES = _HEAD.size + _MOST_ERROR_BYTES
+"""A record has at most this many bytes besides the job."""
+
+
+def pack(kind: bytes, replaces: int, job: bytes = b"", error: str = "", name: int = 0, number: int = 0) -> bytes:
+    """Return a record."""
+    text = error.encode(errors="replace")[:_MOST_ERROR_BYTES]
+    return _HEAD.pack(kind, replaces, name, number, len(text)) + text + job
+
+
+def unpack(record: bytes) -> tuple[bytes, int, bytes, str, int, int]:
+    """Return the kind of a record, the index of the one that it replaces, the job, the error, the name, the number."""
+    kind, replaces, name, number, length = _HEAD.unpack_from(record)
+    end = _HEAD.size + length
+    return kind, replaces, record[end:], record[_HEAD.size : end].decode(errors="replace"), name, number
+
+
+def is_record(value: bytes) -> bool:
+    """Return whether a value looks like a record of a queue."""
+    return len(value) >= _HEAD.size and value[:4] in (JOB, DONE, FAILED)
+
+
+class Replaced:
+    """
+    Finds the records of a queue that do not count any more. Call ``add`` with all records, in order.
+
+    While the taker moves a job that has failed, another process may call ``retry`` or ``discard`` for it, or two may do
+    that at once. The first of these calls counts, even if it has replaced a record from before the move.
+
+    Attributes:
+        replaced: Those records.
+        strays: Those of them that no other record replaces. They were written too late to count.
+    """
+
+    def __init__(self) -> None:
+        self.replaced: set[int] = set()
+        self.strays: set[int] = set()
+        self._moved: dict[int, int] = {}  # where a job is now, by its name, or by the index that it had before
+        self._settled: set[int] = set()  # the names of jobs that were retried or discarded
+
+    def add(self, index: int, record: bytes) -> None:
+        """Read the next record."""
+        kind, replaces, name, _, _ = _HEAD.unpack_from(record)
+        if not replaces:
+            return
+        self._replace(replaces)
+        self.strays.discard(replaces)
+        if name in self._settled:
+            if kind != DONE:
+                self._replace(index)
+                self.strays.add(index)
+        elif kind == (FAILED if name else JOB):
+            self._moved[name or replaces] = index
+        else:
+            self._replace(self._moved.pop(name or replaces, replaces))
+            if name:
+                self._settled.add(name)
+
+    def _replace(self, index: int) -> None:
+        self.replaced.add(index)
+
+
+class JobCounts(Replaced):
+    """
+    Counts the jobs of a queue from its records, in order.
+
+    Attributes:
+        left: The jobs that are neither done nor put aside.
+        failed: Those that were put aside, and what their last attempt has raised.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.left: set[int] = set()
+        self.failed: dict[int, str] = {}
+
+    def add(self, index: int, record: bytes) -> None:
+        """Read the next record."""
+        kind, _, _, _, length = _HEAD.unpack_from(record)
+        if kind == JOB:
+            self.left.add(index)
+        elif kind == FAILED:
+            self.failed[index] = record[_HEAD.size : _HEAD.size + length].decode(errors="replace")
+        super().add(index, record)
+
+    def _replace(self, index: int) -> None:
+        # Not in ``replaced``: ``wal top`` counts for months, and would need more and more memory.
+        self.left.discard(index)
+        self.failed.pop(index, None)
+
+
+def count_jobs(log: Iterable[tuple[int, bytes]]) -> int:
+    """Return how many jobs of a queue are neither done nor put aside, from its records with their indexes."""
+    counts = JobCounts()
+    for index, record in log:
+        counts.add(index, record)
+    return len(counts.left)
+
+
+@dataclass(frozen=True, slots=True)
+class FailedJob(Generic[V]):
+    """
+    A job that has failed too often.
+
+    Attributes:
+        index: What ``put`` has returned for the job. Pass it to ``retry`` or ``discard``.
+        error: What the last attempt has raised.
+        data: The encoded job.
+    """
+
+    index: int
+    error: str
+    data: bytes
+    _codec: Codec[V] | None = field(repr=False)
+    _name: int = field(repr=False)  # see above
+    _record: int = field(repr=False, compare=False)  # where it is in the log now
+
+    @property
+    def job(self) -> V:
+        """The job, as it was put."""
+        job: Any = self.data if self._codec is None else self._codec.decode(self.data)
+        return job  # type: ignore[no-any-return]
+
+
+def read_jobs(log: LogReader[bytes], read: Callable[[Iterator[tuple[int, bytes]]], T]) -> T:
+    """Let ``read`` read a queue from its start, and again if the process that takes jobs gives back space meanwhile."""
+    while True:
+        first = log.first_index  # before the last one is known, or a job that is moved in between is missing
+        with suppress(CompactedError):
+            return read(log.read(first))
+
+
+def find_failed(codec: Codec[V] | None, log: Iterable[tuple[int, bytes]]) -> list[FailedJob[V]]:
+    """Return the jobs of a queue that have failed too often, from its records with their indexes."""
+    failed: dict[int, FailedJob[V]] = {}
+    found = Replaced()
+    for index, record in log:
+        found.add(index, record)
+        kind, _, data, error, name, number = unpack(record)
+        if kind == FAILED:
+            failed[name or index] = FailedJob(number, error, data, codec, name or index, index)
+        elif name:
+            failed.pop(name, None)
+    return [job for job in failed.values() if job._record not in found.replaced]

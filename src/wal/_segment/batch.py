@@ -1,0 +1,75 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+A batch: many values in one entry of the log.
+
+``wal.open`` saves whatever one group commit holds as one entry. Its index counts batches. Values are counted inside::
+
+    index of the first value     8 bytes, little endian, like all of them
+    time                         8 bytes, in nanoseconds since 1970
+    the values                   see ``values``
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
+
+from .protobuf import data_field, read_varint, varint
+from .values import LENGTH_BYTES, count_values, pack_lengths, split_values, unpack_values
+
+LOG, QUEUE, STATE_MACHINE = b"wal.Log/1", b"wal.Queue/1", b"wal.StateMachine/1"
+"""The metadata of logs of batches."""
+
+MAKERS = {LOG: "wal.open", QUEUE: "wal.Queue", STATE_MACHINE: "wal.StateMachine"}
+"""Who makes them. Only the same one may append, since the others would not know its values."""
+
+BATCH = 66
+"""The type of an entry that holds a batch."""
+
+MOST_BYTES = 8_000_000
+"""The longest value, and about the most in one batch: readers written in Go accept records of up to 10 MiB."""
+
+_HEAD = struct.Struct("<QQ")
+_TYPE = b"\x10" + varint(BATCH)
+
+
+class Batch(NamedTuple):
+    """Values with consecutive indexes. ``entry`` is the index of the entry that holds them."""
+
+    entry: int
+    first: int
+    time_ns: int
+    values: list[bytes]
+
+
+def pack(entry: int, first: int, time_ns: int, values: Sequence[bytes]) -> bytes:
+    """Return the entry that holds these values, of which there is at least one."""
+    head = _HEAD.pack(first, time_ns) + pack_lengths(values)
+    field = data_field(len(head) + sum(map(len, values)))
+    return b"".join([b"\x08", varint(entry), _TYPE, field, head, *values])
+
+
+def unpack(data: bytes) -> Batch:
+    """Return the batch in an entry that ``pack`` has made."""
+    entry, at = read_varint(data, 1)
+    _, at = read_varint(data, at + len(_TYPE) + 1)
+    first, time_ns = _HEAD.unpack_from(data, at)
+    return Batch(entry, first, time_ns, unpack_values(data, at + _HEAD.size))
+
+
+def is_batch(data: bytes) -> bool:
+    """Return whether ``unpack`` can read this entry, which may also be one of a program that uses ``WAL``."""
+    try:
+        _, at = read_varint(data, 1)
+        if not data.startswith(_TYPE, at):
+            return False
+        _, at = read_varint(data, at + len(_TYPE) + 1)
+        return count_values(data, at + _HEAD.size) > 0
+    except (IndexError, ValueError):
+        return False
+
+
+def split(values: Sequence[bytes], size: int) -> Iterable[Sequence[bytes]]:
+    """Divide values, which have ``size`` bytes, into runs that fit in a batch."""
+    return [values] if size + LENGTH_BYTES * len(values) <= MOST_BYTES else split_values(values, MOST_BYTES)

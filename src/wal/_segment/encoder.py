@@ -1,0 +1,175 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The encoder: turns saves into frames and appends them to a segment."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from .._disk.files import File
+from .._errors import CorruptionError
+from .checksum import extend
+from .decoder import Decoder, Position
+from .ending import footer
+from .format import ALIGNMENT, Payload, Run, frame_start, save_mark
+from .layout import CRC_DIGITS, MIN_CRC, packer
+from .protobuf import data_field, varint
+
+ZEROS_AHEAD = 64 << 10
+MOST_ZEROS_AHEAD = 512 << 10
+"""
+Saves are followed by zeros, and the next ones overwrite them.
+
+A sync takes longer if the file has grown, because the file system must store its new length, too. This way, most saves
+find the file long enough. More zeros at once would leave large pages in the cache, which make each later sync slower.
+"""
+
+
+def encode(
+    saves: Iterable[Sequence[Payload | Run]], crc: int, *, synced: bool, marked: bool = True
+) -> tuple[bytes, int]:
+    """
+    Return the frames of some saves, and the CRC after them.
+
+    Args:
+        saves: The records of each save.
+        crc: The CRC before them.
+        synced: Whether everything before them in the segment is synced.
+        marked: Whether to write save marks.
+    """
+    frames: list[bytes] = []
+    for save in saves:
+        left = len(save)
+        for type, data in save:
+            left -= 1
+            if isinstance(data, list):  # only the first and the last record of a run can have a flag set
+                frame, crc = encode_frame(type, data[0], crc, synced, False, marked)
+                frames.append(frame)
+                crc = _encode_run(type, data[1:-1], crc, marked, frames)
+                frame, crc = encode_frame(type, data[-1], crc, False, not left, marked)
+            else:
+                frame, crc = encode_frame(type, data, crc, synced, not left, marked)
+            frames.append(frame)
+            synced = False
+    return b"".join(frames), crc
+
+
+def encode_frame(
+    type: int, data: bytes, crc: int, synced: bool, ends_save: bool, marked: bool = True
+) -> tuple[bytes, int]:
+    """Return the frame of one record, and the CRC after it."""
+    crc = extend(crc, data)
+    if crc < MIN_CRC:
+        return _frame_with_short_crc(type, data, crc, synced, ends_save, marked), crc
+    pack, prefix, field = packer(type, len(data), synced, ends_save, marked)
+    return pack(prefix, CRC_DIGITS[crc & 0x3FFF], CRC_DIGITS[crc >> 14 & 0x3FFF], crc >> 28, field, data), crc
+
+
+def _encode_run(type: int, records: list[bytes], crc: int, marked: bool, frames: list[bytes]) -> int:
+    """Append the frames of records in the middle of a save, and return the CRC after them."""
+    digits, length = CRC_DIGITS, -1
+    for data in records:
+        crc = extend(crc, data)
+        if len(data) != length:
+            length = len(data)
+            pack, prefix, field = packer(type, length, False, False, marked)
+        if high := crc >> 28:
+            frames.append(pack(prefix, digits[crc & 0x3FFF], digits[crc >> 14 & 0x3FFF], high, field, data))
+        else:
+            frames.append(_frame_with_short_crc(type, data, crc, False, False, marked))
+    return crc
+
+
+def _frame_with_short_crc(type: int, data: bytes, crc: int, synced: bool, ends_save: bool, marked: bool) -> bytes:
+    fields = (b"\x10" + varint(crc) if crc else b"") + data_field(len(data))
+    size = 2 + len(fields) + len(data)
+    start = frame_start(size, type, save_mark(synced, ends_save, marked))
+    return b"".join((start, fields, data, bytes(-size % ALIGNMENT)))
+
+
+class Encoder:
+    """
+    Appends saves to a segment.
+
+    If a method raises, the file may hold part of a save, and the writer must not be used again.
+
+    Args:
+        file: The segment.
+        offset: Where its saves end.
+        crc: The CRC there.
+        marked: Whether to write save marks.
+
+    Attributes:
+        synced: Whether everything before ``offset`` is durable. Set it after you have synced the file yourself.
+        zeros_end: Up to where the file has been filled with zeros.
+    """
+
+    def __init__(self, file: File, offset: int, crc: int, *, marked: bool = True) -> None:
+        self.file = file
+        self.offset = offset
+        self.crc = crc
+        self.synced = True
+        self._marked = marked
+        self.zeros_end = offset
+
+    def write(self, saves: Iterable[Sequence[Payload | Run]], most_zeros: int = MOST_ZEROS_AHEAD) -> None:
+        """Append saves. They are durable after the next ``sync``. ``most_zeros`` may follow them."""
+        data, self.crc = encode(saves, self.crc, synced=self.synced, marked=self._marked)
+        if not data:
+            return
+        self.synced = False
+        end = self.offset + len(data)
+        if end > self.zeros_end:
+            zeros = ALIGNMENT  # after a long save, expect another one, which would not fit in the zeros
+            if len(data) < MOST_ZEROS_AHEAD:
+                zeros = min(max(ZEROS_AHEAD, 4 * len(data)), most_zeros)
+            data += bytes(zeros)  # this also overwrites the footer
+            self.zeros_end = end + zeros
+        self.file.write(data, self.offset)
+        self.offset = end
+
+    def sync(self) -> None:
+        """Make everything that was written durable."""
+        if not self.synced:
+            self.file.sync()
+            self.synced = True
+
+    def write_footer(self) -> None:
+        """Record on disk that the log was closed after a sync of all its saves."""
+        if self._marked:
+            self.file.write(*footer(self.offset, self.crc))
+            self.file.sync()
+
+
+SegmentWriter = Encoder
+
+
+def rewrite_unsynced(file: File, segment: Decoder) -> None:
+    """
+    Write everything after the last successful sync once more, and sync it.
+
+    When a sync fails, Linux keeps the pages in its cache and marks them as written. Reading returns them, but they are
+    not on disk, and syncing again does not write them. So a log must not be continued after such pages.
+
+    Args:
+        file: The last segment.
+        segment: Its reader, which has read all of it.
+
+    Raises:
+        CorruptionError: The cache has dropped such a page since the segment was read.
+    """
+
+    def read_and_write_back(offset: int, length: int) -> bytes:
+        data = file.read(offset, length)
+        file.write(data, offset)
+        return data
+
+    end = segment.end
+    expected, offset = footer(end.offset, end.crc or 0)
+    was_closed = file.read(offset, len(expected)) == expected
+    start = end if was_closed else segment.last_sync or Position(0, None)
+    written = Decoder(read_and_write_back, end.offset, start)
+    for _ in written.blocks():
+        pass
+    file.sync()
+    if written.end != end:
+        raise CorruptionError(file.path, written.end.offset, "the log has changed while it was opened; open it again")

@@ -1,0 +1,1 @@
+"""``WAL`` and ``read_wal``: record types, their registry, replay and readers."""

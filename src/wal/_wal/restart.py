@@ -1,0 +1,48 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+A snapshot from another node starts the log again.
+
+A node that was away for too long gets a snapshot instead of entries. The snapshot covers entries that were never
+committed here, so whatever the log has is out of date: no entry before the snapshot counts, not even one with a greater
+index. Two decisions make this work, one for writing and one for reading:
+
+* ``WAL.save_snap`` gets such a snapshot together with the state that commits what it covers. That is how the log knows.
+  Both are written to the head of a new segment, which is complete or not there. So a crash leaves the old log or the
+  new one.
+* That segment is named after the index of the snapshot itself, and not after the next index, as others are. That is how
+  a reader knows. The first segment of a log is the same case: it is named after snapshot 0, which covers nothing.
+
+::
+
+    0000000000000003-00000000000003e9.wal    CRC METADATA STATE  1001 1002 1003
+    0000000000000004-00000000000007d0.wal    CRC METADATA STATE SNAPSHOT 2000  2001 2002 ...
+"""
+
+from __future__ import annotations
+
+from .._engine.directory import SegmentName
+
+
+def must_restart(snapshot: int, committed: int, *, has_state: bool) -> bool:
+    """
+    Return whether a snapshot that is to be saved starts the log again.
+
+    Args:
+        snapshot: Its index.
+        committed: Up to which index entries were committed before.
+        has_state: Whether a new state is saved with it.
+    """
+    return has_state and snapshot > committed
+
+
+def has_restarted(segment: SegmentName, snapshot: int, committed: int, *, is_in_head: bool) -> bool:
+    """
+    Return whether a snapshot that was read has started the log again.
+
+    Args:
+        segment: The segment that has its marker.
+        snapshot: Its index.
+        committed: Up to which index entries are committed.
+        is_in_head: Whether there are no entries before the marker in the segment.
+    """
+    return 0 < snapshot == segment.first_index and is_in_head and snapshot <= committed

@@ -1,0 +1,196 @@
+"""``wal.aio`` on stores: the same log and the same consumers, for tasks."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import threading
+from collections import Counter
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import wal.aio
+from support.logs import HANG
+from support.tasks import run
+from support.unreliable import UnreliableStore
+from wal.stores import DirectoryStore, MemoryStore, Store
+
+_names = (f"aio-{number}" for number in itertools.count())
+
+
+@pytest.fixture(params=["memory", "directory", "etcd", "postgres", "s3"])
+def new_store(request: pytest.FixtureRequest, tmp_path: Path) -> Callable[[], Store]:
+    """Each call returns the same place, as another process would see it."""
+    name = next(_names)
+    if request.param == "memory":
+        memory = MemoryStore()
+        return lambda: memory
+    if request.param == "directory":
+        return lambda: DirectoryStore(tmp_path / name)
+    server = request.getfixturevalue(request.param)
+    return lambda: server.store(name, poll_s=0.05)
+
+
+def test_a_log_works_as_in_a_directory(new_store: Callable[[], Store]) -> None:
+    async def main() -> None:
+        with pytest.raises(wal.WALNotFoundError):
+            await wal.aio.open(new_store(), "r")
+        async with wal.aio.open(new_store()) as log, wal.aio.open(new_store(), "r") as reader:
+            following = asyncio.create_task(read(reader.follow(), 102))
+            assert sorted(await asyncio.gather(*(log.append(b"") for _ in range(100)))) == list(range(1, 101))
+            assert await log.extend([b"a", b"b"]) == range(101, 103)
+            assert [index for index, _ in await following] == list(range(1, 103))
+            assert (log.first_index, log.last_index, len(log)) == (1, 102, 102)
+            assert [value async for value in reader.read(101)] == [(101, b"a"), (102, b"b")]
+            assert (await reader[-1], await log[101]) == (b"b", b"a")
+            assert await log.trim(102) == 101
+            assert [value async for value in log.follow(timeout_s=0)] == [(101, b"a"), (102, b"b")]
+
+    run(main)
+
+
+async def read(values: wal.aio.AsyncFollower[tuple[int, bytes]], count: int) -> list[tuple[int, bytes]]:
+    found = []
+    async with values:
+        async for value in values:
+            found.append(value)
+            if len(found) == count:
+                break
+    return found
+
+
+def test_a_consumer_continues_after_its_last_commit(new_store: Callable[[], Store]) -> None:
+    async def main() -> None:
+        async with wal.aio.consumer(new_store(), "shipper", missing_ok=True) as events:
+            assert await events.poll(timeout_s=0) == []
+            polling = asyncio.create_task(events.poll(timeout_s=None))
+            async with wal.aio.open(new_store()) as log:
+                await log.extend([b"1", b"2", b"3"])
+                assert (await polling)[0] == (1, b"1")
+                assert await events.poll(2) == [(1, b"1"), (2, b"2")]
+                await events.commit()
+        async with wal.aio.consumer(new_store(), "shipper") as events:
+            assert events.position == 2
+            assert await asyncio.to_thread(lambda: events.lag) == 1
+            assert await events.poll() == [(3, b"3")]
+            await events.seek(1)
+            assert len(await events.poll()) == 3
+
+    run(main)
+
+
+def test_what_would_stop_the_event_loop_says_so() -> None:
+    async def main() -> None:
+        store = MemoryStore()
+        async with wal.aio.open(store), wal.aio.open(store, "r") as reader, wal.aio.consumer(store, "a") as events:
+            calls: list[Callable[[], object]] = [
+                lambda: reader.first_index,
+                lambda: reader.last_index,
+                lambda: len(reader),
+                lambda: events.lag,
+            ]
+            for call in calls:
+                with pytest.raises(RuntimeError, match="to_thread"):
+                    call()
+                await asyncio.to_thread(call)
+
+    run(main)
+
+
+def test_hundreds_of_followers_share_the_requests(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def main() -> None:
+        store, asked = MemoryStore(), Counter[str]()
+        series = store.series("log")
+        series.poll_s = 0.05
+        async with wal.aio.open(store) as log, wal.aio.open(store, "r") as reader:
+            followers = [asyncio.create_task(read(reader.follow(), 2)) for _ in range(100)]
+            await log.append(b"1")
+            await asyncio.sleep(0.3)
+            for method in "read", "numbers", "objects":
+                monkeypatch.setattr(type(series), method, counted(getattr(type(series), method), asked))
+            await asyncio.sleep(0.3)
+            assert 2 <= asked.total() <= 8
+            assert set(asked) == {"read"}
+            assert threading.active_count() < 50
+            await log.append(b"2")
+            assert await asyncio.gather(*followers) == [[(1, b"1"), (2, b"2")]] * 100
+
+    run(main)
+
+
+def test_opening_that_was_cancelled_does_not_go_on(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It would take the log over from the program that has it then."""
+
+    def fail(*_: object) -> None:
+        raise wal.StoreUnavailableError("the server is down")
+
+    async def main() -> None:
+        store = MemoryStore()
+        with monkeypatch.context() as outage:
+            outage.setattr(type(store.series("log")), "create", fail)
+            with pytest.raises(TimeoutError):
+                async with asyncio.timeout(0.05):
+                    await wal.aio.open(store)
+        async with wal.aio.open(store) as log:
+            await asyncio.sleep(0.2)
+            assert await log.append(b"one") == 1
+        assert list(store.series("log").numbers()) == [1, 2]
+
+    run(main)
+
+
+def counted(method: Callable[..., Any], asked: Counter[str]) -> Callable[..., Any]:
+    def call(*arguments: Any) -> Any:
+        asked[method.__name__] += 1
+        return method(*arguments)
+
+    return call
+
+
+def test_cancelled_calls_lose_nothing() -> None:
+    async def main() -> None:
+        store = UnreliableStore(MemoryStore(), 1)
+        async with wal.aio.open(store) as log, wal.aio.consumer(store, "a") as events, log.follow() as follower:
+            for number in range(1, 41):
+                appending = asyncio.create_task(log.append(b"%d" % number))
+                polling = asyncio.create_task(events.poll(1))
+                step = asyncio.ensure_future(anext(follower))
+                await asyncio.sleep(0.001 * (number % 4))
+                for task in appending, polling, step:
+                    task.cancel()
+                await asyncio.wait([appending, polling, step])
+                expected = (number, b"%d" % number)
+                assert (await anext(follower) if step.cancelled() else step.result()) == expected
+                assert await events.poll(1, timeout_s=HANG) == [expected]
+                await events.commit()
+
+    run(main)
+
+
+def test_close_ends_what_waits() -> None:
+    async def main() -> None:
+        store = MemoryStore()
+        store.series("log").poll_s = HANG
+        log, events = await wal.aio.open(store), await wal.aio.consumer(store, "a")
+        polling = asyncio.create_task(events.poll(timeout_s=None))
+        following = asyncio.create_task(read(log.follow(), 1))
+        await asyncio.sleep(0.05)
+        await asyncio.gather(log.close(), events.close())
+        with pytest.raises(wal.WALClosedError):
+            await polling
+        assert await following == []
+
+    run(main)
+
+
+def test_tasks_save_more_than_the_store_accepts_at_once() -> None:
+    async def main() -> None:
+        async with wal.aio.open(UnreliableStore(MemoryStore(), 1)) as log:
+            assert await asyncio.gather(*(log.append(bytes(9000)) for _ in range(20))) == list(range(1, 21))
+            with pytest.raises(wal.EntryTooLargeError):
+                await log.extend([bytes(9000)] * 20)
+
+    run(main)

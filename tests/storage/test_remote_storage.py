@@ -1,0 +1,577 @@
+"""A remote storage, on a store in memory: what it promises, and what it does when the store fails."""
+
+from __future__ import annotations
+
+import itertools
+import json
+import os
+import pickle
+import signal
+import threading
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import wal
+from support.logs import refused_in_child
+from wal import CommitState, Entry, SnapshotData
+from wal._remote.log import LogObject, LogObjects, create_claim
+from wal.stores import DirectoryStore, MemoryStore
+
+
+def entries(first: int, last: int, data: bytes = b"") -> list[Entry]:
+    return [Entry(index, data or b"%d" % index) for index in range(first, last + 1)]
+
+
+def kept(store: Any) -> list[Entry]:
+    """Return what a reader finds."""
+    return wal.open_reader(store).read_all().entries
+
+
+class FailingSeries:
+    """Passes requests on, after ``before(request, number)``, which may raise."""
+
+    def __init__(self, series: Any, store: FailingStore) -> None:
+        self._series = series
+        self._store = store
+        self.max_bytes = store.max_bytes
+        self.poll_s = 0.01
+
+    def __getattr__(self, request: str) -> Any:
+        def call(number: Any = 1, *arguments: Any) -> Any:
+            self._store.before(request, number)
+            answer = getattr(self._series, request)(number, *arguments)
+            return self._store.after(request, answer)
+
+        return call
+
+
+class FailingStore(MemoryStore):
+    """A store in memory that counts its requests and can fail."""
+
+    max_bytes = 1 << 20
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.requests = 0
+        self.timeout_s = 0.0
+
+    def series(self, name: str) -> Any:
+        return FailingSeries(super().series(name), self)
+
+    def before(self, request: str, number: int) -> None:
+        self.requests += 1
+
+    def after(self, request: str, answer: Any) -> Any:
+        return answer
+
+
+# ---------------------------------------------------------------------------------------------------- saves
+
+
+def test_saves_that_wait_together_share_an_object() -> None:
+    store = MemoryStore()
+    with wal.open_storage(store)[0] as storage:
+        pending = [storage.submit(CommitState(index), entries(index, index)) for index in range(1, 101)]
+        pending[-1].wait()
+        assert all(save.done for save in pending)
+        assert len(list(store.series("log").numbers())) == 2  # the first one is the fence
+    assert kept(store) == entries(1, 100)
+
+
+def test_a_group_of_saves_fits_into_an_object() -> None:
+    store = FailingStore()
+    store.max_bytes = 100_000
+    with wal.open_storage(store)[0] as storage:
+        for index in range(1, 101):
+            pending = storage.submit(None, [Entry(index, bytes(30_000))])
+        pending.wait()
+        for number, data in store.series("log").objects(1):
+            assert len(data) <= store.max_bytes, number
+        with pytest.raises(wal.EntryTooLargeError, match="split it"):
+            storage.save_entry([Entry(101, bytes(50_000)), Entry(102, bytes(50_000))])
+        storage.save_entry([Entry(101)])
+    assert len(kept(store)) == 101
+
+
+def test_many_threads_save_at_once() -> None:
+    store, lock, indexes = MemoryStore(), threading.Lock(), itertools.count(1)
+    with wal.open_storage(store)[0] as storage, ThreadPoolExecutor(8) as pool:
+
+        def save(_: int) -> None:
+            with lock:
+                pending = storage.submit(None, [Entry(next(indexes))])
+            pending.wait()
+
+        list(pool.map(save, range(400)))
+    assert kept(store) == [Entry(index) for index in range(1, 401)]
+
+
+def test_close_completes_pending_saves() -> None:
+    store = MemoryStore()
+    storage = wal.open_storage(store)[0]
+    storage.submit(None, entries(1, 3))
+    storage.close()
+    assert kept(store) == entries(1, 3)
+
+
+def test_a_signal_handler_can_close_the_storage() -> None:
+    store = MemoryStore()
+    storage = wal.open_storage(store)[0]
+    previous = signal.signal(signal.SIGUSR1, lambda *_: storage.close())
+    try:
+        with pytest.raises(wal.WALClosedError):
+            for index in range(1, 10_000):
+                storage.save_entry([Entry(index)])
+                if index == 10:
+                    os.kill(os.getpid(), signal.SIGUSR1)
+    finally:
+        signal.signal(signal.SIGUSR1, previous)
+    assert len(kept(store)) >= 10
+
+
+def test_a_forked_child_cannot_use_the_storage() -> None:
+    with wal.open_storage(MemoryStore())[0] as storage:
+        storage.save_entry(entries(1, 1))
+        calls: list[Callable[[], object]] = [
+            lambda: storage.save_entry(entries(2, 2)),
+            lambda: storage.save_snap(SnapshotData(1)),
+            lambda: storage.release(SnapshotData(1)),
+            lambda: storage.entry(1),
+        ]
+        assert refused_in_child(calls, storage.close)
+        storage.save_entry(entries(2, 2))
+
+
+def test_a_storage_cannot_be_pickled() -> None:
+    with wal.open_storage(MemoryStore())[0] as storage, pytest.raises(TypeError, match="URL"):
+        pickle.dumps(storage)
+
+
+@dataclass(frozen=True)
+class Deposit(wal.LogEntry):
+    index: int
+    cents: int
+
+    def marshal(self) -> bytes:
+        return json.dumps([self.index, self.cents]).encode()
+
+    @classmethod
+    def unmarshal(cls, data: bytes) -> Deposit:
+        return cls(*json.loads(data))
+
+
+def test_records_of_other_classes_come_back() -> None:
+    store, registry = MemoryStore(), wal.RecordRegistry(entry=Deposit)
+    with wal.open_storage(store, registry=registry)[0] as storage:
+        storage.save_entry([Deposit(1, 100)])
+        assert storage.entry(1) == Deposit(1, 100)
+    assert wal.open_reader(store, registry=registry).read_all().entries == [Deposit(1, 100)]
+    with pytest.raises(wal.RecordDecodeError):
+        wal.open_reader(store).read_all()
+
+
+def test_an_observer_is_notified_of_each_object() -> None:
+    class Counter(wal.Observer):
+        saves = records = 0
+        error: BaseException | None = None
+
+        def committed(self, commit: wal.Commit) -> None:
+            self.saves += commit.saves
+            self.records += commit.records
+
+        def failed(self, error: BaseException) -> None:
+            self.error = error
+
+    store, counter = MemoryStore(), Counter()
+    with wal.open_storage(store, observer=counter)[0] as storage:
+        storage.submit(None, entries(1, 2))
+        storage.save(CommitState(3), entries(3, 3))
+        assert (counter.saves, counter.records) == (2, 4)
+        wal.open_storage(store)[0].close()
+        with pytest.raises(wal.FencedError):
+            storage.save_entry(entries(4, 4))
+        assert isinstance(counter.error, wal.FencedError)
+
+
+# ------------------------------------------------------------------------------------------ entries by index
+
+
+def test_entries_are_found_by_index() -> None:
+    store = MemoryStore()
+    storage = wal.open_storage(store)[0]
+    for first in range(1, 31, 3):
+        storage.save(CommitState(1), entries(first, first + 2))
+        storage.save_state(CommitState(first))
+    storage.save_entry(entries(8, 9, b"new"))
+    storage.save_entry(entries(10, 20, b"newer"))
+    expected = [*entries(1, 7), *entries(8, 9, b"new"), *entries(10, 20, b"newer")]
+    for _ in range(2):
+        for lo in range(1, 22):
+            for hi in range(lo, 22):
+                assert storage.entries(lo, hi) == expected[lo - 1 : hi - 1]
+        assert storage.entries(1, 21, max_size=20) == expected[: len(storage.entries(1, 21, max_size=20))]
+        assert len(storage.entries(1, 21, max_size=0)) == 1
+        with pytest.raises(wal.UnavailableError):
+            storage.entries(20, 22)
+        storage.close()
+        storage = wal.open_storage(store)[0]  # and after reopening
+    storage.save_snap(SnapshotData(5))
+    storage.release(SnapshotData(5))
+    with pytest.raises(wal.CompactedError):
+        storage.entry(1)
+    assert storage.entries(storage.first_index, 21) == expected[storage.first_index - 1 :]
+    storage.close()
+
+
+# ------------------------------------------------------------------------------------------------ snapshots
+
+
+def test_a_large_snapshot_is_stored_in_chunks() -> None:
+    store = FailingStore()
+    store.max_bytes = 100_000
+    snapshot = SnapshotData(1, os.urandom(350_000), b"metadata")
+    with wal.open_storage(store)[0] as storage:
+        storage.save_entry(entries(1, 1))
+        storage.save_snap(snapshot)
+    assert len(list(store.series("snapshots").numbers())) == 4
+    assert wal.open_reader(store).read_all().snapshot == snapshot
+
+
+@pytest.mark.parametrize("number", [1, 2, 3, None])
+def test_release_keeps_this_many_snapshots(number: int | None) -> None:
+    store, retention = MemoryStore(), None if number is None else wal.Retention(snapshots=number)
+    with wal.open_storage(store, retention=retention)[0] as storage:
+        for index in range(1, 11):
+            storage.save_entry(entries(index, index))
+            storage.save_snap(SnapshotData(index, b"%d" % index))
+            storage.release(SnapshotData(index))
+    assert len(list(store.series("snapshots").numbers())) == (number or 10)
+    assert len(list(store.series("log").numbers())) <= (21 if number is None else 3 * number)
+
+
+def test_a_release_that_was_interrupted_is_completed_by_the_next_owner() -> None:
+    store = FailingStore()
+    for round in range(3):
+        storage = wal.open_storage(store, retention=wal.Retention(snapshots=1))[0]
+        for index in range(10 * round + 1, 10 * round + 11):
+            storage.save_entry(entries(index, index))
+        storage.save_snap(SnapshotData(10 * round + 10))
+        if round == 2:
+            storage.release(SnapshotData(30))
+        storage.close()
+    fences = [number for number, data in store.series("log").objects(1) if b'"fence"' in data]
+    assert len(fences) == 3
+    assert len(list(store.series("log").numbers())) <= len(fences) + 2
+
+
+def test_a_damaged_snapshot_is_skipped() -> None:
+    store = MemoryStore()
+    with wal.open_storage(store)[0] as storage:
+        storage.save_entry(entries(1, 9))
+        for index in (3, 6, 9):
+            storage.save_snap(SnapshotData(index, b"%d" % index))
+    chunks = store.series("snapshots")
+    newest = list(chunks.numbers())[-1]
+    chunks.delete([newest])
+    chunks.create(newest, b"damaged")
+    storage, recovered = wal.open_storage(store, retention=wal.Retention(snapshots=1))
+    assert recovered.snapshot == SnapshotData(6, b"6")
+    assert recovered.entries == entries(7, 9)
+    assert [type(error) for error in recovered.skipped] == [wal.CorruptionError]
+    storage.release(SnapshotData(9))  # must keep the intact one
+    assert wal.open_reader(store).read_all().snapshot == SnapshotData(6, b"6")
+    storage.save_snap(SnapshotData(9, b"again"))
+    assert wal.open_reader(store).read_all().snapshot == SnapshotData(9, b"again")
+    storage.close()
+    chunks.delete(list(chunks.numbers()))
+    with pytest.raises(wal.CorruptionError, match="snapshot 9 is missing"):
+        wal.open_storage(store)
+
+
+def test_a_snapshot_from_another_node_replaces_the_log() -> None:
+    store = MemoryStore()
+    with wal.open_storage(store)[0] as storage:
+        storage.save(CommitState(2), entries(1, 20, b"old"))
+        storage.save_snap(SnapshotData(2, b"old"))
+        storage.save_snap(SnapshotData(10, b"new"), state=CommitState(10))
+        assert (storage.first_index, storage.last_index) == (11, 10)
+        storage.save_entry(entries(11, 12, b"new"))
+        assert storage.entries(11, 13) == entries(11, 12, b"new")
+    recovered = wal.open_reader(store).read_all()
+    assert recovered.snapshot == SnapshotData(10, b"new")
+    assert (recovered.state, recovered.entries) == (CommitState(10), entries(11, 12, b"new"))
+    store.series("snapshots").delete([max(store.series("snapshots").numbers())])
+    with pytest.raises(wal.CorruptionError):  # the older snapshot would need the entries that were replaced
+        wal.open_storage(store)
+
+
+def test_snapshots_are_checked() -> None:
+    with wal.open_storage(MemoryStore())[0] as storage:
+        storage.save(CommitState(3), entries(1, 5))
+        with pytest.raises(wal.IndexOrderError, match="committed up to 3"):
+            storage.save_snap(SnapshotData(4))
+        storage.save_snap(SnapshotData(3))
+        with pytest.raises(wal.IndexOrderError, match="has snapshot 3"):
+            storage.save_snap(SnapshotData(3))
+        with pytest.raises(wal.RecordTypeError):
+            storage.save_snap(Entry(4))
+        with pytest.raises(wal.RecordTypeError):
+            storage.save_snap(SnapshotData(4), marker=wal.SnapshotMarker(5))
+
+
+# ------------------------------------------------------------------------------------------------ ownership
+
+
+@pytest.mark.parametrize("released", [False, True])
+def test_an_opener_that_is_overtaken_is_fenced(released: bool) -> None:
+    """Also if the new owner has deleted what the opener was about to read."""
+    store, fences = FailingStore(), []
+    with wal.open_storage(store)[0] as storage:
+        storage.save_entry(entries(1, 3))
+
+    def overtake(request: str, number: int) -> None:
+        if request == "create" and number == 3:  # the fence, and then the test that it cannot be replaced
+            fences.append(number)
+        if len(fences) == 2:
+            del store.before
+            with wal.open_storage(store, retention=wal.Retention(snapshots=1))[0] as storage:
+                storage.save_entry(entries(4, 4))
+                if released:
+                    storage.save_snap(SnapshotData(4))
+                    storage.release(SnapshotData(4))
+
+    store.before = overtake  # type: ignore[method-assign]
+    with pytest.raises(wal.FencedError, match="at the same time"):
+        wal.open_storage(store)
+    assert len(kept(store)) == (0 if released else 4)
+
+
+def test_an_owner_waits_for_a_process_that_wants_the_log(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise, an opener would always be one object late. But that process may have been killed."""
+    monkeypatch.setattr("wal._remote.log.OWNER_CHECK_S", 0.0)
+    monkeypatch.setattr("wal._remote.log.GIVE_WAY_S", 0.2)
+    store = MemoryStore()
+    objects = LogObjects(store)
+    with wal.open_storage(store)[0] as storage:
+        storage.save_entry(entries(1, 1))
+        create_claim(objects, *objects.look())
+        started = time.monotonic()
+        storage.save_entry(entries(2, 2))
+        assert time.monotonic() - started > 0.1
+        started = time.monotonic()
+        storage.save_entry(entries(3, 3))
+        assert time.monotonic() - started < 0.1
+    assert kept(store) == entries(1, 3)
+
+
+# ------------------------------------------------------------------------------------------ stores that fail
+
+
+def test_a_store_that_replaces_objects_is_refused() -> None:
+    class Replacing(FailingStore):
+        def before(self, request: str, number: int) -> None:
+            if request == "create":
+                for name in ("log", "claims"):
+                    MemoryStore.series(self, name).delete([number])
+
+    with pytest.raises(wal.StoreRefusedError, match="conditional writes"):
+        wal.open_storage(Replacing())
+
+
+def test_a_save_that_was_refused_is_not_kept() -> None:
+    store = FailingStore()
+    storage = wal.open_storage(store)[0]
+    storage.save_entry(entries(1, 1))
+
+    def refuse(request: str, number: int) -> None:
+        raise wal.StoreRefusedError("the store is full")
+
+    store.before = refuse  # type: ignore[method-assign]
+    for _ in range(2):
+        with pytest.raises(wal.WALFailedError, match="was not kept: the store is full"):
+            storage.save_entry(entries(2, 2))
+    storage.close()
+    del store.before
+    assert kept(store) == entries(1, 1)
+
+
+def test_a_refusal_is_not_final_after_a_request_without_an_answer() -> None:
+    store = FailingStore()
+    store.timeout_s = 1.0
+    storage = wal.open_storage(store)[0]
+    errors: Iterator[wal.WALError] = iter([wal.StoreUnavailableError("lost"), wal.StoreRefusedError("full")])
+
+    def fail(request: str, number: int) -> None:
+        raise next(errors)
+
+    store.before = fail  # type: ignore[method-assign]
+    with pytest.raises(wal.WALFailedError, match="may have been kept or not: full"):
+        storage.save_entry(entries(1, 1))
+    storage.close()
+
+
+def test_a_storage_stops_if_the_store_does_not_answer() -> None:
+    store = FailingStore()
+    storage = wal.open_storage(store)[0]
+
+    def lose(request: str, answer: Any) -> Any:
+        raise wal.StoreUnavailableError("the answer was lost")
+
+    store.after = lose  # type: ignore[method-assign]
+    with pytest.raises(wal.WALFailedError, match="may have been kept or not"):
+        storage.save_entry(entries(1, 1))
+    del store.after
+    with pytest.raises(wal.WALFailedError):
+        storage.save_entry(entries(1, 1))
+    storage.close()
+    assert kept(store) == entries(1, 1)
+
+
+class Life:
+    """A few owners of a storage, one after the other. Each opens it again until that works."""
+
+    def __init__(self) -> None:
+        self.store = FailingStore()
+        self.store.timeout_s = 1.0
+        self.saved: list[Entry] = []
+
+    def run(self) -> int:
+        """Return how many requests it took."""
+        for _ in range(2):
+            storage, recovered = wal.open_storage(self.store)
+            covered = recovered.snapshot.index if recovered.snapshot else 0
+            assert recovered.entries == self.saved[covered:]
+            for _ in range(2):
+                new = entries(len(self.saved) + 1, len(self.saved) + 2)
+                storage.save(CommitState(new[-1].index), new)
+                self.saved += new
+            snapshot = SnapshotData(len(self.saved) - 1)
+            storage.save_snap(snapshot)
+            storage.release(snapshot)
+            storage.close()
+        covered = wal.open_reader(self.store).read_all().snapshot.index  # type: ignore[union-attr]
+        assert kept(self.store) == self.saved[covered:]
+        return self.store.requests
+
+
+def test_a_replaced_owner_deletes_no_snapshots() -> None:
+    store = MemoryStore()
+    old, _ = wal.open_storage(store, retention=wal.Retention(snapshots=1))
+    for index in (1, 2, 3):
+        old.save(CommitState(index), entries(index, index))
+        old.save_snap(SnapshotData(index, b""))
+    new, _ = wal.open_storage(store, retention=None)
+    before = list(store.series("snapshots").numbers())
+    with pytest.raises(wal.FencedError):
+        old.release(SnapshotData(3, b""))
+    assert list(store.series("snapshots").numbers()) == before
+    old.close()
+    new.close()
+
+
+def test_one_lost_request_or_answer_does_no_harm(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Whichever it is."""
+    monkeypatch.setattr("wal._remote.requests.FIRST_PAUSE_S", 0.0)
+    for place in range(1, Life().run()):
+        for lost in ("request", "answer"):
+            life = Life()
+
+            def lose(request: str, _: Any, life: Life = life, lost: str = lost, place: int = place) -> Any:
+                life.store.requests += lost == "request"
+                if life.store.requests == place:
+                    life.store.requests += lost == "answer"
+                    raise wal.StoreUnavailableError(f"the {lost} was lost")
+                return _
+
+            setattr(life.store, "before" if lost == "request" else "after", lose)
+            life.run()
+
+
+# --------------------------------------------------------------------------------------------------- damage
+
+
+def damaged_store(directory: Path) -> Path:
+    """Create a storage with two owners, saves, and a snapshot. Return the directory of its log."""
+    for first in (1, 11):
+        with wal.open_storage(DirectoryStore(directory), b"node")[0] as storage:
+            for index in range(first, first + 10):
+                storage.save(CommitState(index), entries(index, index))
+            if first == 1:
+                storage.save_snap(SnapshotData(5, b"state"))
+    return directory / "log"
+
+
+def test_every_damaged_byte_is_noticed(memory: Path, effort: Callable[..., int]) -> None:
+    log = damaged_store(memory)
+    recovered = wal.open_reader(DirectoryStore(memory)).read_all()
+    assert recovered.entries == entries(6, 20)
+    for file in sorted(log.iterdir()):
+        content = file.read_bytes()
+        places = range(0, len(content), effort(quick=7, full=1, deep=1))
+        flipped = [
+            content[:place] + bytes([content[place] ^ 1 << place % 8]) + content[place + 1 :] for place in places
+        ]
+        for damaged in [b"", bytes(4), bytes(len(content)), content[:-1], *flipped]:
+            file.write_bytes(damaged)
+            try:
+                assert wal.open_reader(DirectoryStore(memory)).read_all() == recovered
+            except wal.CorruptionError as error:
+                assert error.path.name == str(int(file.name))
+        file.write_bytes(content)
+
+
+def test_every_missing_object_is_noticed(memory: Path) -> None:
+    log = damaged_store(memory)
+    recovered = wal.open_reader(DirectoryStore(memory)).read_all()
+    *files, last = sorted(log.iterdir())  # nobody can notice that the last one is missing
+    for file in files:
+        content = file.read_bytes()
+        file.unlink()
+        try:
+            assert wal.open_reader(DirectoryStore(memory)).read_all() == recovered
+        except wal.CorruptionError as error:
+            assert error.path.name == str(int(file.name))
+        file.write_bytes(content)
+    last.unlink()
+    assert wal.open_reader(DirectoryStore(memory)).read_all().entries == entries(6, 19)
+
+
+def test_a_store_from_an_old_backup_is_noticed() -> None:
+    store = MemoryStore()
+    wal.open_storage(store)[0].close()
+    with wal.open_storage(store)[0] as storage:
+        storage.save_entry(entries(1, 5))
+    wal.open_storage(store)[0].close()
+    log = store.series("log")
+    log.delete([number for number in log.numbers() if number > 2])
+    with pytest.raises(wal.CorruptionError, match="old backup"):
+        wal.open_storage(store)
+
+
+def test_an_owner_notices_that_its_saves_are_gone(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("wal._remote.log.OWNER_CHECK_S", 0.0)
+    store = MemoryStore()
+    with wal.open_storage(store)[0] as storage:
+        storage.save_entry(entries(1, 1))
+        store.series("log").delete([2])
+        for _ in range(2):
+            with pytest.raises(wal.WALFailedError, match="old backup"):
+                storage.save_entry(entries(2, 2))
+
+
+def test_a_log_of_another_kind_is_left_alone() -> None:
+    store = MemoryStore()
+    log = store.series("log")
+    wal.open_storage(store)[0].close()
+    first = log.read(1)
+    assert first is not None
+    log.delete([1])
+    log.create(1, LogObject(1, "owner", "values", "somebody").encode())
+    with pytest.raises(wal.WALExistsError, match="values"):
+        wal.open_storage(store)

@@ -1,0 +1,338 @@
+"""Entries by index, read from the files of a log."""
+
+from __future__ import annotations
+
+import random
+import threading
+from collections.abc import Iterator
+from itertools import count
+from pathlib import Path
+from typing import Any
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+import wal
+from support.damage import flip_bit, overwrite
+from support.faults import FaultyFileSystem
+from support.logs import HANG, SMALL, Child, HeldDisk, comes_to_its_end, segments
+from support.unsynced import UNSYNCED
+from wal import CommitState, Entry, SnapshotMarker, WALReader
+from wal._disk.files import OperatingSystem
+from wal._wal.entries import STRETCH_BYTES
+
+LAST = 300
+
+
+def entry(index: int, size: int | None = None) -> Entry:
+    return Entry(index, b"%d " % index * (index % 7 if size is None else size))
+
+
+ENTRIES = [entry(index) for index in range(1, LAST + 1)]
+
+
+def create(path: Path, segment_bytes: int = SMALL) -> wal.WAL[Any]:
+    return wal.WAL.create(path, segment_bytes=segment_bytes, fs=UNSYNCED)
+
+
+def fill(log: wal.WAL[Any]) -> None:
+    """Save ``ENTRIES``, with entries between them that are replaced."""
+    numbers = random.Random(7)
+    while log.last_index < LAST:
+        last, some = log.last_index, numbers.randint(1, 9)
+        if numbers.random() < 0.3:
+            log.save(None, [Entry(index, b"replaced" * 9) for index in range(last + 1, last + some + 1)])
+        log.save(CommitState(last) if numbers.random() < 0.5 else None, ENTRIES[last : last + some])
+
+
+@pytest.fixture(params=["many segments", "one segment", "open log", "reopened log"])
+def source(request: pytest.FixtureRequest, path: Path) -> Iterator[WALReader[Any] | wal.WAL[Any]]:
+    """Whatever returns the entries of a log."""
+    with create(path, 1 << 20 if request.param == "one segment" else SMALL) as log:
+        fill(log)
+        assert (len(segments(path)) > 3) == (request.param != "one segment")
+        if request.param == "open log":
+            yield log
+            return
+    if request.param == "reopened log":
+        with wal.WAL.open(path, fs=UNSYNCED) as log:
+            yield log
+    else:
+        yield WALReader(path)
+
+
+def test_every_entry_and_every_range_is_found(source: WALReader[Any] | wal.WAL[Any]) -> None:
+    numbers = random.Random(1)
+    assert (source.first_index, source.last_index) == (1, LAST)
+    assert source.entries(1, LAST + 1) == ENTRIES
+    for index in numbers.sample(range(1, LAST + 1), LAST):
+        assert source.entry(index) == ENTRIES[index - 1]
+    for _ in range(50):
+        lo, hi = sorted(numbers.choices(range(1, LAST + 2), k=2))
+        assert source.entries(lo, hi) == ENTRIES[lo - 1 : hi - 1]
+
+
+def test_a_range_is_limited_by_size(source: WALReader[Any] | wal.WAL[Any]) -> None:
+    for most in (0, 1, 50, 500):
+        found = source.entries(10, LAST + 1, most)
+        assert found == ENTRIES[9 : 9 + len(found)]
+        assert len(found) == 1 or sum(entry.size() for entry in found) <= most
+        assert sum(entry.size() for entry in [*found, ENTRIES[9 + len(found)]]) > most
+    assert source.entries(5, 5, 0) == []
+
+
+def test_an_entry_that_is_not_there_is_an_error_with_its_index(source: WALReader[Any] | wal.WAL[Any]) -> None:
+    for lo, hi, error, index in [
+        (0, 5, wal.CompactedError, 0),
+        (0, 0, wal.CompactedError, 0),
+        (LAST, LAST + 2, wal.UnavailableError, LAST + 1),
+        (LAST + 2, LAST + 2, wal.UnavailableError, LAST + 1),
+    ]:
+        with pytest.raises(error) as caught:
+            source.entries(lo, hi)
+        assert caught.value.index == index
+    with pytest.raises(ValueError, match="no entries from 5 to 4"):
+        source.entries(5, 4)
+    assert source.entries(LAST + 1, LAST + 1) == []
+
+
+Step = st.tuples(
+    st.sampled_from(["save", "replace", "state", "marker", "received snapshot", "reopen", "large"]), st.integers(1, 60)
+)
+
+
+@settings(max_examples=50)
+@given(steps=st.lists(Step, max_size=30))
+def test_a_reader_agrees_with_a_list_whatever_is_saved(
+    steps: list[tuple[str, int]], tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    path = tmp_path_factory.mktemp("entries") / "wal"
+    log = create(path)
+    reader = WALReader(path)
+    numbers = count()
+    first, expected = 1, list[Entry]()
+    for step, number in steps:
+        last = first + len(expected) - 1
+        if step in ("save", "replace", "large"):
+            start = max(first, last + 1 - number) if step == "replace" else last + 1
+            size = SMALL if step == "large" else number
+            new = [Entry(start + at, b"%d" % next(numbers) * size) for at in range(1 + number % 3)]
+            log.save(None, new)
+            expected = [*expected[: start - first], *new]
+        elif step == "state":
+            log.save_state(CommitState(next(numbers)))
+        elif step == "marker":
+            log.save_snap(SnapshotMarker(max(last - number, 0)))
+        elif step == "received snapshot":
+            log.save_snap(SnapshotMarker(log.last_index + number))
+            first = log.last_index + 1
+            expected = [Entry(first, b"after it")]
+            log.save(None, expected)
+        else:
+            log.close()
+            log = wal.WAL.open(path, segment_bytes=SMALL, fs=UNSYNCED)
+        last = first + len(expected)
+        for source in (reader, WALReader(path), log):
+            assert source.entries(first, last) == expected
+            with pytest.raises(wal.UnavailableError):
+                source.entry(last)
+            if first > 1:
+                with pytest.raises(wal.CompactedError):
+                    source.entry(first - 1)
+    log.close()
+
+
+def test_records_of_the_application_are_found(path: Path) -> None:
+    registry = wal.etcd.registry()
+    entries = [wal.etcd.Entry(term=index // 9, index=index, data=bytes(index**2)) for index in range(1, 300)]
+    with wal.WAL.create(path, segment_bytes=1 << 20, registry=registry, fs=UNSYNCED) as log:
+        for start in range(0, len(entries), 7):
+            log.save(None, entries[start : start + 7])
+        reader = WALReader(path, registry=registry)
+        assert reader.entries(1, 300) == entries
+        assert [reader.entry(index) for index in (1, 299, 150)] == [entries[0], entries[298], entries[149]]
+
+
+def test_threads_read_while_another_saves(path: Path) -> None:
+    """Each finds every entry whose save is done."""
+    with create(path) as log:
+        reader = WALReader(path)
+        done = threading.Event()
+        wrong: list[object] = []
+
+        def read() -> None:
+            numbers = random.Random(3)
+            while not done.is_set():
+                if last := log.last_index:
+                    index = numbers.randint(1, last)
+                    try:
+                        assert reader.entry(index) == entry(index)
+                    except BaseException as error:
+                        wrong.append(error)
+                        return
+
+        threads = [threading.Thread(target=read) for _ in range(2)]
+        for thread in threads:
+            thread.start()
+        for index in range(1, 400):
+            log.save(None, [entry(index)])
+        done.set()
+        for thread in threads:
+            thread.join(HANG)
+        assert wrong == []
+
+
+def test_a_child_forked_while_a_thread_reads_can_read(path: Path) -> None:
+    is_reading, go_on = threading.Event(), threading.Event()
+    outcomes: list[str] = []
+
+    class Slow(OperatingSystem):
+        def pread(self, fd: int, length: int, offset: int) -> bytes:
+            if threading.current_thread() is not threading.main_thread():
+                is_reading.set()
+                go_on.wait(HANG)
+            return super().pread(fd, length, offset)
+
+    with create(path) as log:
+        log.save_entry([Entry(1, b"one")])
+    reader = WALReader(path, fs=Slow())
+    thread = threading.Thread(target=reader.entry, args=[1])
+    thread.start()
+    assert is_reading.wait(HANG)
+    with Child(lambda: reader.entry(1).data) as child:
+        assert comes_to_its_end(lambda: outcomes.append(child.wait()))
+    go_on.set()
+    thread.join()
+    assert outcomes == ["b'one'"]
+
+
+def test_an_entry_is_there_when_it_is_durable(path: Path) -> None:
+    """Until then, the log returns the one that it replaces."""
+    disk = HeldDisk()
+    disk.go_on.set()
+    with wal.WAL.create(path, fs=disk) as log:
+        log.save(None, [entry(1), entry(2)])
+        disk.go_on.clear()
+        disk.begun.clear()
+        thread = threading.Thread(target=log.save, args=(None, [Entry(2, b"new"), entry(3)]))
+        thread.start()
+        assert disk.begun.wait(HANG)
+        assert log.entries(1, 3) == [entry(1), entry(2)]
+        with pytest.raises(wal.UnavailableError):
+            log.entry(3)
+        disk.go_on.set()
+        thread.join()
+        assert log.entries(1, 4) == [entry(1), Entry(2, b"new"), entry(3)]
+
+
+def test_purged_entries_are_compacted(path: Path) -> None:
+    with create(path) as log:
+        for index in range(1, LAST + 1):
+            log.save(CommitState(index), [entry(index)])
+        log.save_snap(SnapshotMarker(200))
+        reader = WALReader(path)
+        assert reader.entry(1) == entry(1)
+        log.release(SnapshotMarker(200))
+        assert wal.purge(path, SnapshotMarker(200), fs=UNSYNCED)
+        for source in (reader, WALReader(path), WALReader(path, SnapshotMarker(200))):
+            with pytest.raises(wal.CompactedError):
+                source.entry(1)
+            assert 1 < source.first_index <= 200
+            assert source.entry(source.first_index).index == source.first_index
+            assert source.entries(200, LAST + 1) == ENTRIES[199:]
+
+
+def test_a_reader_that_was_left_behind_starts_again(path: Path) -> None:
+    """The segment in which it would continue is gone."""
+    with create(path) as log:
+        log.save(CommitState(1), [entry(1)])
+        reader = WALReader(path)
+        assert reader.last_index == 1
+        for index in range(2, LAST + 1):
+            log.save(CommitState(index), [entry(index)])
+        log.save_snap(SnapshotMarker(LAST))
+        log.release(SnapshotMarker(LAST))
+        assert len(wal.purge(path, SnapshotMarker(LAST), fs=UNSYNCED)) > 1
+        assert reader.last_index == LAST
+        assert reader.entry(LAST) == entry(LAST)
+
+
+def test_damage_is_found_when_it_is_read(path: Path) -> None:
+    """Each CRC is checked again, and the entries before the damage can still be read."""
+    with create(path) as log:
+        for index in range(1, 50):
+            log.save(CommitState(index), [entry(index, 10)])
+    reader = WALReader(path)
+    place = next(record for record in reader if record.value == entry(20, 10))
+    assert reader.entry(20) == entry(20, 10)
+    for bit in range(8 * 8 * 4):
+        if bit // 8 == 7:
+            continue  # the save mark, which says nothing of the entry
+        flip_bit(place.path, 8 * place.offset + bit)
+        for lo, hi in ((20, 21), (15, 30)):
+            with pytest.raises(wal.CorruptionError) as caught:
+                reader.entries(lo, hi)
+            assert (caught.value.path, caught.value.offset) == (place.path, place.offset)
+        flip_bit(place.path, 8 * place.offset + bit)
+    assert reader.entry(20) == entry(20, 10)
+
+
+def test_a_damaged_log_is_not_mistaken_for_a_short_one(path: Path) -> None:
+    with create(path) as log:
+        for index in range(1, 50):
+            log.save(None, [entry(index)])
+    reader = WALReader(path)
+    place = next(record for record in reader if record.value == entry(20))
+    overwrite(place.path, place.offset, bytes(8))
+    for _ in range(2):
+        with pytest.raises(wal.CorruptionError):
+            reader.entry(1)
+
+
+# ---------------------------------------------------------------------------------------------------- its costs
+
+
+def test_one_entry_takes_one_short_read(path: Path) -> None:
+    """Also in a save of 20,000 entries, which takes much longer than a stretch."""
+
+    class Counting(FaultyFileSystem):
+        bytes_read = 0
+
+        def pread(self, fd: int, length: int, offset: int) -> bytes:
+            data = super().pread(fd, length, offset)
+            self.bytes_read += len(data)
+            return data
+
+    with create(path, 1 << 22) as log:
+        log.save(None, [entry(index, 10) for index in range(1, 20_000)])
+    fs = Counting()
+    reader = WALReader(path, fs=fs)
+    assert reader.last_index == 19_999
+    for index in (1, 5_000, 19_999):
+        fs.trace.clear()
+        fs.bytes_read = 0
+        assert reader.entry(index) == entry(index, 10)
+        assert "listdir" not in fs.trace
+        assert fs.trace.count("open") <= 2
+        assert fs.bytes_read < 16 * STRETCH_BYTES
+    fs.bytes_read = 0
+    assert len(reader.entries(1, 20_000, 500)) < 20
+    assert fs.bytes_read < 16 * STRETCH_BYTES
+
+
+def test_the_index_grows_with_the_log_and_not_with_its_entries(path: Path) -> None:
+    """Also if each second entry replaces the one before."""
+    with create(path, 1 << 22) as log:
+        log.save(None, [Entry(1)])
+        for index in range(1, 5_000, 100):
+            log.save(None, [Entry(index + at) for at in range(100)])
+            for at in range(0, 100, 5):
+                log.save(None, [Entry(index + 100 - at // 50)])
+    reader = WALReader(path)
+    last = reader.last_index
+    assert reader._entries._progress
+    _, stretches = reader._entries._progress
+    found = {id(stretches.find(index)[0]) for index in range(1, last + 1)}
+    assert len(found) <= wal.verify(path).bytes // STRETCH_BYTES + 1
+    assert reader.entries(1, last + 1) == wal.WALReader(path).read_all().entries

@@ -1,0 +1,539 @@
+"""Saving: what reaches the disk, in which order, and what is rejected before it does."""
+
+from __future__ import annotations
+
+import copy
+import gc
+import os
+import pickle
+import signal
+import threading
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+from typing import Any, Self
+
+import pytest
+from google_crc32c import extend
+
+import wal
+from support.frames import CRC, ENTRY, METADATA, SNAPSHOT, STATE, frames, types
+from support.logs import SMALL, Disk, in_child, indexes, read, segments, untouched
+from wal import CommitState, Entry, SnapshotMarker
+from wal._wal import marshal
+
+
+@pytest.fixture
+def path(memory: Path) -> Path:
+    return memory / "wal"
+
+
+@pytest.fixture
+def fs() -> Disk:
+    return Disk()
+
+
+@pytest.fixture
+def log(path: Path, fs: Disk) -> Iterator[wal.WAL]:
+    """A new log with nothing in it."""
+    with wal.WAL.create(path, b"node", segment_bytes=SMALL, fs=fs) as log:
+        fs.trace.clear()
+        fs.calls.clear()
+        yield log
+
+
+def entries(first: int, count: int, data: bytes = b"x") -> list[Entry]:
+    return [Entry(index, data) for index in range(first, first + count)]
+
+
+# ------------------------------------------------------------------------------------------- what a save writes
+
+
+SAVES: dict[str, tuple[Callable[[wal.WAL], None], list[int]]] = {
+    "save": (lambda log: log.save(CommitState(1), entries(1, 3)), [ENTRY, ENTRY, ENTRY, STATE]),
+    "entries from an iterator": (lambda log: log.save(None, iter(entries(1, 2))), [ENTRY, ENTRY]),
+    "save without entries": (lambda log: log.save(CommitState(1), []), [STATE]),
+    "save_entry": (lambda log: log.save_entry(entries(1, 2)), [ENTRY, ENTRY]),
+    "save_state": (lambda log: log.save_state(CommitState(1)), [STATE]),
+    "save_snap": (lambda log: log.save_snap(SnapshotMarker(9)), [SNAPSHOT]),
+    "save_snap at the beginning": (lambda log: log.save_snap(SnapshotMarker(0)), [SNAPSHOT]),
+}
+
+
+@pytest.mark.parametrize(("save", "expected"), SAVES.values(), ids=SAVES)
+def test_a_save_is_one_write_and_one_sync(
+    log: wal.WAL, fs: Disk, save: Callable[[wal.WAL], None], expected: list[int]
+) -> None:
+    save(log)
+    assert types(segments(log.path)[0])[3:] == expected
+    assert fs.trace == ["pwrite", "fdatasync"]
+
+
+def test_a_save_of_nothing_new_does_not_touch_the_disk(log: wal.WAL, fs: Disk) -> None:
+    log.save_state(CommitState(0))  # which is the state of a new log
+    log.save(None, None)
+    assert fs.trace == []
+    log.save(CommitState(3), entries(1, 3))
+    fs.trace.clear()
+    log.save(None, iter(()))
+    log.save_entry([])
+    log.save(CommitState(3), [])
+    log.save_state(CommitState(3))
+    assert fs.trace == []
+
+
+def test_any_bytes_come_back(log: wal.WAL) -> None:
+    for data in (b"", b"\0", bytes(600), b"\xff" * 600, bytes(range(256)) * 8):
+        log.save_entry([Entry(1, data), Entry(2, data, 2**64 - 1)])
+        assert read(log.path).entries == [Entry(1, data), Entry(2, data, 2**64 - 1)]
+
+
+def test_three_entries_take_little_space(path: Path) -> None:
+    """With the default length of segments, which was once reserved at the start."""
+    with wal.WAL.create(path) as log:
+        log.save_entry(entries(1, 3))
+        assert sum(file.stat().st_size for file in path.iterdir()) < 200_000
+
+
+def test_a_state_is_kept_as_it_was_at_the_save(log: wal.WAL) -> None:
+    """Even if the same object is changed and saved again, and if the state goes back to zero."""
+    state = CommitState(0)
+    for state.committed in [*range(1, 10), 0]:
+        log.save_state(state)
+    state.committed = 99
+    assert log.state == read(log.path).state == CommitState(0)
+    assert types(segments(log.path)[0]).count(STATE) == 10
+
+
+@dataclass
+class Ballot(wal.HardState):
+    """A state with more in it than ``committed``."""
+
+    term: int = 0
+    committed: int = 0
+
+    def marshal(self) -> bytes:
+        return b"%d %d" % (self.term, self.committed)
+
+    @classmethod
+    def unmarshal(cls, data: bytes) -> Self:
+        return cls(*map(int, data.split()))
+
+
+def test_a_state_that_commits_nothing_new_is_written(path: Path) -> None:
+    """A vote in a new term must not be forgotten."""
+    registry = wal.RecordRegistry(state=Ballot)
+    with wal.WAL.create(path, registry=registry) as log:
+        for ballot in (Ballot(3, 0), Ballot(3, 5), Ballot(4, 5)):
+            log.save_state(ballot)
+            assert log.state == read(path, registry=registry).state == ballot
+
+
+# ----------------------------------------------------------------------------------------------------- indexes
+
+
+def test_an_entry_replaces_all_from_its_index_on(log: wal.WAL) -> None:
+    for first, count in [(1, 1), (1, 9), (3, 1), (3, 3), (5, 1), (5, 4), (6, 1)]:
+        log.save_entry(entries(1, 5, b"old"))
+        log.save_entry(entries(first, count, b"new"))
+        assert log.last_index == first + count - 1
+        assert read(log.path).entries == [*entries(1, first - 1, b"old"), *entries(first, count, b"new")]
+
+
+def test_entries_continue_after_a_snapshot_that_covers_more_than_the_log(log: wal.WAL) -> None:
+    log.save_entry(entries(1, 3))
+    log.save_snap(SnapshotMarker(10))
+    log.save_snap(SnapshotMarker(5))  # does not lower the last index
+    assert log.last_index == 10
+    with pytest.raises(wal.IndexOrderError) as caught:
+        log.save_entry([Entry(12)])
+    assert (caught.value.found, caught.value.expected) == (12, 11)
+    log.save_entry(entries(11, 2))
+    assert read(log.path, SnapshotMarker(10)).entries == entries(11, 2)
+
+
+@pytest.mark.parametrize("marker", [2**64 - 2, 2**64 - 4])
+def test_the_greatest_indexes_fit_into_the_name_of_a_segment(path: Path, marker: int) -> None:
+    taken = []
+    with wal.WAL.create(path, segment_bytes=SMALL, fs=Disk()) as log:
+        log.save_snap(SnapshotMarker(marker))
+        for index in range(marker + 1, 2**64 + 2):
+            try:
+                log.save_entry([Entry(index, bytes(SMALL))])
+                taken.append(index)
+            except wal.IndexOrderError:
+                break
+        log.save_state(CommitState(7))
+    assert [entry.index for entry in read(path, SnapshotMarker(marker)).entries] == taken
+    assert all(len(file.name) == 37 for file in path.iterdir())
+
+
+# --------------------------------------------------------------------------------------------- rejected saves
+
+
+@dataclass
+class Loose(Entry):
+    """An entry that can be made to misbehave."""
+
+    marshalled: Any = None
+
+    def marshal(self) -> bytes:
+        if isinstance(self.marshalled, Exception):
+            raise self.marshalled
+        return super().marshal() if self.marshalled is None else self.marshalled
+
+
+@dataclass
+class Forgetful(wal.LogEntry):
+    """A class whose author has used ``vars`` on an object with slots, or something like it."""
+
+    index: int
+    data: str = field(default="", compare=False)
+
+    def marshal(self) -> bytes:
+        return b"%d {}" % self.index
+
+    @classmethod
+    def unmarshal(cls, data: bytes) -> Self:
+        index, rest = data.split()
+        if rest == b"{}":
+            raise KeyError("data")
+        return cls(int(index))
+
+
+class NoIndex(Forgetful):
+    """What is read back is another entry."""
+
+    @classmethod
+    def unmarshal(cls, data: bytes) -> Self:
+        return cls(0)
+
+    def marshal(self) -> bytes:
+        return b"constant"
+
+
+class Rounded(CommitState):
+    """What is read back has other bytes."""
+
+    __slots__ = ()
+
+    @classmethod
+    def unmarshal(cls, data: bytes) -> Self:
+        return cls(super().unmarshal(data).committed // 2 * 2)
+
+
+def failing_source() -> Iterator[Entry]:
+    yield Entry(4)
+    raise ConnectionError("the source of the entries has failed")
+
+
+BAD: dict[str, tuple[Callable[[Any], object], type[Exception]]] = {
+    "state is an int": (lambda log: log.save(7, None), wal.RecordTypeError),
+    "state is a marker": (lambda log: log.save_state(SnapshotMarker(4)), wal.RecordTypeError),
+    "state of another class": (lambda log: log.save_state(Ballot(1, 1)), wal.RecordTypeError),
+    "state below zero": (lambda log: log.save(CommitState(-1), [Entry(4)]), ValueError),
+    "state over 64 bits": (lambda log: log.save_state(CommitState(2**64)), ValueError),
+    "entries are an int": (lambda log: log.save_entry(7), TypeError),
+    "entries are bytes": (lambda log: log.save_entry(b"45"), wal.RecordTypeError),
+    "one entry without a list": (lambda log: log.save_entry(Entry(4)), TypeError),
+    "entry is None": (lambda log: log.save_entry([None]), wal.RecordTypeError),
+    "entry is a state": (lambda log: log.save_entry([CommitState(4)]), wal.RecordTypeError),
+    "entry of another class": (lambda log: log.save_entry([Forgetful(4)]), wal.RecordTypeError),
+    "second entry is an int": (lambda log: log.save_entry([Entry(4), 5]), wal.RecordTypeError),
+    "entry data is text": (lambda log: log.save_entry([Entry(4, "text")]), TypeError),  # type: ignore[arg-type]
+    "entry type below zero": (lambda log: log.save_entry([Entry(4, b"", -1)]), ValueError),
+    "marshal raises": (lambda log: log.save_entry([Loose(4, marshalled=ZeroDivisionError())]), ZeroDivisionError),
+    "marshal returns text": (lambda log: log.save_entry([Loose(4, marshalled="4")]), wal.RecordTypeError),
+    "marshal returns garbage": (lambda log: log.save_entry([Loose(4, marshalled=b"4")]), wal.RecordTypeError),
+    "marshal returns another entry": (
+        lambda log: log.save_entry([Loose(4, marshalled=Entry(5).marshal())]),
+        wal.RecordTypeError,
+    ),
+    "source of entries fails": (lambda log: log.save_entry(failing_source()), ConnectionError),
+    "entry too large": (lambda log: log.save_entry([Entry(4), Entry(5, bytes(1000))]), wal.EntryTooLargeError),
+    "snapshot is None": (lambda log: log.save_snap(None), wal.RecordTypeError),
+    "snapshot is a state": (lambda log: log.save_snap(CommitState(3)), wal.RecordTypeError),
+    "snapshot below zero": (lambda log: log.save_snap(SnapshotMarker(-1)), ValueError),
+    "snapshot over 64 bits": (lambda log: log.save_snap(SnapshotMarker(2**64)), ValueError),
+    "snapshot at the end": (lambda log: log.save_snap(SnapshotMarker(2**64 - 1)), wal.IndexOrderError),
+}
+BAD_INDEXES: dict[type[Exception], list[list[Any]]] = {
+    wal.IndexOrderError: [[5], [4, 6], [4, 4], [4, 3], [0], [0, 1, 2], [-1], [-1, 0, 1], [2**63], [2**64], [2**70]],
+    wal.RecordTypeError: [[True], [4, True], ["4"], [4.0], [None]],
+}
+
+
+def save_with_indexes(indexes: list[Any], log: wal.WAL) -> None:
+    log.save(CommitState(1), map(Entry, indexes))
+
+
+for _error, _many in BAD_INDEXES.items():
+    BAD |= {f"indexes {indexes}": (partial(save_with_indexes, indexes), _error) for indexes in _many}
+
+
+@pytest.mark.parametrize(("save", "error"), BAD.values(), ids=BAD)
+def test_a_rejected_save_changes_nothing(
+    path: Path, fs: Disk, save: Callable[[wal.WAL], None], error: type[Exception]
+) -> None:
+    """It does not use up an index either: the next save works."""
+    with wal.WAL.create(path, segment_bytes=SMALL, max_record_bytes=1000, fs=fs) as log:
+        log.save(CommitState(3), entries(1, 3))
+        before = untouched(path)
+        fs.trace.clear()
+        with pytest.raises(error):
+            save(log)
+        assert fs.trace == []
+        assert untouched(path) == before
+        assert (log.last_index, log.state) == (3, CommitState(3))
+        log.save(CommitState(4), [Entry(4)])
+    assert read(path)[1:3] == (CommitState(4), [*entries(1, 3), Entry(4)])
+
+
+def test_a_record_that_could_not_be_read_back_is_rejected(memory: Path) -> None:
+    cases: list[tuple[wal.RecordRegistry[Any], Any, Any]] = [
+        (wal.RecordRegistry(entry=Forgetful), None, Forgetful(1, "precious")),
+        (wal.RecordRegistry(entry=NoIndex), None, NoIndex(1)),
+        (wal.RecordRegistry(state=Rounded), Rounded(5), None),
+    ]
+    for registry, state, entry in cases:
+        name = type(entry or state).__name__
+        with wal.WAL.create(memory / name, registry=registry, fs=Disk()) as log:
+            with pytest.raises(wal.RecordTypeError, match="was not saved"):
+                log.save(state, [entry] if entry else None)
+            assert (log.last_index, log.state) == (0, registry.state.empty())
+
+
+def test_a_save_has_a_greatest_length(log: wal.WAL, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It is in memory as a whole, so even an endless source of entries is stopped."""
+    monkeypatch.setattr(marshal, "MAX_SAVE_BYTES", 100_000)
+
+    def endless() -> Iterator[Entry]:
+        index = 0
+        while True:
+            index += 1
+            yield Entry(index, bytes(1000))
+
+    with pytest.raises(wal.EntryTooLargeError, match="a save can have 100,000 bytes") as caught:
+        log.save_entry(endless())
+    assert caught.value.limit == 100_000
+
+
+def test_the_longest_record_is_accepted(memory: Path) -> None:
+    for limit in (16, 200, 5000):
+        for size in (limit, limit + 1):
+            entry = Entry(1, bytes(2 * size - len(Entry(1, bytes(size)).marshal())))
+            assert len(entry.marshal()) == size
+            with wal.WAL.create(memory / str(size), max_record_bytes=limit, fs=Disk()) as log:
+                if size == limit:
+                    log.save_entry([entry])
+                    assert read(log.path).entries == [entry]
+                else:
+                    with pytest.raises(wal.EntryTooLargeError) as caught:
+                        log.save_entry([entry])
+                    assert (caught.value.size, caught.value.limit) == (size, limit)
+
+
+# ---------------------------------------------------------------------------------------------------- rotation
+
+
+def test_a_full_segment_is_followed_by_another_one(log: wal.WAL) -> None:
+    """A save is in one segment, however long. A rotated segment has no byte after its last record."""
+    log.save_entry(entries(1, 3, b"x" * 1000))
+    log.save(CommitState(50), entries(4, 47, b"x" * 1000))
+    log.save_entry([Entry(51, bytes(SMALL))])
+    log.save_state(CommitState(51))
+
+    first, second, third = segments(log.path)
+    assert types(first) == [CRC, METADATA, SNAPSHOT, *[ENTRY] * 50, STATE]
+    assert types(second) == [CRC, METADATA, STATE, ENTRY]
+    assert types(third) == [CRC, METADATA, STATE, STATE]
+    assert [first.stat().st_size, second.stat().st_size] == [frames(first)[-1].end, frames(second)[-1].end]
+    assert [frame.data for frame in frames(third)[1:3]] == [b"node", CommitState(50).marshal()]
+
+
+def test_a_segment_is_named_after_its_number_and_the_next_index(log: wal.WAL) -> None:
+    for index in (1, 2, 1):
+        log.save_entry([Entry(index, bytes(SMALL))])
+    log.save_snap(SnapshotMarker(30))
+    for index in (31, 2):
+        log.save_entry([Entry(index, bytes(SMALL))])
+    log.save_state(CommitState(31))
+    names = [tuple(int(part, 16) for part in segment.stem.split("-")) for segment in segments(log.path)]
+    assert names == [(0, 0), (1, 2), (2, 3), (3, 2), (4, 32), (5, 31)]
+
+
+def test_a_new_segment_gets_its_name_when_it_is_complete_and_the_old_one_durable(log: wal.WAL, fs: Disk) -> None:
+    log.save_entry([Entry(1, bytes(SMALL))])
+    fs.calls.clear()
+    log.save_entry([Entry(2)])
+
+    old, new = map(str, segments(log.path))
+    changes = fs.of("truncate", "fsync", "fdatasync", "pwrite", "rename")
+    assert changes == [
+        ("truncate", old),
+        ("fsync", old),
+        ("pwrite", f"{new}.tmp"),
+        ("fsync", f"{new}.tmp"),
+        ("rename", f"{new}.tmp"),
+        ("fsync", str(log.path)),
+        ("pwrite", new),
+        ("fdatasync", new),
+    ]
+
+
+def test_the_checksum_covers_all_segments(memory: Path) -> None:
+    for save_marks in (True, False):
+        path, crc = memory / str(save_marks), 0
+        with wal.WAL.create(path, b"node", segment_bytes=SMALL, save_marks=save_marks, fs=Disk()) as log:
+            for index in range(1, 20):
+                log.save(CommitState(index), [Entry(index, b"%d" % index * 500)])
+        assert len(segments(path)) > 3
+        for frame in (frame for segment in segments(path) for frame in frames(segment)):
+            crc = extend(crc, frame.data)
+            assert frame.crc == crc
+
+
+# ------------------------------------------------------------------------------------------------- save marks
+
+
+def test_a_save_says_whether_everything_before_it_was_synced(path: Path) -> None:
+    with wal.WAL.create(path, sync=False, fs=Disk()) as log:
+        log.save_entry(entries(1, 1))
+        log.save_entry(entries(2, 2))
+        log.sync()
+        log.save(CommitState(5), entries(4, 2))
+        log.save_snap(SnapshotMarker(5))
+    marks = [(frame.synced_before, frame.ends_save) for frame in frames(segments(path)[0])[3:]]
+    assert marks == [
+        *[(True, True)],
+        *[(False, False), (False, True)],
+        *[(True, False), (False, False), (False, True)],
+        *[(False, True)],
+    ]
+
+
+def test_a_log_can_have_saves_with_and_without_marks(path: Path) -> None:
+    """The option belongs to the writer."""
+    wal.WAL.create(path, save_marks=False, fs=Disk()).close()
+    for index, save_marks in enumerate([True, False, False, True, True, False], 1):
+        with wal.WAL.open(path, save_marks=save_marks, segment_bytes=SMALL, fs=Disk()) as log:
+            log.save_entry([Entry(index, bytes(1500))])
+            last = frames(segments(path)[-1])[-1]
+            assert last.ends_save is (True if save_marks else None)
+    assert indexes(path) == [1, 2, 3, 4, 5, 6]
+
+
+# ------------------------------------------------------------------------------------------------ without sync
+
+
+def test_sync_false_only_skips_the_sync_of_saves(path: Path, fs: Disk) -> None:
+    """All bytes reach the system in the call. Rotation, ``sync`` and ``close`` sync."""
+    log = wal.WAL.create(path, segment_bytes=SMALL, sync=False, fs=fs)
+    fs.trace.clear()
+    log.save(CommitState(1), [Entry(1, bytes(SMALL))])
+    assert fs.trace == ["pwrite"]
+    log.save_snap(SnapshotMarker(1))
+    assert len(segments(path)) == 2
+    assert fs.trace.count("fsync") == 3
+    fs.trace.clear()
+    log.sync()
+    log.sync()
+    assert fs.trace == ["fdatasync"]
+    log.save_entry([Entry(2)])
+    fs.trace.clear()
+    log.close()
+    assert fs.trace[0] == "fdatasync"
+
+
+def test_without_sync_a_killed_process_loses_nothing(path: Path) -> None:
+    def save_and_die() -> None:
+        log = wal.WAL.create(path, segment_bytes=SMALL, sync=False)
+        for index in range(1, 11):
+            log.save(CommitState(index), [Entry(index, bytes(1000))])
+        os.kill(os.getpid(), signal.SIGKILL)
+
+    assert in_child(save_and_die) == ""
+    log, _, state, found = wal.read_wal(path)
+    log.close()
+    assert [entry.index for entry in found] == list(range(1, 11))
+    assert (state, log.repaired) == (CommitState(10), None)
+
+
+# -------------------------------------------------------------------------------------------------- the object
+
+
+def test_a_log_describes_itself(path: Path, fs: Disk) -> None:
+    with wal.WAL.create(path, b"node", fs=fs) as log:
+        assert (log.path, log.metadata, log.state) == (path, b"node", CommitState(0))
+        assert (log.first_index, log.last_index, log.repaired, log.closed) == (1, 0, None, False)
+        log.save(CommitState(2), entries(1, 3))
+        assert repr(log) == f"<WAL {str(path)!r} open>"
+    with wal.WAL.open(path, fs=fs) as log:
+        assert (log.path, log.metadata, log.state) == (path, b"node", CommitState(2))
+        assert (log.first_index, log.last_index, log.repaired, log.closed) == (1, 3, None, False)
+        fs.fail("pwrite")
+        with pytest.raises(wal.WALFailedError):
+            log.save_entry([Entry(1)])
+        assert repr(log) == f"<WAL {str(path)!r} failed>"
+    assert repr(log) == f"<WAL {str(path)!r} closed>"
+    assert (log.metadata, log.state, log.last_index, log.closed) == (b"node", CommitState(2), 3, True)
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        lambda log: log.save(CommitState(9), [Entry(2)]),
+        lambda log: log.save(None, None),
+        lambda log: log.save_snap(SnapshotMarker(1)),
+        lambda log: log.release(SnapshotMarker(1)),
+        wal.WAL.sync,
+    ],
+)
+def test_a_closed_log_rejects_every_call(path: Path, fs: Disk, call: Callable[[wal.WAL], object]) -> None:
+    with wal.WAL.create(path, fs=fs) as log:
+        pass
+    fs.trace.clear()
+    with pytest.raises(wal.WALClosedError, match="is closed"):
+        call(log)
+    log.close()
+    assert fs.trace == []
+
+
+def test_leaving_the_block_closes_the_log_and_does_not_hide_the_error(path: Path, fs: Disk) -> None:
+    with pytest.raises(ZeroDivisionError), wal.WAL.create(path, fs=fs) as log:
+        log.save_entry([Entry(1)])
+        raise ZeroDivisionError
+    assert log.closed
+    assert not fs.open_descriptors
+    with pytest.raises(wal.WALFailedError, match="No space left"), wal.WAL.open(path, fs=fs) as log:
+        fs.fail("pwrite", error=28, persistent=True)
+        log.save_entry([Entry(2)])
+    assert not fs.open_descriptors
+    assert indexes(path) == [1]
+
+
+def test_a_dropped_log_warns_and_frees_everything(path: Path, fs: Disk) -> None:
+    log = wal.WAL.create(path, segment_bytes=SMALL, fs=fs)
+    log.save_entry([Entry(1, bytes(SMALL))])
+    log.save_entry([Entry(2)])
+    with pytest.warns(ResourceWarning, match="was not closed"):
+        del log
+        gc.collect()
+    assert not fs.open_descriptors
+    assert indexes(path) == [1, 2]
+
+
+def test_a_log_cannot_be_copied(log: wal.WAL) -> None:
+    """Two objects with one lock would be two writers."""
+    for copying in (pickle.dumps, copy.copy, copy.deepcopy):
+        with pytest.raises(TypeError, match="cannot be pickled or copied"):
+            copying(log)
+
+
+def test_a_log_starts_no_thread(path: Path) -> None:
+    before = threading.enumerate()
+    with wal.WAL.create(path, segment_bytes=SMALL) as log:
+        for index in range(1, 5):
+            log.save_entry([Entry(index, bytes(SMALL))])
+        assert threading.enumerate() == before
