@@ -14,6 +14,7 @@ from collections.abc import Callable, Sequence
 from functools import partial, wraps
 from importlib import import_module
 from inspect import iscoroutinefunction
+from types import GenericAlias
 from typing import Any, NamedTuple, TypeVar, cast
 
 from ._errors import StoreRefusedError
@@ -27,7 +28,7 @@ class LegacyFormatError(StoreRefusedError):
     def __init__(self, store: str) -> None:
         super().__init__(
             f"{store} holds data in an earlier format. Import an archive with wal.restore(), or an etcd log with"
-            " wal.open_storage(). For anything else, use a new location"
+            " wal.open_storage(), whose storage.path is the location for readers. For anything else, use a new location"
         )
 
 
@@ -39,6 +40,22 @@ class _Call(NamedTuple):
     matches: Callable[[tuple[Any, ...], dict[str, Any]], bool] = lambda args, kwargs: False
     importer: str = ""
     """Called as ``importer(error, *args, **kwargs)`` after a ``LegacyFormatError``."""
+
+
+class _Member:
+    """
+    Deprecated.
+
+    :meta private:
+    """
+
+    # Not a property, which would stop programs from setting an attribute of the same name.
+
+    def __init__(self, owner: str, name: str) -> None:
+        self._get = partial(_member, owner, name)
+
+    def __get__(self, instance: object, cls: type | None = None) -> Any:
+        return self if instance is None else self._get(instance)
 
 
 def has_legacy_callbacks(observer: object) -> bool:
@@ -85,7 +102,7 @@ _ATTRIBUTES = {
     "SnapshotSave": "database",
     "Snapshotter": "db_path fs load_newest_available names release release_dbs save_db_from set_aside sweep",
 }
-# These are properties, because ``__getattr__`` slows every attribute lookup and the classes are on hot paths.
+# These are descriptors, because ``__getattr__`` slows every attribute lookup and the classes are on hot paths.
 _PROPERTIES = {
     "WAL": "has_state read_all replay",
     "FileStorage": "log",
@@ -118,13 +135,15 @@ def legacy(target: _T) -> _T:
     if not isinstance(target, type):
         return cast(_T, _wrap(target, _FUNCTIONS[name]))
     cls: Any = target
+    if parameters := getattr(cls, "__parameters__", ()):
+        _ignore_surplus_type_arguments(cls, len(parameters))
     for method, call in _METHODS.get(name, {}).items():
         setattr(cls, method, _wrap(vars(cls).get(method) or getattr(cls, method), call))
     if name in _CONSTRUCTORS:
         new = wraps(cls.__init__)(lambda cls, *args, **kwargs: object.__new__(cls))
         cls.__new__ = _wrap(staticmethod(new), _CONSTRUCTORS[name])
     for attribute in _PROPERTIES.get(name, "").split():
-        setattr(cls, attribute, property(partial(_member, name, attribute), doc="Deprecated.\n\n:meta private:"))
+        setattr(cls, attribute, _Member(name, attribute))
     if name in _ATTRIBUTES:
 
         def __getattr__(self: object, attribute: str) -> Any:
@@ -161,6 +180,18 @@ def warn(old: str, advice: str) -> None:
     while frame.f_back and frame.f_globals.get("__name__", "").partition(".")[0] == "wal":
         frame, level = frame.f_back, level + 1
     warnings.warn(f"{old} is deprecated; {advice}", DeprecationWarning, stacklevel=level)
+
+
+def _ignore_surplus_type_arguments(owner: Any, count: int) -> None:
+    """Keep annotations such as ``WAL[Entry, State, Marker]`` valid at run time."""
+    subscript = getattr(owner.__class_getitem__, "__func__", GenericAlias)
+
+    def __class_getitem__(cls: type, arguments: Any) -> Any:
+        if cls is owner and isinstance(arguments, tuple) and len(arguments) <= 3:
+            arguments = arguments[:count]
+        return subscript(cls, arguments)
+
+    owner.__class_getitem__ = classmethod(__class_getitem__)
 
 
 def _adapter(name: str) -> Any:

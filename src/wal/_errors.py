@@ -248,7 +248,11 @@ class FencedError(WALError):
 # ------------------------------------------------------------------------- the log is on another machine
 
 
-class StoreUnavailableError(OperationalError, ConnectionError):
+class StoreError(OperationalError, OSError):
+    """A request to a store failed."""
+
+
+class StoreUnavailableError(StoreError, ConnectionError):
     """
     The store did not answer in time. Nobody knows whether it has done what it was asked for.
 
@@ -256,5 +260,5 @@ class StoreUnavailableError(OperationalError, ConnectionError):
     """
 
 
-class StoreRefusedError(OperationalError, OSError):
+class StoreRefusedError(StoreError):
     """The store has refused a request, because it is full, for example, or because a permission is missing."""

@@ -10,6 +10,9 @@ from functools import cache
 from io import StringIO
 from pathlib import Path
 
+import pytest
+
+import wal
 from wal.__main__ import main
 
 DATA = Path(__file__).parent / "data"
@@ -82,3 +85,31 @@ def _options(command):
         main([command, "--help"])
     declarations = re.findall(r"^  (-\S+(?: \S+)*)", output.getvalue().partition("Options:")[2], re.MULTILINE)
     return set(re.findall(r"--?[a-z][a-z-]*", " ".join(declarations)))
+
+
+def tree(directory):
+    return {path: path.read_bytes() for path in Path(directory).rglob("*") if path.is_file()}
+
+
+def orders(first, last):
+    """The entries that ``data/1920e17/make.py`` saves."""
+    return [wal.Entry(index, b"order %d " % index * 10) for index in range(first, last + 1)]
+
+
+def snapshot(index):
+    return wal.SnapshotData(index, b"%d orders " % index * 3000, b"v1")
+
+
+def recover(location):
+    storage, recovered = wal.open_storage(location)
+    storage.close()
+    return recovered
+
+
+def flip_bit(path, offset):
+    data = bytearray(Path(path).read_bytes())
+    data[offset] ^= 1
+    Path(path).write_bytes(data)
+
+
+allow_deprecated = pytest.mark.filterwarnings("ignore:.* is deprecated; :DeprecationWarning")

@@ -1,0 +1,119 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+Reading an archive of commit 1920e17::
+
+    segments/NAME            a sealed segment
+    snapshots/NAME           a snapshot file, or its database
+    manifest/NUMBER.json     every object with its SHA-256; the highest number is current
+"""
+
+import json
+import re
+from collections.abc import Iterator
+from hashlib import sha256
+from pathlib import Path
+from typing import Any
+
+import wal
+from wal.stores import DirectoryStore
+
+from .._remote.objects import _request
+from .._remote.requests import RepeatedRequests
+from .inspection import Progress
+
+_FILE_NAME = re.compile(r"[0-9a-f]{16}(-[0-9a-f]{16}\.wal|\.snap|\.snap\.db)")
+
+
+class Archive:
+    """``manifest`` is empty if the store holds no archive in this format."""
+
+    def __init__(self, store: Any) -> None:
+        self._store = store
+        names = [name for name in self._list("manifest") if re.fullmatch(r"manifest/\d{20}\.json", name)]
+        self.manifest: dict[str, Any] = self._read_manifest(max(names)) if names else {}
+        if not names and self._list("segments"):
+            raise self._damage("manifest", "the archive has segments but no manifest")
+
+    @property
+    def objects(self) -> list[Any]:
+        return [*self.manifest["segments"], *self.manifest["snapshots"]]
+
+    def orphans(self) -> tuple[str, ...]:
+        return tuple(sorted({*self._list("segments"), *self._list("snapshots")} - set(map(_key, self.objects))))
+
+    def needed_for(self, index: int | None) -> list[Any]:
+        """Return the newest usable snapshot up to ``index``, and the segments from there on."""
+        segments, snapshots = self.manifest["segments"], self.manifest["snapshots"]
+        if not segments:
+            raise wal.WALNotFoundError(Path(self._store.name), "the archive has no segments yet")
+        for snapshot in sorted(snapshots, key=lambda each: -each["index"]):
+            covered = snapshot["index"]
+            if snapshot["name"].endswith(".db") or (index is not None and covered > index):
+                continue
+            for position, segment in reversed(list(enumerate(segments))):
+                if int(segment["name"][:16], 16) <= snapshot["segment"] and first_index(segment["name"]) <= covered:
+                    return [*segments[position:], *(each for each in snapshots if each["index"] == covered)]
+        if self.manifest["storage"] and first_index(segments[0]["name"]):
+            raise wal.CompactedError(index or 0, f"{self._store.name} has no snapshot to restore from")
+        return list(segments)
+
+    def fetch(self, objects: list[Any], progress: Progress | None) -> Iterator[tuple[str, bytes]]:
+        """Yield the file name and verified content of each object."""
+        done, total = 0, sum(each["bytes"] for each in objects)
+        for each in objects:
+            data = self._read(_key(each))
+            if sha256(data).hexdigest() != each["sha256"]:
+                raise self._damage(_key(each), "the object is missing or damaged")
+            yield each["name"], data
+            done += len(data)
+            if progress:
+                progress(done, total)
+
+    def _read_manifest(self, key: str) -> Any:
+        data = self._read(key)
+        try:
+            document = json.loads(data)
+            manifest = document["manifest"]
+            digest = sha256(json.dumps(manifest, sort_keys=True, separators=(",", ":")).encode()).hexdigest()
+            names = [each["name"] for each in manifest["segments"] + manifest["snapshots"]]
+            if digest == document["sha256"] and manifest["format"] == 1 and all(map(_FILE_NAME.fullmatch, names)):
+                return manifest
+        except (ValueError, KeyError, TypeError):
+            pass
+        raise self._damage(key, "the manifest is damaged")
+
+    def _list(self, folder: str) -> list[str]:
+        if isinstance(self._store, DirectoryStore):
+            return [f"{folder}/{file.name}" for file in Path(self._store.name, folder).glob("*")]
+        return list(self._call(lambda bucket: [each["path"] for page in bucket.list(folder) for each in page]))
+
+    def _read(self, key: str) -> bytes:
+        if isinstance(self._store, DirectoryStore):
+            path = Path(self._store.name, key)
+            return path.read_bytes() if path.exists() else b""
+
+        def get(bucket: Any) -> Any:
+            try:
+                return bucket.get(key).bytes()
+            except FileNotFoundError:
+                return b""
+
+        return bytes(self._call(get))
+
+    def _call(self, request: Any) -> Any:
+        def attempt() -> Any:
+            with _request(self._store.name):
+                return request(self._store._bucket)
+
+        return RepeatedRequests(self._store.series("manifest"), self._store.timeout_s)._repeat(attempt)
+
+    def _damage(self, key: str, reason: str) -> wal.CorruptionError:
+        return wal.CorruptionError(Path(key), 0, f"{reason} in {self._store.name}")
+
+
+def first_index(segment: str) -> int:
+    return int(segment[17:33], 16)
+
+
+def _key(described: Any) -> str:
+    return f"{'segments' if described['name'].endswith('.wal') else 'snapshots'}/{described['name']}"

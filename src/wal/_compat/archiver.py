@@ -1,0 +1,106 @@
+# SPDX-License-Identifier: Apache-2.0
+"""``wal.archive.Archiver`` on top of ``Replicator``."""
+
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Self
+
+import wal
+
+from .._deprecation import warn
+from .._disk.files import OPERATING_SYSTEM, real_path
+from .._remote.copy import CopyReader
+from .._storage.layout import find_layout
+from .archive import connect
+from .archive_format import Archive, first_index
+from .inspection import Progress
+
+_INTERVAL_S = 86400
+"""The program decides when to upload, by calling ``run``."""
+
+
+@dataclass(frozen=True)
+class ArchiveReport:
+    segments: tuple[str, ...]
+    snapshots: tuple[str, ...]
+    bytes: int
+    adopted: tuple[str, ...]
+    damaged: tuple[wal.CorruptionError, ...]
+    last_index: int
+
+
+class Archiver:
+    """Deprecated: use ``wal.Replicator``."""
+
+    orphans: tuple[str, ...] = ()
+
+    def __init__(self, path: Any, store: Any, *, registry: Any = None, fs: wal.FileSystem = OPERATING_SYSTEM) -> None:
+        warn("wal.archive.Archiver", "use wal.Replicator")
+        self._layout = find_layout(real_path(path))
+        self._reader = wal.WALReader(self._layout.segments, registry=registry)
+        self._store = connect(store, fs)
+        if Archive(self._store).manifest:
+            reason = "this archive is in an earlier format and is read-only; use wal.Replicator with a new location"
+            raise wal.WALExistsError(Path(self._store.name), reason)
+        self._newest_segment, self._snapshots = self._contents()
+        self.last_index = max(first_index(self._newest_segment) - 1, 0) if self._newest_segment else 0
+        self._replicator = wal.Replicator(path, self._store, interval_s=_INTERVAL_S)
+
+    def run(self, *, progress: Progress | None = None) -> ArchiveReport:
+        """Upload everything that was saved, and report the segments and snapshots that are newly complete."""
+        files = [*self._layout.segments.glob("*.wal"), *self._layout.snapshots.glob("*.snap")]
+        pending = [file for file in sorted(files) if not self.holds(file)]
+        last_index = self._reader.last_index
+        self._replicator.sync()
+        self._newest_segment, self._snapshots = self._contents()
+        self.last_index = last_index
+        size, damaged = 0, []
+        for file in pending:
+            try:
+                if self.holds(file):
+                    size += file.stat().st_size
+                elif file.suffix == ".snap":
+                    wal.Snapshotter(file.parent).read(int(file.stem, 16))
+            except FileNotFoundError:
+                continue  # released in the meantime
+            except wal.CorruptionError as error:
+                damaged.append(error)
+        if progress:
+            progress(size, size)
+        segments, snapshots = (
+            tuple(file.name for file in pending if file.suffix == suffix and self.holds(file))
+            for suffix in (".wal", ".snap")
+        )
+        if any(self._layout.snapshots.glob("*.snap.db")):
+            reason = "the log was uploaded, but not its .snap.db files; store databases in a wal.SnapshotData"
+            raise wal.StoreRefusedError(f"{self._layout.snapshots}: {reason}")
+        return ArchiveReport(segments, snapshots, size, (), tuple(damaged), last_index)
+
+    def holds(self, path: Any) -> bool:
+        """Return whether a segment or snapshot of this log was complete in the store at the last ``run``."""
+        file = real_path(path)
+        if file.suffix == ".wal":
+            return file.parent == self._layout.segments and file.name < self._newest_segment
+        return file.parent == self._layout.snapshots and file.name in self._snapshots
+
+    @property
+    def epoch(self) -> int:
+        raise AttributeError("wal.Replicator has no epochs; catch wal.FencedError to detect a takeover")
+
+    def close(self) -> None:
+        with suppress(wal.FencedError):
+            self._replicator.close()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def _contents(self) -> tuple[str, set[str]]:
+        try:
+            replica = CopyReader(self._store)
+            return replica.look()[0].name, {f"{index:016x}.snap" for index in replica.snapshots.indexes()}
+        except wal.WALNotFoundError:
+            return "", set()

@@ -1,0 +1,73 @@
+"""The README, guides and examples of commit 1920e17 run unchanged."""
+
+import logging
+import re
+import runpy
+import sys
+from pathlib import Path
+from types import ModuleType
+
+import pytest
+
+import wal
+from compat.released import allow_deprecated
+
+pytestmark = [allow_deprecated, pytest.mark.usefixtures("samples")]
+
+
+@pytest.fixture
+def run_document(samples, monkeypatch):
+    module = ModuleType("document")
+    monkeypatch.setitem(sys.modules, "document", module)
+    monkeypatch.setattr(logging.getLogger("wal"), "handlers", [])
+
+    def run(name, **names):
+        blocks = re.findall(r"^```python\n(.*?)^```", Path(name).read_text("utf-8"), re.MULTILINE | re.DOTALL)
+        assert blocks
+        vars(module).update(names)
+        monkeypatch.chdir("docs")  # away from the sample logs
+        for block in blocks:
+            exec(compile(block, name, "exec"), vars(module))
+
+    return run
+
+
+def test_readme(run_document, capsys):
+    run_document("README.md")
+    assert "run 2: 200 before, 300 now\n1000\n" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(
+    "guide", ["storage", "followers", "concurrency", "records", "recovery", "operations", "testing"]
+)
+def test_guide(guide, run_document):
+    """The guides make their own assertions."""
+    run_document(f"docs/{guide}.md")
+
+
+def test_cluster_guide(run_document, etcd):
+    guide = Path("docs/cluster.md")  # asserts the wording of a message, which is not public
+    guide.write_bytes(guide.read_bytes().replace(b'"has taken it over"', b'"orders"'))
+    run_document("docs/cluster.md", endpoints=etcd.endpoints)
+
+
+def test_kvstore(capsys):
+    assert runpy.run_path("examples/kvstore.py")["main"](kills=1) == 0
+    assert "bytes cut" in capsys.readouterr().out
+
+
+def test_ledger(capsys):
+    main = runpy.run_path("examples/ledger.py")["main"]
+    assert main("ledger", "250") == main("ledger", "100") == 0
+    assert "350 transfers; the sum is 0" in capsys.readouterr().out
+
+
+def test_ledger_on_etcd(etcd):
+    ledger, url = runpy.run_path("examples/ledger.py")["Ledger"], f"etcd://{etcd.endpoints[0]}/old-ledger"
+    with ledger(url, snapshot_every=3) as first:
+        for _ in range(10):
+            first.transfer("ada", "bob", 5)
+        with ledger(url) as second:
+            assert (second.transfers, second.balances) == (10, {"ada": -50, "bob": 50})
+        with pytest.raises(wal.FencedError):
+            first.transfer("ada", "bob", 1)
