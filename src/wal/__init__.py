@@ -31,7 +31,8 @@ from typing import TYPE_CHECKING
 from . import etcd
 from ._backup.replicator import Replicator
 from ._backup.restore import restore
-from ._codec.codec import JSON, Codec
+from ._codec.codec import Codec
+from ._codec.json import JSON
 from ._deprecation import legacy_name
 from ._disk.files import FileSystem
 from ._engine.commit import PendingSave
@@ -79,6 +80,7 @@ from ._wal.records import (
     CommitState,
     Entry,
     HardState,
+    JSONRecord,
     LogEntry,
     Record,
     RecordRegistry,
@@ -109,6 +111,7 @@ __all__ = [
     "Follower",
     "HardState",
     "IndexOrderError",
+    "JSONRecord",
     "Keep",
     "Log",
     "LogContents",

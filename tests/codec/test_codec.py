@@ -152,7 +152,7 @@ def test_an_attribute_without_an_annotation_is_refused() -> None:
     assert payment.cents == 100
     assert codec.decode(codec.encode(payment)) == payment
     payment.currency = "USD"
-    with pytest.raises(wal.RecordTypeError, match=r"stored: Payment\.currency is no field"):
+    with pytest.raises(wal.RecordTypeError, match=r"stored: Payment\.currency is not a field"):
         codec.encode(payment)
 
 
@@ -173,7 +173,7 @@ def test_an_attribute_that_is_no_field_is_refused_in_classes_with_slots(value: A
     codec = wal.JSON(type(value))
     assert repr(codec.decode(codec.encode(value))) == repr(value)
     value.note = "new"
-    with pytest.raises(wal.RecordTypeError, match=r"\.note is no field"):
+    with pytest.raises(wal.RecordTypeError, match=r"\.note is not a field"):
         codec.encode(value)
 
 
@@ -479,7 +479,7 @@ except ModuleNotFoundError as error:
     print(error)
 """
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True)
-    assert (done.stdout, done.stderr) == ("wal.JSON needs msgspec; install wal[json]\n", "")
+    assert (done.stdout, done.stderr) == ("wal.JSON needs msgspec: pip install msgspec\n", "")
 
 
 def test_what_is_not_a_codec_is_refused_at_once(path: Path) -> None:

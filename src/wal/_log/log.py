@@ -19,7 +19,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Generic, Literal, Self, TypeVar, overload
 
-from .._codec.codec import Codec, check_codec, check_not_a_class
+from .._codec.classes import check_not_a_class
+from .._codec.codec import Codec, check_codec
 from .._disk.files import OPERATING_SYSTEM, FileSystem, is_from_handler, is_out_of_files
 from .._disk.forks import call_in_child, current_process
 from .._disk.ownership import Uncopyable

@@ -39,7 +39,9 @@ from operator import eq
 from pathlib import Path
 from typing import Any, Generic, Self, TypeVar, overload
 
-from .._codec.codec import Codec, Comparison, check_codec, import_msgspec
+from .._codec.classes import import_msgspec
+from .._codec.codec import Codec, check_codec
+from .._codec.comparison import Comparison
 from .._disk.ownership import Uncopyable
 from .._engine.calls import Calls, causes, find_interrupt, raise_interrupt
 from .._engine.observer import log_afterwards

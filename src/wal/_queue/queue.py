@@ -15,7 +15,8 @@ from pathlib import Path
 from queue import SimpleQueue
 from typing import Any, Generic, Self, TypeVar, overload
 
-from .._codec.codec import Codec, check_codec, check_not_a_class
+from .._codec.classes import check_not_a_class
+from .._codec.codec import Codec, check_codec
 from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._disk.forks import call_in_child, current_process
 from .._disk.ownership import Uncopyable

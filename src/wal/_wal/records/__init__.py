@@ -1,0 +1,32 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+The three record types that applications save: entries, hard states, and snapshot markers.
+
+Use the default classes, or subclass ``LogEntry``, ``HardState``, or ``Snapshot`` and list your classes in a
+``RecordRegistry``. A log stores bytes; the registry determines which classes they are decoded to.
+"""
+
+from .base import HardState, LogEntry, Record, Snapshot, entry_size
+from .defaults import CommitState, Entry, EntryT, NewEntryT, NewStateT, SnapshotMarker, StateT
+from .json_record import JSONRecord
+from .registry import DEFAULT_REGISTRY, RecordCodec, RecordRegistry, register_record
+
+__all__ = [
+    "DEFAULT_REGISTRY",
+    "CommitState",
+    "Entry",
+    "EntryT",
+    "HardState",
+    "JSONRecord",
+    "LogEntry",
+    "NewEntryT",
+    "NewStateT",
+    "Record",
+    "RecordCodec",
+    "RecordRegistry",
+    "Snapshot",
+    "SnapshotMarker",
+    "StateT",
+    "entry_size",
+    "register_record",
+]

@@ -1,0 +1,103 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The base classes of records."""
+
+from __future__ import annotations
+
+from abc import ABC, ABCMeta, abstractmethod
+from typing import TYPE_CHECKING, Any, Self
+
+from .inheritance import find_method, keep_property, unless_field
+
+
+class Record(ABC):
+    """
+    Base class of everything that a log stores.
+
+    Implement ``marshal`` and ``unmarshal`` so that ``cls.unmarshal(record.marshal())`` equals the record, or inherit
+    both from ``JSONRecord``.
+    """
+
+    __slots__ = ()
+
+    def __init_subclass__(cls, **options: Any) -> None:
+        super().__init_subclass__(**options)
+        keep_property(cls, "index")
+        keep_property(cls, "committed")
+
+    @abstractmethod
+    def marshal(self) -> bytes:
+        """Serialize the record."""
+
+    @classmethod
+    @abstractmethod
+    def unmarshal(cls, data: bytes) -> Self:
+        """Deserialize a record. Raise ``ValueError`` if the data is invalid."""
+
+    if not TYPE_CHECKING:
+        marshal, unmarshal = unless_field(marshal), unless_field(unmarshal)
+        # A dataclass would find even these, on the metaclass.
+        register = unless_field(classmethod(ABCMeta.register))
+        mro = unless_field(classmethod(ABCMeta.mro))
+
+
+class LogEntry(Record):
+    """
+    Base class of entries.
+
+    Attributes:
+        index: The entry's position in the log, starting at 1. Define it as a field or a property.
+    """
+
+    __slots__ = ()
+
+    index: int
+
+    @unless_field
+    def size(self) -> int:
+        """Return the serialized length in bytes, which counts towards ``max_size``."""
+        return len(find_method(type(self), "marshal")(self))
+
+
+class HardState(Record):
+    """
+    Base class of hard states: data saved atomically with entries, such as a Raft term and vote. The last one wins.
+
+    Attributes:
+        committed: The index of the last committed entry; 0 unless the class defines it as a field or a property. Once a
+            state has been saved, only committed entries can be covered by a snapshot.
+    """
+
+    __slots__ = ()
+
+    committed: int = unless_field(0)
+
+    @unless_field
+    @classmethod
+    def empty(cls) -> Self:
+        """Return the state of a new log. Override this unless every field has a default."""
+        return cls()
+
+
+class Snapshot(Record):
+    """
+    Base class of snapshot markers: the points from which a log can be replayed.
+
+    Attributes:
+        index: The index of the last entry that the snapshot covers. Define it as a field or a property.
+    """
+
+    __slots__ = ()
+
+    index: int
+
+    @unless_field
+    @classmethod
+    def empty(cls) -> Self:
+        """Return the marker of a new log, with index 0. Override this unless every field has a default."""
+        return cls()
+
+
+def entry_size(entry: Any) -> int:
+    """Return the number of bytes that an entry counts towards ``max_size``."""
+    size: int = (find_method(type(entry), "size") or LogEntry.size)(entry)
+    return size

@@ -1,0 +1,73 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+Let the fields of a record have any name, even that of an inherited method such as ``size`` or ``empty``.
+
+Dataclasses and pydantic take an inherited attribute for the field's default, so the base classes hide theirs with
+``unless_field``. The field in turn hides the method, so the log looks methods up with ``find_method``.
+"""
+
+from __future__ import annotations
+
+import sys
+from types import FunctionType
+from typing import Any, ClassVar
+
+
+class _UnlessField:
+    def __init__(self, attribute: Any) -> None:
+        self.attribute = attribute
+        self.__doc__ = attribute.__doc__
+        self.__isabstractmethod__ = getattr(attribute, "__isabstractmethod__", False)
+
+    def __set_name__(self, base: type, name: str) -> None:
+        self._base, self._name = base, name
+
+    def __get__(self, instance: object, owner: type) -> Any:
+        if instance is None and self._is_field(owner):
+            raise AttributeError(self._name)
+        return self.attribute.__get__(instance, owner) if hasattr(self.attribute, "__get__") else self.attribute
+
+    def _is_field(self, owner: type) -> bool:
+        # While pydantic builds a model, it also asks the base classes, and warns about each name that they have.
+        models: list[type] = [cls for cls in type.__subclasses__(owner) if _is_unfinished_model(cls)]
+        return any(cls is not self._base and self._name in _annotations(cls) for cls in (*owner.__mro__, *models))
+
+
+def unless_field(attribute: object) -> Any:
+    """Decorate a class attribute so that a subclass with a field of the same name does not inherit it."""
+    return _UnlessField(attribute)
+
+
+def find_method(cls: type, name: str) -> Any:
+    """Return ``cls.name`` as if no field had that name, or ``None`` if there is no such method."""
+    for base in cls.__mro__:
+        found = vars(base).get(name)
+        if isinstance(found, _UnlessField):
+            return found.attribute.__get__(None, cls)
+        if isinstance(found, (FunctionType, classmethod, staticmethod)):
+            return found.__get__(None, cls)
+        if found is not None and callable(method := getattr(cls, name, None)):
+            return method
+    return None
+
+
+def keep_property(cls: type, name: str) -> None:
+    """Stop pydantic from turning a property into a field because a base class annotates its name."""
+    if _is_unfinished_model(cls) and isinstance(vars(cls).get(name), property):
+        cls.__annotations__ = {**_annotations(cls), name: ClassVar[int]}
+
+
+def _is_unfinished_model(cls: type) -> bool:
+    return "model_config" in vars(cls) and not vars(cls).keys() & {"__pydantic_fields__", "model_fields"}
+
+
+def _annotations(cls: type) -> dict[str, Any]:
+    """Return a class's own annotations, without resolving forward references."""
+    names: dict[str, Any]
+    if sys.version_info >= (3, 14):
+        import annotationlib
+
+        names = annotationlib.get_annotations(cls, format=annotationlib.Format.FORWARDREF)
+    else:
+        names = vars(cls).get("__annotations__", {})
+    return names

@@ -1,0 +1,234 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The registry maps each record type to the application's classes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import cached_property, partial
+from inspect import isclass
+from operator import methodcaller
+from types import UnionType
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, Union, get_args, get_origin, overload
+
+from ..._codec.classes import field_names
+from ..._deprecation import legacy
+from ..._errors import RecordTypeError
+from ..._segment.format import RecordType
+from .base import HardState, LogEntry, Record, Snapshot
+from .defaults import CommitState, Entry, EntryT, NewEntryT, NewStateT, SnapshotMarker, StateT
+from .inheritance import find_method
+from .json_record import is_plain_json, json_codec
+
+if TYPE_CHECKING:
+    from typing_extensions import TypeForm
+
+_RecordT = TypeVar("_RecordT", bound=Record)
+
+_BASES: dict[int, type[Any]] = {
+    RecordType.ENTRY: LogEntry,
+    RecordType.STATE: HardState,
+    RecordType.SNAPSHOT: Snapshot,
+}
+
+
+class RecordCodec:
+    """
+    Serializes the records of one type. Use it rather than their methods, which a field can hide.
+
+    Attributes:
+        declared: What was registered: a class, or a union of entry classes.
+        classes: The same as a tuple.
+        name: The same as text.
+        checks_round_trip: Whether ``marshal`` itself rejects a record that would be read back changed.
+    """
+
+    def __init__(self, base: type, declared: Any) -> None:
+        self.declared = declared
+        self.classes: tuple[Any, ...] = _members(declared)
+        self._key = "committed" if base is HardState else "index"
+        for cls in self.classes:
+            _check_subclass(cls, base)
+        self.name = " | ".join(cls.__name__ for cls in self.classes)
+        self.checks_round_trip = all(map(is_plain_json, self.classes))
+        if len(self.classes) > 1 and base is not LogEntry:
+            raise RecordTypeError(f"a log has only one {base.__name__} class, not {self.name}")
+        if len(self.classes) > 1 and not self.checks_round_trip:
+            raise RecordTypeError(
+                f"the classes in {self.name} must inherit marshal and unmarshal from wal.JSONRecord. For your own"
+                " format, register a common base class whose unmarshal returns the right subclass"
+            )
+
+    def check_fields(self) -> None:
+        """Reject unusable JSON classes. A class decorator runs too early for this: annotations may not resolve yet."""
+        if self.checks_round_trip:
+            json_codec(*self.classes)
+            for cls in self.classes:
+                if self._key not in (field_names(cls) or ()) and not hasattr(cls, self._key):
+                    raise RecordTypeError(f"{cls.__name__} needs a field or a property named {self._key}")
+
+    @cached_property
+    def marshal(self) -> Callable[[Any], bytes]:
+        """The function that serializes a record."""
+        return json_codec(*self.classes).encode if self.checks_round_trip else methodcaller("marshal")
+
+    @cached_property
+    def unmarshal(self) -> Callable[[bytes], Any]:
+        """The function that deserializes a record."""
+        return json_codec(*self.classes).decode if self.checks_round_trip else find_method(self.classes[0], "unmarshal")
+
+    def empty(self) -> Any:
+        """Return the state or the marker of a new log."""
+        try:
+            return (find_method(self.classes[0], "empty") or self.classes[0])()
+        except (TypeError, ValueError) as error:
+            advice = "Give every field a default, or define the class method empty()"
+            raise RecordTypeError(f"a new log needs an empty {self.name}. {advice} ({error})") from error
+
+
+@legacy
+class RecordRegistry(Generic[EntryT, StateT]):
+    """
+    The classes of a log's records. Pass it as ``registry=`` wherever you open or read the log.
+
+    Type checkers infer the types of entries and states from it. A writer copies the registry when it opens the log, so
+    later registrations do not affect it.
+
+    Args:
+        entry: A subclass of ``LogEntry``, or a union of ``JSONRecord`` entries such as ``Put | Delete``.
+        state: A subclass of ``HardState``.
+        snapshot: A subclass of ``Snapshot``.
+
+    Raises:
+        RecordTypeError: A class is abstract, has the wrong base class, or cannot be serialized.
+    """
+
+    # The first overload serves type checkers that do not support TypeForm (PEP 747).
+    @overload
+    def __init__(
+        self: RecordRegistry[NewEntryT, NewStateT],
+        *,
+        entry: type[NewEntryT] = ...,
+        state: type[NewStateT] = ...,
+        snapshot: type[Snapshot] = ...,
+    ) -> None: ...
+    @overload
+    def __init__(
+        self: RecordRegistry[NewEntryT, NewStateT],
+        *,
+        entry: TypeForm[NewEntryT],
+        state: type[NewStateT] = ...,
+        snapshot: type[Snapshot] = ...,
+    ) -> None: ...
+    def __init__(self, *, entry: Any = Entry, state: Any = CommitState, snapshot: Any = SnapshotMarker) -> None:
+        self.entry_codec = RecordCodec(LogEntry, entry)
+        self.state_codec = RecordCodec(HardState, state)
+        self.snapshot_codec = RecordCodec(Snapshot, snapshot)
+        for codec in self.entry_codec, self.state_codec, self.snapshot_codec:
+            codec.check_fields()
+
+    @property
+    def entry(self) -> type[EntryT]:
+        """The class of entries, or a union of classes."""
+        cls: type[EntryT] = self.entry_codec.declared
+        return cls
+
+    @entry.setter
+    def entry(self, cls: type[EntryT]) -> None:
+        self.entry_codec = RecordCodec(LogEntry, cls)
+
+    @property
+    def state(self) -> type[StateT]:
+        """The class of hard states."""
+        cls: type[StateT] = self.state_codec.declared
+        return cls
+
+    @state.setter
+    def state(self, cls: type[StateT]) -> None:
+        self.state_codec = RecordCodec(HardState, cls)
+
+    @property
+    def snapshot(self) -> type[Snapshot]:
+        """The class of snapshot markers."""
+        cls: type[Snapshot] = self.snapshot_codec.declared
+        return cls
+
+    @snapshot.setter
+    def snapshot(self, cls: type[Snapshot]) -> None:
+        self.snapshot_codec = RecordCodec(Snapshot, cls)
+
+    @overload
+    def register(self, type: type[_RecordT]) -> type[_RecordT]: ...
+    @overload
+    def register(self, type: RecordType) -> Callable[[type[_RecordT]], type[_RecordT]]: ...
+    @overload
+    def register(self, type: RecordType, cls: type[_RecordT]) -> type[_RecordT]: ...
+    @overload
+    def register(self, type: UnionType) -> UnionType: ...
+    def register(self, type: Any, cls: Any = None) -> Any:
+        """
+        Use a class for all records of its type, replacing the previous one, and return the class.
+
+        ``register(Put)`` and the bare decorator infer the record type from the base class.
+        ``register(RecordType.ENTRY, Put)`` and the decorator ``register(RecordType.ENTRY)`` state it explicitly.
+        ``wal.register_record`` is this method of the default registry, which applies wherever ``registry=`` is omitted.
+        """
+        if cls is None:
+            return partial(self.register, type) if isinstance(type, int) else self.register(_infer_type(type), type)
+        if type not in _BASES:
+            raise RecordTypeError(f"the record type must be RecordType.ENTRY, STATE, or SNAPSHOT, not {type!r}")
+        setattr(self, RecordType(type).name.lower(), cls)
+        return cls
+
+    def copy(self) -> RecordRegistry[EntryT, StateT]:
+        """Return an independent registry with the same classes."""
+        return RecordRegistry(entry=self.entry, state=self.state, snapshot=self.snapshot)
+
+    def __eq__(self, other: object) -> bool:
+        if not isinstance(other, RecordRegistry):
+            return NotImplemented
+        return (self.entry, self.state, self.snapshot) == (other.entry, other.state, other.snapshot)
+
+    __hash__ = None  # type: ignore[assignment]  # a registry is mutable
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return partial(RecordRegistry, entry=self.entry, state=self.state, snapshot=self.snapshot), ()
+
+    def __repr__(self) -> str:
+        entry, state, snapshot = self.entry_codec.name, self.state_codec.name, self.snapshot_codec.name
+        return f"RecordRegistry(entry={entry}, state={state}, snapshot={snapshot})"
+
+
+def _members(declared: Any) -> tuple[Any, ...]:
+    if type(declared).__name__ == "TypeAliasType":  # type Command = Put | Delete
+        return _members(declared.__value__)
+    if get_origin(declared) in (Union, UnionType):
+        return tuple(dict.fromkeys(cls for member in get_args(declared) for cls in _members(member)))
+    return (declared,)
+
+
+def _infer_type(declared: Any) -> RecordType:
+    cls = _members(declared)[0]
+    types = [type for type, base in _BASES.items() if isclass(cls) and issubclass(cls, base)]
+    if len(types) != 1:
+        reason = "it must be a subclass of exactly one of LogEntry, HardState, and Snapshot"
+        raise RecordTypeError(f"cannot infer the record type of {cls!r:.80}: {reason}")
+    return RecordType(types[0])
+
+
+def _check_subclass(cls: object, base: type) -> None:
+    if not isclass(cls):
+        advice = ". For several entry classes, write entry=Put | Delete" if isinstance(cls, (list, tuple, set)) else ""
+        raise RecordTypeError(f"expected a subclass of {base.__name__}, not {cls!r:.80}{advice}")
+    problem = f"{cls.__name__} is not a concrete subclass of {base.__name__}"
+    if not issubclass(cls, base):
+        raise RecordTypeError(f"{problem}. Inherit from it, or decorate the class with @wal.{base.__name__}.register")
+    missing = {name for name in ("marshal", "unmarshal") if find_method(cls, name) is None}
+    missing.update(getattr(cls, "__abstractmethods__", ()))
+    if missing:
+        advice = ", or inherit from wal.JSONRecord" if "marshal" in missing else ""
+        raise RecordTypeError(f"{problem}. Define {' and '.join(sorted(missing))}{advice}")
+
+
+DEFAULT_REGISTRY: RecordRegistry[Any, Any] = RecordRegistry()
+register_record = DEFAULT_REGISTRY.register
+"""Use a class in every log that is opened without a registry. See ``RecordRegistry.register``."""
