@@ -16,9 +16,6 @@ from hypothesis import settings
 from support.backends import any_backend, backend, etcd, postgres, s3  # noqa: F401  # fixtures
 from wal._wal.records import DEFAULT_REGISTRY
 
-settings.register_profile("wal", deadline=None)  # a busy machine is not a bug
-settings.load_profile("wal")
-
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # as in a shell's background job, and inherited by children
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
@@ -32,6 +29,12 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         default="quick",
         help="how much the long tests try: quick for every day, full for `make proof`, deep for a night",
     )
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """Seed property tests, except in the long runs. They have no deadline: a busy machine is not a bug."""
+    settings.register_profile("wal", deadline=None, derandomize=config.getoption("--effort") == "quick")
+    settings.load_profile("wal")
 
 
 @pytest.fixture
