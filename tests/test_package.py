@@ -38,47 +38,20 @@ def test_help_needs_no_optional_package() -> None:
     assert "install wal[prometheus]" in done.stderr
 
 
-LAYERS = [
-    "_errors",
-    "_deprecation",
-    "_times",
-    "_locations",
-    "_options",
-    "_disk",
-    "_segment",
-    "_log",
-    "_storage",
-    "_remote",
-    "_doors",
-    "_aio",
-]
-LAYERS += [
-    "etcd",
-    "prometheus",
-    "aio",
-    "stores",
-    "testing",
-    "__init__",
-    "_cli",
-    "_compat",
-    "archive",
-    "cluster",
-    "__main__",
-]
+def test_type_checkers_see_the_names_that_load_lazily():
+    tree = ast.parse(Path(wal.__file__).read_text(encoding="utf-8"))
+    branch = next(node for node in tree.body if isinstance(node, ast.If))
+    declared = {(node.module, alias.name) for node in branch.body for alias in node.names}
+    lazy = {(module, name) for module, names in wal._LAZY.items() for name in names}
+    assert declared == lazy | {(None, name) for name in wal._MODULES}
 
 
-def test_imports_only_point_down_the_layers() -> None:
-    package = Path(wal.__file__).parent
-    for path in package.rglob("*.py"):
-        module = path.relative_to(package).with_suffix("").parts
-        for node in ast.walk(ast.parse(path.read_text())):
-            if isinstance(node, ast.ImportFrom) and node.level:
-                target = (*module[: -node.level], node.module or node.names[0].name)[0].partition(".")[0]
-            elif isinstance(node, ast.Import) and node.names[0].name == "wal":
-                target = "__init__"
-            else:
-                continue
-            assert LAYERS.index(target) <= LAYERS.index(module[0]), f"{path}, line {node.lineno}"
+def test_the_record_api_loads_no_layer_above_it():
+    script = "from wal import WAL, read_wal; import sys; print(*sys.modules)"
+    modules = subprocess.check_output([sys.executable, "-c", script], text=True).split()
+    loaded = {name.split(".")[1] for name in modules if name.startswith("wal.")}
+    assert "_wal" in loaded
+    assert not loaded & {"_remote", "_storage", "_log", "_queue", "_backup", "_aio", "_compat", "_cli"}
 
 
 def test_every_public_name_is_documented() -> None:

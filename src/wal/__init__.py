@@ -28,15 +28,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from . import etcd
-from ._backup.replicator import Replicator
-from ._backup.restore import restore
-from ._codec.codec import Codec
-from ._codec.json import JSON
 from ._deprecation import legacy_name
 from ._disk.files import FileSystem
 from ._engine.commit import PendingSave
-from ._engine.inspection import LogReport, RawRecord, SegmentReport, inspect, salvage, verify
 from ._engine.observer import Commit, Observer, Rotation, SnapshotSave
 from ._engine.repair import RepairReport, repair
 from ._errors import (
@@ -60,22 +54,7 @@ from ._errors import (
     WALLockedError,
     WALNotFoundError,
 )
-from ._log.consumer import Consumer, consumer, remove_consumer
-from ._log.local.retention import Keep
-from ._log.log import Log, LogReader, Pending, open
-from ._log.state_machine import StateMachine
-from ._queue.jobs import FailedJob
-from ._queue.queue import Queue
 from ._segment.format import RecordType
-from ._storage.file_storage import FileStorage
-from ._storage.memory import MemoryStorage
-from ._storage.opening import exists, open_reader, open_storage
-from ._storage.protocol import EntrySource, Recovered, Retention, SnapshotData, Storage
-from ._storage.purge import purge
-from ._storage.remote.reader import RemoteReader
-from ._storage.remote.storage import RemoteStorage
-from ._wal.follower import Follower
-from ._wal.reader import WALReader, valid_snapshots
 from ._wal.records import (
     CommitState,
     Entry,
@@ -178,26 +157,72 @@ __all__ = [
     "verify",
 ]
 
-__version__ = "0.1.0"
+__version__ = "0.2.0"
 
+# The layers above ``WAL`` load on first use. Type checkers and freezers such as PyInstaller read the first branch.
 if TYPE_CHECKING:
     from . import aio as aio
+    from . import etcd
     from . import prometheus as prometheus
     from . import stores as stores
     from . import testing as testing
+    from ._backup.replicator import Replicator
+    from ._backup.restore import restore
+    from ._codec.codec import Codec
+    from ._codec.json import JSON
+    from ._engine.inspection import LogReport, RawRecord, SegmentReport, inspect, salvage, verify
+    from ._log.consumer import Consumer, consumer, remove_consumer
+    from ._log.local.retention import Keep
+    from ._log.log import Log, LogReader, Pending, open
+    from ._log.state_machine import StateMachine
+    from ._queue.jobs import FailedJob
+    from ._queue.queue import Queue
+    from ._storage.file_storage import FileStorage
+    from ._storage.memory import MemoryStorage
+    from ._storage.opening import exists, open_reader, open_storage
+    from ._storage.protocol import EntrySource, Recovered, Retention, SnapshotData, Storage
+    from ._storage.purge import purge
+    from ._storage.remote.reader import RemoteReader
+    from ._storage.remote.storage import RemoteStorage
+    from ._wal.follower import Follower
+    from ._wal.reader import WALReader, valid_snapshots
 else:
-    _MODULES = ("aio", "prometheus", "stores", "testing")
+    from importlib import import_module as _import_module
+
+    _MODULES = ("aio", "etcd", "prometheus", "stores", "testing")
+    _LAZY = {
+        "_backup.replicator": ["Replicator"],
+        "_backup.restore": ["restore"],
+        "_codec.codec": ["Codec"],
+        "_codec.json": ["JSON"],
+        "_engine.inspection": ["LogReport", "RawRecord", "SegmentReport", "inspect", "salvage", "verify"],
+        "_log.consumer": ["Consumer", "consumer", "remove_consumer"],
+        "_log.local.retention": ["Keep"],
+        "_log.log": ["Log", "LogReader", "Pending", "open"],
+        "_log.state_machine": ["StateMachine"],
+        "_queue.jobs": ["FailedJob"],
+        "_queue.queue": ["Queue"],
+        "_storage.file_storage": ["FileStorage"],
+        "_storage.memory": ["MemoryStorage"],
+        "_storage.opening": ["exists", "open_reader", "open_storage"],
+        "_storage.protocol": ["EntrySource", "Recovered", "Retention", "SnapshotData", "Storage"],
+        "_storage.purge": ["purge"],
+        "_storage.remote.reader": ["RemoteReader"],
+        "_storage.remote.storage": ["RemoteStorage"],
+        "_wal.follower": ["Follower"],
+        "_wal.reader": ["WALReader", "valid_snapshots"],
+    }
 
     def __dir__() -> list[str]:
-        return [*__all__, *_MODULES]
+        return sorted({*__all__, *_MODULES})
 
     def __getattr__(name: str) -> object:
-        """Import a public module when it is first used."""
         if name in _MODULES:
-            from importlib import import_module
-
             try:
-                return import_module(f"wal.{name}")
-            except ModuleNotFoundError as error:  # otherwise, help(wal) would fail
+                return _import_module(f"wal.{name}")
+            except ModuleNotFoundError as error:  # help(wal) must work without the optional dependencies
                 raise AttributeError(str(error)) from error
+        for module, names in _LAZY.items():
+            if name in names:
+                return globals().setdefault(name, getattr(_import_module(f"wal.{module}"), name))
         return legacy_name(__name__, name)
