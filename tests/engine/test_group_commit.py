@@ -63,12 +63,13 @@ def test_submitted_saves_are_one_write_and_one_sync(path: Path, waited_for: int)
 
         pending[waited_for].wait()
 
-        assert [name for name, _ in fs.calls[before:]] == ["pwrite", "fdatasync"]
+        assert [name for name, _ in fs.calls[before:] if name != "is_at"] == ["size", "pwrite", "fdatasync"]
+        before = len(fs.calls)
         assert all(save.done for save in pending)
         assert (log.last_index, log.state) == (20, CommitState(20))
         for save in pending:
             save.wait()
-        assert len(fs.calls) == before + 2
+        assert len(fs.calls) == before
     assert read(path).entries == [entry(index) for index in range(1, 21)]
 
 

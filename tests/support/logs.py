@@ -68,6 +68,11 @@ class Disk(FaultyFileSystem):
                 with contextlib.suppress(OSError):
                     os.close(fd)
 
+    @property
+    def io(self) -> list[str]:
+        """The trace without the writer's checks that its segment is still in place, one of which is periodic."""
+        return [name for name in self.trace if name not in ("size", "is_at")]
+
     def of(self, *names: str) -> list[tuple[str, str]]:
         """Return the calls with one of these names."""
         return [call for call in self.calls if call[0] in names]

@@ -188,7 +188,7 @@ def test_a_short_write_is_continued(memory: Path) -> None:
             fs.trace.clear()
             acknowledged.save(log, 6, Entry(7, bytes(40)))
             assert fs.trace[-1] == "fdatasync"
-            assert set(fs.trace[:-1]) == {"pwrite"}
+            assert set(fs.io[:-1]) == {"pwrite"}
         acknowledged.check(log.path)
 
 

@@ -16,6 +16,7 @@ from typing import Generic, Self
 
 from .._deprecation import legacy
 from .._disk.files import FileSystem
+from .._disk.ownership import Uncopyable
 from .._disk.watch import Watch
 from .._engine.directory import exists, segments_after
 from .._engine.saves import SaveReader
@@ -40,7 +41,7 @@ BATCH_RECORDS, BATCH_BYTES = 1000, 1 << 20
 
 
 @legacy
-class Follower(Generic[EntryT]):
+class Follower(Uncopyable, Generic[EntryT]):
     """
     An iterator over the records of a log that waits for new ones. ``WALReader.follow`` returns it.
 

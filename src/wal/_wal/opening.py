@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, fields
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
@@ -19,7 +19,7 @@ from .._disk.files import (
     FileSystem,
     make_directories,
     remove_directories,
-    sync_directory,
+    sync_parent,
 )
 from .._engine.directory import LogDirectory, SegmentName, list_segments, segments_after
 from .._engine.observer import Observer
@@ -27,6 +27,7 @@ from .._engine.repair import RepairReport, truncate_tail
 from .._engine.saves import SaveReader, read_head
 from .._errors import CorruptionError, RecordTypeError, WALExistsError, WALLockedError
 from .._locations import check_not_a_store
+from .._options import flag
 from .._segment.batch import MAKERS
 from .._segment.encoder import SegmentWriter, encode, rewrite_unsynced
 from .._segment.format import Payload, RecordType
@@ -54,6 +55,11 @@ class Settings:
     fs: FileSystem = OPERATING_SYSTEM
 
     def __post_init__(self) -> None:
+        for option in fields(self):
+            value, default = getattr(self, option.name), option.default
+            if isinstance(default, bool):
+                value = flag(option.name, value, default=default)
+            object.__setattr__(self, option.name, default if value is None else value)
         if self.segment_bytes < MIN_SEGMENT_BYTES:
             raise ValueError(f"segment_bytes must be at least {MIN_SEGMENT_BYTES}")
         if not isinstance(self.observer, Observer | None):
@@ -117,7 +123,7 @@ def create_log(
         if list_segments(fs, path):
             raise WALExistsError(path, "there is a log already. Open it with WAL.open or read_wal")
         directory.remove_temporary_files()
-        sync_directory(fs, path.parent)
+        sync_parent(fs, path)
         writer = create_segment(directory, SegmentName(0, 0), 0, metadata, [marker], marked=settings.save_marks)
         full_at = settings.segment_bytes
         return make(Opened(settings, marshaller, directory, writer, LogState(), metadata, [nothing], None, full_at))

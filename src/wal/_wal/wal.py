@@ -228,6 +228,8 @@ class WAL(Generic[EntryT]):
         """Write and sync saves. Return what to call when they are done."""
         observer, saves = self._settings.observer, [save.records for save in group if save.records]
         try:
+            if saves or not self._writer.synced:
+                self._directory.check_newest(self._writer.offset)
             rotation = self._rotate_if_due(group[-1].state, saves)
             writer = self._writer
             started, offset = time.perf_counter() if observer else 0.0, writer.offset
