@@ -98,7 +98,9 @@ _CONSTRUCTORS = {"Retention": _Call("retention.new", ("segments", "archived"), l
 # These go through ``__getattr__``, which keeps them out of ``dir`` and ``help``.
 _ATTRIBUTES = {
     "LogReport": "last_index",
+    "RemoteStorage": "epoch",
     "Retention": "archived segments",
+    "SimulatedDisk": "allocate",
     "SnapshotSave": "database",
     "Snapshotter": "db_path fs load_newest_available names release release_dbs save_db_from set_aside sweep",
 }

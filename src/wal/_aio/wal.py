@@ -129,6 +129,7 @@ class AsyncWAL(Generic[EntryT]):
         await self.close()
 
 
+@legacy
 class AsyncOpenedLog(NamedTuple, Generic[EntryT]):
     """A log that is ready for appending, and what it holds."""
 

@@ -10,10 +10,10 @@ from typing import Any, Protocol, runtime_checkable
 import wal
 from wal import stores
 
+from .._backup.copy import new_directory
 from .._deprecation import LegacyFormatError, warn
 from .._disk.files import CREATE, OPERATING_SYSTEM, File, real_path
-from .._doors.copy import new_directory
-from .._doors.urls import locate
+from .._remote.urls import locate
 from .archive_format import Archive, first_index
 from .history import History
 from .inspection import Progress

@@ -8,9 +8,9 @@ from typing import Any, Self
 
 import wal
 
+from .._backup.replica import CopyReader
 from .._deprecation import warn
 from .._disk.files import OPERATING_SYSTEM, real_path
-from .._remote.copy import CopyReader
 from .._storage.layout import find_layout
 from .archive import connect
 from .archive_format import Archive, first_index

@@ -15,7 +15,7 @@ import wal
 
 from .._cli.app import Exit, attempt, complain
 from .._errors import UsageError
-from .._log.records import DEFAULT_REGISTRY
+from .._wal.records.registry import DEFAULT_REGISTRY
 from . import commands
 
 _SYNTAX = {

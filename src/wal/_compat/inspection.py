@@ -12,8 +12,8 @@ import wal
 
 from .._deprecation import warn
 from .._disk.files import OPERATING_SYSTEM, READ, File, real_path
-from .._log.directory import first_needed, list_segments
-from .._segment.reader import find_frames
+from .._engine.directory import first_needed, list_segments
+from .._segment.decoder import find_frames
 
 Progress = Callable[[int, int], None]
 

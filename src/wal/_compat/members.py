@@ -54,9 +54,15 @@ _MEMBERS: dict[str, tuple[Callable[[Any], Any], str]] = {
     "WAL.read_all": (_method(lambda log: _reader(log).read_all()), "use wal.read_wal()"),
     "WAL.replay": (_method(lambda log: iter(_reader(log))), "iterate over a wal.WALReader"),
 }
+_REMOVED = {
+    "RemoteStorage.epoch": "catch wal.FencedError to detect a takeover",
+    "SimulatedDisk.allocate": "extend the file with truncate()",
+}
 
 
 def lookup(owner: str, name: str, instance: object) -> Any:
+    if hint := _REMOVED.get(f"{owner}.{name}"):
+        raise AttributeError(f"{owner}.{name} is not supported; {hint}")
     get, advice = _MEMBERS[f"{owner}.{name}"]
     warn(f"{owner}.{name}", advice)
     return get(instance)

@@ -12,8 +12,8 @@ import wal
 
 from .._deprecation import warn
 from .._disk.files import OPERATING_SYSTEM
-from .._log.directory import first_needed, list_segments
-from .._log.observer import notify
+from .._engine.directory import first_needed, list_segments
+from .._engine.observer import notify
 from .snapshots import files, release_dbs
 
 Archived = Callable[[Path], bool]

@@ -12,11 +12,13 @@ from collections.abc import Iterable
 from itertools import pairwise
 from typing import Any, Generic
 
+from .._deprecation import legacy
 from .._errors import CompactedError, IndexOrderError, UnavailableError
 from .._wal.records import DEFAULT_REGISTRY, EntryT, HardState, RecordRegistry
 from .protocol import SnapshotData, limited
 
 
+@legacy
 class MemoryStorage(Generic[EntryT]):
     """
     A log in memory. It is thread-safe, and its entries never have a gap.

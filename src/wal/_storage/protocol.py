@@ -16,6 +16,7 @@ from .._wal.snapshots import SnapshotData as SnapshotData
 EntryT_co = TypeVar("EntryT_co", bound=LogEntry, covariant=True)
 
 
+@legacy
 @runtime_checkable
 class Storage(Protocol):
     """
@@ -94,6 +95,7 @@ class Retention:
             raise ValueError(f"{self} must keep at least one snapshot")
 
 
+@legacy
 class Recovered(NamedTuple, Generic[EntryT]):
     """
     What a storage held when it was opened.

@@ -7,6 +7,7 @@ import os
 from collections.abc import Iterator
 from typing import Any, Generic
 
+from .._deprecation import legacy
 from .._disk.files import OPERATING_SYSTEM, FileSystem, real_path
 from .._engine.directory import segments_after
 from .._engine.saves import retry_if_purged
@@ -18,6 +19,7 @@ from .records import EntryT, RecordRegistry, Snapshot
 from .replay import LogContents, LogRecord, Replay
 
 
+@legacy
 class WALReader(Generic[EntryT]):
     """
     Reads a log. Iterate over it, as often as you like, to get each record as it was written, oldest first.

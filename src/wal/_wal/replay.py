@@ -15,6 +15,7 @@ from collections.abc import Generator, Iterator
 from pathlib import Path
 from typing import Any, Generic, NamedTuple
 
+from .._deprecation import legacy
 from .._disk.files import FileSystem
 from .._engine.directory import first_needed, segments_after
 from .._engine.saves import SaveReader
@@ -41,6 +42,7 @@ class LogRecord(NamedTuple):
     offset: int
 
 
+@legacy
 class LogContents(NamedTuple, Generic[EntryT]):
     """
     What a log holds.

@@ -395,6 +395,7 @@ class WAL(Generic[EntryT]):
         raise TypeError("an open log cannot be pickled or copied; pass its path or its URL")
 
 
+@legacy
 class OpenedLog(NamedTuple, Generic[EntryT]):
     """A log that is ready for appending, and what it holds."""
 
