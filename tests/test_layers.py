@@ -22,8 +22,8 @@ LAYERS = [
     "_aio",
     "aio etcd prometheus stores testing",
     "wal",
-    "_compat archive cluster",
     "_cli",
+    "_compat archive cluster",
     "__main__",
 ]
 """From the bottom up."""
