@@ -16,6 +16,7 @@ from support.commands import run
 from support.logs import SMALL, segments
 from wal._backup import copy
 from wal._cli.app import Exit
+from wal._disk.system import is_root
 from wal._engine.saves import SaveReader
 from wal._log.log import Log
 from wal._segment.decoder import Position
@@ -137,7 +138,7 @@ def test_a_damaged_log_is_not_copied(tmp_path: Path) -> None:
     assert "name a new directory" in output
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can create files for others")
+@pytest.mark.skipif(not is_root(), reason="only root can create files for others")
 def test_what_root_creates_belongs_to_the_owner_of_the_log(tmp_path: Path) -> None:
     """Otherwise, a service could not use its log any more."""
     path, copied, salvaged = tmp_path / "log", tmp_path / "copied", tmp_path / "salvaged"

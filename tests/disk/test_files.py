@@ -24,6 +24,7 @@ from wal._disk.files import (
     open_directory,
     remove_directories,
 )
+from wal._disk.protocol import DIRECTORY
 
 
 def test_a_file_is_read_and_written_completely_although_the_system_does_it_in_parts(tmp_path: Path) -> None:
@@ -66,13 +67,14 @@ def test_new_directories_are_removed_if_one_cannot_be_synced(tmp_path: Path) -> 
 
 def test_a_file_never_gets_the_number_of_a_standard_stream(tmp_path: Path) -> None:
     """Otherwise, whatever the program prints is written to the log."""
-    code = "import os, wal; log = wal.open('events'); os.write(2, b'a warning'); log.append(b'a book')"
-    done = subprocess.run(f'"{sys.executable}" -c "{code}" <&- >&- 2>&-', shell=True, cwd=tmp_path)
-    assert done.returncode == 1, "there is no standard stream"
-    with wal.open(tmp_path / "events") as log:
+    code = "import os, wal; os.closerange(0, 3); log = wal.open('events'); os.write(2, b'oops'); log.append(b'a book')"
+    done = subprocess.run([sys.executable, "-c", code], cwd=tmp_path)
+    assert done.returncode in (1, 120), "there is no standard stream"
+    with wal.open(tmp_path / "events", "r") as log:
         assert list(log) == []
 
 
+@pytest.mark.posix("O_NOFOLLOW")
 def test_links_are_not_followed(tmp_path: Path) -> None:
     """A service could let root, who looks at its log, write to other files."""
     with wal.open(tmp_path / "events") as log:
@@ -91,13 +93,14 @@ def test_a_lock_excludes_every_other_descriptor_also_in_other_processes(tmp_path
     fs = OPERATING_SYSTEM
     for path, flags, lock, unlock in (
         (tmp_path / "file", READ_WRITE, fs.lock, fs.unlock),
-        (tmp_path, READ | os.O_DIRECTORY, fs.lock_directory, fs.unlock_directory),
+        (tmp_path, READ | DIRECTORY, fs.lock_directory, fs.unlock_directory),
     ):
         first, second = fs.open(path, flags), fs.open(path, flags)
         lock(first)
         with pytest.raises(BlockingIOError):
             lock(second)
-        assert in_child(partial(lock, second)) == "BlockingIOError"
+        if os.name == "posix":
+            assert in_child(partial(lock, second)) == "BlockingIOError"
         unlock(first)
         lock(second)
         fs.close(second)
@@ -105,6 +108,7 @@ def test_a_lock_excludes_every_other_descriptor_also_in_other_processes(tmp_path
         fs.close(first)
 
 
+@pytest.mark.posix("inherited descriptors")
 def test_unlocking_works_although_a_forked_child_has_the_descriptor(tmp_path: Path) -> None:
     with open_directory(OPERATING_SYSTEM, tmp_path) as first, open_directory(OPERATING_SYSTEM, tmp_path) as second:
         OPERATING_SYSTEM.lock_directory(first.fd)
@@ -120,4 +124,4 @@ def test_unlocking_works_although_a_forked_child_has_the_descriptor(tmp_path: Pa
 def test_importing_the_package_imports_no_portalocker() -> None:
     """It takes longer to import than everything else."""
     code = "import sys, wal; print('portalocker' in sys.modules)"
-    assert subprocess.check_output([sys.executable, "-c", code]) == b"False\n"
+    assert subprocess.check_output([sys.executable, "-c", code], text=True) == "False\n"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -14,6 +13,7 @@ from interop.gowal import GoError, GoWAL, build
 @pytest.fixture(scope="session")
 def gowal(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The compiled ``gowal.go``. Parallel test processes share it."""
+    fcntl = pytest.importorskip("fcntl", reason="posix only: the Go program is built from Debian's packages")
     shared = tmp_path_factory.getbasetemp().parent
     with (shared / "gowal.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import ctypes
 import errno
-import fcntl
 import logging
 import os
 import shutil
@@ -30,7 +29,7 @@ from support.frames import frames
 from support.logs import HANG, Child, comes_to_its_end, fork, logged, segments
 from support.unsynced import UNSYNCED, Unsynced
 from wal._disk import processes, watch
-from wal._disk.files import OperatingSystem
+from wal._disk.files import OPERATING_SYSTEM, OperatingSystem, open_directory
 from wal._disk.forks import call_in_child
 from wal._engine import observer, tail
 from wal._engine.tail import published
@@ -439,12 +438,12 @@ def test_a_stopped_process_makes_others_wait(
     class Warned(logging.Handler):
         def emit(self, record: logging.LogRecord) -> None:
             logging.getLogger("wal").removeHandler(self)
-            os.close(lock)
+            lock.close()
             ended.append(comes_to_its_end(lambda: log.append(b"next")))
 
     with small(path) as log:
-        lock = os.open(path, os.O_RDONLY)
-        fcntl.flock(lock, fcntl.LOCK_EX)
+        lock = open_directory(OPERATING_SYSTEM, path)
+        OPERATING_SYSTEM.lock_directory(lock.fd)
         logging.getLogger("wal").addHandler(Warned())
         assert log.append(b"late") == 1
         while "for this process, which has locked the log" not in caplog.text:

@@ -6,7 +6,6 @@ The handler is simulated: a call that it would interrupt calls ``close`` in its 
 
 from __future__ import annotations
 
-import fcntl
 import os
 import signal
 import threading
@@ -22,7 +21,7 @@ import pytest
 import wal
 from support.logs import comes_to_its_end
 from wal._backup.copier import LogCopier
-from wal._disk.files import OperatingSystem
+from wal._disk.files import OPERATING_SYSTEM, OperatingSystem, open_directory
 from wal._log.log import Log
 from wal._queue import queue as queue_module
 from wal._queue.dispatcher import Taker
@@ -189,9 +188,9 @@ def test_an_exception_from_a_signal_handler_does_not_leave_the_log_locked(path: 
             fs.is_armed = True
             with pytest.raises(KeyboardInterrupt):
                 call()
-            lock = os.open(path, os.O_RDONLY)
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            os.close(lock)
+            lock = open_directory(OPERATING_SYSTEM, path)
+            OPERATING_SYSTEM.lock_directory(lock.fd)
+            lock.close()
         other.append(b"next")
 
 

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 import struct
-import sys
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
-linux = pytest.mark.skipif(sys.platform != "linux", reason="open file description locks are Linux's")
+if os.name == "posix":
+    import fcntl
+
+linux = pytest.mark.linux("OFD locks")
 
 
 def go_lock(fd: int) -> None:

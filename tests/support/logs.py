@@ -17,6 +17,8 @@ from pathlib import Path
 from types import FrameType
 from typing import Any
 
+import pytest
+
 import wal
 from support.faults import FaultyFileSystem
 from wal._disk.files import OperatingSystem
@@ -66,7 +68,7 @@ class Disk(FaultyFileSystem):
             if fd in self.open_descriptors:
                 self.open_descriptors.remove(fd)
                 with contextlib.suppress(OSError):
-                    os.close(fd)
+                    OperatingSystem.close(self, fd)
 
     @property
     def io(self) -> list[str]:
@@ -102,18 +104,33 @@ class HeldDisk(OperatingSystem):
         assert self.go_on.wait(HANG)
 
 
+def files_in(directory: Path) -> list[Path]:
+    """Return the contents of a directory in order, without the lock file that Windows needs."""
+    return sorted(directory / name for name in OperatingSystem().listdir(directory))
+
+
+def open_descriptors() -> list[int]:
+    """Return the descriptors that this process has open."""
+    found = []
+    for fd in range(2048):
+        with contextlib.suppress(OSError):
+            os.get_inheritable(fd)
+            found.append(fd)
+    return found
+
+
 def tree(root: Path) -> dict[str, bytes | None]:
     """Return everything below a directory: the bytes of files, ``None`` for directories."""
     return {
-        str(path.relative_to(root)): None if path.is_dir() else path.read_bytes() for path in sorted(root.rglob("*"))
+        path.relative_to(root).as_posix(): None if path.is_dir() else path.read_bytes()
+        for path in sorted(root.rglob("*"))
+        if path.name != ".lock"
     }
 
 
 def untouched(root: Path) -> dict[str, tuple[int, int, bytes]]:
     """Return what any change to a file of a directory would alter: its inode, its time of change, its bytes."""
-    return {
-        file.name: (file.stat().st_ino, file.stat().st_mtime_ns, file.read_bytes()) for file in sorted(root.iterdir())
-    }
+    return {file.name: (file.stat().st_ino, file.stat().st_mtime_ns, file.read_bytes()) for file in files_in(root)}
 
 
 def segments(path: Path) -> list[Path]:
@@ -196,6 +213,8 @@ def fork() -> int:
     Coverage does not measure the child. Nobody would read the result, and coverage hangs after a signal handler that
     raises while it holds its lock.
     """
+    if not hasattr(os, "fork"):
+        pytest.skip("posix only: fork")
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", DeprecationWarning)
         child = os.fork()

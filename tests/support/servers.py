@@ -26,6 +26,7 @@ from pathlib import Path
 from typing import Any
 
 import wal
+from wal._disk.system import is_root
 from wal._remote.etcd import parse
 from wal.stores import EtcdStore, ObjectStore, PostgresStore
 
@@ -46,6 +47,8 @@ server.wait()
 
 def what_is_missing(program, install, client):
     """Return why a server cannot be tested, or ``None``."""
+    if os.name != "posix":
+        return "posix only: the test servers are controlled with signals"
     if not program:
         return f"the server is not installed: {install}"
     return None if find_spec(client) else f"{client} is not installed for this interpreter"
@@ -188,7 +191,7 @@ class Postgres(Server):
     _programs = max(Path("/usr/lib/postgresql").glob("*/bin"), default=None, key=lambda path: float(path.parts[-2]))
     missing = what_is_missing(_programs, "apt-get install postgresql", "psycopg")
     stop_signal = "SIGQUIT"  # end at once, without a checkpoint; SIGKILL would leave its children
-    user = "postgres" if _programs and os.geteuid() == 0 else ""  # it refuses to run as root
+    user = "postgres" if _programs and is_root() else ""  # it refuses to run as root
 
     def __init__(self, directory: Path) -> None:
         assert self._programs is not None

@@ -6,7 +6,6 @@ They live in a file and are mounted in a private place, which takes root.
 
 from __future__ import annotations
 
-import fcntl
 import os
 import shutil
 import struct
@@ -20,6 +19,9 @@ from pathlib import Path
 from typing import Any, Self
 
 from support.faults import FaultyFileSystem
+
+if os.name == "posix":
+    import fcntl
 
 KIB = 1 << 10
 MIB = 1 << 20

@@ -181,7 +181,12 @@ def delete(path: Path) -> None:
 
 
 def mkdir(path: Path) -> None:
-    os.mkdir(_name(path))
+    try:
+        os.mkdir(_name(path))
+    except FileNotFoundError:
+        if os.path.isfile(_name(path.parent)):  # ERROR_PATH_NOT_FOUND stands for both
+            raise NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR), str(path)) from None
+        raise
 
 
 def rmdir(path: Path) -> None:

@@ -64,7 +64,8 @@ class _Descriptor:
 
     Attributes:
         locks: The locked bytes, each with whether its lock is exclusive. ``None``: unlocking it was interrupted.
-        lock_file: The descriptor of a directory's ``.lock``, from the first attempt to lock it.
+        lock_file: The descriptor of a directory's ``.lock``, or -1 before the first attempt to lock it.
+        used_portalocker: Whether portalocker has to release that lock.
         locking_thread: The thread that has locked the directory, or 0.
     """
 
@@ -73,7 +74,8 @@ class _Descriptor:
         self.is_directory = bool(flags & DIRECTORY)
         self.is_writable = bool(flags & (os.O_RDWR | os.O_WRONLY))
         self.locks: dict[int, bool | None] = {}
-        self.lock_file: int | None = None
+        self.lock_file = -1
+        self.used_portalocker = False
         self.locking_thread = 0
 
 
@@ -167,30 +169,14 @@ class Windows(NativeFileSystem):
         _unlock(fd, _FILE_BYTE)
 
     def lock_directory(self, fd: int) -> None:
-        state = _state(fd)
-        if not state.is_directory:
-            _lock(fd, _OWNER_BYTE, exclusive=True)
-        elif not state.locking_thread:
-            if state.lock_file is None:  # rule 3
-                state.lock_file = _create_file(state.path / LOCK_FILE, GENERIC_READ, os.O_CREAT, deletable=False)
-            try:
-                win32.lock_content(state.lock_file)
-                state.locking_thread = get_ident()
-            except BlockingIOError:
-                raise
-            except BaseException:
-                _close_lock_file(state)  # after an interrupt, it may or may not be locked
-                raise
+        _lock_directory(fd, _lock_with_portalocker)
 
-    relock_directory = lock_directory
+    def relock_directory(self, fd: int) -> None:
+        _lock_directory(fd, _lock_first_byte)
 
     def unlock_directory(self, fd: int) -> None:
-        state = _state(fd)
-        if not state.is_directory:
-            _unlock(fd, _OWNER_BYTE)
-        elif state.lock_file is not None:
-            state.locking_thread = 0  # first: after an interrupt, nobody may assume that the lock is still held
-            win32.unlock_content(state.lock_file)
+        _unlock(fd, _OWNER_BYTE)
+        _unlock_lock_file(_state(fd))
 
     def was_never_locked(self, directory: Path) -> bool:
         return LOCK_FILE not in win32.listdir(directory)
@@ -305,12 +291,50 @@ def _unlock(fd: int, byte: int) -> None:
         del locks[byte]
 
 
-def _close_lock_file(state: _Descriptor) -> None:
-    lock_file, state.lock_file, state.locking_thread = state.lock_file, None, 0
-    if lock_file is not None:
+def _lock_directory(fd: int, lock: Callable[[_Descriptor], None]) -> None:
+    state = _state(fd)
+    if not state.is_directory:
+        _lock(fd, _OWNER_BYTE, exclusive=True)
+    elif not state.locking_thread:
+        if state.lock_file < 0:  # rule 3
+            state.lock_file = _create_file(state.path / LOCK_FILE, GENERIC_READ, os.O_CREAT, deletable=False)
         try:
-            win32.unlock_content(lock_file)
-        finally:
+            lock(state)
+            state.locking_thread = get_ident()
+        except BaseException:
+            _unlock_lock_file(state)  # after an interrupt, it may be locked
+            raise
+
+
+def _lock_first_byte(state: _Descriptor) -> None:
+    win32.lock_byte(state.lock_file, 0, exclusive=True)  # which conflicts with portalocker's range
+
+
+def _lock_with_portalocker(state: _Descriptor) -> None:
+    state.used_portalocker = True
+    try:
+        win32.lock_content(state.lock_file)
+    except OSError as error:
+        if error.errno != errno.ENOLCK:
+            raise
+        _lock_first_byte(state)  # for the real reason, which Wine's C runtime does not report
+
+
+def _unlock_lock_file(state: _Descriptor) -> None:
+    state.locking_thread = 0  # first: after an interrupt, nobody may assume that the lock is still held
+    if state.lock_file >= 0:
+        win32.unlock_byte(state.lock_file, 0)
+        if state.used_portalocker:
+            win32.unlock_content(state.lock_file)
+            state.used_portalocker = False
+
+
+def _close_lock_file(state: _Descriptor) -> None:
+    try:
+        _unlock_lock_file(state)
+    finally:
+        lock_file, state.lock_file = state.lock_file, -1
+        if lock_file >= 0:
             win32.close(lock_file)
 
 

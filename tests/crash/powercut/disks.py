@@ -9,7 +9,6 @@ could have left.
 from __future__ import annotations
 
 import ctypes
-import fcntl
 import mmap
 import os
 import shutil
@@ -22,6 +21,9 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from random import Random
 from typing import NamedTuple
+
+if os.name == "posix":
+    import fcntl
 
 _HEADER = struct.Struct("<IIQQ")
 _WRITE, _FLUSH, _NOTE, _ZEROS = range(1, 5)
