@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-The record types of an etcd member, to read its log.
+Record classes for reading the log of an etcd member.
 
 ::
 
@@ -27,8 +27,8 @@ class Entry(records.LogEntry):
 
     Attributes:
         term: The Raft term in which it was proposed.
-        index: Its place in the log.
-        type: 0 for data, 1 for a configuration change, 2 for a configuration change of the second form.
+        index: Its position in the log.
+        type: 0 for data, 1 for a ``ConfChange``, 2 for a ``ConfChangeV2``.
         data: The proposal, empty for the first entry of a term.
     """
 
@@ -44,7 +44,7 @@ class Entry(records.LogEntry):
 
     @classmethod
     def unmarshal(cls, data: bytes) -> Self:
-        """Return the entry with these bytes."""
+        """Deserialize an entry."""
         type, term, index, payload = decode_message(data, b"\x08\x10\x18\x22")
         return cls(term=term, index=index, type=type, data=payload)
 
@@ -75,7 +75,7 @@ class HardState(records.HardState):
 
     @classmethod
     def unmarshal(cls, data: bytes) -> Self:
-        """Return the state with these bytes."""
+        """Deserialize a state."""
         term, vote, commit = decode_message(data, b"\x08\x10\x18")
         return cls(term=term, vote=vote, commit=commit)
 
@@ -102,11 +102,11 @@ class Snapshot(records.Snapshot):
 
     @classmethod
     def unmarshal(cls, data: bytes) -> Self:
-        """Return the marker with these bytes."""
+        """Deserialize a marker."""
         index, term, conf_state = decode_message(data, b"\x08\x10\x1a")
         return cls(index=index, term=term, conf_state=conf_state)
 
 
-def registry() -> records.RecordRegistry[Entry]:
+def registry() -> records.RecordRegistry[Entry, HardState]:
     """Return a new registry with these types."""
     return records.RecordRegistry(entry=Entry, state=HardState, snapshot=Snapshot)

@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-Tools for your tests.
+Test utilities.
 
-``SimulatedDisk`` is a file system in memory that knows what each crash would leave on disk. Pass it as ``fs=`` to try
-the recovery of your application after all of them.
+``SimulatedDisk`` is an in-memory file system that enumerates the states a crash could leave on disk. Pass it as ``fs=``
+to test your application's recovery from each of them.
 
-``StorageConformance`` tests what every ``wal.Storage`` must do. Subclass it in a test module::
+``StorageConformance`` is a test suite for implementations of ``wal.Storage``. Subclass it in a test module::
 
     class TestMyStorage(StorageConformance):
         def open(self, path):
@@ -15,7 +15,7 @@ the recovery of your application after all of them.
         def snapshot(self, index):
             return wal.SnapshotData(index, b"state")
 
-pytest does the rest, and so does any runner that calls each method ``test_...`` of a new instance with an empty
+Run it with pytest, or with any runner that calls each ``test_*`` method of a new instance with an empty
 directory as ``tmp_path``. Crashes, full disks, and damaged files are not tested here: they depend on the storage.
 """
 
@@ -36,13 +36,13 @@ __all__ = ["Crash", "SimulatedDisk", "StorageConformance"]
 
 
 class StorageConformance(ABC):
-    """What every storage must do, with the default record types."""
+    """Tests the ``Storage`` contract, using the default record classes."""
 
     takes_over = False
     """
     Whether opening a storage takes it over from the writer that has it open, instead of raising ``WALLockedError``.
 
-    The previous writer must get ``FencedError`` then.
+    The previous writer must then raise ``FencedError``.
     """
 
     @abstractmethod
@@ -50,7 +50,7 @@ class StorageConformance(ABC):
         """
         Open the storage in ``path``, or create it there.
 
-        This is called again for the same path to see what the storage has kept.
+        This is called again for the same path to check what the storage has persisted.
 
         Returns:
             The storage, ready for saving; its state; and its entries after the newest snapshot.
@@ -58,7 +58,7 @@ class StorageConformance(ABC):
 
     @abstractmethod
     def snapshot(self, index: int) -> Any:
-        """Return something for ``save_snap`` that covers the entries up to ``index``."""
+        """Return an argument for ``save_snap`` that covers the entries up to ``index``."""
 
     @contextmanager
     def opened(self, path: Path) -> Iterator[Storage]:
@@ -86,7 +86,7 @@ class StorageConformance(ABC):
         assert self.kept(tmp_path / "storage") == (CommitState.empty(), [])
 
     def test_saves_are_there_after_reopening(self, tmp_path: Path) -> None:
-        """Entries come back in order, whatever method has saved them."""
+        """Entries are recovered in order, whichever method saved them."""
         with self.opened(tmp_path / "storage") as storage:
             storage.save(CommitState(1), [Entry(1, b"a"), Entry(2, b"b")])
             storage.save_entry([Entry(3, b"c", 1)])
@@ -123,7 +123,7 @@ class StorageConformance(ABC):
         assert self.kept(tmp_path / "storage")[1] == entries
 
     def test_saving_continues_after_reopening(self, tmp_path: Path) -> None:
-        """All writers together write one log."""
+        """Successive writers extend the same log."""
         for index in range(1, 6):
             storage, state, entries = self.open(tmp_path / "storage")
             with closing(storage):
@@ -134,7 +134,7 @@ class StorageConformance(ABC):
         assert self.kept(tmp_path / "storage") == (CommitState(5), [Entry(index) for index in range(1, 6)])
 
     def test_an_empty_save_changes_nothing(self, tmp_path: Path) -> None:
-        """A save without a state and entries is no error."""
+        """A save without a state and entries is not an error."""
         with self.opened(tmp_path / "storage") as storage:
             storage.save(None, None)
             storage.save(None, [])
@@ -204,7 +204,7 @@ class StorageConformance(ABC):
         assert self.kept(tmp_path / "storage") == (CommitState(5), [])
 
     def test_a_snapshot_does_not_bring_back_replaced_entries(self, tmp_path: Path) -> None:
-        """Also not those after its index."""
+        """That includes replaced entries after its index."""
         with self.opened(tmp_path / "storage") as storage:
             storage.save(None, [Entry(index, b"old") for index in range(1, 6)])
             storage.save(CommitState(4), [Entry(3, b"new"), Entry(4, b"new")])
@@ -246,7 +246,7 @@ class StorageConformance(ABC):
         assert self.kept(tmp_path / "storage") == (CommitState(2), [Entry(3, b"right")])
 
     def test_release_keeps_everything_after_the_snapshot(self, tmp_path: Path) -> None:
-        """However often it is called."""
+        """Releasing is idempotent."""
         with self.opened(tmp_path / "storage") as storage:
             for index in range(1, 101):
                 storage.save(CommitState(index), [Entry(index, bytes(1000))])

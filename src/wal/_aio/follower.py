@@ -1,28 +1,28 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Iterating over a log in asyncio, and waiting for what comes."""
+"""Follow a log in asyncio."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
-from typing import NoReturn, Self, TypeVar
+from typing import Self, TypeVar
 
 from .._deprecation import legacy
+from .._disk.ownership import Uncopyable
 from .tasks import Waiting
 
 T = TypeVar("T")
 
 
 @legacy
-class AsyncFollower(AsyncIterator[T]):
+class AsyncFollower(AsyncIterator[T], Uncopyable):
     """
-    An asynchronous iterator over a log that waits for what comes.
+    An asynchronous iterator over a log that waits for new items.
 
-    While nothing is written, it needs no thread. If a step is cancelled, the next one returns the same item. An error
-    ends the iteration.
+    It occupies no thread while the log is idle. It is cancellation-safe: after a cancelled step, the next one returns
+    the same item. An error ends the iteration.
 
-    Use it as an asynchronous context manager, or call ``close``. One task iterates; any task may close it, which ends
-    the iteration.
+    Use it as an asynchronous context manager, or call ``close``. One task iterates; any task may close it.
     """
 
     def __init__(
@@ -69,15 +69,12 @@ class AsyncFollower(AsyncIterator[T]):
         return batch
 
     async def close(self) -> None:
-        """End the iteration, also in another task, and free everything. A second call does nothing."""
+        """End the iteration, even in another task, and release its resources. This is idempotent."""
         if not self._is_closed:
             self._is_closed = True
             self._changes.notify()
             if self._release is not None:
                 self._release()
-
-    def __reduce__(self) -> NoReturn:
-        raise TypeError("a follower cannot be pickled or copied; pass the path of its log")
 
     async def __aenter__(self) -> Self:
         return self

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Purge a log: find out what a snapshot makes superfluous, and remove it."""
+"""Delete the segments that a snapshot makes obsolete."""
 
 from __future__ import annotations
 
@@ -26,9 +26,9 @@ def purge(
     fs: FileSystem = OPERATING_SYSTEM,
 ) -> list[str]:
     """
-    Remove the segments that are not needed to read from a snapshot on, whether the log belongs to a storage or not.
+    Delete the segments of a ``WAL`` or a file storage that replay from a snapshot does not need.
 
-    When this returns, the removal is durable. Segments that a writer still needs are left; see ``WAL.release``.
+    The deletion is durable on return. Segments that a writer has locked are kept; see ``WAL.release``.
 
     Returns:
         The names of the removed segments.

@@ -22,7 +22,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from io import BytesIO
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 from .._deprecation import legacy
 from .._disk.files import (
@@ -75,7 +75,7 @@ def marker_of(registry: RecordRegistry[Any], snapshot: Snapshot | SnapshotData, 
             )
         if marker is not None:
             raise RecordTypeError("marker= accompanies a SnapshotData, but the snapshot is itself a marker")
-        return snapshot
+        return cast(Snapshot, snapshot)
     for name in "data", "metadata":
         if not isinstance(value := getattr(snapshot, name), bytes | bytearray | memoryview):
             raise RecordTypeError(f"SnapshotData.{name} must be bytes, not {type(value).__name__}")

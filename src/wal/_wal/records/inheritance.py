@@ -29,7 +29,8 @@ class _UnlessField:
 
     def _is_field(self, owner: type) -> bool:
         # While pydantic builds a model, it also asks the base classes, and warns about each name that they have.
-        models: list[type] = [cls for cls in type.__subclasses__(owner) if _is_unfinished_model(cls)]
+        subclasses: list[type] = type.__subclasses__(owner)
+        models = filter(_is_unfinished_model, subclasses)
         return any(cls is not self._base and self._name in _annotations(cls) for cls in (*owner.__mro__, *models))
 
 
