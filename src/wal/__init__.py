@@ -173,8 +173,10 @@ if TYPE_CHECKING:
     from ._engine.inspection import LogReport, RawRecord, SegmentReport, inspect, salvage, verify
     from ._log.consumer import Consumer, consumer, remove_consumer
     from ._log.local.retention import Keep
-    from ._log.log import Log, LogReader, Pending, open
-    from ._log.state_machine import StateMachine
+    from ._log.log import Log, Pending
+    from ._log.opening import open
+    from ._log.reader import LogReader
+    from ._log.state_machine.machine import StateMachine
     from ._queue.jobs import FailedJob
     from ._queue.queue import Queue
     from ._storage.file_storage import FileStorage
@@ -198,8 +200,10 @@ else:
         "_engine.inspection": ["LogReport", "RawRecord", "SegmentReport", "inspect", "salvage", "verify"],
         "_log.consumer": ["Consumer", "consumer", "remove_consumer"],
         "_log.local.retention": ["Keep"],
-        "_log.log": ["Log", "LogReader", "Pending", "open"],
-        "_log.state_machine": ["StateMachine"],
+        "_log.log": ["Log", "Pending"],
+        "_log.opening": ["open"],
+        "_log.reader": ["LogReader"],
+        "_log.state_machine.machine": ["StateMachine"],
         "_queue.jobs": ["FailedJob"],
         "_queue.queue": ["Queue"],
         "_storage.file_storage": ["FileStorage"],

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-The same for asyncio. What takes time is awaited, and the names are those of ``wal``.
+The asyncio API. It has the same names as ``wal``, and blocking calls are awaited.
 
 >>> import asyncio
 >>> async def main():
@@ -10,13 +10,10 @@ The same for asyncio. What takes time is awaited, and the names are those of ``w
 >>> asyncio.run(main())
 [100]
 
-Thousands of tasks can save at once. What they save while the disk is busy becomes the next group, which one thread
-writes and syncs. Cancelling a task stops its waiting, not the save. While a task waits for something new, it needs no
-thread.
+Concurrent saves are group-committed by one thread per log. Cancelling a task ends its wait, not its save. Tasks that
+wait for new data need no thread. An object belongs to the event loop and the process that opened it.
 
-What you open belongs to the event loop in which you open it. Close it there.
-
-``AsyncWAL``, ``read_wal``, and ``follow`` are for the log of databases and Raft nodes, ``wal.WAL``.
+``AsyncWAL``, ``read_wal`` and ``follow`` are the counterparts of the record API, ``wal.WAL``.
 """
 
 from __future__ import annotations
@@ -26,9 +23,10 @@ from typing import TYPE_CHECKING
 
 from ._aio.consumer import Consumer, consumer
 from ._aio.follower import AsyncFollower
-from ._aio.log import Log, LogReader, open
+from ._aio.log import Log, open
+from ._aio.opening import Opening
 from ._aio.queue import Queue
-from ._aio.tasks import Opening
+from ._aio.reader import LogReader
 from ._aio.wal import AsyncOpenedLog, AsyncWAL, follow, read_wal
 from ._deprecation import legacy_name
 

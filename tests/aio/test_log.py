@@ -18,15 +18,6 @@ from support.faults import FaultyFileSystem
 from support.logs import HANG, HeldDisk, in_child
 from support.tasks import in_sync, run, threads
 from wal._aio.log import Log
-from wal._aio.tasks import Worker
-from wal._disk.files import FileSystem
-from wal._log import log as doors
-
-
-async def open_on(path: Path, fs: FileSystem) -> Log[bytes]:
-    """Open a log on another disk."""
-    worker = Worker(path)
-    return Log(worker, await worker.open(lambda: doors.Log[bytes](path, None, fs=fs), doors.Log.close))
 
 
 def values(path: Path) -> list[bytes]:
@@ -39,7 +30,7 @@ def values(path: Path) -> list[bytes]:
 def test_tasks_share_syncs_and_the_event_loop_continues(path: Path) -> None:
     async def main() -> None:
         fs = HeldDisk()
-        async with await open_on(path, fs) as log:
+        async with await wal.aio.open(path, fs=fs) as log:
             first = asyncio.create_task(log.append(b"first"))
             await in_sync(fs)
             others = [asyncio.create_task(log.append(b"%d" % number)) for number in range(1000)]
@@ -103,7 +94,7 @@ def test_a_rejected_value_fails_alone(path: Path) -> None:
 def test_a_cancelled_task_stops_waiting_and_its_value_is_in_the_log(path: Path) -> None:
     async def main() -> None:
         fs = HeldDisk()
-        async with await open_on(path, fs) as log:
+        async with await wal.aio.open(path, fs=fs) as log:
             saves = [asyncio.create_task(log.append(b"%d" % number)) for number in range(20)]
             await in_sync(fs)
             for task in saves[::3]:
@@ -130,7 +121,7 @@ def test_long_values_are_saved_in_several_groups(path: Path) -> None:
 def test_after_a_failed_sync_each_task_gets_the_error(path: Path) -> None:
     async def main() -> None:
         fs = FaultyFileSystem()
-        async with await open_on(path, fs) as log:
+        async with await wal.aio.open(path, fs=fs) as log:
             await log.append(b"saved")
             fs.fail("fdatasync")
             outcomes = await asyncio.gather(*(log.append(b"lost") for _ in range(40)), return_exceptions=True)
@@ -271,9 +262,8 @@ FULL = wal.Keep(consumed=True, bytes=1_000_000, wait_s=None)
 
 async def append_to_full(log: Log[bytes]) -> asyncio.Task[int]:
     """Start an append that waits for room."""
-    log.log._refuses = False
-    await log.extend([bytes(100_000)] * 10)
-    log.log._refuses = True
+    with wal.open(log.path) as unlimited:
+        unlimited.extend([bytes(100_000)] * 10)
     append = asyncio.create_task(log.append(b"more"))
     await asyncio.sleep(0.01)
     return append
@@ -317,7 +307,7 @@ def test_tasks_can_append_more_at_once_than_a_log_has_room_for(path: Path) -> No
 def test_close_completes_appends_ends_followers_and_ends_the_thread(path: Path) -> None:
     async def main() -> None:
         fs = HeldDisk()
-        log = await open_on(path, fs)
+        log = await wal.aio.open(path, fs=fs)
 
         async def follow() -> list[bytes]:
             return [value async for _, value in log.follow()]

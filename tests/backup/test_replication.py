@@ -419,7 +419,7 @@ def test_old_files_are_removed_from_the_copy(tmp_path: Path, clock: Clock) -> No
 
 def test_each_state_that_is_restored_can_be_opened(memory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Also one from before the time that is kept. It has no snapshot any more, and lacks its first events."""
-    monkeypatch.setattr("wal._log.state_machine.Log", partial(Log, segment_bytes=SMALL))
+    monkeypatch.setattr("wal._log.state_machine.machine.Log", partial(Log, segment_bytes=SMALL))
     store, path, restored = MemoryStore(), memory / "count", []
 
     def count(state: int, event: bytes) -> int:

@@ -72,7 +72,7 @@ class Killed(BaseException):
     """A writer ends here."""
 
 
-@pytest.mark.parametrize("remove", [None, Log.trim, Log._remove])  # the last one does not look for the end first
+@pytest.mark.parametrize("remove", [None, Log.trim, Log._trim_consumed])  # the last does not look for the end first
 def test_others_continue_after_a_kill_at_any_moment(remove: Any, count: Callable[..., None]) -> None:
     """Also if the writer dies while it starts a new segment. What it has acknowledged is there, or trimmed."""
     for kill in numbers():
@@ -99,7 +99,7 @@ def test_others_continue_after_a_kill_at_any_moment(remove: Any, count: Callable
             survivor.close()
             break
         disk.before_change = lambda _: None
-        victim._forget_parent()  # closes everything without a trace
+        victim._backend.abandon()  # closes everything without a trace
         if remove:
             remove(survivor, len(acknowledged) + 1)
         first = survivor.first_index

@@ -12,7 +12,7 @@ import sys
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
@@ -86,20 +86,23 @@ def test_an_index_that_is_not_there_is_an_error_that_says_why(path: Path) -> Non
         for wrong in "1", 1.0, None:
             with pytest.raises(TypeError):
                 log[wrong]  # type: ignore[index]
-        with pytest.raises(ValueError, match="an index from 1 on, not 0"):
+        with pytest.raises(ValueError, match="an index of at least 1, not 0"):
             wal.consumer(path, "shipper", start=0)
 
 
 def test_a_value_that_is_appended_just_now_is_not_reported_as_lost(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with wal.open(path) as log:
-        read = log.read
+        last_index = wal.LogReader.last_index.fget
 
-        def read_and_append(*arguments: int) -> Iterator[tuple[int, bytes]]:
-            yield from read(*arguments)
+        def then_append(self):
             monkeypatch.undo()
+            index = last_index(self)
             log.append(b"new")
+            return index
 
-        monkeypatch.setattr(log, "read", read_and_append)
+        monkeypatch.setattr(wal.LogReader, "last_index", property(then_append))
+        with pytest.raises(wal.UnavailableError, match="there is no value 1 yet"):
+            log[1]
         assert log[1] == b"new"
 
 
@@ -132,9 +135,9 @@ def test_mistakes_are_explained(path: Path) -> None:
             log.extend(b"4")  # type: ignore[arg-type]
     with pytest.raises(TypeError, match=r"Name other arguments: wal\.open\(path, codec=\.\.\.\)"):
         wal.open(path, wal.JSON(dict))  # type: ignore[call-overload]
-    with pytest.raises(TypeError, match=r"a log needs a directory, .* not None"):
+    with pytest.raises(TypeError, match=r"path must be a directory, .* not None"):
         wal.open(None)  # type: ignore[call-overload]
-    with pytest.raises(ValueError, match='start must be "oldest", "newest", or an index from 1 on, not \'latest\''):
+    with pytest.raises(ValueError, match='start must be "oldest", "newest", or an index of at least 1, not \'latest\''):
         wal.consumer(path, "shipper", start="latest")  # type: ignore[call-overload]
     assert not [*(path / "consumers").iterdir()]
 
@@ -176,7 +179,7 @@ def test_an_unsynced_log_can_be_opened_after_a_power_cut(path: Path, monkeypatch
         size = left - (end.end - start.end - size) if 1000 < left < 3000 else 1000
         log.append(bytes(size))
         start, end = end, published(path) or tail.NOTHING
-    log._forget_parent()  # as if the process was killed
+    log._backend.abandon()  # as if the process was killed
     (segment,) = path.glob("*.wal")
     os.truncate(segment, start.end)  # the last save is lost
     monkeypatch.setattr(processes, "boot_id", lambda: 7)
@@ -194,7 +197,7 @@ def test_a_missing_last_segment_is_damage(path: Path) -> None:
         if is_closed:
             log.close()
         else:
-            log._forget_parent()  # as if the process was killed
+            log._backend.abandon()  # as if the process was killed
         max(directory.glob("*.wal")).unlink()
         with pytest.raises(wal.CorruptionError, match="missing"):
             list(wal.open(directory, "r").follow(11, timeout_s=0))
@@ -617,12 +620,12 @@ def test_a_dead_parent_does_not_keep_its_lock(path: Path, is_opening: bool) -> N
     if parent == 0:
         log = small(path)
         log.append(b"parent")
-        assert log._writer
+        assert log._backend._writer
         if is_opening:
             threading.Thread(target=small, args=[path], kwargs={"fs": Slow()}).start()
             locked.wait()
         else:
-            OperatingSystem().relock_directory(log._writer._directory.fd)
+            OperatingSystem().relock_directory(log._backend._writer._directory.fd)
         if fork() == 0:
             os.write(write, b"%d" % os.getpid())
         time.sleep(60)
@@ -800,7 +803,7 @@ def test_keep_bounds_the_log(path: Path) -> None:
 def test_old_segments_are_removed_quickly(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Others cannot append meanwhile. So an append removes only some, and does not look at all that are kept."""
     disk = FaultyFileSystem()
-    monkeypatch.setattr("wal._log.log.MOST_REMOVED", 10)
+    monkeypatch.setattr("wal._log.local.backend.MAX_REMOVED", 10)
     with small(path, fs=disk) as log:
         for _ in range(100):
             log.append(bytes(5000))

@@ -16,7 +16,7 @@ import pytest
 
 import wal
 from support.unreliable import UnreliableStore
-from wal._log.remote import log as remote_log
+from wal._log.remote import backend as remote_log
 from wal._log.remote import registry
 from wal._remote import log as stored_log
 from wal._remote import requests
@@ -94,6 +94,7 @@ def test_a_log_stays_below_its_limit(always: None) -> None:
 def test_old_values_are_removed(monkeypatch: pytest.MonkeyPatch, always: None) -> None:
     now = time.time()
     monkeypatch.setattr(time, "time", lambda: now)
+    monkeypatch.setattr(time, "monotonic", lambda: now)
     store = MemoryStore()
     for hour in range(10):
         now += 3600
@@ -102,6 +103,27 @@ def test_old_values_are_removed(monkeypatch: pytest.MonkeyPatch, always: None) -
             log.append(b"%d" % hour)
     with wal.open(store, "r") as reader:
         assert [value for _, value in reader] == [b"6", b"6", b"7", b"7", b"8", b"8", b"9", b"9"]
+
+
+@pytest.mark.parametrize("reopens", [False, True])
+def test_a_forward_clock_jump_expires_nothing(monkeypatch, always, reopens):
+    wall, steady = time.time(), time.monotonic()
+    monkeypatch.setattr(time, "time", lambda: wall)
+    monkeypatch.setattr(time, "monotonic", lambda: steady)
+    store, keep = MemoryStore(), wal.Keep(seconds=3600)
+    log = wal.open(store, keep=keep)
+    fill(log, 5)
+    read(store, "rewrites-the-registry", 1)
+    wall += 86_400
+    if reopens:
+        log.close()
+        log = wal.open(store, keep=keep)
+    with log:
+        fill(log, 2)
+        assert log.first_index == 1
+        wall, steady = wall + 3700, steady + 3700
+        fill(log, 2)
+        assert log.first_index == 8
 
 
 def test_a_full_log_refuses_values_until_consumers_have_read_more() -> None:
@@ -233,7 +255,7 @@ def test_a_removal_takes_few_requests(monkeypatch: pytest.MonkeyPatch) -> None:
         series = type(store.series("log"))
         for method in "create", "read", "numbers", "objects", "delete":
             monkeypatch.setattr(series, method, counted(getattr(series, method), asked))
-        log._remove(None)
+        log._backend.before_submit(log._commits, 0)
         assert log.first_index == 501
         assert asked == {"numbers": 6, "read": 19, "create": 2, "delete": 1}
 

@@ -22,7 +22,7 @@ from storage.test_remote_storage import FailingStore
 from support.logs import HANG, refused_in_child
 from support.servers import S3
 from support.unreliable import UnreliableStore
-from wal._log.remote import log as remote_log_door
+from wal._log.remote import source
 from wal._remote import log as remote_log
 from wal._remote import requests, values
 from wal._remote.log import LogObjects
@@ -67,7 +67,7 @@ def test_a_log_works_as_in_a_directory(open_store: Callable[[], Store]) -> None:
 
 def test_a_forgotten_close_is_a_warning() -> None:
     log = wal.open(MemoryStore("forgotten"))
-    with pytest.warns(ResourceWarning, match="the log forgotten was not closed"):
+    with pytest.warns(ResourceWarning, match="the log 'forgotten' was not closed"):
         del log
         gc.collect()
 
@@ -105,14 +105,14 @@ def test_the_previous_owner_learns_who_has_taken_over() -> None:
         with wal.open(store) as first, wal.open(store) as second:
             second.append(b"one")
             with pytest.raises(wal.FencedError, match=who):
-                first._values.log.check_owner() if checks_claims else first.append(b"late")  # type: ignore[attr-defined]
+                first._source.values.log.check_owner() if checks_claims else first.append(b"late")  # type: ignore[attr-defined]
             with pytest.raises(wal.FencedError, match=who):
-                first._values.look()  # type: ignore[attr-defined]
+                first._source.values.look()  # type: ignore[attr-defined]
 
 
 def test_a_busy_log_that_is_trimmed_is_taken_over(monkeypatch: pytest.MonkeyPatch) -> None:
     """The fence then gets the number of an object that was deleted, so the previous owner does not run into it."""
-    monkeypatch.setattr(values, "RECENT_BYTES", 0)  # it must read the value from the store
+    monkeypatch.setattr(values.writer, "RECENT_BYTES", 0)  # it must read the value from the store
     store = FailingStore()
     with wal.open(store) as first:
         first.append(b"one")
@@ -149,7 +149,7 @@ def test_the_owner_follows_its_own_values_without_asking_the_store(monkeypatch: 
 
 
 def test_an_owner_that_follows_its_log_notices_that_it_was_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(remote_log_door, "IDLE_CHECK_S", 0.01)
+    monkeypatch.setattr(source, "IDLE_CHECK_S", 0.01)
     store = MemoryStore()
     with wal.open(store) as first, ThreadPoolExecutor(1) as pool:
         following = pool.submit(next, first.follow(1))
@@ -452,7 +452,7 @@ def test_an_interrupted_trim_is_completed() -> None:
                 log.append(b"old")
                 log.append(b"old")
         with wal.open(copy) as log:
-            log._values.trim(log._values.extent())  # type: ignore[attr-defined]
+            log._source.values.trim(log._source.values.extent())  # type: ignore[attr-defined]
             copy.series("log").delete([lost])
         with wal.open(copy) as log:
             assert log.trim(7) == 7

@@ -23,8 +23,8 @@ import pytest
 
 import wal
 from support.logs import Interrupt, fork, in_child, logged
-from wal._log import state_machine
 from wal._log.log import Log
+from wal._log.state_machine import machine as state_machine
 
 
 @dataclass

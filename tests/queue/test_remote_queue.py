@@ -26,7 +26,7 @@ from support.logs import HANG, refused_in_child
 from support.servers import Postgres
 from support.tasks import run
 from support.unreliable import UnreliableStore
-from wal._log.remote import log as remote_log_module
+from wal._log.remote import source as remote_log_module
 from wal._remote import log as remote_log
 from wal._remote import requests, values
 from wal.stores import MemoryStore, Store
@@ -258,7 +258,7 @@ def test_a_replaced_owner_that_waits_for_jobs_notices_it(monkeypatch: pytest.Mon
 
 
 def test_a_queue_longer_than_memory_is_read_from_the_store(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(values, "RECENT_BYTES", 100_000)
+    monkeypatch.setattr(values.writer, "RECENT_BYTES", 100_000)
     store = MemoryStore()
     with wal.Queue(store) as queue:
         for number in range(100):

@@ -19,14 +19,16 @@ from .._codec.codec import Codec
 from .._disk.ownership import Uncopyable
 from .._engine.calls import find_interrupt
 from .._errors import WALClosedError, WALError, WALLockedError
-from .._log.log import Pending
 from .._queue import queue as doors
 from .._queue.attempts import Job
 from .._queue.dispatcher import report_attempt, report_no_files, report_standby
 from .._queue.jobs import FailedJob
 from .._remote.store import Store
 from .._times import Duration, timeout
-from .tasks import Changes, GroupSaves, Worker, refuse_in_loop, wait_for
+from .batcher import Batcher
+from .groups import Append, append_group
+from .waiting import changes_of
+from .worker import Worker, refuse_in_loop
 
 V = TypeVar("V")
 
@@ -74,7 +76,7 @@ class Queue(Uncopyable, Generic[V]):
         self._new_queue: Callable[[], Any] = partial(
             doors.Queue, path, codec, attempts=attempts, retry_delay_s=retry_delay_s
         )
-        self._opened: tuple[doors.Queue[V], Worker, GroupSaves[list[bytes] | Job]] | None = None
+        self._opened: tuple[doors.Queue[V], Worker, Batcher[Append]] | None = None
         self._taker: _Taker | None = None
         self._users: Counter[asyncio.Task[Any] | None] = Counter()  # in how many calls of ``take`` and ``run`` they are
         self._runs: dict[asyncio.Event, list[asyncio.Task[None]]] = {}  # the workers of each ``run``, and its end
@@ -89,10 +91,10 @@ class Queue(Uncopyable, Generic[V]):
         if self._opened is None:
             worker = Worker(self._path)
             queue = await worker.open(self._new_queue, doors.Queue.close)
-            self._opened = queue, worker, GroupSaves(worker, partial(_save_group, queue))
+            self._opened = queue, worker, Batcher(worker, partial(append_group, queue._log))
         return self
 
-    def _get(self) -> tuple[doors.Queue[V], Worker, GroupSaves[list[bytes] | Job]]:
+    def _get(self) -> tuple[doors.Queue[V], Worker, Batcher[Append]]:
         if self._opened is None:
             raise RuntimeError(f"{self._path} is not open yet: use `async with wal.aio.Queue(...) as queue`")
         return self._opened
@@ -148,7 +150,7 @@ class Queue(Uncopyable, Generic[V]):
             except BaseException as error:
                 await taker.give_back(job, None if self._is_interrupt(error, cancelled) else error)
                 raise
-            await saves.save(_same, job)
+            await saves.save(partial(_finishing, queue), job)
 
     @contextmanager
     def _use(self) -> Iterator[None]:
@@ -244,7 +246,7 @@ class Queue(Uncopyable, Generic[V]):
                     delay_s = await taker.give_back(job, error)
                     report_attempt(queue.path, job.number, attempt, delay_s, error)
                 else:
-                    await saves.save(_same, job)
+                    await saves.save(partial(_finishing, queue), job)
 
     def _is_interrupt(self, error: BaseException, cancelled: int) -> bool:
         """Return whether an attempt was interrupted, and has not failed."""
@@ -337,7 +339,7 @@ class _Taker:
         self._waiting = 0
         self._must_come = 0  # how many tasks hold another job, and wait without a time limit
         self._watching: asyncio.Task[None] | None = None
-        self._changes = Changes(queue.path, queue._log._new_watch(), queue._log._look)
+        self._changes = changes_of(queue._log._source)
         self._retry: asyncio.TimerHandle | None = None
 
     async def next(self, timeout_s: float | None, has_job: bool = False) -> Job:
@@ -468,16 +470,6 @@ def _times_cancelled() -> int:
     return task.cancelling() if task else 0
 
 
-def _same(job: Job) -> Job:
-    return job
-
-
-def _save_group(queue: doors.Queue[Any], group: list[list[bytes] | Job]) -> list[Exception | range]:
-    """Save the jobs that tasks have put, and that others are done, all together. Return the indexes of the records."""
-    saves: list[Pending] = []
-    for item in group:
-        if isinstance(item, Job):
-            saves.append(queue._open_taker().finish(item))
-        else:
-            saves.append(queue._log._submit(item))
-    return [error or save.wait() for save, error in zip(saves, wait_for(saves), strict=True)]
+def _finishing(queue: doors.Queue[Any], job: Job) -> Append:
+    """Return what records, in the worker thread, that a job is done."""
+    return lambda: queue._open_taker().finish(job)

@@ -26,7 +26,7 @@ from .._engine.repair import COPY_BYTES
 from .._engine.saves import SaveReader, retry_if_purged
 from .._engine.tail import published
 from .._errors import WALExistsError
-from .._log.consumer import position_files
+from .._log.local.position import position_files
 from .._log.local.shared_writer import is_shared
 from .._segment.encoder import SegmentWriter
 

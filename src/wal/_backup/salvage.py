@@ -15,7 +15,7 @@ from pathlib import Path
 from .._disk.files import OPERATING_SYSTEM
 from .._engine.inspection import RawRecord, salvage
 from .._engine.tail import TAIL, read_tail, retention_lock
-from .._log.consumer import committed_positions
+from .._log.local.position import committed_positions
 from .._log.local.retention import trim
 from .._log.local.shared_writer import SharedWriter, read_metadata
 from .._log.log import SEGMENT_BYTES

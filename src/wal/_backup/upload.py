@@ -16,7 +16,7 @@ from .._disk.files import OPERATING_SYSTEM
 from .._engine.directory import segments_after
 from .._engine.saves import SaveReader, retry_if_purged
 from .._errors import EntryTooLargeError, WALExistsError
-from .._log.consumer import committed_positions
+from .._log.local.position import committed_positions
 from .._log.local.shared_writer import read_metadata, value_before
 from .._log.remote.registry import Registry
 from .._remote.log import LogObject

@@ -23,8 +23,8 @@ from .._disk.files import OPERATING_SYSTEM, READ, File
 from .._engine.directory import exists, list_segments, locking_pid
 from .._engine.tail import CONSUMERS, FAILED, FULL, LIVE, OWNED, Tail, published
 from .._errors import CompactedError, CorruptionError, WALError, WALNotFoundError
-from .._log.consumer import committed_positions, position_files
 from .._log.local.cursor import Cursor, Places, first_index, last_index, read_last_index
+from .._log.local.position import committed_positions, position_files
 from .._log.local.shared_writer import read_metadata
 from .._queue.attempts import AttemptsFile
 from .._queue.jobs import JobCounts

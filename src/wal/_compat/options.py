@@ -43,7 +43,7 @@ def save_snap(method: Callable[..., None], storage: Any, snapshot: Any, marker: 
 
 
 def wrap_log(init: Callable[..., None], self: Any, log: Any, *, max_pending_bytes: int = 0) -> None:
-    from .._aio.tasks import Worker
+    from .._aio.worker import Worker
 
     warn("AsyncWAL(log)", "use AsyncWAL.create() or AsyncWAL.open()")
     try:

@@ -27,7 +27,7 @@ from typing import Any, Generic, TypeVar
 
 from .._codec.codec import Codec
 from .._errors import CompactedError
-from .._log.log import LogReader
+from .._log.reader import LogReader
 
 T = TypeVar("T")
 V = TypeVar("V")

@@ -23,7 +23,6 @@ from .._disk.ownership import Uncopyable
 from .._engine.calls import Calls, is_in_signal_handler
 from .._errors import EntryTooLargeError, LogFullError, WALClosedError, WALFailedError, WALLockedError
 from .._log.log import Log
-from .._log.remote.log import RemoteLog
 from .._options import integer
 from .._remote.store import Store
 from .._remote.urls import locate
@@ -136,7 +135,7 @@ class Queue(Uncopyable, Generic[V]):
             self._log = Log(place, None, segment_bytes=self._segment_bytes, metadata=QUEUE, fs=self._fs)
             self._open_attempts = partial(AttemptsFile, place / "attempts", self._fs)
         else:
-            self._log = RemoteLog(place, None, metadata=QUEUE)
+            self._log = Log(place, None, metadata=QUEUE)
             self._open_attempts = partial(AttemptRecords, self._log)
         self.path = self._log.path
         self._codec = codec

@@ -36,7 +36,7 @@ from ..._errors import CorruptionError
 from ..._remote.log import LogObject
 from ..._remote.requests import RepeatedRequests
 from ..._remote.store import Store
-from ..consumer import PACKED_BYTES, Commit, check_name, pack, unpack
+from ..checkpoint import CHECKPOINT_BYTES, Checkpoint, check_name
 
 KEPT = 100
 """
@@ -55,6 +55,8 @@ class Registered(NamedTuple):
     start: int = 1
     names: Sequence[str] = ()
     head: bytes = b""
+    clock: str = ""
+    """The state of the writer's ``ExpiryClock``, so that its successor knows of clock jumps too."""
 
 
 class Registry:
@@ -71,12 +73,16 @@ class Registry:
         if not number:
             return Registered()
         found = LogObject.decode(self._path / "registry", number, data)
-        return Registered(number, found.data["start"], found.data["consumers"], found.start)
+        return Registered(
+            number, found.data["start"], found.data["consumers"], found.start, found.data.get("clock", "")
+        )
 
     def replace(self, old: Registered, **changes: object) -> bool:
         """Create the next list with some changes. Return ``False`` if somebody else was faster: read it again."""
         new = old._replace(number=old.number + 1, **changes)  # type: ignore[arg-type]
         data = {"start": new.start, "consumers": new.names}
+        if new.clock:
+            data["clock"] = new.clock
         encoded = LogObject(new.number, secrets.token_hex(8), data=data).encode()
         return create_next(self._lists, new.number, encoded, old.head)[0]
 
@@ -85,7 +91,7 @@ class Registry:
         check_name(name)
         return RepeatedRequests(self._store.series(f"consumers/{name}"), self._store.timeout_s)
 
-    def newest_position(self, name: str) -> tuple[int, Commit | None]:
+    def newest_position(self, name: str) -> tuple[int, Checkpoint | None]:
         """
         Return the number of the newest position of a consumer, or 0, and what it says: nothing if that was removed.
 
@@ -95,10 +101,10 @@ class Registry:
         number, data = _read_newest(self.positions(name))
         if not number or data == REMOVED:
             return number, None
-        commit = unpack(data[:PACKED_BYTES])
+        commit = Checkpoint.decode(data[:CHECKPOINT_BYTES])
         if commit is None:
             path = self._path / "consumers" / name / str(number)
-            raise CorruptionError(path, 0, "this position is damaged. Remove the consumer, and start it again")
+            raise CorruptionError(path, 0, "this position is damaged. Call remove_consumer(), and restart the consumer")
         return number, commit
 
     def committed(self, registered: Registered) -> dict[str, int]:
@@ -108,7 +114,7 @@ class Registry:
             try:
                 _, commit = self.newest_position(name)
             except CorruptionError:
-                commit = Commit(0, 0, 0)
+                commit = Checkpoint(0, 0, 0)
             if commit:
                 found[name] = commit.position
         return found
@@ -117,7 +123,9 @@ class Registry:
         """Add consumers to a log that nobody can open yet. Others may wait for it already."""
         for name, position in positions.items():
             number = self.newest_position(name)[0] + 1
-            self.positions(name).create(number, pack(Commit(number, position, 0)) + secrets.token_hex(8).encode())
+            self.positions(name).create(
+                number, Checkpoint(number, position, 0).encode() + secrets.token_hex(8).encode()
+            )
         while not self.replace(found := self.read(), start=start, names=sorted({*found.names, *positions})):
             pass  # another consumer has come, or an earlier copy was still doing the same
 

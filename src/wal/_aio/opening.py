@@ -1,0 +1,55 @@
+# SPDX-License-Identifier: Apache-2.0
+"""An awaitable that is also an asynchronous context manager."""
+
+from __future__ import annotations
+
+from collections.abc import Coroutine, Generator
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+
+
+class _Closable(Protocol):
+    async def close(self) -> None: ...
+
+
+_ClosableT = TypeVar("_ClosableT", bound=_Closable)
+
+
+class Opening(Coroutine[Any, Any, _ClosableT]):
+    """
+    The result of an opening call. Await it, or use it in ``async with`` to close it on exit::
+
+        log = await wal.aio.open("events")
+
+        async with wal.aio.open("events") as log:
+            ...
+    """
+
+    def __init__(self, coroutine: Coroutine[Any, Any, _ClosableT]) -> None:
+        self._coroutine = coroutine
+
+    def __await__(self) -> Generator[Any, Any, _ClosableT]:
+        return self._coroutine.__await__()
+
+    if not TYPE_CHECKING:  # type checkers find this mistake themselves
+
+        def __getattr__(self, name: str) -> Any:
+            raise AttributeError(f"there is no {name!r} before this is open. Write `log = await wal.aio.open(...)`")
+
+    def send(self, value: Any) -> Any:
+        """Resume the coroutine."""
+        return self._coroutine.send(value)
+
+    def throw(self, *error: Any) -> Any:
+        """Raise an exception in the coroutine."""
+        return self._coroutine.throw(*error)
+
+    def close(self) -> None:
+        """Discard the coroutine without opening anything."""
+        self._coroutine.close()
+
+    async def __aenter__(self) -> _ClosableT:
+        self._opened = await self._coroutine
+        return self._opened
+
+    async def __aexit__(self, *_: object) -> None:
+        await self._opened.close()

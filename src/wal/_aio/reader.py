@@ -1,0 +1,139 @@
+# SPDX-License-Identifier: Apache-2.0
+"""``wal.aio.LogReader``: reading values in the event loop's default executor."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Coroutine, Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
+
+from .._disk.ownership import Uncopyable
+from .._errors import WALClosedError
+from .._log import reader as blocking
+from .._log.local.cursor import ValueCursor
+from .._times import Duration, timeout
+from .follower import AsyncFollower
+from .waiting import Waiting, changes_of
+from .worker import Worker, refuse_in_loop
+
+V = TypeVar("V")
+
+
+class LogReader(Uncopyable, Generic[V]):
+    """
+    A log opened with ``await wal.aio.open(path, "r")``. Use ``async for`` and ``await log[i]``.
+
+    For a reader of a store, ``first_index``, ``last_index`` and ``len`` make requests, so they raise ``RuntimeError``
+    in the event loop. Use ``asyncio.to_thread``.
+
+    Attributes:
+        log: The underlying ``wal.LogReader``, for use in threads.
+    """
+
+    def __init__(self, log: blocking.LogReader[V], worker: Worker | None = None) -> None:
+        self.log = log
+        self._worker = worker
+        self._changes: Waiting | None = None
+        self._is_closed = False
+
+    @property
+    def path(self) -> Path:
+        """The directory of the log, or its location in a store."""
+        return self.log.path
+
+    @property
+    def first_index(self) -> int:
+        """The index of the oldest value, or of the next one if the log is empty."""
+        self._check_nonblocking("log.first_index")
+        return self.log.first_index
+
+    @property
+    def last_index(self) -> int:
+        """The index of the newest value, or 0 if none was ever appended."""
+        self._check_nonblocking("log.last_index")
+        return self.log.last_index
+
+    def __len__(self) -> int:
+        """The number of indexes from ``first_index`` to ``last_index``."""
+        self._check_nonblocking("len(log)")
+        return len(self.log)
+
+    def _check_nonblocking(self, call: str) -> None:
+        if self.log._source.is_polled:
+            refuse_in_loop(call)
+
+    def __bool__(self) -> bool:
+        return True  # as for wal.LogReader
+
+    def __getitem__(self, index: int) -> Coroutine[Any, Any, V]:
+        return asyncio.to_thread(self.log.__getitem__, index)
+
+    __reversed__ = None  # as for wal.LogReader
+
+    async def read(self, start: int | None = None, stop: int | None = None) -> AsyncIterator[tuple[int, V]]:
+        """Yield ``(index, value)`` pairs in order. See ``wal.LogReader.read``."""
+        batches = _Batches(self.log, start)
+        stop = await asyncio.to_thread(self.log._end_before, stop)
+        while batch := await asyncio.to_thread(batches.next, stop):
+            for value in batch:
+                yield value
+
+    def __aiter__(self) -> AsyncIterator[tuple[int, V]]:
+        return self.read()
+
+    if not TYPE_CHECKING:  # so that type checkers report this mistake too
+
+        def __iter__(self) -> Any:  # without this, Python would call __getitem__ forever
+            raise TypeError("use async for: `async for index, value in log`")
+
+    def follow(self, start: int | None = None, *, timeout_s: Duration | None = None) -> AsyncFollower[tuple[int, V]]:
+        """
+        Yield pairs as ``read`` does, then wait for new ones until the log is closed.
+
+        Args:
+            start: The first index. Defaults to ``first_index``.
+            timeout_s: Stop after this long without a new value. By default, wait forever.
+        """
+        if self._is_closed:
+            raise WALClosedError(f"{self.path} is closed")
+        if self._changes is None:
+            self._changes = changes_of(self.log._source)
+        return AsyncFollower(_Batches(self.log, start).next, self._changes, timeout("timeout_s", timeout_s))
+
+    async def close(self) -> None:
+        """Stop all ``follow`` iterators, and release files and connections. Idempotent."""
+        self._is_closed = True
+        if self._changes is not None:
+            self._changes.close()
+        if self._worker is None:
+            self.log.close()
+        else:
+            await self._worker.close()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+
+class _Batches(Generic[V]):
+    """Reads for one task, in executor threads."""
+
+    def __init__(self, log: blocking.LogReader[V], start: int | None) -> None:
+        self._log = log
+        self._start = start
+        self._cursor: ValueCursor | None = None
+
+    def next(self, stop: int | None = None) -> Iterator[tuple[int, V]] | None:
+        """Return the next values before an index, lazily decoded, or ``None`` if there are none yet."""
+        if self._cursor is None:
+            self._cursor = self._log._cursor(self._start)
+        limit = blocking.BATCH_VALUES
+        found = self._cursor.read(limit if stop is None else min(limit, stop - self._cursor.next_index))
+        if not found:
+            return None
+        if stop is not None and found[-1][0] >= stop:  # after a gap
+            found = [(index, data) for index, data in found if index < stop]
+        return iter(self._log._decode(found))

@@ -1,0 +1,206 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+The thread that makes blocking calls for the tasks of an event loop.
+
+Each open log has one ``Worker``. Cancelling a task ends its wait, but a call that it has started still completes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import atexit
+import os
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future as Job
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
+
+from .._disk.ownership import Uncopyable
+from .._disk.threads import SimpleQueue
+from .._errors import WALClosedError
+
+if TYPE_CHECKING:
+    from .._remote.store import Store
+
+
+_T = TypeVar("_T")
+
+
+class WorkerThread(threading.Thread):
+    """
+    Makes calls, one after the other, until ``stop``.
+
+    A ``ThreadPoolExecutor`` would end with the main thread, even if another thread still has an event loop. This stays
+    until the process exits.
+    """
+
+    _running: ClassVar[set[WorkerThread]] = set()
+
+    def __init__(self) -> None:
+        super().__init__(name="wal", daemon=True)
+        self.is_cancelled = False
+        self._jobs: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
+
+    def submit(self, function: Callable[..., _T], *arguments: Any) -> Job[_T]:
+        """Make a call after all others."""
+        job: Job[_T] = Job()
+        self._jobs.put(partial(_run, job, function, arguments))
+        return job
+
+    def stop(self) -> None:
+        """End the thread after all calls so far."""
+        self._jobs.put(None)
+
+    def run(self) -> None:
+        """Make the calls."""
+        self._running.add(self)
+        while call := self._jobs.get():
+            call()
+            del call  # and the result, while this waits
+        self._running.discard(self)
+
+    @classmethod
+    def stop_all(cls) -> None:
+        """Complete all calls."""
+        for thread in cls._running.copy():
+            thread.stop()
+            thread.join()
+
+
+atexit.register(WorkerThread.stop_all)
+
+
+def _run(job: Job[_T], function: Callable[..., _T], arguments: tuple[Any, ...]) -> None:
+    try:
+        job.set_result(function(*arguments))
+    except BaseException as error:
+        job.set_exception(error)
+        del job  # or the error would refer to itself
+
+
+class Worker(Uncopyable):
+    """
+    A thread that makes calls for tasks, one after the other.
+
+    It starts at once, and stays until ``close``. So no call fails later because the system has no thread left.
+
+    Args:
+        path: What is open, for messages: a path, a URL, or a store.
+    """
+
+    def __init__(self, path: str | os.PathLike[str] | Store) -> None:
+        self._name = path if isinstance(path, (str, os.PathLike)) else getattr(path, "name", "the log")
+        self._loop = asyncio.get_running_loop()
+        self._release: Callable[[], object] | None = None
+        self._closing: Job[None] | None = None
+        self.is_closed = False
+        self._process = os.getpid()
+        self._thread = WorkerThread()
+        self._thread.start()
+
+    async def open(self, call: Callable[[], _T], close: Callable[[_T], object]) -> _T:
+        """Open something that ``close`` closes. If this is cancelled, that happens as soon as it is open."""
+
+        def run() -> _T:
+            opened = call()
+            self._release = partial(close, opened)
+            return opened
+
+        try:
+            return await self.start(run)
+        except Exception:
+            await self.close()
+            raise
+        except asyncio.CancelledError:
+            self._thread.is_cancelled = True  # a log in a store must not be taken over later
+            self.start_closing()
+            raise
+
+    async def call(self, function: Callable[..., _T], *arguments: Any) -> _T:
+        """Make a call in the thread. It is made even if the task is cancelled."""
+        self.check()
+        return await self.start(function, *arguments)
+
+    def start(self, function: Callable[..., _T], *arguments: Any) -> asyncio.Future[_T]:
+        """The same without checks. Nobody needs to wait for the result."""
+        if self._closing is not None:
+            raise WALClosedError(f"{self._name} is closed")
+        return _result_of(self._thread.submit(function, *arguments))
+
+    def check(self) -> None:
+        """Raise if this is closed, or belongs to another event loop."""
+        if self.is_closed:
+            raise WALClosedError(f"{self._name} is closed")
+        if os.getpid() != self._process:  # the thread does not exist here, so the call would never finish
+            raise WALClosedError(f"{self._name} was opened by the parent of this process. Open it in the child")
+        check_loop(self._loop, self._name)
+
+    @property
+    def is_alive(self) -> bool:
+        """Whether this is open, and tasks of its event loop can still run. In a forked child, they cannot."""
+        return not self.is_closed and self._process == os.getpid() and not self._loop.is_closed()
+
+    async def close(self) -> None:
+        """
+        Complete all calls, close what is open, and end the thread. A second call does nothing.
+
+        If this is cancelled, it happens anyway. Another event loop can do it, too.
+        """
+        if os.getpid() == self._process:  # a forked child does not have the thread, and the log belongs to its parent
+            await _result_of(self.start_closing())
+            self._thread.join()
+
+    def start_closing(self) -> Job[None]:
+        """The same without waiting for it."""
+        if self._closing is None:
+            self.is_closed = True
+            self._closing = self._thread.submit(self._close)
+            self._thread.stop()
+        return self._closing
+
+    def _close(self) -> None:
+        if self._release is not None:
+            self._release()
+
+    def __del__(self) -> None:
+        if hasattr(self, "_thread"):
+            self._thread.stop()
+
+
+def check_loop(loop: asyncio.AbstractEventLoop, name: object) -> None:
+    """Raise if the running event loop is another one."""
+    if asyncio.get_running_loop() is not loop:
+        raise RuntimeError(f"{name} was opened in another event loop. Close it and reopen it in this one")
+
+
+def _result_of(job: Job[_T]) -> asyncio.Future[_T]:
+    """Return a future for what a thread does. Unlike that of ``asyncio.wrap_future``, it never cancels the job."""
+    loop = asyncio.get_running_loop()
+    future: asyncio.Future[_T] = loop.create_future()
+
+    def wake(job: Job[_T]) -> None:
+        with suppress(RuntimeError):  # the event loop has ended, and so has the task
+            loop.call_soon_threadsafe(_resolve, future, job)
+
+    job.add_done_callback(wake)
+    return future
+
+
+def _resolve(future: asyncio.Future[_T], job: Job[_T]) -> None:
+    if future.done():
+        return  # it was cancelled
+    if error := job.exception():
+        future.set_exception(error)
+    else:
+        future.set_result(job.result())
+
+
+def refuse_in_loop(call: str) -> None:
+    """Raise if this is an event loop, and not a thread, since this call asks a store or reads a whole log."""
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return
+    raise RuntimeError(f"this call would block the event loop. Write `await asyncio.to_thread(lambda: {call})`")

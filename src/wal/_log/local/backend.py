@@ -1,0 +1,183 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Write access to a log in a directory: a ``SharedWriter``, and retention in whole segments."""
+
+from __future__ import annotations
+
+import logging
+import math
+import time
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+from ..._disk.clock import monotonic
+from ..._disk.files import FileSystem, is_out_of_files
+from ..._disk.forks import call_in_child
+from ..._engine.commit import GroupCommit
+from ..._engine.observer import Observer, Rotation, log_afterwards, notify
+from ..._engine.removal import first_uncopied
+from ..._engine.tail import MOST_POLL_S, retention_lock
+from ..._errors import WALError, WALFailedError
+from ..capacity import FRAMING_BYTES, KEEP_ALL, describe_slowest, removal_errors_logged
+from ..encoding import LENGTH_BYTES
+from .position import committed_positions, slowest_consumer
+from .retention import Keep, first_to_keep, size_on_disk, trim
+from .shared_writer import SharedWriter
+from .source import LocalSource
+
+REMOVAL_S = 1.0
+"""How often an append removes consumed values, in addition to once per rotation."""
+
+MAX_REMOVED = 100
+"""How many segments to remove per lock. Each costs a sync, and no consumer can register meanwhile."""
+
+DESCRIPTOR_WAIT_S = 10.0
+"""How long an append waits if the process is out of file descriptors."""
+
+_logger = logging.getLogger("wal")
+
+
+class LocalBackend:
+    """The ``Backend`` for a directory. Numbered rules are those of ``shared_writer``."""
+
+    is_shared = True
+    max_save_bytes = 2 << 30
+    save_overhead = FRAMING_BYTES
+    retry_s = 0.05
+
+    def __init__(
+        self,
+        fs: FileSystem,
+        path: Path,
+        open_writer: Callable[..., SharedWriter],
+        keep: Keep,
+        observer: Observer | None,
+    ) -> None:
+        self.source = LocalSource(fs, path)
+        self._fs = fs
+        self._path = path
+        self._keep = keep
+        self._observer = observer
+        self._next_removal = 0.0  # so that opening applies retention
+        self._open_writer = open_writer
+        self._writer: SharedWriter | None = log_afterwards(open_writer)
+        call_in_child(self, LocalBackend.abandon)
+
+    @property
+    def is_open(self) -> bool:
+        return self._writer is not None
+
+    def before_submit(self, commits: GroupCommit, size: int) -> None:
+        pass  # removing a segment is quick, so the leader does it in after_commit
+
+    def commit(self, values: Sequence[bytes], size: int) -> tuple[int, int, float, float, bool]:
+        writer, deadline = self._writer, math.inf
+        if not values:
+            return (writer.last_value if writer else self.source.last_index) + 1, 0, 0.0, 0.0, self._keep.consumed
+        while True:
+            try:
+                if writer is None:
+                    writer = self._writer = self._open_writer(timeout_s=math.inf)
+                first, written, write_s, sync_s = writer.commit(values, size - LENGTH_BYTES * len(values))
+                break
+            except OSError as error:
+                # Files are opened only before anything is written, so this is safe to retry.
+                if not is_out_of_files(error) or monotonic() > deadline:
+                    raise
+            deadline = min(deadline, monotonic() + DESCRIPTOR_WAIT_S)
+            time.sleep(self.retry_s)
+        is_due = self._keep.consumed and time.monotonic() > self._next_removal
+        return first, written, write_s, sync_s, is_due or bool(writer.events)
+
+    def after_commit(self) -> None:
+        if self._writer is None:
+            return
+        events, self._writer.events = self._writer.events, []
+        if self._observer:
+            for event in events:
+                notify(self._observer.rotated if isinstance(event, Rotation) else self._observer.repaired, event)
+        has_rotated = any(isinstance(event, Rotation) for event in events)
+        if self._keep != KEEP_ALL and (has_rotated or time.monotonic() > self._next_removal):
+            self._next_removal = time.monotonic() + REMOVAL_S
+            with removal_errors_logged(self._path):
+                self._remove(self._first_retained)
+
+    def error_after(self, failure: BaseException) -> WALError:
+        if isinstance(failure, WALFailedError):
+            return WALFailedError(self._path, failure.reason)
+        reason = f"the log has stopped after a failure ({failure!r}). Close it, and open it again"
+        return WALFailedError(self._path, reason)
+
+    def check(self, commits: GroupCommit) -> None:
+        commits.check_open()
+        if writer := self._writer:
+            writer.check_place()
+
+    def trim(self, commits: GroupCommit, before: int) -> None:
+        def remove_all() -> None:
+            commits.check_open()
+            while self._remove(lambda: before):
+                time.sleep(3 * MOST_POLL_S)  # lets a waiting process take the lock
+
+        commits.call(log_afterwards, remove_all)  # first, or a full disk has no space for a new segment
+        if before > self.source.last_index:
+            commits.between_groups(self._rotate)
+            commits.call(log_afterwards, remove_all)
+
+    def trim_consumed(self, commits: GroupCommit, before: int) -> None:
+        self._remove(lambda: min(before, self._first_unconsumed() or before))
+
+    def reclaim(self, commits: GroupCommit, wanted: int) -> int:
+        commits.between_groups(self._remove_consumed)
+        reserve = self._keep.segment_bytes(1 << 20)  # for a new segment, and the zeros after the last save
+        return int(self._keep.bytes or 0) - commits.queued_bytes - size_on_disk(self._fs, self._path) - reserve
+
+    def mark_full(self, commits: GroupCommit) -> None:
+        if writer := self._writer:
+            commits.between_groups(writer.publish_full)
+
+    def why_full(self) -> str:
+        positions = committed_positions(self._path, fs=self._fs)
+        is_consumed = positions and min(positions.values()) >= self.source.last_index
+        if is_consumed and (uncopied := first_uncopied(self._fs, self._path)):
+            return f"it was not copied to {uncopied[1]} yet"
+        return describe_slowest(positions)
+
+    def _remove_consumed(self) -> None:
+        self._remove(self._first_retained)  # first, as in trim
+        if self._first_unconsumed() > self.source.last_index:
+            self._rotate()
+            self._remove(self._first_retained)
+
+    def _first_unconsumed(self) -> int:
+        return slowest_consumer(self._path, fs=self._fs) or 0
+
+    def _first_retained(self) -> int:
+        return first_to_keep(self._fs, self._path, self._keep, self._first_unconsumed())
+
+    def _remove(self, first_needed: Callable[[], int]) -> bool:
+        """Remove segments before an index that is computed under the lock. Return whether more may be left."""
+        with retention_lock(self._path, fs=self._fs):  # rule 13
+            removed = trim(self._fs, self._path, first_needed(), MAX_REMOVED)
+        if removed and self._observer:
+            notify(self._observer.purged, removed)
+        return len(removed) == MAX_REMOVED
+
+    def _rotate(self) -> None:
+        """Start a new segment, so that all existing values can be removed."""
+        if self._writer is None:
+            self._writer = self._open_writer()
+        self._writer.rotate()
+
+    def abandon(self) -> None:
+        """Rule 12: drop the writer, whose files close themselves. The next commit opens a new one."""
+        self._writer = None
+
+    def close(self) -> None:
+        self.source.close()
+        writer, self._writer = self._writer, None
+        if writer is not None:
+            try:
+                writer.close()
+            except (OSError, WALError) as error:  # the next writer recovers the last segment
+                extra = {"wal_event": "no_footer", "wal_path": str(self._path), "wal_error": repr(error)}
+                _logger.warning("%s: closed, but the footer could not be written: %s", self._path, error, extra=extra)

@@ -1,0 +1,140 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+The position of a consumer in a directory.
+
+The file ``consumers/NAME`` holds two copies of a ``Checkpoint``, in separate sectors. A commit overwrites one and syncs
+it, then overwrites the other, which the next commit syncs. So one copy is always intact and durable. Retention honors
+the lower position, which moves only once the commit is durable.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from pathlib import Path
+
+from ..._disk.files import CREATE, OPERATING_SYSTEM, READ, File, FileSystem, make_directories, sync_directory
+from ..._disk.names import from_file_name, to_file_name
+from ..._engine.owned_file import OwnedFile
+from ..._engine.tail import CONSUMERS, check_place, retention_lock
+from ..._errors import CorruptionError
+from ..checkpoint import CHECKPOINT_BYTES, NAME, Checkpoint, Start
+
+_SECTOR_BYTES = 4096
+
+
+class LocalPosition:
+    """The ``Position`` for a directory. A lock on its file claims the name."""
+
+    def __init__(self, fs: FileSystem, path: Path, name: str, start: Start, resolve: Callable[[Start], int]) -> None:
+        self._fs = fs
+        self._path = path
+        self._resolve = resolve
+        self._file = self._open(name, start)
+        try:
+            copies = _read_copies(self._file)
+            if not copies:
+                reason = (
+                    f"both copies of the position are damaged. Call remove_consumer({str(path)!r}, {name!r}), and"
+                    " restart the consumer with start= set to the index where it should continue"
+                )
+                raise CorruptionError(self._file.path, 0, reason)
+            # After a kill or a failed sync, the newest copy may be in memory only. Retention must not act on it, or the
+            # consumer would miss values after a power cut.
+            self._write(max(copies))
+        except BaseException:
+            self._file.close()
+            raise
+
+    def _open(self, name: str, start: Start) -> OwnedFile:
+        fs, directory = self._fs, self._path / CONSUMERS
+        if not fs.is_directory(directory):
+            self._resolve(start)  # raises before anything is created
+            make_directories(fs, directory)
+        with retention_lock(self._path, fs=fs):  # rule 13 of shared_writer
+            entries = fs.listdir(directory)
+            path = directory / to_file_name(name, entries)
+            if path.name not in entries:
+                self._create(path, self._resolve(start))
+            return OwnedFile(fs, path, f"consumer {name!r} is in use by {{}}. Close it there, or choose another name")
+
+    def _create(self, path: Path, position: int) -> None:
+        fs, temporary = self._fs, path.with_name(f".{path.name}.tmp")
+        with suppress(FileNotFoundError):
+            fs.unlink(temporary)  # left by a crash
+        with File(fs, temporary, CREATE) as file:
+            for number in (0, 1):
+                file.write(Checkpoint(number, position, 0).encode(), number * _SECTOR_BYTES)
+            file.sync()
+        fs.rename(temporary, path)
+        sync_directory(fs, path.parent)
+        sync_directory(fs, self._path)
+
+    def save(self, index: int, checksum: int) -> None:
+        self._write(Checkpoint(self.committed.number + 1, index, checksum))
+
+    def _write(self, checkpoint: Checkpoint) -> None:
+        data, offset = checkpoint.encode(), checkpoint.number % 2 * _SECTOR_BYTES
+        self._file.write(data, offset)
+        self._file.sync()  # if this fails, the next commit rewrites the same copy, and the other one remains valid
+        self.committed: Checkpoint = checkpoint
+        self._file.write(data, _SECTOR_BYTES - offset)
+
+    def seek(self, start: Start) -> None:
+        with retention_lock(self._path, fs=self._fs):
+            self.save(self._resolve(start), 0)
+
+    def refresh(self) -> None:
+        pass  # after a failed save, retention still honors the previous checkpoint
+
+    def check(self) -> None:
+        check_place(self._path, self._file)
+
+    def close(self) -> None:
+        self._file.close()
+
+
+def remove_position(fs: FileSystem, path: Path, name: str) -> None:
+    """Delete a position file, unless it is in use."""
+    directory = path / CONSUMERS
+    if fs.is_directory(directory):
+        with retention_lock(path, fs=fs):
+            if file := position_files(path, fs=fs).get(name):
+                with OwnedFile(fs, file, f"consumer {name!r} is in use by {{}}. Close it there first"):
+                    fs.unlink(file)
+                sync_directory(fs, directory)
+                return
+    raise FileNotFoundError(f"{path} has no consumer {name!r}")
+
+
+def slowest_consumer(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> int | None:
+    """Return the first index that any consumer needs, or ``None`` without consumers. Hold the ``retention_lock``."""
+    # If one copy gets damaged, the consumer resumes at the other. If both are, it may need anything.
+    positions = (min((copy.position for copy in copies), default=0) for _, copies in _read_all(fs, path))
+    return min((position + 1 for position in positions), default=None)
+
+
+def committed_positions(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> dict[str, int]:
+    """Return the position of each consumer."""
+    return {name: max(copies).position if copies else 0 for name, copies in _read_all(fs, path)}
+
+
+def position_files(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> dict[str, Path]:
+    """Return the position file of each consumer, sorted by name."""
+    directory = path / CONSUMERS
+    if not fs.is_directory(directory):
+        return {}
+    files = sorted((from_file_name(entry), directory / entry) for entry in fs.listdir(directory))
+    return {name: file for name, file in files if NAME.fullmatch(name) and not fs.is_directory(file)}
+
+
+def _read_all(fs: FileSystem, path: Path) -> Iterator[tuple[str, list[Checkpoint]]]:
+    for name, file_path in position_files(path, fs=fs).items():
+        with suppress(FileNotFoundError), File(fs, file_path, READ) as file:
+            yield name, _read_copies(file)
+
+
+def _read_copies(file: File) -> list[Checkpoint]:
+    """Return the intact copies."""
+    copies = (Checkpoint.decode(file.read(offset, CHECKPOINT_BYTES)) for offset in (0, _SECTOR_BYTES))
+    return [copy for copy in copies if copy]

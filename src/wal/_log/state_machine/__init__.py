@@ -1,0 +1,1 @@
+"""``StateMachine``: an in-memory object that is rebuilt from a snapshot and a log of events."""

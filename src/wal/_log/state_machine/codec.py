@@ -1,0 +1,58 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The default codec for snapshots of a state."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from math import inf
+from typing import Generic, TypeVar
+
+from ..._codec.classes import import_msgspec
+from ..._codec.comparison import Comparison
+from ..._engine.calls import raise_interrupt
+from ..._errors import (
+    RecordTypeError,
+)
+
+S = TypeVar("S")
+
+
+class StateCodec(Generic[S]):
+    """Stores states of one class as MessagePack, which is faster than JSON, and allows numbers as keys."""
+
+    def __init__(self, initial: S) -> None:
+        msgpack = import_msgspec("wal.StateMachine").msgpack
+        if isinstance(initial, type):
+            raise TypeError(f"the initial state is the class {initial.__name__}. Write {initial.__name__}()")
+        try:
+            self._comparison = Comparison(type(initial))
+        except RecordTypeError as error:
+            raise RecordTypeError(f"{error}, or pass state_codec=") from error
+        self._encode: Callable[[S], bytes] = msgpack.Encoder().encode
+        self.decode: Callable[[bytes], S] = msgpack.Decoder(type(initial)).decode
+        self.same = self._comparison.same
+
+    def encode(self, state: S, /, most_checked: float = inf) -> bytes:
+        """
+        Return the bytes to store.
+
+        Raises:
+            RecordTypeError: They would not come back as the same state. If there are more than ``most_checked`` bytes,
+                this was not checked.
+        """
+        try:
+            data = self._encode(state)
+            if len(data) > most_checked:
+                return data
+            is_same = self.same(state, self.decode(data))
+            shared = self._comparison.shared(state, set())
+        except Exception as error:
+            raise_interrupt(error)
+            raise RecordTypeError(f"the state cannot be stored: {error}") from error
+        if shared is not None:
+            reason = "is in two places, and would come back as two objects. Keep it in one place, and its key in others"
+            raise RecordTypeError(f"the state cannot be stored: {shared!r:.200} {reason}")
+        if not is_same:
+            back = self.decode(data)
+            raise RecordTypeError(f"the state cannot be stored: {state!r:.200} would come back as {back!r:.200}")
+        return data

@@ -1,0 +1,142 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Reading the values in a store sequentially."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from queue import Empty, SimpleQueue
+from typing import Any, Protocol
+
+from ..._errors import (
+    CorruptionError,
+    StoreUnavailableError,
+)
+from ..._log.local.cursor import ValueCursor
+from ..._segment.batch import unpack
+from ..log import LogObject, LogObjects
+from .extent import Extent
+
+LIST_S = 60.0
+"""
+A cursor at the end asks for the next object, and not for a list, which costs ten times as much. But if that object was
+created and trimmed meanwhile, only a list shows that there are others. So it asks for one after this time.
+"""
+
+FEW = 3
+"""It also asks for a list after it has found this many objects one by one."""
+
+
+class _Values(Protocol):
+    """What a cursor needs of ``StoredValues``."""
+
+    objects: LogObjects
+    poll_s: float
+    awaited: int
+
+    def look(self) -> Extent: ...
+    def find(self, index: int) -> LogObject | Extent: ...
+
+
+class StoredCursor(ValueCursor):
+    """
+    A place in a log in a store.
+
+    Attributes:
+        time_ns: When the values that were read last were appended, in nanoseconds since 1970.
+        next_number: The number of the next object to read; 0 if that is not known.
+        note: What the application says about the log up to the object that was read last.
+    """
+
+    def __init__(self, values: _Values, next_index: int) -> None:
+        super().__init__(next_index)
+        self.time_ns = 0
+        self.next_number = 0
+        self.note: Any = None
+        self._values = values
+        self._last_index = 0  # of the last value before the next object
+        self._objects: Iterator[LogObject] | None = None
+        self._left = 0  # how many objects to ask for one by one
+        self._list_at = 0.0
+        self._woken: SimpleQueue[None] = SimpleQueue()  # unlike an Event, a signal handler can use it
+        self.recheck_s = max(LIST_S, values.poll_s)
+
+    def _read_save(self) -> bool:
+        try:
+            found = self._next_object()
+        except CorruptionError:
+            self._objects = None
+            if not self.next_number:
+                raise
+            extent = self._values.look()
+            if extent.start <= self.next_number and extent.first_index <= self._last_index + 1:
+                raise
+            self.next_number = 0  # the object was trimmed, so find the next value again
+            return True
+        if found is not None:
+            self.add(found)
+        return found is not None
+
+    @property
+    def path(self) -> Path:
+        """The name of the object that was read last, for errors."""
+        return self._values.objects.path / str(self.next_number - 1)
+
+    def add(self, found: LogObject) -> None:
+        """Continue with the values of an object."""
+        self.next_number = found.number + 1
+        if not found.fence:
+            extent = Extent.of(found)
+            self._last_index, self.note = extent.last_index, extent.note
+            if found.records and self._last_index >= self.next_index:
+                batch = unpack(found.records)
+                self.time_ns = batch.time_ns
+                self._batches.append((batch.first, batch.values))
+            elif not found.records:  # the last values before it may be lost
+                self.next_index = max(self.next_index, self._last_index + 1)
+
+    def _next_object(self) -> LogObject | None:
+        """Return the next object, or ``None`` if there is none yet."""
+        if not self.next_number:
+            found = self._values.find(self.next_index)
+            if isinstance(found, LogObject):
+                return found
+            self.next_number, self._last_index = found.number + 1, found.last_index
+        if self._objects is None and self._left and time.monotonic() < self._list_at:
+            following = self._values.objects.find(self.next_number)
+            self._left -= 1
+        else:
+            if self._objects is None:
+                self._objects = self._values.objects.objects(self.next_number)
+                self._list_at = time.monotonic() + LIST_S
+            following = next(self._objects, None)
+        if following is None:
+            self._objects = None
+            self._left = FEW
+            self._values.awaited = max(self._values.awaited, self.next_number)
+        else:
+            extent = Extent.of(following)
+            if self._last_index != (extent.last_index if following.fence else extent.index_before):
+                # A late request has created a fence where an object was trimmed.
+                raise self._values.objects.missing(self.next_number - 1)
+        return following
+
+    def wait(self, timeout_s: float) -> bool:
+        """See ``ValueCursor``. This asks for one object only, which is cheaper than a list."""
+        series, end = self._values.objects.requests.series, time.monotonic() + timeout_s
+        while self.next_number and (left := end - time.monotonic()) > 0:
+            with suppress(Empty):
+                self._woken.get(timeout=min(series.poll_s, left))
+                return True
+            with suppress(StoreUnavailableError):
+                if series.read(self.next_number) is not None:
+                    return True
+        return not self.next_number
+
+    def wake(self) -> None:
+        self._woken.put(None)
+
+    def close(self) -> None:
+        self._objects = None

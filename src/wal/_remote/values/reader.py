@@ -1,0 +1,151 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Finding values in a store."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Sequence
+
+from ..._errors import (
+    CompactedError,
+    CorruptionError,
+    WALExistsError,
+)
+from ..._segment.batch import LOG, STATE_MACHINE
+from ..log import LogObject, LogObjects
+from ..store import Store
+from .cursor import LIST_S, StoredCursor
+from .extent import KINDS, Extent
+
+
+class StoredValues:
+    """
+    Finds the values of a log, and changes nothing. Thread-safe.
+
+    Args:
+        store: The store.
+        kinds: What the log may contain. The records of a queue mean nothing to most readers.
+
+    Attributes:
+        poll_s: How often to look for new values.
+        awaited: The number of the next object, as far as a cursor knows.
+    """
+
+    def __init__(self, store: Store, kinds: Sequence[str] = (KINDS[LOG], KINDS[STATE_MACHINE])) -> None:
+        self.objects = LogObjects(store)
+        self.poll_s = self.objects.requests.series.poll_s
+        self.awaited = 1
+        self._store = store
+        self._kinds = kinds
+
+    def look(self) -> Extent:
+        """
+        Ask the store which values there are.
+
+        Raises:
+            WALNotFoundError: There is no log.
+            WALExistsError: There is something else.
+        """
+        return self.extent_of(self.objects.read_last())
+
+    def extent_of(self, last: LogObject) -> Extent:
+        """Return what an object says about the log. Raise ``WALExistsError`` if the log is of another kind."""
+        if last.kind not in self._kinds:
+            reason = f"there is a {last.kind} here, and not a {self._kinds[0]}"
+            raise WALExistsError(self.objects.path.parent, reason)
+        return Extent.of(last)
+
+    def look_ahead(self) -> object:
+        """Return something else than before if there may be new values. This takes one request."""
+        number = self.awaited
+        return number, self.objects.find(number) is not None, time.monotonic() // LIST_S
+
+    def extent(self) -> Extent:
+        """Return which values there are."""
+        return self.look()
+
+    @property
+    def first_index(self) -> int:
+        """The index of the first value that is there, or of the next one if there is none."""
+        return self.extent().first_index
+
+    @property
+    def last_index(self) -> int:
+        """The index of the last value, or 0."""
+        return self.extent().last_index
+
+    def cursor(self, next_index: int) -> StoredCursor:
+        """Return a cursor that starts at a value."""
+        return StoredCursor(self, next_index)
+
+    def cursor_at(self, number: int) -> StoredCursor:
+        """Return a cursor that starts at an object. See ``read`` for the errors."""
+        cursor = StoredCursor(self, 1)
+        cursor.add(self.read(number))
+        return cursor
+
+    def read(self, number: int) -> LogObject:
+        """
+        Return an object that is no fence.
+
+        Raises:
+            CompactedError: It was trimmed.
+        """
+        found = self.objects.find(number)
+        if found is not None and not found.fence:
+            return found
+        if number >= self.look().start:  # otherwise a late request may have created a fence there
+            raise self.objects.missing(number)
+        raise CompactedError(0, f"{self.objects.name}: object {number} was trimmed")
+
+    def close(self) -> None:
+        """Close all connections."""
+        self._store.close()
+
+    def find(self, index: int) -> LogObject | Extent:
+        """
+        Return the object with a value, or the extent of the log if it ends before the value.
+
+        Raises:
+            CompactedError: The value was trimmed.
+        """
+        extent = self.extent()
+        while True:
+            if index < extent.first_index:
+                reason = f"{self.objects.name}: value {index} was trimmed. The log starts at {extent.first_index}"
+                raise CompactedError(index, reason)
+            if index > extent.last_index:
+                return extent
+            try:
+                found = self.search(extent, lambda at: -1 if at.last_index < index else int(at.index_before >= index))
+                if found:
+                    return found
+                raise CorruptionError(self.objects.path, 0, f"no object has value {index}")
+            except CorruptionError:
+                before, extent = extent, self.look()
+                if extent.start == before.start:  # otherwise the object was trimmed meanwhile
+                    raise
+
+    def search(self, extent: Extent, compare: Callable[[Extent], int]) -> LogObject | None:
+        """
+        Return the object that is wanted, by binary search, or ``None`` if it would come after all others.
+
+        Args:
+            extent: Which values there are.
+            compare: Gets the extent of the log up to an object. Returns a negative number if the wanted object comes
+                later, 0 if it is this one, and a positive number if it is this one or an earlier one.
+        """
+        low, high, wanted = extent.start, extent.number, None
+        middle = high  # most readers want the last values
+        while low <= high:
+            found = self.objects.read(middle)
+            at = Extent.of(found)  # of a fence, that is the object before it
+            side = -1 if at.number < low else compare(at)
+            if side < 0:
+                low = middle + 1
+            else:
+                wanted, high = found if at.number == middle else self.objects.read(at.number), at.number - 1
+                if not side:
+                    break
+            middle = (low + high) // 2
+        return wanted
