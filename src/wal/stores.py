@@ -10,10 +10,10 @@ Remote stores. Pass one instead of a URL to configure certificates, passwords or
 To add a store of your own, implement ``Store`` and ``Series``.
 """
 
-from ._remote.directory import DirectoryStore
-from ._remote.etcd import EtcdStore
-from ._remote.objects import ObjectStore
-from ._remote.postgres import PostgresStore
 from ._remote.store import MemoryStore, Series, Store
+from ._remote.stores.bucket import ObjectStore
+from ._remote.stores.directory import DirectoryStore
+from ._remote.stores.etcd import EtcdStore
+from ._remote.stores.postgres import PostgresStore
 
 __all__ = ["DirectoryStore", "EtcdStore", "MemoryStore", "ObjectStore", "PostgresStore", "Series", "Store"]

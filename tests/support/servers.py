@@ -27,7 +27,7 @@ from typing import Any
 
 import wal
 from wal._disk.system import is_root
-from wal._remote.etcd import parse
+from wal._remote.stores.etcd import parse
 from wal.stores import EtcdStore, ObjectStore, PostgresStore
 
 PATIENCE_S = 60.0

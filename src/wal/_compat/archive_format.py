@@ -17,8 +17,8 @@ from typing import Any
 import wal
 from wal.stores import DirectoryStore
 
-from .._remote.objects import _request
 from .._remote.requests import RepeatedRequests
+from .._remote.stores.bucket import _request
 from .inspection import Progress
 
 _FILE_NAME = re.compile(r"[0-9a-f]{16}(-[0-9a-f]{16}\.wal|\.snap|\.snap\.db)")

@@ -17,8 +17,8 @@ from typing import Any
 import wal
 from wal.stores import EtcdStore
 
-from .._remote.etcd import message, parse
 from .._remote.requests import RepeatedRequests
+from .._remote.stores.etcd import message, parse
 from .._segment.checksum import extend
 from .._segment.protobuf import decode_message
 from .history import History

@@ -54,18 +54,18 @@ def _new_store(url: URL) -> Store:
     address = f"{url.scheme}://{url.authority}{url.path}"
     match url.scheme:
         case "file":
-            from .directory import DirectoryStore
+            from .stores.directory import DirectoryStore
 
             return DirectoryStore(url.name)
         case "etcd":
-            from .etcd import EtcdStore
+            from .stores.etcd import EtcdStore
 
             return EtcdStore([host.strip() for host in url.authority.split(",")], url.name)
         case "postgresql":
-            from .postgres import PostgresStore
+            from .stores.postgres import PostgresStore
 
             return PostgresStore(f"{address}?{urlencode(url.options, quote_via=quote)}", url.name)
         case _:
-            from .objects import ObjectStore
+            from .stores.bucket import ObjectStore
 
             return ObjectStore(address)

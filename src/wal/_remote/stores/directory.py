@@ -15,14 +15,14 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from .._deprecation import LegacyFormatError
-from .._disk.files import CREATE, OPERATING_SYSTEM, READ, File, make_directories, sync_directory
-from .._disk.names import to_file_name
-from .._disk.system import rename_exclusive
-from .._errors import StoreRefusedError, StoreUnavailableError
-from .._locations import check_not_a_local_log, local_path
-from .._times import Duration, seconds
-from .store import ProbedSeries, Store
+from ..._deprecation import LegacyFormatError
+from ..._disk.files import CREATE, OPERATING_SYSTEM, READ, File, make_directories, sync_directory
+from ..._disk.names import to_file_name
+from ..._disk.system import rename_exclusive
+from ..._errors import StoreRefusedError, StoreUnavailableError
+from ..._locations import check_not_a_local_log, local_path
+from ..._times import Duration, seconds
+from ..store import ProbedSeries, Store
 
 DIGITS = 20
 

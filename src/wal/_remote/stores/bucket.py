@@ -21,10 +21,10 @@ from importlib import import_module
 from itertools import islice
 from typing import Any, NamedTuple, TypeVar
 
-from .._deprecation import LegacyFormatError
-from .._errors import StoreRefusedError, StoreUnavailableError, WALError
-from .._times import Duration, seconds
-from .store import Series, Store, check_process
+from ..._deprecation import LegacyFormatError
+from ..._errors import StoreRefusedError, StoreUnavailableError, WALError
+from ..._times import Duration, seconds
+from ..store import Series, Store, check_process
 
 obstore: Any = None
 with suppress(ModuleNotFoundError):

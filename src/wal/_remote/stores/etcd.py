@@ -17,11 +17,11 @@ from functools import partial
 from importlib import import_module
 from typing import Any
 
-from .._deprecation import LegacyFormatError
-from .._errors import StoreRefusedError, StoreUnavailableError
-from .._segment.protobuf import read_varint, varint
-from .._times import Duration, seconds
-from .store import Connections, Series, Store, check_process
+from ..._deprecation import LegacyFormatError
+from ..._errors import StoreRefusedError, StoreUnavailableError
+from ..._segment.protobuf import read_varint, varint
+from ..._times import Duration, seconds
+from ..store import Connections, Series, Store, check_process
 
 grpc: Any = None
 with suppress(ModuleNotFoundError):

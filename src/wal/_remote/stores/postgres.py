@@ -19,9 +19,9 @@ from contextlib import suppress
 from importlib import import_module
 from typing import Any
 
-from .._errors import StoreRefusedError, StoreUnavailableError
-from .._times import Duration, seconds
-from .store import Connections, Series, Store
+from ..._errors import StoreRefusedError, StoreUnavailableError
+from ..._times import Duration, seconds
+from ..store import Connections, Series, Store
 
 psycopg: Any = None
 with suppress(ModuleNotFoundError):
