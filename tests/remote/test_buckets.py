@@ -57,7 +57,12 @@ def failing():
 )
 def test_every_request_classifies_an_error_and_gives_its_reason(failing, status, code, error):
     series = failing(status, code)
-    for request in lambda: series.create(1, b""), lambda: series.read(1), series.numbers, lambda: series.delete([1]):
+    for request in (
+        lambda: series.create(1, b""),
+        lambda: series.read(1),
+        lambda: list(series.numbers()),
+        lambda: series.delete([1]),
+    ):
         with pytest.raises(error, match=f"{status}.*{code}: Why$"):
             request()
 
@@ -70,7 +75,7 @@ def test_a_conflict_does_not_mean_that_the_object_exists(failing, code):
 
 def test_a_wrong_region_is_a_refusal(failing):
     with pytest.raises(wal.StoreRefusedError, match="region"):
-        failing(301, "PermanentRedirect").numbers()
+        list(failing(301, "PermanentRedirect").numbers())
 
 
 def test_a_listing_exceeds_the_page_size_of_s3(s3):
@@ -98,3 +103,12 @@ def test_a_log_on_azure_is_fenced_and_trimmed(azure):
     with wal.open(azure.store("büro 1"), "r") as reader:
         assert list(reader) == [(2, b"b")]
     assert not wal.exists(azure.store("büro 1", "west"))
+
+
+def test_a_listing_is_lazy_and_sorted_even_if_the_server_does_not_sort(monkeypatch):
+    pages = [[1, 2], [5, 3], [7, 4]]
+    listing = ([{"path": f"log/{number:020}"} for number in pages.pop(0)] for _ in range(3))
+    monkeypatch.setattr("obstore.list", lambda *_, **__: listing)
+    numbers = ObjectStore("memory:///").series("log").numbers()
+    assert (next(numbers), next(numbers), len(pages)) == (1, 2, 2)
+    assert list(numbers) == [3, 4, 5, 7]

@@ -32,30 +32,27 @@ Taking over a busy owner would never end, because the opener is always one numbe
 
 from __future__ import annotations
 
-import json
 import os
 import secrets
 import socket
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass, replace
-from pathlib import Path
+from dataclasses import replace
 from typing import Any
 
-from .._deprecation import LegacyFormatError
+from .._disk.clock import monotonic
 from .._errors import (
     CorruptionError,
     FencedError,
     StoreRefusedError,
     StoreUnavailableError,
     WALError,
-    WALExistsError,
     WALFailedError,
-    WALNotFoundError,
 )
-from .._segment.checksum import extend
-from .requests import RepeatedRequests
+from .objects import WENT_BACK
+from .objects import LogObject as LogObject
+from .objects import LogObjects as LogObjects
 from .store import Store
 
 HEAD_BYTES = 16 << 10
@@ -78,158 +75,6 @@ looking for the last one lists only those after it.
 
 OLD_CLAIMS = 100
 """How many claims are kept. Busy owners look only for the next one, and must not miss it."""
-
-WENT_BACK = (
-    "this object is lost, although the last one is never deleted. So the store went back to an earlier state: to an old"
-    " backup, or to a standby that did not have the last saves"
-)
-CRC_BYTES = 4
-
-
-# ------------------------------------------------------------------------------------------------- objects
-
-
-@dataclass(frozen=True, slots=True)
-class LogObject:
-    r"""
-    One object of the log: a line of JSON, the records, and a CRC-32C of both.
-
-    >>> LogObject(7, "5f2a", "log", records=b"...").encode()
-    b'{"number": 7, "owner": "5f2a", "kind": "log"}\n...\x05\xb0i\xf5'
-    """
-
-    number: int
-    owner: str
-    """A random name, which makes the bytes of each owner unique."""
-    kind: str = ""
-    """What the log contains."""
-    fence: str = ""
-    """Who has taken over, if this is a fence."""
-    opened: int = 0
-    """The number of the last fence before this object, or 0."""
-    trimmed: int = 0
-    """All objects before this one were deleted, except fences."""
-    data: Any = None
-    """What the log has. A fence repeats this."""
-    records: bytes = b""
-
-    @property
-    def start(self) -> bytes:
-        """What its bytes begin with. An object of another owner begins differently."""
-        return json.dumps({"number": self.number, "owner": self.owner}).encode()[:-1]
-
-    def encode(self) -> bytes:
-        """Return the bytes to store."""
-        names = ("number", "owner", "kind", "fence", "opened", "trimmed", "data")
-        head = {name: value for name in names if (value := getattr(self, name))}
-        data = json.dumps(head).encode() + b"\n" + self.records
-        return data + extend(0, data).to_bytes(CRC_BYTES, "little")
-
-    @classmethod
-    def decode(cls, path: Path, number: int, data: bytes) -> LogObject:
-        """Return the object with these bytes, or raise ``CorruptionError``."""
-        content = data[:-CRC_BYTES]
-        if not content or extend(0, content) != int.from_bytes(data[-CRC_BYTES:], "little"):
-            raise CorruptionError(path / str(number), 0, "the checksum of this object is wrong")
-        head, _, records = content.partition(b"\n")
-        try:
-            found = cls(**json.loads(head), records=records)
-        except TypeError as error:
-            raise CorruptionError(path / str(number), 0, "a newer version of wal has written this object") from error
-        if found.number != number:
-            raise CorruptionError(path / str(number), 0, f"this is object {found.number}, under a wrong number")
-        return found
-
-
-# ------------------------------------------------------------------------------------------------- reading
-
-
-class LogObjects:
-    """Reads the objects of a log, and changes nothing."""
-
-    def __init__(self, store: Store) -> None:
-        self.name = store.name
-        self.path = Path(store.name.partition("://")[2] or store.name, "log")
-        self.requests = RepeatedRequests(store.series("log"), store.timeout_s)
-        self.claims = RepeatedRequests(store.series("claims"), store.timeout_s)
-
-    def look(self) -> tuple[list[int], LogObject | None]:
-        """
-        Return the numbers of all claims, and the last object, if there is a log.
-
-        Raises:
-            CorruptionError: The object is damaged, or lost.
-        """
-        while True:
-            # Listing all fences of a long life would take long. So each claim says where to start.
-            claims = self.claims.numbers()
-            last = self.read_claim(claims[-1]).data if claims else 0
-            numbers = self.requests.numbers(last or 1)
-            if last and not numbers:
-                raise CorruptionError(self.path / str(last), 0, WENT_BACK)
-            if not numbers:
-                self.requests.check_vacant()
-            found = self.find(numbers[-1]) if numbers else None
-            if found or not numbers:  # otherwise it was trimmed just now
-                return claims, found
-
-    def exists(self) -> bool:
-        """Return whether the store has a log, including one that must be imported first."""
-        if self.find(1):  # the first object is never deleted
-            return True
-        try:
-            self.requests.check_vacant()
-        except (StoreRefusedError, WALExistsError) as error:  # a missing bucket has no log either
-            return isinstance(error, LegacyFormatError)
-        return False
-
-    def read_claim(self, number: int) -> LogObject:
-        """Return a claim. If it is damaged, or was deleted just now, it says nothing."""
-        with suppress(CorruptionError):
-            if claim := self.claims.read(number):
-                return LogObject.decode(self.path.with_name("claims"), number, claim)
-        return LogObject(number, "", data=0)
-
-    def read_last(self) -> LogObject:
-        """Return the last object. Raise ``WALNotFoundError`` if there is no log. See ``look`` for the other errors."""
-        _, last = self.look()
-        if last is None:
-            raise WALNotFoundError(self.path.parent, "there is nothing in this store yet")
-        return last
-
-    def read(self, number: int) -> LogObject:
-        """Return one object, which must exist."""
-        found = self.find(number)
-        if found is None:
-            raise self.missing(number)
-        return found
-
-    def find(self, number: int) -> LogObject | None:
-        """Return one object, or ``None`` if it does not exist."""
-        data = self.requests.read(number)
-        return None if data is None else LogObject.decode(self.path, number, data)
-
-    def opener(self, last: LogObject) -> str:
-        """Return who has written an object, for people. It must not hide a more important error if that is unknown."""
-        with suppress(CorruptionError, StoreUnavailableError):
-            return last.fence or self.read(last.opened).fence
-        return "another process"
-
-    def missing(self, number: int) -> CorruptionError:
-        """Return the error for an object that is not there."""
-        return CorruptionError(self.path / str(number), 0, "this object is missing")
-
-    def objects(self, start: int) -> Iterator[LogObject]:
-        """Yield the objects from a number on. Every one must exist."""
-        expected = start
-        for number, data in self.requests.objects(start):
-            # A listing may skip objects that are created while it runs. Only a read proves that one is missing.
-            yield from map(self.read, range(expected, number))
-            expected = number + 1
-            yield LogObject.decode(self.path, number, data)
-
-
-# ------------------------------------------------------------------------------------------------- opening
 
 
 def open_log(store: Store, new: LogObject, check: Callable[[LogObject], object]) -> LogOwner:
@@ -255,7 +100,7 @@ def open_log(store: Store, new: LogObject, check: Callable[[LogObject], object])
         claim = create_claim(objects, claims, last)
         fence = _create_fence(objects, last, replace(new, fence=_this_process()), check)
         if fence:
-            _check_that_nothing_is_replaced(objects, fence)
+            _check_conditional_writes(objects, fence)
             if _is_last(objects, fence):
                 return LogOwner(objects, fence, claim)
 
@@ -283,8 +128,8 @@ def _create_fence(
     Return ``None`` if a busy owner was always faster, or if the last object is gone: it was trimmed, or the store has
     lost it.
     """
-    fence, give_up = new, time.monotonic() + CLAIM_AGAIN_S
-    while time.monotonic() < give_up:
+    fence, give_up = new, monotonic() + CLAIM_AGAIN_S
+    while monotonic() < give_up:
         if last:
             opened = last.number if last.fence else last.opened
             fence = replace(last, number=last.number + 1, owner=new.owner, fence=new.fence, opened=opened, records=b"")
@@ -298,11 +143,11 @@ def _create_fence(
     return None
 
 
-def _check_that_nothing_is_replaced(objects: LogObjects, fence: LogObject) -> None:
+def _check_conditional_writes(objects: LogObjects, fence: LogObject) -> None:
     if objects.requests.create(fence.number, replace(fence, owner="nobody").encode())[0]:
         raise StoreRefusedError(
-            f"{objects.name}: this store replaces an object that it was asked to create, so a log would lose data"
-            " there. Use another store, or a version of it that supports conditional writes"
+            f"{objects.name}: this store replaces existing objects, so a log would lose data. Use a store that supports"
+            " conditional writes"
         )
 
 
@@ -343,7 +188,7 @@ class LogOwner:
         self._claim = claim
         self._claimed = fence.number  # the last object when that was created
         self._claims = objects.claims.series  # nobody waits for these requests
-        self._next_check = time.monotonic() + OWNER_CHECK_S
+        self._next_check = monotonic() + OWNER_CHECK_S
         self._trimmed = fence.trimmed or 1
         self._fences: set[int] = set()  # those that ``trim`` must keep; it looks for them when it is first called
 
@@ -367,7 +212,7 @@ class LogOwner:
             StoreRefusedError: It does not exist.
         """
         number, path, fence = self.next_number, self.objects.path, self.fence
-        if time.monotonic() >= self._next_check:
+        if monotonic() >= self._next_check:
             with suppress(StoreUnavailableError):  # the next request will tell
                 self._look_for_claims()
         made = LogObject(number, fence.owner, fence.kind, "", fence.number, self._trimmed, data, records)
@@ -391,14 +236,14 @@ class LogOwner:
 
     def checked_s_ago(self) -> float:
         """Return how many seconds ago the last check was, or when the log was opened."""
-        return time.monotonic() - self._next_check + OWNER_CHECK_S
+        return monotonic() - self._next_check + OWNER_CHECK_S
 
     def check_owner(self) -> None:
         """Raise ``FencedError`` if another process has taken over the log."""
         with suppress(StoreUnavailableError):  # the next request will tell
             if found := self.objects.find(self.next_number):
                 raise FencedError(f"{self.objects.name}: {self.objects.opener(found)} has taken over the log")
-        self._next_check = time.monotonic() + OWNER_CHECK_S
+        self._next_check = monotonic() + OWNER_CHECK_S
 
     def _look_for_claims(self) -> None:
         last, is_wanted = self.last.number, False
@@ -409,14 +254,14 @@ class LogOwner:
                 self._claims.delete([self._claim - OLD_CLAIMS])
             else:
                 is_wanted = True
-        give_up = time.monotonic() + GIVE_WAY_S
-        while is_wanted and time.monotonic() < give_up:  # the other process may have been killed or refused
+        give_up = monotonic() + GIVE_WAY_S
+        while is_wanted and monotonic() < give_up:  # the other process may have been killed or refused
             self.check_owner()
             time.sleep(min(self.objects.requests.series.poll_s, GIVE_WAY_S / 4))
         if last >= self._claimed + CLAIMED_OBJECTS:
             # If the answer is lost, or another process is faster, the next look finds out.
             self._claims.create(self._claim + 1, LogObject(self._claim + 1, self.fence.owner, data=last).encode())
-        self._next_check = time.monotonic() + OWNER_CHECK_S
+        self._next_check = monotonic() + OWNER_CHECK_S
 
     def trim(self, before: int) -> None:
         """Delete all objects before a number, except fences. The last object must say that the log starts there."""

@@ -17,11 +17,12 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from typing import TypeVar
 
+from .._disk.clock import monotonic
 from .._errors import StoreRefusedError, StoreUnavailableError
-from .store import Series
+from .store import ProbedSeries, Series
 
 FIRST_PAUSE_S = 0.02
-LONGEST_PAUSE_S = 1.0
+MAX_PAUSE_S = 1.0
 
 _T = TypeVar("_T")
 
@@ -32,22 +33,22 @@ def _check_wanted() -> None:
         raise StoreUnavailableError("opening the log was cancelled")
 
 
-class Patience:
-    """Pauses between requests, until there has been no answer for ``timeout_s``."""
+class Backoff:
+    """Exponential backoff between the attempts of a request, for up to ``timeout_s``."""
 
     def __init__(self, timeout_s: float) -> None:
         _check_wanted()
-        self._deadline = time.monotonic() + timeout_s
+        self._deadline = monotonic() + timeout_s
         self._pause_s = FIRST_PAUSE_S
 
     def pause(self, error: StoreUnavailableError) -> None:
         """Wait before the next request. Raise the error if the time is up."""
-        left = self._deadline - time.monotonic()
+        left = self._deadline - monotonic()
         if left <= 0:
             raise error
         time.sleep(min(self._pause_s, left))
         _check_wanted()
-        self._pause_s = min(2 * self._pause_s, LONGEST_PAUSE_S)
+        self._pause_s = min(2 * self._pause_s, MAX_PAUSE_S)
 
 
 class RepeatedRequests:
@@ -70,7 +71,7 @@ class RepeatedRequests:
             StoreUnavailableError: Nobody knows whether it exists, or will.
             StoreRefusedError: It does not exist, and will not.
         """
-        patience = Patience(self._timeout_s)
+        backoff = Backoff(self._timeout_s)
         unanswered: StoreUnavailableError | None = None
         while True:
             try:
@@ -79,7 +80,7 @@ class RepeatedRequests:
                 break
             except StoreUnavailableError as error:
                 unanswered = error
-                patience.pause(error)
+                backoff.pause(error)
             except StoreRefusedError as refusal:
                 if unanswered is None:
                     raise
@@ -87,7 +88,7 @@ class RepeatedRequests:
         try:
             found = self.read(number)
         except StoreRefusedError as refusal:
-            raise StoreUnavailableError(f"{refusal}; so nobody knows whose object {number} is") from refusal
+            raise StoreUnavailableError(f"{refusal}; the writer of object {number} is unknown") from refusal
         return found == data, found
 
     def read(self, number: int) -> bytes | None:
@@ -100,16 +101,16 @@ class RepeatedRequests:
 
     def objects(self, start: int) -> Iterator[tuple[int, bytes]]:
         """Yield all objects from ``start`` on."""
-        patience = Patience(self._timeout_s)
+        backoff = Backoff(self._timeout_s)
         while True:
             try:
                 for number, data in self.series.objects(start):
                     yield number, data
                     start = number + 1
-                    patience = Patience(self._timeout_s)
+                    backoff = Backoff(self._timeout_s)
                 return
             except StoreUnavailableError as error:
-                patience.pause(error)
+                backoff.pause(error)
 
     def delete(self, numbers: Sequence[int]) -> None:
         """Delete objects."""
@@ -117,13 +118,19 @@ class RepeatedRequests:
 
     def check_vacant(self) -> None:
         """Raise if a store without objects holds a log in another format. Only the built-in stores can tell."""
-        if check := getattr(self.series, "check_vacant", None):
-            self._repeat(check)
+        if check := getattr(type(self.series), "check_vacant", None):  # a proxy's __getattr__ may claim any name
+            self._repeat(lambda: check(self.series))
+
+    def has(self, number: int, prefix: bytes = b"") -> bool:
+        """Return whether an object of a ``ProbedSeries`` exists and starts with ``prefix``."""
+        series = self.series
+        assert isinstance(series, ProbedSeries)
+        return self._repeat(lambda: series.has(number, prefix))
 
     def _repeat(self, request: Callable[[], _T]) -> _T:
-        patience = Patience(self._timeout_s)
+        backoff = Backoff(self._timeout_s)
         while True:
             try:
                 return request()
             except StoreUnavailableError as error:
-                patience.pause(error)
+                backoff.pause(error)

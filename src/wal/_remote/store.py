@@ -15,80 +15,11 @@ An implementation subclasses ``Store`` and ``Series``. The fenced log depends on
 
 from __future__ import annotations
 
-import os
-import threading
 from abc import abstractmethod
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
-from typing import Generic, Protocol, TypeVar
+from collections.abc import Iterator, Sequence
+from typing import Protocol
 
-from .._errors import StoreRefusedError
-
-MOST_IDLE = 4
-"""How many connections stay open when nobody uses them."""
-
-
-class _Connection(Protocol):
-    def close(self) -> object: ...
-
-
-_ConnectionT = TypeVar("_ConnectionT", bound=_Connection)
-
-_processes: dict[str, int] = {}
-"""The process that has used a library first."""
-
-
-def check_process(library: str, name: str) -> None:
-    """
-    Raise ``StoreRefusedError`` in a forked child whose parent has used a library.
-
-    The threads of the library do not survive a fork, so a request of the child would never end.
-    """
-    if _processes.setdefault(library, os.getpid()) != os.getpid():
-        raise StoreRefusedError(
-            f"{name}: {library} does not work in the forked child of a process that has used it. Use the 'spawn' or"
-            " 'forkserver' start method of multiprocessing, or use this kind of store only in the children"
-        )
-
-
-class Connections(Generic[_ConnectionT]):
-    """
-    Connections to a server.
-
-    Requests never wait for each other. So a signal handler that has interrupted one can close the log. A forked child
-    gets connections of its own.
-    """
-
-    def __init__(self, connect: Callable[[], _ConnectionT]) -> None:
-        self._connect = connect
-        self._idle: dict[int, list[_ConnectionT]] = {}  # of each process
-
-    @contextmanager
-    def use(self) -> Iterator[_ConnectionT]:
-        """Provide a connection. After an error, it is closed."""
-        idle = self._idle.setdefault(os.getpid(), [])
-        connection = None
-        try:
-            with suppress(IndexError):
-                connection = idle.pop()
-            connection = connection or self._connect()
-            yield connection
-            if len(idle) < MOST_IDLE:
-                idle.append(connection)
-                connection = None
-        finally:
-            if connection is not None:
-                connection.close()
-
-    def close(self) -> None:
-        """Close the connections that are not in use."""
-        idle = self._idle.get(os.getpid(), [])
-        with suppress(IndexError):  # another thread may take the last one
-            while True:
-                idle.pop().close()
-
-    def __getstate__(self) -> dict[str, object]:
-        return {**vars(self), "_idle": {}}  # a copy opens its own connections
+from .._disk.threads import Lock
 
 
 class Series(Protocol):
@@ -195,7 +126,7 @@ class MemorySeries(Series):
 
     def __init__(self) -> None:
         self._objects: dict[int, bytes] = {}
-        self._lock = threading.Lock()
+        self._lock = Lock()
 
     def create(self, number: int, data: bytes, after: bytes = b"") -> bool:
         with self._lock:

@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import os
 import re
-import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
@@ -22,9 +21,11 @@ from itertools import islice
 from typing import Any, NamedTuple, TypeVar
 
 from ..._deprecation import LegacyFormatError
+from ..._disk.clock import monotonic
 from ..._errors import StoreRefusedError, StoreUnavailableError, WALError
 from ..._times import Duration, seconds
-from ..store import Series, Store, check_process
+from ..connections import check_process
+from ..store import Series, Store
 
 obstore: Any = None
 with suppress(ModuleNotFoundError):
@@ -36,7 +37,7 @@ REQUESTS = 32
 FEW, MUCH_BYTES = 4, 4 << 20
 """If as many bytes were read at the same time, read only a few objects, or they may not arrive before the timeout."""
 
-LOOK_S = 1.0
+PREDECESSOR_CHECK_S = 1.0
 """How often to read the object before the one that is created, in seconds."""
 
 _T = TypeVar("_T")
@@ -129,16 +130,16 @@ class ObjectSeries(Series):
         self._name = name
         self._prefix = prefix
         self.poll_s = poll_s
-        self._next_look = 0.0
+        self._next_check = 0.0
 
     def _path(self, number: int) -> str:
         return f"{self._prefix}/{number:020}"
 
     def create(self, number: int, data: bytes, after: bytes = b"") -> bool:
-        if after and time.monotonic() >= self._next_look:
+        if after and monotonic() >= self._next_check:
             if not (self.read(number - 1) or b"").startswith(after):
                 return False
-            self._next_look = time.monotonic() + LOOK_S
+            self._next_check = monotonic() + PREDECESSOR_CHECK_S
         with _request(self._name):
             try:
                 obstore.put(self._bucket, self._path(number), data, mode="create", use_multipart=False)
@@ -158,13 +159,24 @@ class ObjectSeries(Series):
                 return None
 
     def numbers(self, start: int = 1) -> Iterator[int]:
-        numbers: list[int] = []
+        # Some servers list in no particular order. Consecutive numbers need no sorting, so a reader that stops early
+        # fetches no further pages.
+        rest = []
+        for number in self._list(start):
+            if number == start:
+                yield number
+                start += 1
+            elif number > start:
+                rest.append(number)
+        yield from sorted(rest)
+
+    def _list(self, start: int) -> Iterator[int]:
         with _request(self._name):
             for page in obstore.list(self._bucket, self._prefix, offset=self._path(start - 1)):
                 # A log whose name begins with ours may have objects with longer paths.
                 names = (found["path"].removeprefix(f"{self._prefix}/") for found in page)
-                numbers += (int(name) for name in names if name.isdecimal() and int(name) >= start)
-        return iter(sorted(numbers))
+                yield from (int(name) for name in names if name.isdecimal())
+                check_process("obstore", self._name)  # the reader may have forked
 
     def objects(self, start: int) -> Iterator[tuple[int, bytes]]:
         numbers, count = self.numbers(start), FEW

@@ -21,7 +21,8 @@ from ..._deprecation import LegacyFormatError
 from ..._errors import StoreRefusedError, StoreUnavailableError
 from ..._segment.protobuf import read_varint, varint
 from ..._times import Duration, seconds
-from ..store import Connections, Series, Store, check_process
+from ..connections import Connections, check_process
+from ..store import Series, Store
 
 grpc: Any = None
 with suppress(ModuleNotFoundError):
@@ -36,7 +37,7 @@ PAGE_KEYS, PAGE_OBJECTS = 10_000, 40
 FEW, MUCH_BYTES = 4, 1 << 20
 """After an answer with as many bytes, ask only for a few objects, or the next one may not arrive before the timeout."""
 
-MOST_DELETES = 100
+MAX_DELETES = 100
 """etcd accepts 128 operations in a transaction."""
 
 _RANGE, _TXN = "/etcdserverpb.KV/Range", "/etcdserverpb.KV/Txn"
@@ -152,8 +153,8 @@ class EtcdSeries(Series):
             raise LegacyFormatError(self._name)
 
     def delete(self, numbers: Sequence[int]) -> None:
-        for first in range(0, len(numbers), MOST_DELETES):
-            some = numbers[first : first + MOST_DELETES]
+        for first in range(0, len(numbers), MAX_DELETES):
+            some = numbers[first : first + MAX_DELETES]
             self._call(_TXN, message(_2=[message(_3=message(_1=self._key(number))) for number in some]))
 
 

@@ -13,15 +13,16 @@ from __future__ import annotations
 import math
 import os
 import re
-import time
 from collections.abc import Generator, Iterator, Sequence
 from contextlib import suppress
 from importlib import import_module
 from typing import Any
 
+from ..._disk.clock import monotonic
 from ..._errors import StoreRefusedError, StoreUnavailableError
 from ..._times import Duration, seconds
-from ..store import Connections, Series, Store
+from ..connections import Connections
+from ..store import Series, Store
 
 psycopg: Any = None
 with suppress(ModuleNotFoundError):
@@ -110,7 +111,7 @@ if psycopg is not None:
             return super().wait(self._until_deadline(steps), *arguments, **options)
 
         def _until_deadline(self, steps: Any) -> Generator[Any, Any, Any]:
-            ready, deadline = None, time.monotonic() + self.silence_s
+            ready, deadline = None, monotonic() + self.silence_s
             while True:
                 try:
                     wanted = steps.send(ready)
@@ -118,8 +119,8 @@ if psycopg is not None:
                     return end.value
                 ready = yield wanted  # continues when the socket is ready, and several times a second
                 if ready:
-                    deadline = time.monotonic() + self.silence_s
-                elif time.monotonic() > deadline:
+                    deadline = monotonic() + self.silence_s
+                elif monotonic() > deadline:
                     raise psycopg.OperationalError("the server does not answer")
 
 

@@ -1,0 +1,226 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The format of a log's objects, and how to read them. See ``log`` for the rules that writers follow."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from itertools import count
+from pathlib import Path
+from typing import Any
+
+from .._deprecation import LegacyFormatError
+from .._disk.clock import monotonic
+from .._errors import (
+    CorruptionError,
+    StoreRefusedError,
+    StoreUnavailableError,
+    WALExistsError,
+    WALNotFoundError,
+)
+from .._segment.checksum import extend
+from .requests import RepeatedRequests
+from .store import ProbedSeries, Store
+
+WENT_BACK = (
+    "the newest object is lost. The store went back to an earlier state, by restoring an old backup or failing"
+    " over to a lagging standby"
+)
+CRC_BYTES = 4
+
+RELIST_S = 60.0
+"""How long probing may replace listing. Only a listing finds objects beyond one that was lost."""
+
+MAX_TRAILING_FENCES = 100
+"""How far back to search for an object from which to probe."""
+
+
+@dataclass(frozen=True, slots=True)
+class LogObject:
+    r"""
+    One object of the log: a line of JSON, the records, and a CRC-32C of both.
+
+    >>> LogObject(7, "5f2a", "log", records=b"...").encode()
+    b'{"number": 7, "owner": "5f2a", "kind": "log"}\n...\x05\xb0i\xf5'
+    """
+
+    number: int
+    owner: str
+    """A random name, which makes the bytes of each owner unique."""
+    kind: str = ""
+    """What the log contains."""
+    fence: str = ""
+    """Who has taken over, if this is a fence."""
+    opened: int = 0
+    """The number of the last fence before this object, or 0."""
+    trimmed: int = 0
+    """All objects before this one were deleted, except fences."""
+    data: Any = None
+    """What the log has. A fence repeats this."""
+    records: bytes = b""
+
+    @property
+    def start(self) -> bytes:
+        """What its bytes begin with. An object of another owner begins differently."""
+        return json.dumps({"number": self.number, "owner": self.owner}).encode()[:-1]
+
+    def encode(self) -> bytes:
+        """Return the bytes to store."""
+        names = ("number", "owner", "kind", "fence", "opened", "trimmed", "data")
+        head = {name: value for name in names if (value := getattr(self, name))}
+        data = json.dumps(head).encode() + b"\n" + self.records
+        return data + extend(0, data).to_bytes(CRC_BYTES, "little")
+
+    @classmethod
+    def decode(cls, path: Path, number: int, data: bytes) -> LogObject:
+        """Return the object with these bytes, or raise ``CorruptionError``."""
+        content = data[:-CRC_BYTES]
+        if not content or extend(0, content) != int.from_bytes(data[-CRC_BYTES:], "little"):
+            raise CorruptionError(path / str(number), 0, "the checksum of this object is wrong")
+        head, _, records = content.partition(b"\n")
+        try:
+            found = cls(**json.loads(head), records=records)
+        except TypeError as error:
+            raise CorruptionError(path / str(number), 0, "a newer version of wal has written this object") from error
+        if found.number != number:
+            raise CorruptionError(path / str(number), 0, f"this is object {found.number}, under a wrong number")
+        return found
+
+
+class LogObjects:
+    """Reads the objects of a log, and changes nothing."""
+
+    def __init__(self, store: Store) -> None:
+        self.name = store.name
+        self.path = Path(store.name.partition("://")[2] or store.name, "log")
+        self.requests = RepeatedRequests(store.series("log"), store.timeout_s)
+        self.claims = RepeatedRequests(store.series("claims"), store.timeout_s)
+        self._is_probed = isinstance(self.requests.series, ProbedSeries)
+        self._anchor: LogObject | None = None  # a recent object that is not a fence, without its records
+        self._relist_at = 0.0
+
+    def look(self) -> tuple[list[int], LogObject | None]:
+        """
+        Return the numbers of all claims, and the last object, if there is a log.
+
+        Raises:
+            CorruptionError: The object is damaged, or lost.
+        """
+        while True:
+            # Listing all fences of a long life would take long. So each claim says where to start.
+            claims = self.claims.numbers()
+            last = self.read_claim(claims[-1]).data if claims else 0
+            numbers = self.requests.numbers(last or 1)
+            if last and not numbers:
+                raise CorruptionError(self.path / str(last), 0, WENT_BACK)
+            if not numbers:
+                self.requests.check_vacant()
+            found = self.find(numbers[-1]) if numbers else None
+            if found or not numbers:  # otherwise it was trimmed just now
+                return claims, found
+
+    def exists(self) -> bool:
+        """Return whether the store has a log, including one that must be imported first."""
+        if self.find(1):  # the first object is never deleted
+            return True
+        try:
+            self.requests.check_vacant()
+        except (StoreRefusedError, WALExistsError) as error:  # a missing bucket has no log either
+            return isinstance(error, LegacyFormatError)
+        return False
+
+    def read_claim(self, number: int) -> LogObject:
+        """Return a claim. If it is damaged, or was deleted just now, it says nothing."""
+        with suppress(CorruptionError):
+            if claim := self.claims.read(number):
+                return LogObject.decode(self.path.with_name("claims"), number, claim)
+        return LogObject(number, "", data=0)
+
+    def read_last(self) -> LogObject:
+        """Return the last object. Raise ``WALNotFoundError`` if there is no log. See ``look`` for the other errors."""
+        last = self._find_last()
+        if last is None:
+            raise WALNotFoundError(self.path.parent, "there is nothing in this store yet")
+        return last
+
+    def _find_last(self) -> LogObject | None:
+        last = self._probe_last()
+        if last is None:
+            _, last = self.look()
+            self._relist_at = monotonic() + RELIST_S
+        if last and self._is_probed:
+            self._anchor = self._anchor_for(last)
+        return last
+
+    def _probe_last(self) -> LogObject | None:
+        """
+        Find the last object by exponential search from the anchor. Return ``None`` if a listing is needed.
+
+        Objects are deleted in ascending order. If the anchor still exists after the search, nothing after it has been
+        trimmed, so the first absent number is the end. A fence cannot be the anchor, because it is never deleted.
+        """
+        anchor = self._anchor
+        if anchor is None or monotonic() >= self._relist_at:
+            return None
+        number, step = anchor.number, 1
+        while self.requests.has(number + step):
+            number, step = number + step, 2 * step
+        while step := step // 2:
+            if self.requests.has(number + step):
+                number += step
+        last = self.find(number)
+        return last if self.requests.has(anchor.number, anchor.start) else None
+
+    def _anchor_for(self, last: LogObject) -> LogObject | None:
+        found: LogObject | None = last
+        with suppress(CorruptionError):  # reported when that object is needed
+            while found and last.number - found.number < MAX_TRAILING_FENCES:
+                if not found.fence:
+                    return LogObject(found.number, found.owner)
+                found = self.find(found.number - 1)
+        return None
+
+    def read(self, number: int) -> LogObject:
+        """Return one object, which must exist."""
+        found = self.find(number)
+        if found is None:
+            raise self.missing(number)
+        return found
+
+    def find(self, number: int) -> LogObject | None:
+        """Return one object, or ``None`` if it does not exist."""
+        data = self.requests.read(number)
+        return None if data is None else LogObject.decode(self.path, number, data)
+
+    def opener(self, last: LogObject) -> str:
+        """Return who has written an object, for people. It must not hide a more important error if that is unknown."""
+        with suppress(CorruptionError, StoreUnavailableError):
+            return last.fence or self.read(last.opened).fence
+        return "another process"
+
+    def missing(self, number: int) -> CorruptionError:
+        """Return the error for an object that is not there."""
+        return CorruptionError(self.path / str(number), 0, "this object is missing")
+
+    def objects(self, start: int) -> Iterator[LogObject]:
+        """Yield the objects from a number on. Every one must exist."""
+        return self._probed_objects(start) if self._is_probed else self._listed_objects(start)
+
+    def _probed_objects(self, start: int) -> Iterator[LogObject]:
+        for number in count(start):
+            if found := self.find(number):
+                yield found
+            elif (last := self._find_last()) and last.number >= number:
+                yield self.read(number)
+            else:
+                return
+
+    def _listed_objects(self, start: int) -> Iterator[LogObject]:
+        expected = start
+        for number, data in self.requests.objects(start):
+            # A listing may skip objects that are created while it runs. Only a read proves that one is missing.
+            yield from map(self.read, range(expected, number))
+            expected = number + 1
+            yield LogObject.decode(self.path, number, data)

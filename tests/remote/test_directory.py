@@ -1,0 +1,87 @@
+"""``file://``: finding the end of a log without listing it."""
+
+import os
+import random
+
+import pytest
+
+import wal
+from wal.stores import DirectoryStore
+
+
+@pytest.fixture
+def url(memory):
+    return memory.as_uri()
+
+
+@pytest.fixture
+def listings(memory, monkeypatch):
+    """The sizes of all listings of the log's objects."""
+    sizes, listdir = [], os.listdir
+
+    def counted(path):
+        names = listdir(path)
+        if path == memory / "log":
+            sizes.append(len(names))
+        return names
+
+    monkeypatch.setattr(os, "listdir", counted)
+    return sizes
+
+
+def append(log, count):
+    for _ in range(count):
+        log.append(b"value")
+
+
+def test_an_open_reader_never_lists_the_log(url, listings):
+    with wal.open(url) as log:
+        append(log, 50)
+    with wal.open(url) as log, wal.open(url, "r") as reader, wal.consumer(url, "shipper") as consumer:
+        listings.clear()
+        for more in 0, 1, 2, 37:
+            append(log, more)
+            assert consumer.lag == len(reader) == len(list(reader)) == len(log)
+        assert listings == []
+
+
+def test_trimming_one_value_at_a_time_is_linear(url, listings):
+    with wal.open(url) as log:
+        append(log, 100)
+        listings.clear()
+        for index in range(2, 100):
+            assert log.trim(index) == index
+        assert sum(listings) < 500
+
+
+def test_a_reader_finds_the_end_after_trims_and_takeovers(url):
+    rng = random.Random(1)
+    wal.open(url).close()
+    with wal.open(url, "r") as reader:
+        for _ in range(100):
+            with wal.open(url) as log:
+                append(log, rng.choice([0, 0, 1, 5]))
+                if rng.random() < 0.3:
+                    log.trim(rng.randint(log.first_index, log.last_index + 1))
+                if rng.random() < 0.5:
+                    assert (reader.first_index, reader.last_index) == (log.first_index, log.last_index)
+                    assert list(reader) == list(log)
+
+
+def test_a_lost_object_is_not_taken_for_the_end(url, memory):
+    with wal.open(url) as log:
+        append(log, 20)
+    DirectoryStore(memory).series("log").delete([8])
+    with wal.open(url, "r") as reader, pytest.raises(wal.CorruptionError, match="missing"):
+        list(reader)
+
+
+def test_consumer_names_do_not_collide_on_any_file_system(url, memory):
+    with wal.open(url) as log:
+        append(log, 3)
+    names = ["ship", "Ship", "nul"]
+    for _ in range(2):
+        for start, name in enumerate(names, 1):
+            with wal.consumer(url, name, start=start) as consumer:
+                assert consumer.lag == 4 - start
+    assert sorted(os.listdir(memory / "consumers")) == ["@+Ship@", "@nul@", "ship"]
