@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import signal
 import threading
+import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -182,7 +183,7 @@ def test_a_thread_that_waits_sleeps_until_its_save_is_done(monkeypatch: pytest.M
     assert started.wait(HANG)
     threads += run(*[lambda: commits.submit([1], 1, True, add, 1).wait()] * 20)
     while len(commits._asleep) < 20:
-        os.sched_yield()
+        time.sleep(0)
     go_on.set()
     join(threads)
     assert groups == [1, 20]
@@ -264,7 +265,7 @@ def test_an_interrupt_ends_the_waiting_and_not_the_save(held: tuple[wal.WAL, Hel
 
     def interrupt() -> None:
         while not log._commits._asleep:
-            os.sched_yield()
+            time.sleep(0)
         signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGUSR1)
 
     pending = log.submit(None, [entry(2)])

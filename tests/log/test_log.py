@@ -450,7 +450,7 @@ def test_a_stopped_process_makes_others_wait(
         logging.getLogger("wal").addHandler(Warned())
         assert log.append(b"late") == 1
         while "for this process, which has locked the log" not in caplog.text:
-            os.sched_yield()
+            time.sleep(0)
     assert ended == [True]
 
 

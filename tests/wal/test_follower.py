@@ -17,7 +17,7 @@ import wal
 from support import frames
 from support.damage import flip_bit, overwrite, truncate
 from support.faults import FaultyFileSystem
-from support.logs import HANG, SMALL, Child, segments
+from support.logs import HANG, SMALL, Child, open_descriptors, segments
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, LogRecord, RecordType, SnapshotMarker, WALReader
 from wal._disk import watch
@@ -292,14 +292,14 @@ def test_a_removed_log_is_not_found(path: Path) -> None:
 
 def test_wrong_arguments_are_refused_and_leave_nothing_open(path: Path) -> None:
     create(path).close()
-    before = sorted(Path("/dev/fd").iterdir())
+    before = open_descriptors()
     with pytest.raises(ValueError, match="at least 1"):
         WALReader(path).follow(0)
     shutil.rmtree(path)
     path.mkdir()
     with pytest.raises(wal.WALNotFoundError):
         WALReader(path)
-    assert sorted(Path("/dev/fd").iterdir()) == before
+    assert open_descriptors() == before
 
 
 # ------------------------------------------------------------------------------------------------------- its end
@@ -310,14 +310,14 @@ def test_any_thread_can_close_it(path: Path) -> None:
     """While it waits, while it reads, and before it starts: the iteration ends, and nothing else happens."""
     with create(path) as log:
         log.save(None, [entry(index) for index in range(1, 100)])
-        before = sorted(Path("/dev/fd").iterdir())
+        before = open_descriptors()
         for wanted in (0, 1, 50, 101, 101):
             following = Following(path)
             following.until(lambda records, wanted=wanted: len(records) >= wanted)  # type: ignore[misc]
             following.close()
             assert list(following.follower) == []
             following.follower.close()
-        assert sorted(Path("/dev/fd").iterdir()) == before
+        assert open_descriptors() == before
 
 
 def test_closing_at_any_moment_ends_the_iteration(path: Path) -> None:
@@ -377,9 +377,9 @@ def test_nothing_is_lost_unnoticed_after_an_interrupt(path: Path, monkeypatch: p
 
 def test_a_dropped_follower_leaves_nothing_open(path: Path) -> None:
     create(path).close()
-    before = sorted(Path("/dev/fd").iterdir())
+    before = open_descriptors()
     next(WALReader(path).follow())
-    assert sorted(Path("/dev/fd").iterdir()) == before
+    assert open_descriptors() == before
 
 
 # ------------------------------------------------------------------------------------------------------ its costs
