@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from pathlib import Path
 
 import pytest
 
@@ -12,28 +11,28 @@ from support.logs import HANG
 from support.tasks import run
 
 
-def test_a_consumer_continues_after_its_last_commit(path: Path) -> None:
+def test_a_consumer_continues_after_its_last_commit(any_backend) -> None:
     async def main() -> None:
-        async with wal.aio.open(path) as log:
+        async with wal.aio.open(any_backend()) as log:
             await log.extend([b"1", b"2", b"3"])
-            async with wal.aio.consumer(path, "shipper") as events:
+            async with wal.aio.consumer(any_backend(), "shipper") as events:
                 assert await events.poll(2) == [(1, b"1"), (2, b"2")]
                 await events.commit()
                 assert await events.poll() == [(3, b"3")]
-            async with wal.aio.consumer(path, "shipper") as events:
-                assert (events.position, events.lag) == (2, 1)
+            async with wal.aio.consumer(any_backend(), "shipper") as events:
+                assert (events.position, await asyncio.to_thread(lambda: events.lag)) == (2, 1)
                 await events.seek(1)
                 assert len(await events.poll()) == 3
 
     run(main)
 
 
-def test_poll_waits_for_a_value_and_returns_nothing_after_the_timeout(path: Path) -> None:
+def test_poll_waits_for_a_value_and_returns_nothing_after_the_timeout(backend) -> None:
     async def main() -> None:
-        async with wal.aio.consumer(path, "early", missing_ok=True) as events:  # there is no log yet
+        async with wal.aio.consumer(backend(), "early", missing_ok=True) as events:  # there is no log yet
             assert await events.poll(timeout_s=0) == []
             polling = asyncio.create_task(events.poll(timeout_s=None))
-            async with wal.aio.open(path) as log:
+            async with wal.aio.open(backend()) as log:
                 await log.append(b"1")
                 assert await polling == [(1, b"1")]
                 await events.commit()
@@ -42,9 +41,9 @@ def test_poll_waits_for_a_value_and_returns_nothing_after_the_timeout(path: Path
     run(main)
 
 
-def test_a_commit_after_a_cancelled_poll_skips_nothing(path: Path) -> None:
+def test_a_commit_after_a_cancelled_poll_skips_nothing(backend) -> None:
     async def main() -> None:
-        async with wal.aio.open(path) as log, wal.aio.consumer(path, "shipper") as events:
+        async with wal.aio.open(backend()) as log, wal.aio.consumer(backend(), "shipper") as events:
             await log.extend([b"%d" % number for number in range(1, 101)])
             found: list[int] = []
             while len(found) < 100:
@@ -64,10 +63,10 @@ def test_a_commit_after_a_cancelled_poll_skips_nothing(path: Path) -> None:
     run(main)
 
 
-def test_one_task_uses_a_consumer_and_any_can_close_it(path: Path) -> None:
+def test_one_task_uses_a_consumer_and_any_can_close_it(backend) -> None:
     async def main() -> None:
-        wal.open(path).close()
-        events = await wal.aio.consumer(path, "shipper")
+        wal.open(backend()).close()
+        events = await wal.aio.consumer(backend(), "shipper")
         polling = asyncio.create_task(events.poll(timeout_s=HANG))
         await asyncio.sleep(0)
         with pytest.raises(RuntimeError, match="another task"):

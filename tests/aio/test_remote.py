@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-import itertools
 import threading
 from collections import Counter
 from collections.abc import Callable
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -16,40 +14,7 @@ import wal.aio
 from support.logs import HANG
 from support.tasks import run
 from support.unreliable import UnreliableStore
-from wal.stores import DirectoryStore, MemoryStore, Store
-
-_names = (f"aio-{number}" for number in itertools.count())
-
-
-@pytest.fixture(params=["memory", "directory", "etcd", "postgres", "s3"])
-def new_store(request: pytest.FixtureRequest, tmp_path: Path) -> Callable[[], Store]:
-    """Each call returns the same place, as another process would see it."""
-    name = next(_names)
-    if request.param == "memory":
-        memory = MemoryStore()
-        return lambda: memory
-    if request.param == "directory":
-        return lambda: DirectoryStore(tmp_path / name)
-    server = request.getfixturevalue(request.param)
-    return lambda: server.store(name, poll_s=0.05)
-
-
-def test_a_log_works_as_in_a_directory(new_store: Callable[[], Store]) -> None:
-    async def main() -> None:
-        with pytest.raises(wal.WALNotFoundError):
-            await wal.aio.open(new_store(), "r")
-        async with wal.aio.open(new_store()) as log, wal.aio.open(new_store(), "r") as reader:
-            following = asyncio.create_task(read(reader.follow(), 102))
-            assert sorted(await asyncio.gather(*(log.append(b"") for _ in range(100)))) == list(range(1, 101))
-            assert await log.extend([b"a", b"b"]) == range(101, 103)
-            assert [index for index, _ in await following] == list(range(1, 103))
-            assert (log.first_index, log.last_index, len(log)) == (1, 102, 102)
-            assert [value async for value in reader.read(101)] == [(101, b"a"), (102, b"b")]
-            assert (await reader[-1], await log[101]) == (b"b", b"a")
-            assert await log.trim(102) == 101
-            assert [value async for value in log.follow(timeout_s=0)] == [(101, b"a"), (102, b"b")]
-
-    run(main)
+from wal.stores import MemoryStore
 
 
 async def read(values: wal.aio.AsyncFollower[tuple[int, bytes]], count: int) -> list[tuple[int, bytes]]:
@@ -60,26 +25,6 @@ async def read(values: wal.aio.AsyncFollower[tuple[int, bytes]], count: int) -> 
             if len(found) == count:
                 break
     return found
-
-
-def test_a_consumer_continues_after_its_last_commit(new_store: Callable[[], Store]) -> None:
-    async def main() -> None:
-        async with wal.aio.consumer(new_store(), "shipper", missing_ok=True) as events:
-            assert await events.poll(timeout_s=0) == []
-            polling = asyncio.create_task(events.poll(timeout_s=None))
-            async with wal.aio.open(new_store()) as log:
-                await log.extend([b"1", b"2", b"3"])
-                assert (await polling)[0] == (1, b"1")
-                assert await events.poll(2) == [(1, b"1"), (2, b"2")]
-                await events.commit()
-        async with wal.aio.consumer(new_store(), "shipper") as events:
-            assert events.position == 2
-            assert await asyncio.to_thread(lambda: events.lag) == 1
-            assert await events.poll() == [(3, b"3")]
-            await events.seek(1)
-            assert len(await events.poll()) == 3
-
-    run(main)
 
 
 def test_what_would_stop_the_event_loop_says_so() -> None:

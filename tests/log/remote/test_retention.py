@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-import itertools
 import threading
 import time
 from collections import Counter
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -20,20 +17,9 @@ from wal._log.remote import backend as remote_log
 from wal._log.remote import registry
 from wal._remote import log as stored_log
 from wal._remote import requests
-from wal.stores import DirectoryStore, MemoryStore, Store
+from wal.stores import MemoryStore, Store
 
 CONSUMED = wal.Keep(consumed=True)
-_names = (f"keep-{number}" for number in itertools.count())
-
-
-@pytest.fixture(params=["directory", "etcd", "postgres", "s3"])
-def new_store(request: pytest.FixtureRequest, tmp_path: Path) -> Callable[[], Store]:
-    """Each call returns the same place, as another process would see it."""
-    name = next(_names)
-    if request.param == "directory":
-        return lambda: DirectoryStore(tmp_path / name)
-    server = request.getfixturevalue(request.param)
-    return lambda: server.store(name)
 
 
 @pytest.fixture
@@ -58,23 +44,23 @@ def fill(log: wal.Log[bytes], count: int) -> None:
         log.append(b"a book")
 
 
-def test_what_all_consumers_have_committed_is_removed(new_store: Callable[[], Store]) -> None:
-    with wal.open(new_store(), keep=CONSUMED) as log:
+def test_what_all_consumers_have_committed_is_removed(open_store: Callable[[], Store]) -> None:
+    with wal.open(open_store(), keep=CONSUMED) as log:
         fill(log, 10)
         assert log.first_index == 1  # there is no consumer
-    read(new_store(), "fast", 9)
-    read(new_store(), "slow", 4)
-    with wal.open(new_store(), keep=CONSUMED) as log:
+    read(open_store(), "fast", 9)
+    read(open_store(), "slow", 4)
+    with wal.open(open_store(), keep=CONSUMED) as log:
         fill(log, 1)
-    with wal.open(new_store(), "r") as reader:
+    with wal.open(open_store(), "r") as reader:
         assert list(reader) == [(index, b"a book") for index in range(5, 12)]
-    wal.remove_consumer(new_store(), "slow")
-    with wal.open(new_store(), keep=CONSUMED) as log:
+    wal.remove_consumer(open_store(), "slow")
+    with wal.open(open_store(), keep=CONSUMED) as log:
         fill(log, 1)
         assert log.last_index == 12
-    with wal.consumer(new_store(), "fast") as events:
+    with wal.consumer(open_store(), "fast") as events:
         assert [index for index, _ in events.poll()] == [10, 11, 12]
-    with wal.consumer(new_store(), "new") as events:
+    with wal.consumer(open_store(), "new") as events:
         assert events.position == 9
 
 
@@ -144,40 +130,9 @@ def test_a_full_log_refuses_values_until_consumers_have_read_more() -> None:
             log.append(bytes(450_000))
 
 
-def test_a_full_log_saves_what_was_submitted() -> None:
-    """Otherwise, no consumer can make room."""
-    store = MemoryStore()
-    with wal.open(store, keep=wal.Keep(consumed=True, bytes=1_000_000)) as log:
-        submitted = 0
-        with pytest.raises(wal.LogFullError):
-            while True:
-                log.submit([bytes(100_000)])
-                submitted += 1
-        assert log.last_index == submitted > 5
-
-
 def fill_up(log: wal.Log[bytes]) -> None:
     while True:
         log.append(bytes(5000))
-
-
-def test_a_full_log_can_wait_for_consumers() -> None:
-    store = MemoryStore()
-    with (
-        wal.open(store, keep=wal.Keep(consumed=True, bytes=1_000_000, wait_s=60)) as log,
-        ThreadPoolExecutor(1) as pool,
-    ):
-        log.append(bytes(600_000))
-        appending = pool.submit(log.append, bytes(600_000))
-        time.sleep(0.05)
-        assert not appending.done()
-        read(store, "slow", 1)
-        assert appending.result() == 2
-        appending = pool.submit(log.append, bytes(600_000))
-        time.sleep(0.05)
-        log.close()
-        with pytest.raises(wal.WALClosedError):
-            appending.result()
 
 
 def test_a_removed_consumer_notices_it() -> None:

@@ -17,18 +17,9 @@ import pytest
 import wal
 from storage.test_remote_storage import FailingStore
 from support.logs import fork, logged
+from support.machines import count, tally
 from support.unreliable import UnreliableStore
 from wal.stores import DirectoryStore, MemoryStore, Store
-
-
-def count(state: int, event: bytes) -> int:
-    return state + int(event)
-
-
-def tally(state: dict[str, int], event: bytes) -> None:
-    """Count how often each event was applied."""
-    name = event.decode()
-    state[name] = state.get(name, 0) + 1
 
 
 def fill(store: Store, events: int, snapshot_every: int = 10) -> None:
@@ -136,33 +127,6 @@ def test_a_large_state_is_stored_in_parts() -> None:
         assert len(machine.state) == 2_000_000
 
 
-def test_events_stay_until_every_consumer_has_them() -> None:
-    store = MemoryStore()
-    fill(store, 5)
-    with wal.consumer(store, "shipper") as events:
-        fill(store, 100)
-        assert [index for index, _ in events.poll()] == list(range(1, 106))
-        events.commit()
-        fill(store, 15)
-        assert wal.open(store, "r").first_index > 80
-
-
-def test_all_events_are_kept_by_default() -> None:
-    """Also those of a log that ``wal.open`` has made."""
-    store = MemoryStore()
-    with wal.open(store) as log:
-        log.extend([b"1"] * 100)
-    with wal.StateMachine(store, count, 0, snapshot_every=10) as counter:
-        for _ in range(100):
-            counter.update(b"1")
-    assert len(snapshots(store)) == 2
-    with wal.open(store) as log:
-        assert log.append(b"1") == 201
-        assert log.first_index == 1
-    with wal.StateMachine(store, count, 0) as machine:
-        assert machine.state == 201
-
-
 def test_opening_a_long_log_takes_few_requests() -> None:
     store = FailingStore()
     with wal.open(store) as log:
@@ -176,7 +140,7 @@ def test_opening_a_long_log_takes_few_requests() -> None:
     assert store.requests < 50
 
 
-def test_nobody_else_appends_events_that_apply_has_not_accepted() -> None:
+def test_a_refused_writer_takes_nothing_over() -> None:
     store = MemoryStore()
     with wal.StateMachine(store, count, 0) as counter:
         with pytest.raises(wal.WALExistsError, match=r"there is a log of wal\.StateMachine here"):

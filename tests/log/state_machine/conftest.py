@@ -1,0 +1,15 @@
+"""Fixtures for tests of ``wal.StateMachine``."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import pytest
+
+from wal._log.log import Log
+from wal._log.state_machine import machine as state_machine
+
+
+@pytest.fixture
+def small_segments(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(state_machine, "Log", partial(Log, segment_bytes=4096))

@@ -1,0 +1,92 @@
+"""A log with a size limit that retains unconsumed values, on every backend."""
+
+from __future__ import annotations
+
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import wal
+
+
+def test_values_that_fill_the_log_are_saved_even_if_nobody_waits_for_them(backend) -> None:
+    """Otherwise, no consumer can make room."""
+    keep = wal.Keep(consumed=True, bytes=1_000_000)
+    with wal.open(backend(), keep=keep) as log, wal.consumer(backend(), "shipper") as shipper:
+        submitted = 0
+        with pytest.raises(wal.LogFullError, match="consumer 'shipper' still needs"):
+            while True:
+                log.submit([bytes(100_000)])
+                submitted += 1
+        assert len(shipper.poll(timeout_s=0)) == submitted > 5
+        shipper.commit()
+        time.sleep(0.06)  # a store is not asked again at once
+        assert log.submit([bytes(100_000)]).wait().start == submitted + 1
+
+
+def test_values_that_never_fit_into_the_log_are_rejected_at_once(backend) -> None:
+    with wal.open(backend(), keep=wal.Keep(consumed=True, bytes=1_000_000, wait_s=None)) as log:
+        with pytest.raises(wal.EntryTooLargeError, match=r"75% of the log's limit \(1,000,000 bytes\); split them"):
+            log.append(bytes(750_000))
+        assert log.append(bytes(740_000)) == 1
+
+
+def test_a_full_log_can_wait_for_its_consumers(backend, caplog: pytest.LogCaptureFixture) -> None:
+    keep = wal.Keep(consumed=True, bytes=1_000_000, wait_s=None)
+    with wal.open(backend(), keep=keep) as log, wal.consumer(backend(), "shipper") as shipper:
+
+        def ship() -> None:
+            while not caplog.messages:
+                time.sleep(0.001)
+            while shipper.position < 500:
+                shipper.poll()
+                shipper.commit()
+
+        thread = threading.Thread(target=ship)
+        thread.start()
+        for _ in range(500):
+            log.append(bytes(5000))
+        thread.join()
+    (warning,) = caplog.messages  # although it has waited several times
+    assert "append waits: the log is full (1,000,000 bytes), and consumer 'shipper' still needs" in warning
+
+
+def test_an_append_blocks_until_a_commit_or_a_close(backend) -> None:
+    with (
+        wal.open(backend(), keep=wal.Keep(consumed=True, bytes=1_000_000, wait_s=60)) as log,
+        ThreadPoolExecutor(1) as pool,
+    ):
+        log.append(bytes(600_000))
+        appending = pool.submit(log.append, bytes(600_000))
+        time.sleep(0.05)
+        assert not appending.done()
+        with wal.consumer(backend(), "slow") as events:
+            events.poll()
+            events.commit()
+        assert appending.result() == 2
+        appending = pool.submit(log.append, bytes(600_000))
+        time.sleep(0.05)
+        log.close()
+        with pytest.raises(wal.WALClosedError):
+            appending.result()
+
+
+def test_what_to_keep_is_checked_before_anything_is_written(path: Path) -> None:
+    wrong: list[tuple[dict[str, Any], str]] = [
+        ({"bytes": "100MB"}, r"bytes must be a number, such as bytes=100_000_000, not '100MB'"),
+        ({"bytes": 100}, "at least 1,000,000"),
+        ({"seconds": -1}, "seconds must be 0 or greater"),
+        ({"consumed": True, "seconds": 1}, "Leave out seconds"),
+        ({"wait_s": 1}, "needs a limit"),
+        ({"wait_s": None}, "needs a limit"),
+    ]
+    for options, message in wrong:
+        with pytest.raises((TypeError, ValueError), match=message):
+            wal.Keep(**options)
+    with pytest.raises(TypeError, match=r"keep must be a wal\.Keep, such as wal\.Keep\(bytes=100_000_000\), not 100"):
+        wal.open(path, keep=100)
+    assert not path.exists()
