@@ -174,7 +174,7 @@ def test_a_consumer_can_start_while_a_segment_is_purged(path: Path, monkeypatch:
     def list_purged(*arguments: Any) -> Any:
         return [directory.SegmentName(0, 1 << 60), *list_segments(*arguments)]
 
-    monkeypatch.setattr("wal._log.local.shared_writer.list_segments", list_purged)
+    monkeypatch.setattr("wal._engine.kinds.list_segments", list_purged)
     with wal.consumer(path, "shipper") as events:
         assert events.poll() == [(1, b"one")]
 

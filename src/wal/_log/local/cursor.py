@@ -20,6 +20,7 @@ from typing import Self
 from ..._disk.files import OPERATING_SYSTEM, File, FileSystem, open_directory
 from ..._disk.watch import Watch
 from ..._engine.directory import SegmentName, segments_after
+from ..._engine.kinds import value_before
 from ..._engine.saves import SaveReader, retry_if_purged
 from ..._engine.tail import closed_end, find_missing_end, published
 from ..._errors import SALVAGE, CompactedError, CorruptionError, WALError, WALNotFoundError
@@ -27,7 +28,6 @@ from ..._segment.batch import unpack
 from ..._segment.decoder import Frame, Position
 from ..._segment.format import RecordType
 from ..._segment.protobuf import read_varint
-from .shared_writer import value_before
 
 ENOUGH_BYTES = 4_000_000
 """``Cursor.read`` returns what it has once this many bytes were read."""

@@ -12,12 +12,12 @@ from pathlib import Path
 from ..._disk.files import READ, File, FileSystem
 from ..._engine.directory import SegmentName, list_segments
 from ..._engine.expiry import stored_cutoff
+from ..._engine.kinds import value_before
 from ..._engine.removal import remove_before
 from ..._engine.tail import NOTHING, TAIL, read_tail
 from ..._segment.batch import unpack
 from ..._segment.decoder import Position, SegmentReader
 from ..._segment.format import RecordType
-from .shared_writer import value_before
 
 LEAST_BYTES = 1_000_000
 _LEAST_SEGMENT_BYTES = 64 << 10

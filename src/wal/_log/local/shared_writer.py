@@ -66,7 +66,6 @@ from ..._disk import processes
 from ..._disk.clock import monotonic
 from ..._disk.files import (
     CREATE,
-    OPERATING_SYSTEM,
     READ,
     READ_WRITE,
     File,
@@ -74,13 +73,16 @@ from ..._disk.files import (
     is_from_handler,
     make_directories,
     open_directory,
-    sync_directory,
+    sync_parent,
 )
 from ..._disk.forks import call_in_child
 from ..._engine.directory import CHECK_S, SegmentName, list_segments, list_unfinished, segments_after, shrunk_error
+from ..._engine.kinds import check_appendable
+from ..._engine.kinds import is_shared as is_shared
+from ..._engine.kinds import read_metadata as read_metadata
+from ..._engine.kinds import value_before as value_before
 from ..._engine.observer import Rotation
 from ..._engine.repair import RepairReport, truncate_tail
-from ..._engine.saves import read_head
 from ..._engine.tail import (
     CONSUMERS,
     FAILED,
@@ -100,8 +102,8 @@ from ..._engine.tail import (
     has_shared_writer,
     wait_for_lock,
 )
-from ..._errors import CorruptionError, TornWriteError, WALExistsError, WALFailedError, WALLockedError
-from ..._segment.batch import LOG, MAKERS, QUEUE, STATE_MACHINE, pack, split, unpack
+from ..._errors import CorruptionError, TornWriteError, WALFailedError, WALLockedError
+from ..._segment.batch import LOG, pack, split, unpack
 from ..._segment.decoder import FIRST_HEAD, HEAD, START, Frame, Position, SegmentReader
 from ..._segment.encoder import MOST_ZEROS_AHEAD, SegmentWriter, encode, rewrite_unsynced
 from ..._segment.ending import classify, was_closed
@@ -400,13 +402,7 @@ class SharedWriter:
         names = list_segments(self._fs, self.path)
         if names:
             value_before(self._fs, self.path, names[-1])  # raises if this is a log of WAL.create
-            found = read_head(self._fs, self.path, names[-1])[1].data
-            if found == LOG and self._metadata == STATE_MACHINE:
-                self._metadata = LOG  # any log of events can get a state, and remains what it is
-            elif found != self._metadata:
-                advice = "Open it with wal.Queue" if found == QUEUE else 'To read it, call wal.open(path, "r")'
-                reason = f"{MAKERS[found]} has made this log, and only it can append. {advice}"
-                raise WALExistsError(self.path, reason)
+            self._metadata = check_appendable(self._fs, self.path, self._metadata)
         self._tail_file = TailFile(self._fs, self.path)
         alone = not has_shared_writer(self._fs, self.path)
         if self._owned and not alone:
@@ -416,7 +412,7 @@ class SharedWriter:
             if tail is not None and tail.value:  # the first segment was durable before this was published
                 reason = "all segments are missing. Restore them, or delete the directory to start a new log"
                 raise CorruptionError(self.path, 0, reason)
-            sync_directory(self._fs, self.path.parent)
+            sync_parent(self._fs, self.path)
             writer = self._create_segment(SegmentName(0, 0), 0, (_SNAPSHOT, b""))
             self._install(writer)
             self._publish(writer, 0, 0)
@@ -587,30 +583,3 @@ def _last(save: list[Frame], entry: int, value: int) -> tuple[int, int]:
         if frame.type == _STATE:
             return entry, read_varint(frame.data, 1)[0]
     return entry, value
-
-
-def value_before(fs: FileSystem, path: Path, name: SegmentName) -> int:
-    """
-    Return the index of the last value before a segment, from its head.
-
-    Raises:
-        WALExistsError: ``wal.open`` has not made this log.
-        CorruptionError: The head is damaged.
-    """
-    save = read_head(fs, path, name)
-    if save[1].data not in MAKERS:
-        raise WALExistsError(path, "WAL.create has made this log. Open it with WAL.open or read_wal")
-    return _last(save, 0, 0)[1]
-
-
-def is_shared(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> bool:
-    """Return whether a log has batches, according to its first segment that is intact."""
-    return read_metadata(fs, path) in MAKERS
-
-
-def read_metadata(fs: FileSystem, path: Path) -> bytes | None:
-    """Return the metadata of a log, or ``None`` if the heads of all segments are damaged."""
-    for name in list_segments(fs, path):
-        with suppress(CorruptionError, FileNotFoundError):  # it may just have been purged
-            return read_head(fs, path, name)[1].data
-    return None
