@@ -35,9 +35,10 @@ from .._segment.ending import classify
 from .._segment.format import RecordType
 from .._wal.replay import metadata_differs
 from .directory import SegmentName, list_segments, segments_after
+from .ending import classify_end
 from .locks import is_held
 from .saves import has_changed
-from .tail import TAIL, closed_end, find_lost_save, find_missing_end, read_tail
+from .tail import TAIL, read_tail
 
 Progress = Callable[[int, int], None]
 """``progress(bytes_done, bytes_total)``"""
@@ -149,7 +150,7 @@ def inspect(
         WALNotFoundError: There is no log.
     """
     directory = real_path(path)
-    closed = closed_end(directory, fs=fs)
+    tail = read_tail(directory / TAIL, fs)
     names = _segments(fs, directory)
     segments = {directory / str(name): SegmentReport(directory / str(name), name.first_index) for name in names}
     for segment in segments.values():
@@ -175,7 +176,7 @@ def inspect(
                     segment.damage = segment.damage or metadata_differs(found.path, found.offset, found.data)
                 report.metadata = found.data
     last = segments[directory / str(names[-1])]
-    if missing := find_missing_end(fs, last.path, last.bytes, closed):
+    if last.records and (missing := classify_end(last.path, last.bytes, None, tail)):
         last.damage, report.tail = last.damage or missing, None
     report.segments = [segment for segment in segments.values() if segment.size or segment.damage]  # others were purged
     return report
@@ -284,11 +285,9 @@ def _salvage_segment(
             is_locked = damage is not None and tail is not None and is_held(file.path.parent, fs=file.fs)
             if damage is None or has_changed(segment, file):
                 return segment.end.crc
-            if isinstance(damage, TornWriteError):
-                lost = find_lost_save(damage.path, damage.offset, tail)
-                if is_locked and not lost:
-                    return segment.end.crc  # a writer is in the middle of this save
-                damage = lost or damage
+            damage = classify_end(file.path, segment.end.offset, damage, tail) or damage
+            if is_locked and isinstance(damage, TornWriteError):
+                return segment.end.crc  # a writer is in the middle of this save
         yield damage
         if start is None:
             return None

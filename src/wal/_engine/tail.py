@@ -24,7 +24,7 @@ from typing import NamedTuple
 from .._disk import probe, processes
 from .._disk.clock import monotonic
 from .._disk.files import CREATE, OPERATING_SYSTEM, READ, READ_WRITE, File, FileSystem, open_directory
-from .._errors import SALVAGE, CorruptionError, WALFailedError, WALLockedError
+from .._errors import CorruptionError, WALFailedError, WALLockedError
 from .._segment.decoder import Position
 from .directory import SegmentName, has_exclusive_writer, list_segments, lock_holder, locking_process
 from .directory import check_place as check_place
@@ -130,15 +130,21 @@ def published(path: Path, *, fs: FileSystem = OPERATING_SYSTEM, name: str = TAIL
     if name == LIVE:
         tail = read_tail(path / LIVE, fs)
         return tail if tail and (_is_from_this_boot(tail) or has_exclusive_writer(fs, path)) else None
+    tail, is_current = check_tail(fs, path)
+    return tail if is_current else None
+
+
+def check_tail(fs: FileSystem, path: Path) -> tuple[Tail | None, bool]:
+    """Return what the tail file says, and whether readers must stop there. If not, make the rest durable."""
     while True:
         is_live = has_shared_writer(fs, path)  # first: a writer takes this lock after it has published
         tail = read_tail(path / TAIL, fs)
         if tail is None or is_live or _is_current(fs, path, tail):
-            return tail
+            return tail, tail is not None
         if not tail.flags & UNSYNCED:
             _sync_last_segment(fs, path)
         if tail == read_tail(path / TAIL, fs):  # otherwise a writer has opened the log meanwhile
-            return None
+            return tail, False
 
 
 def has_shared_writer(fs: FileSystem, path: Path) -> bool:
@@ -196,58 +202,6 @@ def read_tail(path: Path, fs: FileSystem = OPERATING_SYSTEM) -> Tail | None:
     except FileNotFoundError:
         pass
     return None
-
-
-def closed_end(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> tuple[int, int]:
-    """
-    Return the segment and the offset where a shared log ended when it was closed, or zeros if it is in use.
-
-    It was synced up to there before this was published. So this counts also after a power cut.
-    """
-    tail = read_tail(path / TAIL, fs)
-    if not tail or tail.zeros_end != tail.end:
-        return (0, 0)
-    if tail.flags & (FAILED | UNSYNCED):  # the log is in use, and its last save has just filled the zeros
-        return (0, 0)
-    return (tail.sequence, tail.end)
-
-
-def find_missing_end(fs: FileSystem, path: Path, end: int, closed: tuple[int, int]) -> CorruptionError | None:
-    """
-    Return an error if a log was longer when it was closed.
-
-    Args:
-        fs: The file system.
-        path: The last segment that was found.
-        end: Where its last save ends.
-        closed: The ``closed_end`` from before the log was read.
-    """
-    if (SegmentName.parse(path.name).sequence, end) >= closed or closed != closed_end(path.parent, fs=fs):
-        return None  # in the second case, a writer has continued the log meanwhile
-    return CorruptionError(path, end, f"the rest of the log is damaged or missing. {SALVAGE}")
-
-
-def find_lost_save(path: Path, end: int, tail: Tail | None, *, is_torn: bool = True) -> CorruptionError | None:
-    """
-    Return an error if a log ends here, in its last segment, and was longer when its end was published.
-
-    Damage to its last save can look like a torn write. But a published save had been durable. Only a copy of a live log
-    from another machine may end cleanly before its tail.
-
-    Args:
-        path: The last segment.
-        end: Where its last intact save ends.
-        tail: What was published before the log was read.
-        is_torn: Whether part of a save follows ``end``.
-    """
-    if not tail or tail.flags & (FAILED | UNSYNCED) or not (is_torn or tail.boot == processes.boot_id()):
-        return None
-    if (SegmentName.parse(path.name).sequence, end) >= (tail.sequence, tail.end):
-        return None
-    reason = "the save that starts here was acknowledged, and is damaged or missing"
-    if tail.zeros_end == tail.end:
-        reason = "the rest of the log is damaged or missing"
-    return CorruptionError(path, end, f"{reason}. {SALVAGE}")
 
 
 class TailFile:

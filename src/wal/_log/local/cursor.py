@@ -20,10 +20,11 @@ from typing import Self
 from ..._disk.files import OPERATING_SYSTEM, File, FileSystem, open_directory
 from ..._disk.watch import Watch
 from ..._engine.directory import SegmentName, segments_after
+from ..._engine.ending import classify_end
 from ..._engine.kinds import value_before
 from ..._engine.saves import SaveReader, retry_if_purged
-from ..._engine.tail import closed_end, find_missing_end, published
-from ..._errors import SALVAGE, CompactedError, CorruptionError, WALError, WALNotFoundError
+from ..._engine.tail import Tail, check_tail, published
+from ..._errors import SALVAGE, CompactedError, CorruptionError, TornWriteError, WALError, WALNotFoundError
 from ..._segment.batch import unpack
 from ..._segment.decoder import Frame, Position
 from ..._segment.format import RecordType
@@ -247,8 +248,8 @@ class Cursor(ValueCursor):
         self._places = places
         self._reader: SaveReader | None = None
         self._saves: Iterator[list[Frame]] | None = None
-        self._end: tuple[int, int] | None = None
-        self._closed = (0, 0)
+        self._tail: Tail | None = None
+        self._is_limited = False
         self._watch: Watch | None = None
         self._trimmed: Path | None = None
 
@@ -298,21 +299,17 @@ class Cursor(ValueCursor):
 
     def _limit(self) -> tuple[int, int] | None:
         # Rule 9 of shared_writer: never read past the published end. Without one, everything is durable.
-        tail = published(self.path, fs=self._fs)
-        self._end = (tail.sequence, tail.end) if tail else None
-        self._closed = (0, 0) if tail else closed_end(self.path, fs=self._fs)
-        return self._end
+        self._tail, self._is_limited = check_tail(self._fs, self.path)
+        return (self._tail.sequence, self._tail.end) if self._tail and self._is_limited else None
 
     def _check_end(self, reader: SaveReader) -> None:
         """Raise ``CorruptionError`` if something is missing at the end of what was read."""
-        end = reader.segment.end.offset
-        if self._end is None:
-            reader.check_end()
-            if missing := find_missing_end(self._fs, reader.path, end, self._closed):
-                raise missing
-        elif (reader.name.sequence, end) < self._end:
-            reader.check_end()
-            raise CorruptionError(reader.path, end, f"the rest of the log is damaged or missing. {SALVAGE}")
+        tail, end = self._tail, reader.segment.end.offset
+        if tail and self._is_limited and (reader.name.sequence, end) >= (tail.sequence, tail.end):
+            return
+        damage = classify_end(reader.path, end, reader.check_end(), tail, is_current=self._is_limited)
+        if damage and not isinstance(damage, TornWriteError):
+            raise damage
 
     def wait(self, timeout_s: float) -> bool:
         """Wait until there may be something new, and return whether that happened within ``timeout_s`` seconds."""

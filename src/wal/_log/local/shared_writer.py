@@ -77,6 +77,7 @@ from ..._disk.files import (
 )
 from ..._disk.forks import call_in_child
 from ..._engine.directory import CHECK_S, SegmentName, list_segments, list_unfinished, segments_after, shrunk_error
+from ..._engine.ending import classify_end
 from ..._engine.kinds import check_appendable
 from ..._engine.kinds import is_shared as is_shared
 from ..._engine.kinds import read_metadata as read_metadata
@@ -95,10 +96,7 @@ from ..._engine.tail import (
     TailFile,
     check_failure,
     check_place,
-    closed_end,
     count_latency,
-    find_lost_save,
-    find_missing_end,
     has_shared_writer,
     wait_for_lock,
 )
@@ -518,10 +516,7 @@ class SharedWriter:
         start = segment.end
         for save in segment:
             entry, value = _last(save, entry, value)
-        damage = find_missing_end(self._fs, file.path, segment.end.offset, closed_end(self.path, fs=self._fs))
-        damage = damage or classify(segment, file.path, is_last=True)
-        if damage is None or isinstance(damage, TornWriteError):
-            damage = find_lost_save(file.path, segment.end.offset, before, is_torn=damage is not None) or damage
+        damage = classify_end(file.path, segment.end.offset, classify(segment, file.path, is_last=True), before)
         if isinstance(damage, TornWriteError):
             report = truncate_tail(file, segment.end.offset, damage.reason, must_copy=False)  # rule 4
             self.events.append(report)
