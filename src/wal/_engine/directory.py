@@ -36,7 +36,6 @@ from .._disk.probe import acquire, is_locked
 from .._disk.processes import locking_pid as locking_pid
 from .._disk.processes import process_name
 from .._errors import (
-    SALVAGE,
     CorruptionError,
     SnapshotNotFoundError,
     WALExistsError,
@@ -44,6 +43,10 @@ from .._errors import (
     WALLockedError,
     WALNotFoundError,
 )
+from .._segment.advice import salvage_advice
+from .._segment.encoder import Encoder
+from .._segment.format import Payload
+from .creation import create_temporary, install, write_head
 
 NEWEST_LOCKED = 16
 """How many of the newest segments are locked."""
@@ -156,7 +159,9 @@ def check_place(path: Path, file: File) -> None:
 
 def shrunk_error(file: File, end: int) -> CorruptionError:
     """Return the error for a segment that no longer reaches ``end``, where its last save ended."""
-    return CorruptionError(file.path, file.size(), f"the segment was truncated; it held {end:,} bytes. {SALVAGE}")
+    return CorruptionError(
+        file.path, file.size(), f"the segment was truncated; it held {end:,} bytes. {salvage_advice(file.path)}"
+    )
 
 
 class LogDirectory:
@@ -217,6 +222,38 @@ class LogDirectory:
             raise WALNotFoundError(self.path / str(name), "the segment has just been purged") from None
         self._lock(file, self.fs.lock, self.fs.unlock)
         return file
+
+    def start_segment(
+        self, name: SegmentName, crc: int, metadata: bytes, records: Sequence[Payload], *, marked: bool
+    ) -> Encoder:
+        """
+        Durably create and lock a segment, and return its encoder. See ``write_head`` for the arguments.
+
+        Raises:
+            WALExistsError: It would be the first segment, and there is another one.
+        """
+        if name.sequence >> 64:
+            raise OSError(errno.EOVERFLOW, "the number of the last segment is already the greatest one", str(self.path))
+        path = self.path / str(name)
+        file = create_temporary(self.fs, self.path, str(name), self.newest[1] if self.segments else None)
+        temporary = file.path
+        try:
+            self._lock(file, self.fs.lock, self.fs.unlock)
+            if name.sequence == 0 and list_segments(self.fs, self.path):
+                raise WALExistsError(self.path, "another process has just created a log here")
+            encoder = write_head(file, crc, metadata, records, marked=marked)
+            install(file, self._directory)
+        except WALLockedError:
+            raise  # the temporary file belongs to another process now
+        except BaseException:
+            with suppress(OSError), ExitStack() as undo:
+                undo.callback(_unlock_and_close, file, self.fs.unlock)
+                self.fs.unlink(path if file.fd >= 0 and self.fs.is_at(file.fd, path) else temporary)
+            raise
+        self.segments.append((name, file))
+        if len(self.segments) > 1 + NEWEST_LOCKED:
+            _unlock_and_close(self.segments.pop(1)[1], self.fs.unlock)
+        return encoder
 
     def create_segment(self, name: SegmentName, head: bytes) -> File:
         """

@@ -65,7 +65,6 @@ from typing import Any, NamedTuple, TypeVar
 from ..._disk import processes
 from ..._disk.clock import monotonic
 from ..._disk.files import (
-    CREATE,
     READ,
     READ_WRITE,
     File,
@@ -76,6 +75,7 @@ from ..._disk.files import (
     sync_parent,
 )
 from ..._disk.forks import call_in_child
+from ..._engine.creation import create_temporary, install, write_head
 from ..._engine.directory import CHECK_S, SegmentName, list_segments, list_unfinished, segments_after, shrunk_error
 from ..._engine.ending import classify_end
 from ..._engine.kinds import check_appendable
@@ -103,7 +103,7 @@ from ..._engine.tail import (
 from ..._errors import CorruptionError, TornWriteError, WALFailedError, WALLockedError
 from ..._segment.batch import LOG, pack, split, unpack
 from ..._segment.decoder import FIRST_HEAD, HEAD, START, Frame, Position, SegmentReader
-from ..._segment.encoder import MOST_ZEROS_AHEAD, SegmentWriter, encode, rewrite_unsynced
+from ..._segment.encoder import MOST_ZEROS_AHEAD, SegmentWriter, rewrite_unsynced
 from ..._segment.ending import classify, was_closed
 from ..._segment.format import Payload, RecordType
 from ..._segment.protobuf import read_varint, varint
@@ -370,22 +370,13 @@ class SharedWriter:
         check_place(self.path, self._directory)
         for unfinished in list_unfinished(fs, self.path):
             fs.unlink(self.path / unfinished)  # a writer has died here, or could not write it
-        file = File(fs, self.path / f"{name}{_TEMPORARY}", CREATE)
-        head, crc = encode([[(_CRC, b""), (_METADATA, self._metadata), last]], crc, synced=True)
-        file.write(head + _ZEROS, 0)  # not more, so that a full disk has room for it
-        fs.fsync(file.fd)
-        writer = SegmentWriter(file, len(head), crc)
-        writer.zeros_end += len(_ZEROS)
-        return writer
+        file = create_temporary(fs, self.path, str(name), self._writer.file if self._writer else None)
+        return write_head(file, crc, self._metadata, [last], zeros=len(_ZEROS))
 
     def _install(self, writer: SegmentWriter) -> None:
         """Give a new segment its name, and append to it from now on."""
-        file = writer.file
-        path = file.path.with_name(file.path.name.removesuffix(_TEMPORARY))
-        self._fs.rename(file.path, path)
-        self._fs.fsync(self._directory.fd)
-        file.path = path
-        self._use(SegmentName.parse(path.name), writer)
+        install(writer.file, self._directory)
+        self._use(SegmentName.parse(writer.file.path.name), writer)
 
     def _use(self, name: SegmentName, writer: SegmentWriter) -> None:
         """Append to this segment from now on."""
