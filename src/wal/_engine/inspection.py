@@ -30,12 +30,14 @@ from .._disk.files import OPERATING_SYSTEM, READ, File, FileSystem, real_path
 from .._errors import CorruptionError, TornWriteError
 from .._segment.batch import is_batch, unpack
 from .._segment.checksum import extend
-from .._segment.decoder import FIRST_HEAD, HEAD, Position, SegmentReader, find_frames, read_frame
+from .._segment.decoder import FIRST_HEAD, HEAD, Decoder, Frame, Position, find_frames, read_frame
 from .._segment.ending import classify
+from .._segment.entries import batch_range, batch_records
 from .._segment.format import RecordType
-from .._wal.replay import metadata_differs
+from .._segment.truncation import decode_truncation
 from .directory import SegmentName, list_segments, segments_after
 from .ending import classify_end
+from .kinds import metadata_differs
 from .locks import is_held
 from .saves import has_changed
 from .tail import TAIL, read_tail
@@ -166,8 +168,10 @@ def inspect(
         elif isinstance(found, CorruptionError):
             segment.damage = segment.damage or found
         else:
-            segment.records += 1
-            segment.entries += found.type is RecordType.ENTRY
+            count = len(batch_range(found.data)) if found.type is RecordType.BATCH else 1
+            segment.records += count
+            if found.type in (RecordType.ENTRY, RecordType.BATCH):
+                segment.entries += count
             segment.bytes = found.end
             if found.type is RecordType.STATE:
                 report.state = found.data
@@ -232,7 +236,16 @@ def salvage(
         WALNotFoundError: There is no log.
     """
     directory = real_path(path)
-    return salvage_segments(fs, directory, _segments(fs, directory))
+    return _expand_batches(salvage_segments(fs, directory, _segments(fs, directory)))
+
+
+def _expand_batches(records: Iterator[RawRecord | CorruptionError]) -> Iterator[RawRecord | CorruptionError]:
+    for found in records:
+        if isinstance(found, RawRecord) and found.type is RecordType.BATCH:
+            for data in batch_records(found.data):
+                yield RawRecord(RecordType.ENTRY, data, found.path, found.offset, found.end)
+        else:
+            yield found
 
 
 def _segments(fs: FileSystem, directory: Path) -> list[SegmentName]:
@@ -245,7 +258,7 @@ def _segments(fs: FileSystem, directory: Path) -> list[SegmentName]:
 def salvage_segments(
     fs: FileSystem, directory: Path, names: list[SegmentName]
 ) -> Iterator[RawRecord | CorruptionError]:
-    """Do the same as ``salvage`` with some of the segments."""
+    """Like ``salvage`` for some of the segments, but leave the batches of a packed log as they are."""
     crc = None if names[0].sequence else 0
     for before, name in pairwise([None, *names]):
         assert name
@@ -267,14 +280,14 @@ def _salvage_segment(
 ) -> Generator[RawRecord | CorruptionError, None, int | None]:
     """Yield what is intact in a segment. Return the CRC at its end, or ``None`` if that is not known."""
     tail = read_tail(file.path.parent / TAIL, file.fs) if may_be_last else None
-    segment = SegmentReader(file.read, file.size(), Position(0, crc), HEAD if name.sequence else FIRST_HEAD)
+    segment = Decoder(file.read, file.size(), Position(0, crc), HEAD if name.sequence else FIRST_HEAD)
     left = _MOST_READS * segment.size
     is_damaged = False
     while True:
         for save in segment:
             for frame in save:
                 if frame.type is not RecordType.CRC:
-                    yield RawRecord(frame.type, frame.data, file.path, frame.offset, frame.end)
+                    yield _to_record(frame, file.path)
         start, left = _find_save(segment, left)
         damage: CorruptionError | None
         if start and is_damaged:
@@ -291,11 +304,23 @@ def _salvage_segment(
         yield damage
         if start is None:
             return None
-        segment = SegmentReader(file.read, segment.size, start)
+        segment = Decoder(file.read, segment.size, start)
         is_damaged = True
 
 
-def _find_save(segment: SegmentReader, left: int) -> tuple[Position | None, int]:
+def _to_record(frame: Frame, path: Path) -> RawRecord | CorruptionError:
+    """Return the record in a frame, or an error if it is one of the library's own, and malformed."""
+    try:
+        if frame.type is RecordType.BATCH:
+            batch_range(frame.data)
+        elif frame.type is RecordType.TRUNCATE:
+            decode_truncation(frame.data)
+    except ValueError as error:
+        return CorruptionError(path, frame.offset, str(error))
+    return RawRecord(frame.type, frame.data, path, frame.offset, frame.end)
+
+
+def _find_save(segment: Decoder, left: int) -> tuple[Position | None, int]:
     """
     Find the place after damage where reading can resume.
 

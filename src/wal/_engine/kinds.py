@@ -61,6 +61,11 @@ def wrong_kind(path: Path, found: bytes) -> WALExistsError:
     return WALExistsError(path, f"{MAKERS.get(found, 'WAL.create')} has made this log. {advice}")
 
 
+def metadata_differs(path: Path, offset: int, metadata: bytes) -> CorruptionError:
+    """Return the error for a segment that has other metadata than the one before."""
+    return CorruptionError(path, offset, f"the segment is from another log, with the metadata {metadata!r:.40}")
+
+
 def value_before(fs: FileSystem, path: Path, name: SegmentName) -> int:
     """
     Return the index of the last value before a segment of a shared log.
