@@ -31,6 +31,7 @@ MOST_BYTES = 8_000_000
 """The longest value, and about the most in one batch: readers written in Go accept records of up to 10 MiB."""
 
 _HEAD = struct.Struct("<QQ")
+_UNIFORM_HEAD = struct.Struct("<QQII")  # with the number of values and their common length
 _TYPE = b"\x10" + varint(BATCH)
 
 
@@ -56,6 +57,29 @@ def unpack(data: bytes) -> Batch:
     _, at = read_varint(data, at + len(_TYPE) + 1)
     first, time_ns = _HEAD.unpack_from(data, at)
     return Batch(entry, first, time_ns, unpack_values(data, at + _HEAD.size))
+
+
+def read_header(data: bytes) -> tuple[int, int, int]:
+    """Return the index of the first value in a batch, its time, and the number of its values."""
+    _, at = read_varint(data, 1)
+    _, at = read_varint(data, at + len(_TYPE) + 1)
+    first, time_ns, count, _ = _UNIFORM_HEAD.unpack_from(data, at)
+    return first, time_ns, count
+
+
+def unpack_run(batches: list[bytes]) -> list[bytes]:
+    """Return the values of consecutive batches."""
+    values: list[bytes] = []
+    at = read_varint(batches[0], 1)[1]
+    if at == read_varint(batches[-1], 1)[1]:  # then the length of a short batch tells where its values start
+        at += len(_TYPE) + 2
+        short, medium, start = at + 0x7F, at + 1 + 0x3FFF, at + _UNIFORM_HEAD.size
+        are_single = read_header(batches[-1])[0] - read_header(batches[0])[0] == len(batches) - 1
+        if are_single and max(map(len, batches)) <= medium:
+            values = [data[start:] if len(data) <= short else data[start + 1 :] for data in batches[:-1]]
+    for data in batches[len(values) :]:
+        values += unpack(data).values
+    return values
 
 
 def is_batch(data: bytes) -> bool:

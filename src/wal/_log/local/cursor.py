@@ -2,18 +2,14 @@
 """
 Reading the values of ``wal.open`` by index, from any process, without a lock.
 
-The head of each segment says which value came before it. So a binary search over the heads finds the segment of a
-value, and reading it from its start finds the value. ``Places`` remembers what was learned on the way.
-
 A salvaged log has gaps where values are lost. Readers continue with the next value that is there.
 """
 
 from __future__ import annotations
 
-from bisect import bisect_right
-from collections import deque
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
-from operator import itemgetter
+from contextlib import suppress
 from pathlib import Path
 from typing import Self
 
@@ -23,278 +19,173 @@ from ..._engine.directory import SegmentName, segments_after
 from ..._engine.ending import classify_end
 from ..._engine.kinds import value_before
 from ..._engine.saves import SaveReader, retry_if_purged
-from ..._engine.tail import Tail, check_tail, published
-from ..._errors import SALVAGE, CompactedError, CorruptionError, TornWriteError, WALError, WALNotFoundError
-from ..._segment.batch import unpack
-from ..._segment.decoder import Frame, Position
+from ..._engine.tail import TAIL, Tail, check_tail, published, read_tail
+from ..._engine.value_cursor import ValueCursor as ValueCursor
+from ..._errors import CompactedError, CorruptionError, TornWriteError, WALNotFoundError
+from ..._segment.advice import salvage_advice
+from ..._segment.batch import read_header, unpack_run
+from ..._segment.decoder import Block, Position
 from ..._segment.format import RecordType
 from ..._segment.protobuf import read_varint
-
-ENOUGH_BYTES = 4_000_000
-"""``Cursor.read`` returns what it has once this many bytes were read."""
-
-MARK_BYTES = 16 << 10
-MOST_SEGMENTS = 16
+from .locator import Locator
 
 
 class Places:
     """
-    Where values are in a log, as far as its readers have noticed.
+    The values of the log in a directory. Its cursors share one ``Locator``.
 
-    It has one mark for each 16 KB of the segments that were read last.
-
-    Any thread can use it, and a signal handler or a forked child while another call is under way. So there is no lock.
-    Marks are replaced as a whole, and if two threads do that at once, one mark is lost, which costs only time.
+    Any thread can use it, as can a signal handler or a forked child while another call is under way.
     """
 
     def __init__(self, fs: FileSystem, path: Path) -> None:
         self._fs = fs
         self._path = path
-        self._forget()
+        self._known: tuple[File, Locator] | None = None
 
     def __reduce__(self) -> tuple[type[Self], tuple[FileSystem, Path]]:
         return type(self), (self._fs, self._path)  # a copy must not share the open directory
 
-    def _forget(self) -> None:
-        self._before: dict[SegmentName, int] = {}
-        self._marks: dict[SegmentName, tuple[tuple[int, Position], ...]] = {}
-        self._end = 0  # the last value that was found by reading
-        self._directory: File | None = None
+    def locator(self) -> Locator:
+        """Return the locator, or a new one if the log was replaced."""
+        known = self._known
+        if known is None or not self._fs.is_at(known[0].fd, self._path):
+            locator = Locator(self._fs, self._path)
+            # While the directory is open, a replacement cannot reuse its inode number.
+            known = self._known = open_directory(self._fs, self._path), locator
+        return known[1]
 
     @property
     def first_index(self) -> int:
-        """The index of the first value that is there, or of the next one if there is none."""
-        return first_index(self._path, fs=self._fs)
+        """The index of the oldest value, or of the next one if there is none."""
+        if self._known is None:
+            return first_index(self._path, fs=self._fs)
+        return retry_if_purged(self.locator().first_index)
 
     @property
     def last_index(self) -> int:
-        """The index of the last published value, or 0."""
+        """The index of the last durable value, or 0."""
         if tail := published(self._path, fs=self._fs):
             return tail.value
         return retry_if_purged(self._read_last_index)
 
     def _read_last_index(self) -> int:
-        name = segments_after(self._fs, self._path, None)[-1]
-        self._check_place()
-        with self.cursor(max(self._end, self.value_before(name)) + 1) as cursor:
-            while cursor.read_batch(1 << 62):
-                pass
-        self._end = cursor.next_index - 1
-        return self._end
-
-    def _check_place(self) -> None:
-        """
-        Forget everything if somebody has replaced the log.
-
-        The open directory shows that. Without it, the new one could get the same number from the file system.
-        """
-        directory = self._directory
-        if directory is None or not self._fs.is_at(directory.fd, self._path):
-            self._forget()
-            self._directory = open_directory(self._fs, self._path)
+        with self.cursor(self.locator().last_checkpoint()) as cursor:
+            return cursor.skip_to_end()
 
     def cursor(self, next_index: int) -> Cursor:
         """Return a cursor that starts at a value."""
-        return Cursor(self._path, next_index, places=self, fs=self._fs)
+        return Cursor(self._path, next_index, values=self, fs=self._fs)
+
+    def index_at(self, time_ns: int) -> int:
+        """Return the first index appended at or after a time, or ``last_index + 1``. Assumes ascending timestamps."""
+        while True:
+            with suppress(CompactedError):  # a trim has overtaken the search
+                return retry_if_purged(lambda: self._bisect(time_ns))
+
+    def _bisect(self, time_ns: int) -> int:
+        def is_late(index: int) -> bool:
+            with self.cursor(index) as cursor:
+                return not cursor.read_batch(1) or cursor.time_ns >= time_ns
+
+        stop, locator = self.last_index + 1, self.locator()
+        names = locator.segments(None)
+        late = bisect_left(names, True, lo=1, key=lambda name: is_late(locator.start_of(name)))
+        indexes = range(locator.start_of(names[late - 1]), locator.start_of(names[late]) if names[late:] else stop)
+        with self.cursor(indexes.start + bisect_left(indexes, True, key=is_late)) as cursor:
+            cursor.read_batch(0)  # skips a gap
+            return cursor.next_index
 
     def close(self) -> None:
-        """Close the directory. It is opened again for the next call."""
-        self._forget()
-
-    def value_before(self, name: SegmentName) -> int:
-        """Return the index of the last value before a segment."""
-        value = self._before.get(name)
-        if value is None:
-            value = self._before[name] = value_before(self._fs, self._path, name)
-        return value
-
-    def find(self, index: int) -> tuple[list[SegmentName], Position | None]:
-        """
-        Return the segments from the one with a value on, and a place in it that is at or before the value.
-
-        Raises:
-            CompactedError: The value was trimmed.
-        """
-        names = segments_after(self._fs, self._path, None)
-        self._check_place()
-        first = self.value_before(names[0]) + 1
-        if index < first:
-            raise CompactedError(index, f"{self._path}: value {index} was trimmed. The log starts at {first}")
-        low, high = 0, len(names)
-        while high - low > 1:
-            middle = (low + high) // 2
-            if self.value_before(names[middle]) < index:
-                low = middle
-            else:
-                high = middle
-        for name in self._before.copy().keys() - names:
-            self._before.pop(name, None)
-        marks = self._marks.get(names[low], ())
-        place = bisect_right(marks, index, key=itemgetter(0)) - 1
-        return names[low:], marks[place][1] if place >= 0 else None
-
-    def add(self, name: SegmentName, next_value: int, position: Position) -> None:
-        """Remember the place before a value."""
-        marks = self._marks.get(name, ())
-        if not marks or position.offset >= marks[-1][1].offset + MARK_BYTES:
-            self._marks.pop(name, None)  # so that it becomes the last one
-            self._marks[name] = (*marks, (next_value, position))
-            for oldest in list(self._marks)[:-MOST_SEGMENTS]:
-                self._marks.pop(oldest, None)
-
-
-class ValueCursor:
-    """
-    One reader's place in a log. Not thread-safe.
-
-    Attributes:
-        next_index: The index of the value to return next. If values are lost at the end of a salvaged log, ``read``
-            moves it past them.
-        recheck_s: After this time, ``read`` again, even if ``wait`` has not noticed anything new.
-    """
-
-    recheck_s = 1.0
-
-    def __init__(self, next_index: int) -> None:
-        self.next_index = next_index
-        self._batches: deque[tuple[int, list[bytes]]] = deque()
-        """Values that were read, but not returned yet, and the index of the first one of each batch."""
-        self._error: WALError | None = None
-        """What ``read`` has found after the values that it returned last."""
-
-    def read(self, most: int = 1000) -> list[tuple[int, bytes]]:
-        """
-        Return up to ``most`` values with their indexes, or an empty list if there is nothing new now.
-
-        If they are long, it returns fewer. What is before damage is returned first, and the next call raises.
-
-        Raises:
-            CompactedError: The next value was trimmed.
-            CorruptionError: The log is damaged.
-            WALNotFoundError: There is no log.
-        """
-        error, self._error = self._error, None
-        if error:
-            raise error
-        found: list[tuple[int, bytes]] = []
-        size = 0
-        try:
-            while len(found) < most and size < ENOUGH_BYTES and (values := self.read_batch(most - len(found))):
-                found += enumerate(values, self.next_index - len(values))
-                size += sum(map(len, values))
-        except (CompactedError, CorruptionError) as error:
-            if not found:
-                raise
-            self._error = error
-        return found
-
-    def read_batch(self, most: int) -> list[bytes]:
-        """
-        Return up to ``most`` values that were saved together. The last one has the index ``next_index - 1``.
-
-        The first one may have a later index than expected, since a salvaged log has gaps.
-        """
-        while not self._batches:
-            if not self._read_save():
-                return []
-        first, values = self._batches.popleft()
-        self.next_index = max(self.next_index, first)
-        start = self.next_index - first
-        if start > 0 or len(values) > most:
-            if start + most < len(values):
-                self._batches.appendleft((first, values))
-            values = values[start : start + most]
-        self.next_index += len(values)
-        return values
-
-    def _read_save(self) -> bool:
-        """Read the next save, and return whether there is one. Add those of its values that are wanted."""
-        raise NotImplementedError
-
-    def wait(self, timeout_s: float) -> bool:
-        """Wait until there may be something new, and return whether that happened within ``timeout_s`` seconds."""
-        raise NotImplementedError
-
-    def wake(self) -> None:
-        """End the waiting of another thread, or of the one that a signal handler has interrupted."""
-        raise NotImplementedError
-
-    def close(self) -> None:
-        """Free everything."""
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
+        """Close the directory. The next call opens it again."""
+        self._known = None
 
 
 class Cursor(ValueCursor):
     """
-    A place in the log in a directory. It returns published values only, which are durable.
+    A position in the log in a directory. It returns published values only, which are durable.
 
     Args:
         path: The directory of the log.
         next_index: The index of the value to return first.
-        places: Share what is learned with other readers.
+        values: Share a locator with other cursors.
+
+    Attributes:
+        time_ns: When the first wanted value of the last block was appended.
     """
 
     def __init__(
-        self, path: Path, next_index: int, *, places: Places | None = None, fs: FileSystem = OPERATING_SYSTEM
+        self, path: Path, next_index: int, *, values: Places | None = None, fs: FileSystem = OPERATING_SYSTEM
     ) -> None:
         super().__init__(next_index)
         self.path = path
         self._fs = fs
-        self._places = places
+        self.time_ns = 0
+        self._values = values
+        self._locator: Locator | None = None
         self._reader: SaveReader | None = None
-        self._saves: Iterator[list[Frame]] | None = None
+        self._blocks: Iterator[Block] | None = None
         self._tail: Tail | None = None
         self._is_limited = False
         self._watch: Watch | None = None
         self._trimmed: Path | None = None
+
+    def skip_to_end(self) -> int:
+        """Read and discard the remaining values, and return the last index."""
+        while self.read_batch(1 << 62):
+            pass
+        return self.next_index - 1
 
     def _read_save(self) -> bool:
         try:
             return self._read_next()
         except WALNotFoundError as error:  # a segment was trimmed, maybe with the next value
             if error.path == self._trimmed:
-                raise CorruptionError(error.path, 0, f"this segment is missing. {SALVAGE}") from None
+                raise CorruptionError(error.path, 0, f"this segment is missing. {salvage_advice(self.path)}") from None
             self._trimmed = error.path
-            self._saves = self._reader = None
+            self._blocks = self._reader = None
             self._reader = retry_if_purged(self._find)
             return True
 
     def _read_next(self) -> bool:
         reader = self._reader = self._reader or retry_if_purged(self._find)
-        save = next(self._saves, None) if self._saves else None
-        if save is None:  # the iterator knows only what was published when it started
-            self._saves = iter(reader)
-            save = next(self._saves, None)
-        if save is None:
-            self._saves = None
+        block = next(self._blocks, None) if self._blocks else None
+        if block is None:  # the iterator knows only what was published when it started
+            self._blocks = reader.blocks()
+            block = next(self._blocks, None)
+        if block is None:
             self._check_end(reader)
+            self._blocks = None
             return False
-        for frame in save:
-            if frame.type is RecordType.ENTRY:
-                batch = unpack(frame.data)
-                next_value = batch.first + len(batch.values)
-                if next_value > self.next_index:
-                    self._batches.append((batch.first, batch.values))
-                if self._places and frame is save[-1]:
-                    self._places.add(reader.name, next_value, reader.segment.end)
-            elif frame.type is RecordType.STATE:  # the last value before this segment, which may be lost
-                self.next_index = max(self.next_index, read_varint(frame.data, 1)[0] + 1)
+        if not self._is_limited and read_tail(self.path / TAIL, self._fs) != self._tail:
+            self._blocks = self._reader = None  # a writer has opened the log, so this may not be durable yet
+        else:
+            self._add_values(reader.name, block)
         return True
+
+    def _add_values(self, name: SegmentName, block: Block) -> None:
+        if (state := block.types.find(RecordType.STATE)) >= 0:  # the last value before this segment, which may be lost
+            self.next_index = max(self.next_index, read_varint(block.data[state], 1)[0] + 1)
+        if (start := block.types.find(RecordType.ENTRY)) < 0:
+            return
+        if self._locator:
+            self._locator.remember(name, block)
+        first, time_ns, count = read_header(block.data[start])
+        if first + count <= self.next_index:
+            start = bisect_right(block.data, self.next_index, start, key=lambda data: read_header(data)[0]) - 1
+            first, time_ns, count = read_header(block.data[start])
+        if first + count > self.next_index:
+            self.time_ns = time_ns
+            self._batches.append((first, unpack_run(block.data[start:])))
 
     def _find(self) -> SaveReader:
         """Return a reader that starts at or before the next value."""
         tail = published(self.path, fs=self._fs)
         start: Position | None
         if tail and tail.value < self.next_index:
-            names, start = [SegmentName(*tail[:2])], Position(tail.end, tail.crc)
+            names, start = [SegmentName(tail.sequence, tail.first_entry)], Position(tail.end, tail.crc)
         else:
-            places = self._places or Places(self._fs, self.path)
-            names, start = places.find(self.next_index)
+            self._locator = self._values.locator() if self._values else None
+            names, start = (self._locator or Locator(self._fs, self.path)).find(self.next_index, tail)
         return SaveReader(self._fs, self.path, names, start=start, limit=self._limit)
 
     def _limit(self) -> tuple[int, int] | None:
@@ -324,7 +215,7 @@ class Cursor(ValueCursor):
 
     def close(self) -> None:
         """Free everything."""
-        self._saves = self._reader = None
+        self._blocks = self._reader = None
         if self._watch is not None:
             self._watch.close()
 
@@ -344,7 +235,5 @@ def last_index(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> int:
 def read_last_index(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> int:
     """Read the last segment, and return the index of the last value, or 0. Raise ``CorruptionError`` for damage."""
     names = segments_after(fs, path, None)
-    cursor = Cursor(path, value_before(fs, path, names[-1]) + 1, fs=fs)
-    while cursor.read_batch(1 << 62):
-        pass
-    return cursor.next_index - 1
+    with Cursor(path, value_before(fs, path, names[-1]) + 1, fs=fs) as cursor:
+        return cursor.skip_to_end()

@@ -1,0 +1,98 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The base class of cursors over a log of values, local or remote."""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import Self
+
+from .._errors import CompactedError, CorruptionError, WALError
+
+ENOUGH_BYTES = 4_000_000
+"""``read`` returns what it has once it has read this many bytes."""
+
+
+class ValueCursor:
+    """
+    One reader's position in a log. Not thread-safe.
+
+    Attributes:
+        next_index: The index of the value to return next. If values are lost at the end of a salvaged log, ``read``
+            moves it past them.
+        recheck_s: After this time, ``read`` again, even if ``wait`` has not noticed anything new.
+    """
+
+    recheck_s = 1.0
+
+    def __init__(self, next_index: int) -> None:
+        self.next_index = next_index
+        self._batches: deque[tuple[int, list[bytes]]] = deque()
+        """Values that were read, but not returned yet, and the index of the first one of each batch."""
+        self._error: WALError | None = None
+        """What ``read`` has found after the values that it returned last."""
+
+    def read(self, most: int = 1000) -> list[tuple[int, bytes]]:
+        """
+        Return up to ``most`` values with their indexes, or an empty list if there is nothing new now.
+
+        If they are long, it returns fewer. What is before damage is returned first, and the next call raises.
+
+        Raises:
+            CompactedError: The next value was trimmed.
+            CorruptionError: The log is damaged.
+            WALNotFoundError: There is no log.
+        """
+        error, self._error = self._error, None
+        if error:
+            raise error
+        found: list[tuple[int, bytes]] = []
+        size = 0
+        try:
+            while len(found) < most and size < ENOUGH_BYTES and (values := self.read_batch(most - len(found))):
+                found += enumerate(values, self.next_index - len(values))
+                size += sum(map(len, values))
+        except (CompactedError, CorruptionError) as error:
+            if not found:
+                raise
+            self._error = error
+        return found
+
+    def read_batch(self, most: int) -> list[bytes]:
+        """
+        Return up to ``most`` consecutive values. The last one has the index ``next_index - 1``.
+
+        The first one may have a later index than expected, since a salvaged log has gaps.
+        """
+        while not self._batches:
+            if not self._read_save():
+                return []
+        first, values = self._batches.popleft()
+        self.next_index = max(self.next_index, first)
+        start = self.next_index - first
+        if start > 0 or len(values) > most:
+            if start + most < len(values):
+                self._batches.appendleft((first, values))
+            values = values[start : start + most]
+        self.next_index += len(values)
+        return values
+
+    def _read_save(self) -> bool:
+        """Read the next save, and return whether there is one. Add those of its values that are wanted."""
+        raise NotImplementedError
+
+    def wait(self, timeout_s: float) -> bool:
+        """Wait until there may be something new, and return whether that happened within ``timeout_s`` seconds."""
+        raise NotImplementedError
+
+    def wake(self) -> None:
+        """End the waiting of another thread, or of the one that a signal handler has interrupted."""
+        raise NotImplementedError
+
+    def close(self) -> None:
+        """Free everything."""
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()

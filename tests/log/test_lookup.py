@@ -1,0 +1,87 @@
+"""Finding values by index and by time, and what that costs."""
+
+import random
+import time
+
+import pytest
+
+import wal
+from support.unsynced import UNSYNCED, Unsynced
+from wal._log.local.cursor import Places
+from wal._segment.batch import pack, unpack_run
+
+
+class Counting(Unsynced):
+    bytes_read = listings = 0
+
+    def pread(self, fd, length, offset):
+        data = super().pread(fd, length, offset)
+        self.bytes_read += len(data)
+        return data
+
+    def listdir(self, path):
+        self.listings += 1
+        return super().listdir(path)
+
+
+def fill(path, values, **options):
+    with wal.Log(path, None, fs=UNSYNCED, **options) as log:
+        for value in values:
+            log.append(value)
+
+
+def get(values, index):
+    with values.cursor(index) as cursor:
+        return cursor.read_batch(1)[0]
+
+
+def test_the_newest_value_does_not_cost_a_segment(path):
+    fill(path, (b"%1000d" % index for index in range(1, 2001)))
+    fs = Counting()
+    assert int(get(Places(fs, path), 2000)) == 2000
+    assert fs.bytes_read < 100_000
+
+
+def test_warm_lookups_stay_cheap_with_many_segments(path):
+    fill(path, (b"%4000d" % index for index in range(1, 2001)), segment_bytes=200_000)
+    fs = Counting()
+    values = Places(fs, path)
+    assert values.cursor(1).skip_to_end() == 2000
+    fs.bytes_read = fs.listings = 0
+    for index in random.Random(1).sample(range(1, 2001), 100):
+        assert int(get(values, index)) == index
+    assert fs.bytes_read < 100 * 40_000
+    assert fs.listings == 0
+
+
+def test_frames_inside_a_value_are_not_mistaken_for_the_log(path):
+    fill(path / "inner", [b"inner"] * 50)
+    frames = next((path / "inner").glob("*.wal")).read_bytes()[:2800]
+    expected = [bytes(number % 8) + frames for number in range(200)]
+    fill(path / "outer", expected)
+    for index in range(170, 201):
+        assert get(Places(UNSYNCED, path / "outer"), index) == expected[index - 1]
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_lookups_agree_with_a_list(path, seed, monkeypatch):
+    rng, expected, times = random.Random(seed), [], []
+    warm = Places(UNSYNCED, path)
+    with wal.Log(path, None, fs=UNSYNCED, segment_bytes=400_000) as log:
+        for now in range(10, 3000, 10):
+            monkeypatch.setattr(time, "time_ns", lambda now=now: now)
+            batch = [rng.randbytes(rng.choice([0, 100, 200, 9000])) for _ in range(rng.choice([1, 1, 1, 5]))]
+            log.extend(batch)
+            expected += batch
+            times += [now] * len(batch)
+            index = rng.choice([rng.randint(1, len(expected)), max(len(expected) - rng.randrange(9), 1)])
+            assert get(rng.choice([warm, Places(UNSYNCED, path)]), index) == expected[index - 1]
+        for moment in 0, 10, 2990, 2991, *rng.sample(range(3000), 8):
+            assert warm.index_at(moment) == 1 + sum(each < moment for each in times)
+
+
+@pytest.mark.parametrize("entry", [1, 126, 16_380, 2**40])
+@pytest.mark.parametrize("sizes", [(0, 102, 103, 104, 105), (1, 16_358, 16_359, 1), (1, 16_360, 1)])
+def test_runs_of_single_values_are_unpacked_at_every_varint_boundary(entry, sizes):
+    values = [b"v" * size for size in sizes]
+    assert unpack_run([pack(entry + number, 7 + number, 1, [value]) for number, value in enumerate(values)]) == values
