@@ -57,12 +57,13 @@ LATENCIES = 24
 
 _logger = logging.getLogger("wal")
 
-_FIELDS = struct.Struct(f"<8s11Q{8 * LATENCIES}s")
+FIELDS = struct.Struct(f"<8s11Q{8 * LATENCIES}s")
+NUMBER = struct.Struct("<Q")
 _CHECK = struct.Struct("<I")
-_MAGIC = b"waltail1"
-_BYTES = _FIELDS.size + _CHECK.size
+MAGIC = b"waltail1"
+TAIL_BYTES = FIELDS.size + _CHECK.size
 
-_pack_number, _pack_end, _pack_check = struct.Struct("<Q").pack_into, struct.Struct("<5Q").pack_into, _CHECK.pack_into
+_pack_number, _pack_end, _pack_check = NUMBER.pack_into, struct.Struct("<5Q").pack_into, _CHECK.pack_into
 _SEGMENT_AT, _END_AT, _FLAGS_AT, _TIME_AT, _LATENCIES_AT = 8, 24, 64, 80, 96
 
 
@@ -102,22 +103,18 @@ class Tail(NamedTuple):
 NOTHING = Tail(0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, bytes(8 * LATENCIES))
 
 
-def count_latency(latencies: bytes, seconds: float) -> bytes:
-    """Count a sync."""
-    place = min(int(seconds * 1e6).bit_length(), LATENCIES - 1)
-    return (int.from_bytes(latencies, "little") + (1 << 64 * place)).to_bytes(8 * LATENCIES, "little")
-
-
-def _encode(tail: Tail) -> bytes:
-    fields = _FIELDS.pack(_MAGIC, *tail)
+def encode_tail(tail: Tail) -> bytes:
+    """Return the content of a tail file."""
+    fields = FIELDS.pack(MAGIC, *tail)
     return fields + _CHECK.pack(zlib.crc32(fields))
 
 
-def _decode(data: bytes) -> Tail | None:
-    if len(data) < _BYTES or _CHECK.unpack_from(data, _FIELDS.size)[0] != zlib.crc32(data[: _FIELDS.size]):
+def decode_tail(data: bytes) -> Tail | None:
+    """Parse a tail file. Return ``None`` if it is empty or torn."""
+    if len(data) < TAIL_BYTES or _CHECK.unpack_from(data, FIELDS.size)[0] != zlib.crc32(data[: FIELDS.size]):
         return None
-    magic, *fields = _FIELDS.unpack_from(data)
-    return Tail._make(fields) if magic == _MAGIC else None
+    magic, *fields = FIELDS.unpack_from(data)
+    return Tail._make(fields) if magic == MAGIC else None
 
 
 def published(path: Path, *, fs: FileSystem = OPERATING_SYSTEM, name: str = TAIL) -> Tail | None:
@@ -197,7 +194,7 @@ def read_tail(path: Path, fs: FileSystem = OPERATING_SYSTEM) -> Tail | None:
     try:
         with File(fs, path, READ) as file:
             for _ in range(3):  # a write may be under way
-                if tail := _decode(file.read(0, _BYTES)):
+                if tail := decode_tail(file.read(0, TAIL_BYTES)):
                     return tail
     except FileNotFoundError:
         pass
@@ -214,9 +211,7 @@ class TailFile:
     def __init__(self, fs: FileSystem, path: Path) -> None:
         self._fs = fs
         self._path = path / TAIL
-        self._data = b""
-        self._tail: Tail | None = None
-        self._file = self._open()
+        self.file = self._open()
 
     def _open(self) -> File:
         try:
@@ -226,43 +221,31 @@ class TailFile:
 
     def was_deleted(self) -> bool:
         """Return whether the file is not at its path any more."""
-        return not self._fs.is_at(self._file.fd, self._path)
+        return not self._fs.is_at(self.file.fd, self._path)
 
     def reopen(self) -> None:
         """Open the file by its path again, since someone may have deleted it."""
-        old, self._file = self._file, self._open()
+        old, self.file = self.file, self._open()
         old.close()
         self.join()
 
     def join(self) -> None:
         """Show that this writer is alive."""
-        probe.acquire(self._fs.lock_shared, self._file.fd)
+        probe.acquire(self._fs.lock_shared, self.file.fd)
 
     def leave(self) -> None:
         """Undo ``join``."""
-        self._fs.unlock(self._file.fd)
+        self._fs.unlock(self.file.fd)
 
-    def sync(self) -> None:
-        """Make what was published durable."""
-        self._file.sync()
-
-    def read(self) -> Tail | None:
-        """Return what was published last: the same object if that has not changed."""
-        data = self._fs.pread(self._file.fd, _BYTES, 0)
-        if data != self._data:
-            self._data, self._tail = data, _decode(data)
-        return self._tail
-
-    def publish(self, tail: Tail) -> None:
-        """Publish the end of the log."""
-        self._data, self._tail = _encode(tail), tail
-        self._fs.pwrite(self._file.fd, self._data, 0)  # not through mapped memory: this wakes followers
+    def read(self) -> bytes:
+        """Return the content of the file."""
+        return self._fs.pread(self.file.fd, TAIL_BYTES, 0)
 
     def close(self, *, unlock: bool = True) -> None:
         """Leave. A forked child closes without unlocking."""
-        if unlock and self._file.fd >= 0:
-            self._fs.unlock(self._file.fd)
-        self._file.close()
+        if unlock and self.file.fd >= 0:
+            self._fs.unlock(self.file.fd)
+        self.file.close()
 
 
 class LiveNumbers:
@@ -284,9 +267,9 @@ class LiveNumbers:
         new = Tail(
             *segment, end, 0, index, index, end, OWNED, os.getpid(), old.time_ns, processes.boot_id(), old.latencies
         )
-        self._data = bytearray(_encode(new))
+        self._data = bytearray(encode_tail(new))
         self._view = memoryview(self._data)
-        self._fields = self._view[: _FIELDS.size]
+        self._fields = self._view[: FIELDS.size]
         self._publish()
 
     def rotate(self, segment: tuple[int, int]) -> None:
@@ -310,7 +293,7 @@ class LiveNumbers:
         self._publish()
 
     def _publish(self) -> None:
-        _pack_check(self._data, _FIELDS.size, zlib.crc32(self._fields))
+        _pack_check(self._data, FIELDS.size, zlib.crc32(self._fields))
         try:
             if file := self._file:
                 file.fs.pwrite(file.fd, self._view, 0)

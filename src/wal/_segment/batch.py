@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterable, Sequence
+from operator import countOf
 from typing import NamedTuple
 
 from .protobuf import data_field, read_varint, varint
@@ -46,8 +47,12 @@ class Batch(NamedTuple):
 
 def pack(entry: int, first: int, time_ns: int, values: Sequence[bytes]) -> bytes:
     """Return the entry that holds these values, of which there is at least one."""
-    head = _HEAD.pack(first, time_ns) + pack_lengths(values)
-    field = data_field(len(head) + sum(map(len, values)))
+    count, length = len(values), len(values[0])
+    if count == 1 or countOf(map(len, values), length) == count:
+        head, size = _UNIFORM_HEAD.pack(first, time_ns, count, length), count * length
+    else:
+        head, size = _HEAD.pack(first, time_ns) + pack_lengths(values), sum(map(len, values))
+    field = data_field(len(head) + size)
     return b"".join([b"\x08", varint(entry), _TYPE, field, head, *values])
 
 

@@ -86,6 +86,13 @@ def _frame_with_short_crc(type: int, data: bytes, crc: int, synced: bool, ends_s
     return b"".join((start, fields, data, bytes(-size % ALIGNMENT)))
 
 
+def zeros_after(length: int, limit: int) -> int:
+    """Return how many zeros to add to a write of this length that extends its segment."""
+    if length >= MOST_ZEROS_AHEAD:
+        return ALIGNMENT  # after a long save, expect another one, which would not fit in the zeros
+    return min(max(ZEROS_AHEAD, 4 * length), limit)
+
+
 class Encoder:
     """
     Appends saves to a segment.
@@ -119,9 +126,7 @@ class Encoder:
         self.synced = False
         end = self.offset + len(data)
         if end > self.zeros_end:
-            zeros = ALIGNMENT  # after a long save, expect another one, which would not fit in the zeros
-            if len(data) < MOST_ZEROS_AHEAD:
-                zeros = min(max(ZEROS_AHEAD, 4 * len(data)), most_zeros)
+            zeros = zeros_after(len(data), most_zeros)
             data += bytes(zeros)  # this also overwrites the footer
             self.zeros_end = end + zeros
         self.file.write(data, self.offset)

@@ -55,19 +55,15 @@ from __future__ import annotations
 
 import logging
 import math
-import os
 import time
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from time import perf_counter
+from typing import NamedTuple
 
 from ..._disk import processes
 from ..._disk.clock import monotonic
 from ..._disk.files import (
-    READ,
-    READ_WRITE,
-    File,
     FileSystem,
     is_from_handler,
     make_directories,
@@ -75,38 +71,39 @@ from ..._disk.files import (
     sync_parent,
 )
 from ..._disk.forks import call_in_child
-from ..._engine.creation import create_temporary, install, write_head
-from ..._engine.directory import CHECK_S, SegmentName, list_segments, list_unfinished, segments_after, shrunk_error
-from ..._engine.ending import classify_end
+from ..._engine.commit import Rejected
+from ..._engine.directory import CHECK_S, list_segments
 from ..._engine.kinds import check_appendable
 from ..._engine.kinds import is_shared as is_shared
 from ..._engine.kinds import read_metadata as read_metadata
 from ..._engine.kinds import value_before as value_before
 from ..._engine.observer import Rotation
-from ..._engine.repair import RepairReport, truncate_tail
+from ..._engine.repair import RepairReport
+from ..._engine.sizing import max_file_bytes
 from ..._engine.tail import (
     CONSUMERS,
     FAILED,
     FULL,
     LOCK_TIMEOUT_S,
-    NOTHING,
     OWNED,
-    UNSYNCED,
-    Tail,
-    TailFile,
-    check_failure,
+    TAIL_BYTES,
     check_place,
-    count_latency,
+    decode_tail,
     has_shared_writer,
     wait_for_lock,
 )
-from ..._errors import CorruptionError, TornWriteError, WALFailedError, WALLockedError
-from ..._segment.batch import LOG, pack, split, unpack
-from ..._segment.decoder import FIRST_HEAD, HEAD, START, Frame, Position, SegmentReader
-from ..._segment.encoder import MOST_ZEROS_AHEAD, SegmentWriter, rewrite_unsynced
-from ..._segment.ending import classify, was_closed
-from ..._segment.format import Payload, RecordType
-from ..._segment.protobuf import read_varint, varint
+from ..._errors import (
+    CorruptionError,
+    EntryTooLargeError,
+    IndexOrderError,
+    WALLockedError,
+)
+from ..._segment.batch import LOG, pack
+from ..._segment.encoder import MOST_ZEROS_AHEAD, Encoder, encode_frame, zeros_after
+from ..._segment.format import RecordType
+from ..._segment.values import LENGTH_BYTES, split_values
+from .active_segment import ZEROS, ActiveSegment
+from .recovery import recover_last_segment, restart_in_new_segment, resync_tail, was_closed_at
 
 LONG_SYNC_S = 0.01
 FREE_PART = 0.02
@@ -120,12 +117,12 @@ get it soon, since it is free so often. On a slow one, they would wait for minut
 RETRY_S = 1.0
 """How often to try to create a segment."""
 
-_ZEROS = bytes(8)
-_TEMPORARY = ".tmp"
-_CRC, _METADATA, _ENTRY = RecordType.CRC.value, RecordType.METADATA.value, RecordType.ENTRY.value
-_STATE, _SNAPSHOT = RecordType.STATE.value, RecordType.SNAPSHOT.value
+BATCH_BYTES = 1 << 20
+"""A larger save is encoded and written in batches of about this size, so that it is never copied as a whole."""
 
-_T = TypeVar("_T")
+_FRAMING_BYTES = 128  # an upper bound for each batch
+_HEAD_AND_FOOTER_BYTES = 8192
+_ENTRY = RecordType.ENTRY.value
 
 _logger = logging.getLogger("wal")
 
@@ -154,9 +151,6 @@ class SharedWriter:
         metadata: Says who makes this log, as in ``MAKERS``.
         timeout_s: How long to wait for a process that has the lock.
 
-    Attributes:
-        events: New segments and repairs. Clear the list after you have reported them.
-
     Raises:
         WALExistsError: There is a log that somebody else has made.
         WALLockedError: Another process owns the log; or any has it open, and ``owned`` was asked for.
@@ -175,26 +169,21 @@ class SharedWriter:
         timeout_s: float = LOCK_TIMEOUT_S,
     ) -> None:
         self.path = path
-        self.events: list[Rotation | RepairReport] = []
         self._fs = fs
-        self._segment_bytes = segment_bytes
-        self._most_zeros = min(segment_bytes, MOST_ZEROS_AHEAD)
         self._sync = sync
         self._owned = owned
-        self._metadata = metadata
-        self._process = os.getpid()
-        self._boot = processes.boot_id()
+        max_file = max_file_bytes(fs)
+        self._max_zeros = min(segment_bytes, MOST_ZEROS_AHEAD, max_file // 128 * 8)
+        self._max_offset = max_file - self._max_zeros - _HEAD_AND_FOOTER_BYTES
         self._free_until = self._create_at = self._check_at = 0.0
-        self._tail = NOTHING
-        self._tail_file: TailFile | None = None
-        self._name = SegmentName(0, 0)
-        self._writer: SegmentWriter | None = None
         make_directories(fs, path / CONSUMERS)  # rule 13 needs it, and later, a full disk may have no room for it
         self._directory = open_directory(fs, path)
         call_in_child(self, SharedWriter.abandon)  # rule 12
         try:
             wait_for_lock(self._directory, timeout_s)
             try:
+                metadata = check_appendable(fs, path, metadata)
+                self._active = ActiveSegment(self._directory, metadata, segment_bytes, owned=owned)
                 self._join()
             finally:
                 self._unlock()
@@ -203,111 +192,178 @@ class SharedWriter:
             raise
 
     @property
+    def events(self) -> list[Rotation | RepairReport]:
+        """New segments and repairs."""
+        return self._active.events
+
+    @events.setter
+    def events(self, events: list[Rotation | RepairReport]) -> None:
+        self._active.events = events
+
+    @property
     def last_value(self) -> int:
         """The index of the last value that this writer knows of."""
-        return self._tail.value
+        return self._active.value
+
+    def _join(self) -> None:
+        """Find the end of the log, or create it, and show that this writer is alive."""
+        active, names = self._active, list_segments(self._fs, self.path)
+        if names:
+            value_before(self._fs, self.path, names[-1])  # raises if the head is damaged
+        is_alone = not has_shared_writer(self._fs, self.path)
+        if self._owned and not is_alone:
+            raise WALLockedError(self.path, "the log is also open for appending elsewhere. Close it there first")
+        tail = decode_tail(active.tail_file.read())
+        has_failed = tail is not None and tail.flags & FAILED
+        if not names:
+            if tail is not None and tail.value:  # the first segment was durable before this was published
+                reason = "all segments are missing. Restore them, or delete the directory to start a new log"
+                raise CorruptionError(self.path, 0, reason)
+            sync_parent(self._fs, self.path)
+            active.create_first()
+        elif tail is None or (has_failed and not is_alone):
+            restart_in_new_segment(active)
+        elif is_alone and (has_failed or not was_closed_at(active, tail, names[-1])):
+            recover_last_segment(active, tail)
+        else:
+            self._catch_up()
+            if not active.encoder.synced or tail.boot != processes.boot_id() or self._owned:
+                active.encoder.sync()
+                active.publish()
+        if has_failed:
+            active.tail_file.file.sync()  # readers stop at a failure, so a power cut must not bring it back
+            if active.encoder.offset >= active.full_at:
+                self._try_to_rotate()  # the disk may be full, and retention cannot remove the newest segment
+        active.tail_file.join()  # rule 16
 
     # ------------------------------------------------------------------------------------------------ commit
 
-    def commit(self, values: Sequence[bytes], size: int, time_ns: int = 0) -> Written:
+    def commit(
+        self, values: Sequence[bytes], size: int, time_ns: int = 0, expected_index: int | None = None
+    ) -> Written:
         """
-        Append values, which have ``size`` bytes, all or nothing. When this returns, they are durable.
+        Append values atomically. When this returns, they are durable.
 
-        ``time_ns`` is when they were first appended, if another log had them before.
+        Args:
+            values: The values. If there are none, only ``expected_index`` is checked.
+            size: Their total length.
+            time_ns: When they were first appended, if another log had them before.
+            expected_index: The index that the first one must get.
+
+        Raises:
+            Rejected: Nothing was written, because of ``expected_index``, the file-size limit, or a lack of memory.
         """
+        fs, active = self._fs, self._active
         if self._free_until:
             time.sleep(max(self._free_until - monotonic(), 0.0))
             self._free_until = 0.0
-        return self._with_lock(self._write, values, size, time_ns or time.time_ns())  # rule 1
-
-    def _with_lock(self, call: Callable[..., _T], *arguments: Any) -> _T:
-        """
-        Run a call while no other process writes. However long another one has the lock, nothing is wrong with the log.
-        """
         try:
             try:
+                fs.relock_directory(self._directory.fd)  # rule 1
+            except BlockingIOError:
                 wait_for_lock(self._directory, math.inf)
-                return call(*arguments)
-            finally:
-                self._unlock()
+            if (
+                monotonic() >= self._check_at
+                or fs.pread(active.tail_file.file.fd, TAIL_BYTES, 0) != active.mirrored
+                or fs.pread(active.encoder.file.fd, 8, active.encoder.offset) != ZEROS  # rule 2
+            ):
+                self._catch_up()
+            first = active.value + 1
+            if expected_index is not None and expected_index != first:
+                reason = f"{self.path}: expected_index is {expected_index}, but the next index is {first}"
+                raise Rejected(IndexOrderError(expected_index, first, reason))
+            written = self._write(values, size, time_ns or time.time_ns()) if values else Written(first, 0, 0.0, 0.0)
+            if not self._owned:
+                fs.unlock_directory(self._directory.fd)
         except BaseException:
-            self._unlock()  # again, since a signal handler may have raised just before the first time
+            self._unlock()
             raise
+        return written
 
-    def _write(self, values: Sequence[bytes], size: int, now: int) -> Written:
-        writer = self._catch_up()
-        new = self._try_to_create_next(writer) if writer.offset >= self._segment_bytes else None
+    def _write(self, values: Sequence[bytes], size: int, time_ns: int) -> Written:
+        """Write one save at the end of the log, sync it, and publish it."""
+        fs, active = self._fs, self._active
+        size += LENGTH_BYTES * len(values)
+        if active.encoder.offset >= active.full_at or active.encoder.offset + 2 * size > self._max_offset:
+            self._make_room(size)
+        encoder, entry, value = active.encoder, active.entry, active.value
+        first, last, start, file = value + 1, value + len(values), encoder.offset, encoder.file
+        started = perf_counter()
         try:
-            if new is not None:
-                writer = self._rotate(writer, new)
-            return self._commit(writer, values, size, now)
-        except OSError as error:
-            self._publish_failure(error)
+            for batch in (values,) if size <= BATCH_BYTES else split_values(values, BATCH_BYTES):
+                entry += 1
+                data = pack(entry, value + 1, time_ns, batch)
+                value += len(batch)
+                data, crc = encode_frame(_ENTRY, data, encoder.crc, encoder.synced, value == last)
+                offset, end = encoder.offset, encoder.offset + len(data)
+                if end > encoder.zeros_end and value == last:
+                    data += bytes(zeros_after(end - start, self._max_zeros))  # this also overwrites the footer
+                    encoder.zeros_end = offset + len(data)
+                encoder.offset, encoder.crc, encoder.synced = end, crc, False
+                if (count := fs.pwrite(file.fd, data, offset)) < len(data):
+                    file.write(data[count:], offset + count)
+            written = synced = perf_counter()
+            if self._sync:
+                fs.fdatasync(file.fd)
+                encoder.synced, synced = True, perf_counter()
+            active.entry, active.value, active.time_ns = entry, value, time_ns
+            active.flags &= ~FULL
+            active.publish(synced - written)
+        except MemoryError as error:
+            if encoder.offset == start:
+                raise Rejected(error) from None
             raise
-
-    def _commit(self, writer: SegmentWriter, values: Sequence[bytes], size: int, now: int) -> Written:
-        entry, value = self._tail.entry, self._tail.value
-        save: list[Payload] = []
-        for part in split(values, size):
-            entry += 1
-            save.append((_ENTRY, pack(entry, value + 1, now, part)))
-            value += len(part)
-        offset, started = writer.offset, time.perf_counter()
-        writer.write([save], self._most_zeros)
-        written = synced = time.perf_counter()
-        if self._sync:
-            writer.sync()
-            synced = time.perf_counter()
+        except OSError as error:
+            if not is_from_handler(error):
+                active.publish_failure(active.mirrored)
+            raise
         if synced - written > LONG_SYNC_S:
             self._free_until = monotonic() + FREE_PART * (synced - written)
-        first = self._tail.value + 1
-        self._publish(writer, entry, value, now, count_latency(self._tail.latencies, synced - written))
-        return Written(first, writer.offset - offset, written - started, synced - written)
+        return Written(first, encoder.offset - start, written - started, synced - written)
 
-    def _publish(self, writer: SegmentWriter, entry: int, value: int, now: int = 0, latencies: bytes = b"") -> None:
-        """Tell others where the log ends."""
-        self._tail = Tail(
-            *self._name,
-            writer.offset,
-            writer.crc,
-            entry,
-            value,
-            writer.zeros_end,
-            (0 if writer.synced else UNSYNCED)
-            | (OWNED if self._owned else 0)
-            | (self._tail.flags & FULL if value == self._tail.value else 0),  # also after the log was closed
-            self._process,
-            now or self._tail.time_ns or time.time_ns(),
-            self._boot,
-            latencies or self._tail.latencies,
-        )
-        self._open_tail.publish(self._tail)
+    def _catch_up(self) -> None:
+        """Move to the end of the log, whatever other processes have done."""
+        active, now = self._active, monotonic()
+        is_due = now >= self._check_at
+        try:
+            is_at_end = (
+                not (is_due and active.tail_file.was_deleted())
+                and active.follow_tail() is not None
+                and self._fs.pread(active.encoder.file.fd, len(ZEROS), active.encoder.offset) == ZEROS  # rule 2
+            )
+        except FileNotFoundError:
+            is_at_end = False  # someone has deleted the tail file, and then the log was trimmed
+        if not is_at_end:
+            resync_tail(active)
+        if is_due:
+            check_place(self.path, active.encoder.file)  # rule 15
+            self._check_at = now + CHECK_S
 
-    def _publish_failure(self, error: OSError) -> None:
-        if is_from_handler(error):
-            return
-        failure = self._tail._replace(flags=FAILED, process=self._process)  # rule 6
-        with suppress(OSError):
-            self._open_tail.publish(failure)
-        with suppress(OSError, WALFailedError):
-            check_place(self.path, self._directory)
-            self._open_tail.reopen()  # rule 8
-            self._open_tail.publish(failure)
+    def check_place(self) -> None:
+        """Raise ``WALFailedError`` if the log is not at its path any more. Any thread can call this."""
+        check_place(self.path, self._directory)
 
     def publish_full(self) -> None:
         """Tell others that the log has reached its limit. The next commit takes this back."""
-        self._with_lock(self._publish_full)
+        try:
+            self._lock_at_end()
+            self._active.flags |= FULL
+            self._active.publish()
+            self._unlock()
+        except BaseException:
+            self._unlock()
+            raise
 
-    def _publish_full(self) -> None:
+    def _lock_at_end(self) -> None:
+        wait_for_lock(self._directory, math.inf)  # however long that takes, nothing is wrong with the log
         self._catch_up()
-        self._tail = self._tail._replace(flags=self._tail.flags | FULL)
-        self._open_tail.publish(self._tail)
 
     def _unlock(self) -> None:
+        # Callers unlock in ``try`` and again in ``except``: an interrupt at the start of ``finally`` would skip it.
         if not self._owned:
             self._fs.unlock_directory(self._directory.fd)
 
-    # ---------------------------------------------------------------------------------------------- segments
+    # ---------------------------------------------------------------------------------------------- rotation
 
     def rotate(self, next_value: int = 0) -> None:
         """
@@ -316,235 +372,68 @@ class SharedWriter:
         The next value gets the index ``next_value`` if that is later. So a salvaged log has a gap where values are
         lost, and the others keep their indexes.
         """
-        self._with_lock(self._rotate_before, next_value)
-
-    def _rotate_before(self, next_value: int) -> None:
-        writer = self._catch_up()
-        last_value = max(self._tail.value, next_value - 1)
-        if last_value == value_before(self._fs, self.path, self._name):
-            return
-        new = self._create_next(writer, last_value)
-        self._tail = self._tail._replace(value=last_value)
         try:
-            self._rotate(writer, new)
-        except OSError as error:
-            self._publish_failure(error)
+            self._lock_at_end()
+            value = max(self._active.value, next_value - 1)
+            if value != value_before(self._fs, self.path, self._active.name):
+                self._switch_to(self._active.prepare_next(value), value)
+            self._unlock()
+        except BaseException:
+            self._unlock()
             raise
 
-    def _rotate(self, old: SegmentWriter, new: SegmentWriter) -> SegmentWriter:
-        """Continue in a segment from ``_create_next``."""
-        started, tail = time.perf_counter(), self._tail
-        self._fs.truncate(old.file.fd, old.offset)  # rule 10
-        self._fs.fsync(old.file.fd)
-        self._install(new)
-        self._publish(new, tail.entry, tail.value)
-        self.events.append(Rotation(new.file.path, old.offset, time.perf_counter() - started))
-        return new
+    def _make_room(self, size: int) -> None:
+        """Rotate if the segment is full, or if a save of this size would take it past the file-size limit."""
+        size += _FRAMING_BYTES * (2 * size // BATCH_BYTES + 1)
+        if size > self._max_offset:
+            reason = f"a save of {size:,} bytes does not fit in the file-size limit (ulimit -f); split it"
+            raise Rejected(EntryTooLargeError(size, self._max_offset, reason))
+        if self._active.encoder.offset >= min(self._active.full_at, self._max_offset - size):
+            self._try_to_rotate()
 
-    def _try_to_create_next(self, old: SegmentWriter) -> SegmentWriter | None:
-        """Create the next segment. If that fails, nothing is wrong with the log: the old one gets longer."""
+    def _try_to_rotate(self) -> None:
+        """Rotate. If no segment can be created, nothing is wrong with the log: the old one gets longer."""
         if monotonic() < self._create_at:
-            return None
+            return
         try:
-            return self._create_next(old, self._tail.value)
+            new = self._active.prepare_next(self._active.value)
         except OSError as error:
             if is_from_handler(error):
                 raise
             self._create_at = monotonic() + RETRY_S
             extra = {"wal_event": "not_rotated", "wal_path": str(self.path), "wal_error": repr(error)}
             _logger.warning("%s: cannot start a new segment: %s", self.path, error, extra=extra)
-            return None
-
-    def _create_next(self, old: SegmentWriter, value: int) -> SegmentWriter:
-        """Create a segment that follows another one and value ``value``."""
-        name = SegmentName(self._name.sequence + 1, self._tail.entry + 1)
-        return self._create_segment(name, old.crc, (_STATE, b"\x08" + varint(value)))
-
-    def _create_segment(self, name: SegmentName, crc: int, last: Payload) -> SegmentWriter:
-        """
-        Create a segment with a temporary name. If this raises, nothing has changed.
-
-        The last record in its head says which value came before it.
-        """
-        fs = self._fs
-        check_place(self.path, self._directory)
-        for unfinished in list_unfinished(fs, self.path):
-            fs.unlink(self.path / unfinished)  # a writer has died here, or could not write it
-        file = create_temporary(fs, self.path, str(name), self._writer.file if self._writer else None)
-        return write_head(file, crc, self._metadata, [last], zeros=len(_ZEROS))
-
-    def _install(self, writer: SegmentWriter) -> None:
-        """Give a new segment its name, and append to it from now on."""
-        install(writer.file, self._directory)
-        self._use(SegmentName.parse(writer.file.path.name), writer)
-
-    def _use(self, name: SegmentName, writer: SegmentWriter) -> None:
-        """Append to this segment from now on."""
-        old, self._name, self._writer = self._writer, name, writer
-        if old is not None:
-            old.file.close()
-
-    # ------------------------------------------------------------------------------ what others have done meanwhile
-
-    def _join(self) -> None:
-        """Find the end of the log, or create it, and show that this writer is alive."""
-        names = list_segments(self._fs, self.path)
-        if names:
-            value_before(self._fs, self.path, names[-1])  # raises if this is a log of WAL.create
-            self._metadata = check_appendable(self._fs, self.path, self._metadata)
-        self._tail_file = TailFile(self._fs, self.path)
-        alone = not has_shared_writer(self._fs, self.path)
-        if self._owned and not alone:
-            raise WALLockedError(self.path, "the log is also open for appending elsewhere. Close it there first")
-        tail = self._tail_file.read()
-        if not names:
-            if tail is not None and tail.value:  # the first segment was durable before this was published
-                reason = "all segments are missing. Restore them, or delete the directory to start a new log"
-                raise CorruptionError(self.path, 0, reason)
-            sync_parent(self._fs, self.path)
-            writer = self._create_segment(SegmentName(0, 0), 0, (_SNAPSHOT, b""))
-            self._install(writer)
-            self._publish(writer, 0, 0)
-        elif tail is None or (tail.flags & FAILED and not alone):
-            self._start_again()  # rules 6 and 11
-        elif alone and (tail.flags & FAILED or not self._was_closed(tail, names[-1])):
-            self._recover(None, tail)  # rule 5
         else:
-            writer = self._catch_up()
-            if not writer.synced or self._tail.boot != self._boot or self._owned:
-                writer.sync()
-                self._publish(writer, self._tail.entry, self._tail.value)
-        if tail and tail.flags & FAILED:
-            self._tail_file.sync()  # readers stop at a failure, so a power cut must not bring it back
-        self._tail_file.join()  # rule 16
+            self._switch_to(new, self._active.value)
 
-    def _was_closed(self, tail: Tail, last: SegmentName) -> bool:
-        """Return whether the last writer has closed the log where the tail says."""
-        if last != tail[:2]:
-            return False
-        with File(self._fs, self.path / str(last), READ) as file:
-            return was_closed(SegmentReader(file.read, file.size(), Position(tail.end, tail.crc)))
-
-    def _catch_up(self) -> SegmentWriter:
-        """Return a writer at the end of the log."""
-        tail, now = self._open_tail.read(), monotonic()
-        is_due = now >= self._check_at
-        if is_due:
-            self._check_at = now + CHECK_S
-        if tail is not None and not (is_due and self._open_tail.was_deleted()):
-            try:
-                writer = self._enter(tail)
-                if is_due:
-                    check_place(self.path, writer.file)
-                if self._fs.pread(writer.file.fd, len(_ZEROS), writer.offset) == _ZEROS:  # rule 2
-                    return writer
-            except FileNotFoundError:
-                pass  # someone has deleted the tail file, and then the log was trimmed
-        return self._look_closer()
-
-    def check_place(self) -> None:
-        """Raise ``WALFailedError`` if the log is not at its path any more. Any thread can call this."""
-        check_place(self.path, self._directory)
-
-    def _look_closer(self) -> SegmentWriter:
-        """Find out why no zeros follow the published end, or whether there still is a published end."""
-        check_place(self.path, self._directory)
-        self._open_tail.reopen()  # rule 11
-        tail = self._open_tail.read()
-        if tail is None:
-            return self._start_again()
-        writer = self._enter(tail)
-        rest = self._fs.pread(writer.file.fd, len(_ZEROS), writer.offset)
-        if not rest and writer.file.size() < writer.offset:  # rule 17
-            raise shrunk_error(writer.file, writer.offset)
-        if any(rest) or (not rest and list_segments(self._fs, self.path)[-1] != self._name):  # rules 2 and 10
-            return self._recover(tail, tail)
-        return writer
-
-    def _enter(self, tail: Tail) -> SegmentWriter:
-        """Return a writer at a published end."""
-        writer = self._writer
-        if writer is not None and tail is self._tail:
-            return writer
-        check_failure(self.path, tail)  # rule 6
-        name = SegmentName(*tail[:2])
-        if writer is None or name != self._name:
-            check_place(self.path, self._directory)
-            self._writer = None
-            if writer is not None:
-                writer.file.close()  # first, since there may be too many open files
-            writer = SegmentWriter(File(self._fs, self.path / str(name), READ_WRITE), 0, 0)
-            self._use(name, writer)
-        writer.offset, writer.crc, writer.zeros_end = tail.end, tail.crc, tail.zeros_end
-        writer.synced = not tail.flags & UNSYNCED
-        self._tail = tail
-        return writer
-
-    def _start_again(self) -> SegmentWriter:
-        """Publish the end of the log after a failure, or after ``tail`` was deleted."""
-        old = self._recover(None, NOTHING)
-        return self._rotate(old, self._create_next(old, self._tail.value))
-
-    def _recover(self, known: Tail | None, before: Tail) -> SegmentWriter:
-        """
-        Find the end of the log on disk, and publish it.
-
-        Args:
-            known: A published end to start from, instead of the start of the last segment.
-            before: What was published before.
-        """
-        name = segments_after(self._fs, self.path, None)[-1]
-        self._fs.fsync(self._directory.fd)  # a writer may have died just after it had created the segment
-        file = File(self._fs, self.path / str(name), READ_WRITE)
-        entry, value = max(name.first_index - 1, 0), 0
-        if known and known[:2] == name:
-            entry, value = known.entry, known.value
-            segment = SegmentReader(file.read, file.size(), Position(known.end, known.crc))
-        elif name.sequence:
-            segment = SegmentReader(file.read, file.size(), Position(0, None), HEAD)
-        else:
-            segment = SegmentReader(file.read, file.size(), START, FIRST_HEAD)
-        start = segment.end
-        for save in segment:
-            entry, value = _last(save, entry, value)
-        damage = classify_end(file.path, segment.end.offset, classify(segment, file.path, is_last=True), before)
-        if isinstance(damage, TornWriteError):
-            report = truncate_tail(file, segment.end.offset, damage.reason, must_copy=False)  # rule 4
-            self.events.append(report)
-        elif damage:
-            raise damage
-        if segment.end != start:
-            rewrite_unsynced(file, segment)  # rules 3 and 7
-        writer = SegmentWriter(file, segment.end.offset, segment.end.crc or 0)
-        writer.synced = segment.end != start or not before.flags & UNSYNCED
-        self._use(name, writer)
-        self._publish(writer, entry, value, before.time_ns, before.latencies)
-        return writer
+    def _switch_to(self, new: Encoder, value: int) -> None:
+        before = self._active.mirrored
+        try:
+            self._active.rotate(new, value)
+        except OSError as error:
+            if not is_from_handler(error):
+                self._active.publish_failure(before)
+            raise
 
     # ------------------------------------------------------------------------------------------------- close
 
-    @property
-    def _open_tail(self) -> TailFile:
-        assert self._tail_file is not None
-        return self._tail_file
-
     def close(self) -> None:
         """Leave the log. The last writer syncs it, and records on disk where it ends."""
+        active = self._active
         try:
             wait_for_lock(self._directory)
-            self._owned = False
-            tail = self._open_tail.read()
-            self._open_tail.leave()
+            active.flags &= ~OWNED
+            active.tail_file.leave()
+            tail = decode_tail(active.tail_file.read())
             if not has_shared_writer(self._fs, self.path) and not (tail and tail.flags & FAILED):
-                self._tail = NOTHING  # an interrupted commit may have moved the writer
-                writer = self._catch_up()
-                writer.sync()
-                writer.write_footer()
-                writer.zeros_end = writer.offset  # the next write must overwrite the footer
-                self._publish(writer, self._tail.entry, self._tail.value)
+                self._catch_up()
+                active.encoder.sync()
+                active.encoder.write_footer()
+                active.encoder.zeros_end = active.encoder.offset  # the next write must overwrite the footer
+                active.publish()
         finally:
             try:
-                self._open_tail.close()
+                active.tail_file.close()
             finally:  # even after Ctrl-C, or all others would wait
                 try:
                     self._fs.unlock_directory(self._directory.fd)
@@ -553,19 +442,7 @@ class SharedWriter:
 
     def abandon(self) -> None:
         """Close everything, but unlock nothing: a forked child shares its parent's locks."""
-        if self._tail_file is not None:
-            self._tail_file.close(unlock=False)
-        if self._writer is not None:
-            self._writer.file.close()
+        if hasattr(self, "_active"):
+            self._active.tail_file.close(unlock=False)
+            self._active.close_segment()
         self._directory.close()
-
-
-def _last(save: list[Frame], entry: int, value: int) -> tuple[int, int]:
-    """Return the indexes of the last entry and the last value after a save."""
-    for frame in reversed(save):
-        if frame.type == _ENTRY:
-            batch = unpack(frame.data)
-            return batch.entry, batch.first + len(batch.values) - 1
-        if frame.type == _STATE:
-            return entry, read_varint(frame.data, 1)[0]
-    return entry, value

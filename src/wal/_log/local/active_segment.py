@@ -1,0 +1,177 @@
+# SPDX-License-Identifier: Apache-2.0
+"""One writer's view of the end of a shared log. Numbered rules are those of ``shared_writer``."""
+
+from __future__ import annotations
+
+import os
+import time
+from contextlib import suppress
+from zlib import crc32
+
+from ..._disk import processes
+from ..._disk.files import READ_WRITE, File
+from ..._engine.creation import create_temporary, install, seal, write_head
+from ..._engine.directory import SegmentName, check_place, list_unfinished
+from ..._engine.observer import Rotation
+from ..._engine.repair import RepairReport
+from ..._engine.sizing import fit_segment_bytes
+from ..._engine.tail import (
+    FAILED,
+    FIELDS,
+    FULL,
+    LATENCIES,
+    MAGIC,
+    NOTHING,
+    NUMBER,
+    OWNED,
+    UNSYNCED,
+    Tail,
+    TailFile,
+    check_failure,
+    decode_tail,
+    encode_tail,
+)
+from ..._errors import WALFailedError
+from ..._segment.encoder import Encoder
+from ..._segment.format import Payload, RecordType
+from ..._segment.protobuf import varint
+
+ZEROS = bytes(8)
+"""What follows the last save of a segment that can be continued."""
+
+
+class ActiveSegment:
+    """
+    The segment that is being appended to, and the tail file that describes it. Use it only under the commit lock.
+
+    Attributes:
+        encoder: Appends to the segment. It exists once the log was created, entered or recovered.
+        entry: The index of the last batch.
+        value: The index of the last value.
+        flags: ``OWNED`` and ``FULL``, for the tail.
+        full_at: The size at which the segment should be rotated.
+        mirrored: The content of the tail file that these attributes reflect; ``None`` while they are changing.
+        events: Receives rotations and repairs.
+    """
+
+    encoder: Encoder
+
+    def __init__(self, directory: File, metadata: bytes, segment_bytes: int, *, owned: bool) -> None:
+        self.directory = directory
+        self.fs = directory.fs
+        self.path = directory.path
+        self.name = SegmentName(0, 0)
+        self.entry = self.value = self.time_ns = 0
+        self.flags = OWNED if owned else 0
+        self.latencies = bytearray(NOTHING.latencies)
+        self.full_at = self._segment_bytes = segment_bytes
+        self.mirrored: bytes | None = None
+        self.events: list[Rotation | RepairReport] = []
+        self._file: File | None = None
+        self._metadata = metadata
+        self._process, self._boot = os.getpid(), processes.boot_id()
+        self.tail_file = TailFile(self.fs, self.path)
+
+    def follow_tail(self) -> Tail | None:
+        """
+        Move to the published end and return it, or return ``None`` if nothing is published.
+
+        Raises:
+            WALFailedError: A failure is published (rule 6).
+        """
+        data = self.tail_file.read()
+        tail = decode_tail(data)
+        if tail is None:
+            return None
+        check_failure(self.path, tail)
+        self.mirrored = None
+        if self._file is None or tail[:2] != self.name:
+            check_place(self.path, self.directory)
+            self.close_segment()  # first, since there may be too many open files
+            name = SegmentName(tail.sequence, tail.first_entry)
+            self.use(Encoder(File(self.fs, self.path / str(name), READ_WRITE), 0, 0))
+        encoder = self.encoder
+        encoder.offset, encoder.crc, encoder.zeros_end = tail.end, tail.crc, tail.zeros_end
+        encoder.synced = not tail.flags & UNSYNCED
+        self.entry, self.value, self.time_ns = tail.entry, tail.value, tail.time_ns
+        self.flags = self.flags & OWNED | tail.flags & FULL
+        self.latencies[:] = tail.latencies
+        self.mirrored = data
+        return tail
+
+    def use(self, encoder: Encoder) -> None:
+        """Append with this encoder from now on."""
+        self.close_segment()
+        self.full_at = fit_segment_bytes(self.fs, self.path, self._segment_bytes)
+        self.name, self.encoder, self._file = SegmentName.parse(encoder.file.path.name), encoder, encoder.file
+
+    def close_segment(self) -> None:
+        """Close the segment, if one is open."""
+        file, self._file, self.mirrored = self._file, None, None
+        if file is not None:
+            file.close()
+
+    def publish(self, sync_s: float | None = None) -> None:
+        """Write the tail file. After a commit, pass how long its sync took."""
+        encoder, latencies, file = self.encoder, self.latencies, self.tail_file.file
+        if sync_s is not None:
+            bucket = int(sync_s * 1e6).bit_length()
+            at = 8 * (bucket if bucket < LATENCIES else LATENCIES - 1)
+            NUMBER.pack_into(latencies, at, NUMBER.unpack_from(latencies, at)[0] + 1)
+        fields = FIELDS.pack(  # ``encode_tail`` without a ``Tail``
+            MAGIC,
+            self.name.sequence,
+            self.name.first_index,
+            encoder.offset,
+            encoder.crc,
+            self.entry,
+            self.value,
+            encoder.zeros_end,
+            self.flags if encoder.synced else self.flags | UNSYNCED,
+            self._process,
+            self.time_ns or time.time_ns(),
+            self._boot,
+            latencies,
+        )
+        self.mirrored = data = fields + crc32(fields).to_bytes(4, "little")
+        self.fs.pwrite(file.fd, data, 0)  # not through mapped memory: this wakes followers
+
+    def publish_failure(self, last: bytes | None) -> None:
+        """Rule 6. ``last`` is ``mirrored`` from before the step that failed."""
+        self.mirrored = None
+        failure = encode_tail((decode_tail(last or b"") or NOTHING)._replace(flags=FAILED, process=self._process))
+        with suppress(OSError):
+            self.tail_file.file.write(failure, 0)
+        with suppress(OSError, WALFailedError):
+            check_place(self.path, self.directory)
+            self.tail_file.reopen()  # rule 8
+            self.tail_file.file.write(failure, 0)
+
+    def create_first(self) -> None:
+        """Create and publish the first segment of a new log."""
+        encoder = self._prepare(SegmentName(0, 0), 0, (RecordType.SNAPSHOT.value, b""))
+        install(encoder.file, self.directory)
+        self.use(encoder)
+        self.publish()
+
+    def prepare_next(self, value: int) -> Encoder:
+        """Write a temporary segment that follows the value with this index. If this raises, nothing has changed."""
+        name = SegmentName(self.name.sequence + 1, self.entry + 1)
+        return self._prepare(name, self.encoder.crc, (RecordType.STATE.value, b"\x08" + varint(value)))
+
+    def _prepare(self, name: SegmentName, crc: int, last: Payload) -> Encoder:
+        check_place(self.path, self.directory)
+        for unfinished in list_unfinished(self.fs, self.path):
+            self.fs.unlink(self.path / unfinished)  # a writer has died here, or could not write it
+        file = create_temporary(self.fs, self.path, str(name), self._file)
+        return write_head(file, crc, self._metadata, [last], zeros=len(ZEROS))  # few, so that it fits on a full disk
+
+    def rotate(self, new: Encoder, value: int) -> None:
+        """Continue in the segment that ``prepare_next(value)`` returned."""
+        started, old = time.perf_counter(), self.encoder
+        seal(old)  # rule 10
+        install(new.file, self.directory)
+        self.use(new)
+        self.value = value
+        self.publish()
+        self.events.append(Rotation(new.file.path, old.offset, time.perf_counter() - started))
