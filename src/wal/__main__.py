@@ -21,9 +21,8 @@ def _run(arguments: Sequence[str] | None) -> int:
         import rich  # noqa: F401
         import typer  # noqa: F401
     except ImportError:
-        sys.stderr.write("wal: the command line needs the extra wal[cli]: pip install 'wal[cli]'\n")
+        sys.stderr.write("wal: the command line needs typer and rich: pip install typer rich\n")
         return EXTRA_MISSING
-    from ._cli import screen, logs, records, jobs, replication, metrics, bench  # noqa: F401, I001  # they add their commands
     from ._cli.app import main
 
     return main(arguments)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -12,17 +11,16 @@ from storage.test_remote_storage import FailingStore
 from support.commands import run
 from wal._backup import upload
 from wal._backup.upload import copy_to_store
-from wal._cli.app import Exit
-from wal.stores import MemoryStore, Store
+from wal._cli.exits import Exit
+from wal.stores import DirectoryStore, MemoryStore
 
 
 def add(state: list[int], event: bytes) -> None:
     state[0] += int(event)
 
 
-def test_a_log_with_its_consumers(
-    tmp_path: Path, open_store: Callable[[], Store], monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_log_with_its_consumers(tmp_path, any_backend, monkeypatch):
+    open_store = (lambda: DirectoryStore(tmp_path / "store")) if any_backend.is_local else any_backend
     monkeypatch.setattr(upload, "ENOUGH_BYTES", 100)
     path = tmp_path / "log"
     with wal.open(path) as log, wal.consumer(path, "mail") as mail:
@@ -65,7 +63,7 @@ def test_the_command_needs_a_place_without_a_log(tmp_path: Path) -> None:
     with wal.open(url) as log:
         code, output = run("copy", path, url)
         assert code == Exit.SYSTEM
-        assert "here already; name another place" in output
+        assert "here already; use another URL" in output
         assert log.append(b"two") == 2
     assert run("copy", url, f"{url}-2")[0] == Exit.USAGE
 
@@ -186,6 +184,6 @@ def test_what_cannot_be_copied_leaves_the_place_free(tmp_path: Path) -> None:
     storage, _ = wal.open_storage(tmp_path / "storage")
     storage.close()
     url = f"file://{tmp_path}/stored"
-    assert "Use wal replicate" in run("copy", tmp_path / "storage", url)[1]
+    assert f"wal replicate {tmp_path / 'storage'} {url}" in run("copy", tmp_path / "storage", url)[1]
     assert run("copy", tmp_path / "nowhere", url)[0] == Exit.SYSTEM
     assert not wal.exists(url)

@@ -26,8 +26,8 @@ from support.faults import FaultyFileSystem
 from support.logs import HANG, SMALL, segments
 from support.unreliable import UnreliableStore
 from wal import CommitState, Entry, SnapshotData
-from wal._backup.copier import LogCopier
-from wal._backup.replica import KIND, CopiedSegment, CopyReader, Piece
+from wal._backup.replica import KIND, CopiedSegment, Piece, ReplicaReader
+from wal._backup.replica_writer import ReplicaWriter
 from wal._disk.files import OPERATING_SYSTEM
 from wal._log.log import Log
 from wal._remote.store import MemorySeries, SubStore
@@ -75,10 +75,14 @@ class Clock:
     """Replaces the module ``time``, and goes on by a second with each look."""
 
     now = 1e9
+    jumped = 0.0
 
     def time(self) -> float:
         self.now += 1
         return self.now
+
+    def monotonic(self) -> float:
+        return self.now - self.jumped
 
     def time_ns(self) -> int:
         return int(self.time()) * 10**9
@@ -87,7 +91,8 @@ class Clock:
 @pytest.fixture
 def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
     clock = Clock()
-    monkeypatch.setattr("wal._backup.copier.time", clock)
+    monkeypatch.setattr("wal._backup.replica_writer.time", clock)
+    monkeypatch.setattr("wal._engine.expiry.time", clock)
     monkeypatch.setattr("wal._log.local.shared_writer.time.time_ns", clock.time_ns)
     return clock
 
@@ -187,7 +192,7 @@ def test_a_clock_that_was_ahead_for_a_while_hides_nothing(tmp_path: Path, clock:
 def most_pieces(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
     """Pieces are merged only when a segment is complete, or after every few."""
     if request.param:
-        monkeypatch.setattr("wal._backup.copier.MOST_PIECES", request.param)
+        monkeypatch.setattr("wal._backup.replica_writer.MAX_PIECES", request.param)
 
 
 @pytest.mark.usefixtures("most_pieces")
@@ -225,7 +230,7 @@ def test_every_state_of_a_storage_can_be_restored(memory: Path, clock: Clock, ef
     for seed in range(effort(quick=2, full=50, deep=500)):
         chance, store, path = random.Random(seed), MemoryStore(), memory / str(seed)
         storage, _ = wal.open_storage(path, segment_bytes=SMALL, retention=wal.Retention(snapshots=1))
-        copier: LogCopier | None = None
+        copier: ReplicaWriter | None = None
         copied = []
         with storage:
             for index in range(1, 501):
@@ -236,13 +241,13 @@ def test_every_state_of_a_storage_can_be_restored(memory: Path, clock: Clock, ef
                         storage.save_snap(SnapshotData(covered, b" ".join(b"%d" % i for i in range(covered + 1))))
                     storage.release(SnapshotData(index, b""))
                 if chance.random() < 0.03:
-                    copier = LogCopier(OPERATING_SYSTEM, path, store, 200)
+                    copier = ReplicaWriter(OPERATING_SYSTEM, path, store, 200)
                 if copier and chance.random() < 0.1:
                     copier.copy()
                     copied.append((index, clock.now))
                 if chance.random() < 0.02:
                     copier = None
-            LogCopier(OPERATING_SYSTEM, path, store, 200).copy()
+            ReplicaWriter(OPERATING_SYSTEM, path, store, 200).copy()
         for index, moment in copied[::2]:
             if moment >= clock.now - 200:
                 for goal in {"to_index": index}, {"to_time": datetime.fromtimestamp(moment)}:
@@ -261,7 +266,7 @@ def test_a_purge_while_nobody_copied_hides_no_state(memory: Path, is_restarted: 
     store, path = MemoryStore(), memory / "shop"
     storage, _ = wal.open_storage(path, segment_bytes=SMALL, retention=wal.Retention(snapshots=1))
     with storage:
-        copier = LogCopier(OPERATING_SYSTEM, path, store, None)
+        copier = ReplicaWriter(OPERATING_SYSTEM, path, store, None)
         for index in range(1, 301):
             storage.save(CommitState(index), [Entry(index, b"%d" % index + b" " * 100)])
             if index == 100:
@@ -270,7 +275,7 @@ def test_a_purge_while_nobody_copied_hides_no_state(memory: Path, is_restarted: 
         storage.release(SnapshotData(300, b""))
         assert storage.first_index > 50
         if is_restarted:
-            copier = LogCopier(OPERATING_SYSTEM, path, store, None)
+            copier = ReplicaWriter(OPERATING_SYSTEM, path, store, None)
         copier.copy()
     for index in range(100, 301, 25):
         wal.restore(store, memory / str(index), to_index=index)
@@ -294,7 +299,7 @@ def test_the_snapshot_that_is_needed_is_kept_however_old(memory: Path, clock: Cl
     store, path = MemoryStore(), memory / "shop"
     storage, _ = wal.open_storage(path, segment_bytes=SMALL, retention=wal.Retention(snapshots=1))
     with storage:
-        copier = LogCopier(OPERATING_SYSTEM, path, store, 1)
+        copier = ReplicaWriter(OPERATING_SYSTEM, path, store, 1)
         for index in range(1, 501):
             storage.save(CommitState(index), [Entry(index, b"%d" % index + b" " * 100)])
             if index in (100, 200):
@@ -454,7 +459,7 @@ def test_two_histories_do_not_mix(tmp_path: Path) -> None:
         for other in ("part", "other"):
             with wal.open(tmp_path / other) as changed:
                 changed.extend([b"x"] * 100)
-            with pytest.raises(wal.WALExistsError, match="Copy it to a new place"):
+            with pytest.raises(wal.WALExistsError, match="Replicate it to a new location"):
                 replicator(tmp_path / other, store)
         log.append(b"d")
         copier.sync()  # the failed attempts have not stopped it
@@ -509,23 +514,23 @@ def test_after_an_error_nobody_takes_the_copy_back(tmp_path: Path) -> None:
     """Even if both processes have the same id and host name, as in containers."""
     store, path = MemoryStore(), tmp_path / "events"
     with wal.open(path):
-        first = LogCopier(OPERATING_SYSTEM, path, store, None)
-        again = LogCopier(OPERATING_SYSTEM, path, store, None, first.owner)
-        LogCopier(OPERATING_SYSTEM, path, store, None)
+        first = ReplicaWriter(OPERATING_SYSTEM, path, store, None)
+        again = ReplicaWriter(OPERATING_SYSTEM, path, store, None, first.owner)
+        ReplicaWriter(OPERATING_SYSTEM, path, store, None)
         with pytest.raises(wal.FencedError):
-            LogCopier(OPERATING_SYSTEM, path, store, None, again.owner)
+            ReplicaWriter(OPERATING_SYSTEM, path, store, None, again.owner)
 
 
 def test_of_two_replicators_that_start_at_the_same_time_one_survives(tmp_path: Path) -> None:
     """Each of them may have taken over one of the two logs of the copy."""
     store, path = MemoryStore(), tmp_path / "events"
     with open_log(path) as log:
-        copier = LogCopier(OPERATING_SYSTEM, path, store, None)
+        copier = ReplicaWriter(OPERATING_SYSTEM, path, store, None)
         late = ValueWriter(SubStore(store, "merged"), KIND)
         log.extend([bytes(SMALL)] * 3)
-        with pytest.raises(wal.StoreUnavailableError, match="but not the copy"):
+        with pytest.raises(wal.StoreUnavailableError, match="but not the replica"):
             copier.copy()
-        LogCopier(OPERATING_SYSTEM, path, store, None, copier.owner).copy()
+        ReplicaWriter(OPERATING_SYSTEM, path, store, None, copier.owner).copy()
         with pytest.raises(wal.FencedError):
             late.commit([b"late"])
     wal.restore(store, tmp_path / "new")
@@ -545,7 +550,7 @@ def test_a_new_log_in_the_same_directory_is_noticed(tmp_path: Path) -> None:
         with wal.open(path) as log:
             for _ in range(count):
                 log.append(b"new")
-            with pytest.raises(wal.WALExistsError, match="Copy it to a new place"):
+            with pytest.raises(wal.WALExistsError, match="Replicate it to a new location"):
                 copier.sync()
             with pytest.raises(wal.WALExistsError):
                 copier.close()
@@ -603,7 +608,7 @@ def test_what_the_store_has_lost_is_reported(tmp_path: Path) -> None:
 def test_damage_does_not_replace_what_was_copied(tmp_path: Path) -> None:
     store, path = MemoryStore(), tmp_path / "events"
     with open_log(path) as log:
-        copier = LogCopier(OPERATING_SYSTEM, path, store, None)
+        copier = ReplicaWriter(OPERATING_SYSTEM, path, store, None)
         log.append(b"value")
         copier.copy()
         segment = segments(path)[0]
@@ -621,13 +626,13 @@ def test_a_copy_with_a_gap_is_an_error(tmp_path: Path, monkeypatch: pytest.Monke
     with open_log(path) as log, replicator(path, store):
         for _ in range(50):
             log.append(bytes(200))
-    read = CopyReader.pieces
+    read = ReplicaReader.pieces
 
-    def read_less(self: CopyReader, includes: Callable[[CopiedSegment], bool]) -> Iterator[Piece]:
+    def read_less(self: ReplicaReader, includes: Callable[[CopiedSegment], bool], progress) -> Iterator[Piece]:
         for piece in read(self, includes):
             yield piece._replace(records=piece.records[:-8])
 
-    monkeypatch.setattr(CopyReader, "pieces", read_less)
+    monkeypatch.setattr(ReplicaReader, "pieces", read_less)
     with pytest.raises(wal.CorruptionError, match="does not continue"):
         wal.restore(store, tmp_path / "new")
 
@@ -653,7 +658,7 @@ def test_nothing_is_copied_before_it_is_synced(tmp_path: Path, call: str) -> Non
     store, disk = MemoryStore(), FaultyFileSystem()
     setattr(disk, call, fail)
     with wal.WAL.create(tmp_path / "log", b"metadata") as log:
-        copier = LogCopier(disk, tmp_path / "log", store, None)
+        copier = ReplicaWriter(disk, tmp_path / "log", store, None)
         log.save_entry([Entry(1, b"value")])
         with pytest.raises(OSError, match="broken"):
             copier.copy()
@@ -683,7 +688,7 @@ class Small(MemoryStore):
 
 
 def test_a_store_may_accept_only_small_objects(memory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("wal._backup.copier.MOST_PIECES", 3)
+    monkeypatch.setattr("wal._backup.replica_writer.MAX_PIECES", 3)
     store, path = Small(), memory / "events"
     with open_log(path) as log, replicator(path, store) as copier:
         for _ in range(150):
@@ -699,11 +704,11 @@ def test_histories_that_differ_only_in_merged_pieces_do_not_mix(tmp_path: Path) 
     for value in (b"a", b"b"):
         with wal.open(tmp_path / value.decode()) as log:
             log.extend([value, bytes(100_000)])
-    LogCopier(OPERATING_SYSTEM, tmp_path / "a", store, None).copy()
+    ReplicaWriter(OPERATING_SYSTEM, tmp_path / "a", store, None).copy()
     assert len(list(store.series("merged/log").numbers())) > 2
     with pytest.raises(wal.WALExistsError):
         replicator(tmp_path / "b", store)
-    LogCopier(OPERATING_SYSTEM, tmp_path / "a", store, None).copy()
+    ReplicaWriter(OPERATING_SYSTEM, tmp_path / "a", store, None).copy()
 
 
 def test_the_copy_of_a_backlog_that_was_interrupted_can_be_continued(tmp_path: Path) -> None:
@@ -711,18 +716,18 @@ def test_the_copy_of_a_backlog_that_was_interrupted_can_be_continued(tmp_path: P
     store, path = Small(), tmp_path / "events"
     with wal.open(path) as log:
         log.append(b"a")
-        LogCopier(OPERATING_SYSTEM, path, store, None).copy()
+        ReplicaWriter(OPERATING_SYSTEM, path, store, None).copy()
         log.append(bytes(100_000))
         for requests in itertools.count(1):
             store.requests = requests
             with suppress(wal.StoreRefusedError):
-                LogCopier(OPERATING_SYSTEM, path, store, None).copy()
+                ReplicaWriter(OPERATING_SYSTEM, path, store, None).copy()
                 break
             new = tmp_path / str(requests)
             store.requests = sys.maxsize
             wal.restore(store, new)
             assert values(new) == {1: b"a"}
-            LogCopier(OPERATING_SYSTEM, new, store, None)
+            ReplicaWriter(OPERATING_SYSTEM, new, store, None)
     assert requests > 5
     wal.restore(store, tmp_path / "new")
     assert values(tmp_path / "new") == values(path)
@@ -732,7 +737,7 @@ def test_a_busy_log_can_be_restored(memory: Path) -> None:
     """Even if each request takes so long that the next checkpoint is there before its answer."""
     store, path = MemoryStore(), memory / "events"
     with open_log(path) as log:
-        copier = LogCopier(OPERATING_SYSTEM, path, store, None)
+        copier = ReplicaWriter(OPERATING_SYSTEM, path, store, None)
 
         class Slow(MemoryStore):
             def series(self, name: str) -> Any:
@@ -799,8 +804,8 @@ class Chaos:
         self.copiers = 0
 
     def run(self, steps: int) -> None:
-        copier: LogCopier | None = None
-        replaced: LogCopier | None = None
+        copier: ReplicaWriter | None = None
+        replaced: ReplicaWriter | None = None
         with open_log(self.path) as log:
             for _ in range(steps):
                 log.extend([bytes(self.random.randrange(300))] * self.random.randrange(1, 4))
@@ -817,10 +822,10 @@ class Chaos:
             while (copier := self.copy(copier)) is None:
                 pass
 
-    def copy(self, copier: LogCopier | None) -> LogCopier | None:
+    def copy(self, copier: ReplicaWriter | None) -> ReplicaWriter | None:
         with suppress(wal.StoreUnavailableError, wal.FencedError, wal.WALNotFoundError):
             if copier is None:
-                copier = LogCopier(OPERATING_SYSTEM, self.path, self.store, None)
+                copier = ReplicaWriter(OPERATING_SYSTEM, self.path, self.store, None)
                 self.copiers += 1
             copier.copy()
             return copier

@@ -17,8 +17,8 @@ import wal
 from support.commands import run
 from support.damage import remove_footer, truncate
 from support.logs import HANG, SMALL, segments, tree
-from wal._cli.app import Exit
-from wal._cli.rows import LogRows
+from wal._cli.exits import Exit
+from wal._cli.reading.local import LocalRows
 
 PROGRAM = [sys.executable, "-m", "wal"]
 
@@ -138,7 +138,7 @@ def test_wrong_paths_are_explained(log: Path, tmp_path: Path) -> None:
     assert f"There is no log in {tmp_path / 'empty'}." in run("ls", tmp_path / "empty")[1]
     code, output = run("dump", segments(log)[0])
     assert code == Exit.SYSTEM
-    assert "Name the directory of the log" in output
+    assert "Pass the log directory" in output
     before = tree(log)
     assert run("bench", log)[0] == Exit.USAGE
     assert tree(log) == before
@@ -236,7 +236,7 @@ def test_follow_shows_records_as_they_are_written(log: Path) -> None:
 def test_follow_continues_if_a_segment_is_removed_before_it_was_read(tmp_path: Path) -> None:
     with wal.open(tmp_path) as log:
         log.append(b"old")
-        rows = LogRows(tmp_path).follow(1)
+        rows = LocalRows(tmp_path).follow(1)
         assert [row.data for row in next(rows)] == [b"old"]
         log.append(b"missed")
         log.trim(3)
@@ -268,7 +268,7 @@ def test_output_that_cannot_be_written(log: Path, redirection: str, code: Exit, 
 @pytest.mark.parametrize("missing", ["typer", "rich"])
 def test_without_the_extra_the_error_says_what_to_install(missing: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, missing, None)
-    assert run("dump") == (5, "wal: the command line needs the extra wal[cli]: pip install 'wal[cli]'\n")
+    assert run("dump") == (5, "wal: the command line needs typer and rich: pip install typer rich\n")
 
 
 def test_the_documentation_has_every_command_and_exit_code() -> None:

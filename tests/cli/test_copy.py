@@ -15,7 +15,7 @@ import wal
 from support.commands import run
 from support.logs import SMALL, segments
 from wal._backup import copy
-from wal._cli.app import Exit
+from wal._cli.exits import Exit
 from wal._disk.system import is_root
 from wal._engine.saves import SaveReader
 from wal._log.log import Log

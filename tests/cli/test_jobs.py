@@ -11,13 +11,13 @@ import pytest
 import wal
 from support.commands import run
 from support.damage import overwrite
-from wal._cli import screen, status
-from wal._cli.app import Exit
+from wal._cli.exits import Exit
+from wal._cli.monitoring.meter import Meter
 
 
 @pytest.fixture(autouse=True)
 def _in_a_hurry(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(screen, "MEASURED_S", 0.01)  # rates do not matter here
+    monkeypatch.setattr("wal._cli.commands.ls.MEASURED_S", 0.01)  # rates do not matter here
 
 
 @pytest.fixture
@@ -36,9 +36,9 @@ def queue(tmp_path: Path) -> wal.Queue[bytes]:
 def test_failed_jobs_are_found_and_tried_again(queue: wal.Queue[bytes]) -> None:
     code, output = run("ls", queue.path)
     assert code == Exit.FOUND
-    assert "!! 2 jobs have failed too often. The last error was: ValueError: error 3" in output
+    assert "!! 2 dead-lettered jobs. Last error: ValueError: error 3" in output
     assert f"wal jobs {queue.path}" in " ".join(output.split())
-    assert "jobs: 2 wait, 0 in progress, 2 failed\n" in output
+    assert "jobs: 2 waiting, 0 in progress, 2 failed\n" in output
 
     code, output = run("jobs", queue.path)
     assert code == Exit.FOUND
@@ -47,9 +47,9 @@ def test_failed_jobs_are_found_and_tried_again(queue: wal.Queue[bytes]) -> None:
     for wrong in ["4", "--retry"], ["--retry", "--discard"]:
         assert run("jobs", queue.path, *wrong)[0] == Exit.USAGE
     assert run("jobs", queue.path, str(first), "--retry")[0] == Exit.OK
-    assert "1 job has failed" in run("ls", queue.path)[1]
+    assert "1 dead-lettered job" in run("ls", queue.path)[1]
     assert run("jobs", queue.path, "--discard")[0] == Exit.OK
-    assert "failed too often" not in run("ls", queue.path)[1]
+    assert "dead-lettered" not in run("ls", queue.path)[1]
     with wal.Queue(queue.path) as again:
         for expected in (b"job 4", b"job 5", b"job 2"):
             with again.take(timeout_s=0) as job:
@@ -63,8 +63,8 @@ def test_damage_is_reported(queue: wal.Queue[bytes]) -> None:
         code, output = run("jobs", queue.path, *option)
         assert code == Exit.FOUND
         assert "the record here is damaged or missing" in output
-        assert f"wal salvage {queue.path} NEW" in output
-    assert "1 job has failed too often, as far as is known" in run("jobs", queue.path)[1]
+        assert f"wal salvage {queue.path} {queue.path}.salvaged" in output
+    assert "1 dead-lettered job in the intact records" in run("jobs", queue.path)[1]
 
 
 def test_dump_shows_jobs(queue: wal.Queue[bytes]) -> None:
@@ -76,7 +76,7 @@ def test_dump_shows_jobs(queue: wal.Queue[bytes]) -> None:
 
 def test_ls_knows_what_is_in_progress(queue: wal.Queue[bytes]) -> None:
     with wal.Queue(queue.path) as taking, taking.take():
-        assert f"jobs: 1 wait, 1 in progress, 2 failed, taken by {os.getpid()} (" in run("ls", queue.path)[1]
+        assert f"jobs: 1 waiting, 1 in progress, 2 failed, taken by {os.getpid()} (" in run("ls", queue.path)[1]
 
 
 def test_a_job_that_is_tried_again_is_not_hidden(tmp_path: Path) -> None:
@@ -86,12 +86,12 @@ def test_a_job_that_is_tried_again_is_not_hidden(tmp_path: Path) -> None:
             assert "retries" not in run("ls", queue.path)[1]
         with pytest.raises(ValueError), queue.take():  # the one that is raised here
             raise ValueError
-        assert "jobs: 1 wait, 0 in progress, 0 failed" in run("ls", queue.path)[1]
+        assert "jobs: 1 waiting, 0 in progress, 0 failed" in run("ls", queue.path)[1]
         for command in "ls", "jobs":
-            assert "1 job has to be tried again, after an error or the end of a" in run(command, queue.path)[1]
+            assert "1 job being retried after an error or a crash" in run(command, queue.path)[1]
         with queue.take():
-            assert "1 job has to be tried again" in run("jobs", queue.path)[1]
-        assert "tried again" not in run("jobs", queue.path)[1]
+            assert "1 job being retried" in run("jobs", queue.path)[1]
+        assert "retried" not in run("jobs", queue.path)[1]
 
 
 def test_top_counts_jobs_as_they_come_and_go(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -99,7 +99,7 @@ def test_top_counts_jobs_as_they_come_and_go(tmp_path: Path, monkeypatch: pytest
     monkeypatch.setattr(wal.Queue, "_segment_bytes", 1000)
     with wal.Queue(tmp_path / "jobs") as queue:
         queue.put(b"first")
-        meter = status.Meter(queue.path, 9)
+        meter = Meter(queue.path, 9)
         for number in range(100):
             queue.put(b"job", b"job")
             with queue.take():

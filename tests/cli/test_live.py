@@ -18,8 +18,8 @@ import pytest
 import wal
 from support.commands import run
 from support.damage import overwrite
-from wal._cli import screen
-from wal._cli.app import Exit
+from wal._cli.exits import Exit
+from wal._disk.processes import open_files
 
 DAY_S = 86_400
 
@@ -29,7 +29,7 @@ Start = Callable[[str], int]
 @pytest.fixture(autouse=True)
 def _narrow_and_in_a_hurry(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("COLUMNS", "80")
-    monkeypatch.setattr(screen, "MEASURED_S", 0.1)
+    monkeypatch.setattr("wal._cli.commands.ls.MEASURED_S", 0.1)
 
 
 @pytest.fixture
@@ -89,7 +89,7 @@ while True:
 
 
 def test_slow_syncs_are_noticed(tmp_path: Path, start: Start, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(screen, "MEASURED_S", 1.0)
+    monkeypatch.setattr("wal._cli.commands.ls.MEASURED_S", 1.0)
     process = start(SLOW)
     output = ls(tmp_path)
     assert "!! Syncs are slow" in output
@@ -113,7 +113,7 @@ time.sleep(600)
 
 def test_a_failed_write_is_reported_until_the_program_is_restarted(tmp_path: Path, start: Start) -> None:
     process = start(FAILED)
-    assert "!! A write or a sync has failed" in ls(tmp_path)
+    assert "!! A write or sync failed" in ls(tmp_path)
     assert run("dump", tmp_path / "log")[1].endswith("  one\n"), "the failed append is shown, too"
     os.kill(process, signal.SIGKILL)
     os.waitpid(process, 0)
@@ -160,7 +160,7 @@ def test_top_shows_the_worst_problem_on_a_small_screen(tmp_path: Path, start: St
             output += os.read(terminal, 10_000)
         top.kill()
     os.close(terminal)
-    assert b"!! A write or a sync has failed" in output.partition(b"!! Consumer")[0]
+    assert b"!! A write or sync failed" in output.partition(b"!! Consumer")[0]
     assert output.count(b"\n") < 24
     assert re.search(rb"\d+ more lines with [1-9]\d* more problems\.", output)
 
@@ -170,7 +170,7 @@ def test_a_full_disk_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     assert "!!" not in ls(tmp_path)
     real = os.statvfs(tmp_path)
     monkeypatch.setattr(os, "statvfs", lambda _: os.statvfs_result((*real[:4], 0, *real[5:])))
-    assert "!! The disk is almost full: 0 B are free" in ls(tmp_path)
+    assert "!! The disk is almost full: 0 B free" in ls(tmp_path)
 
 
 def test_a_full_log_is_reported_until_it_has_room(tmp_path: Path) -> None:
@@ -183,9 +183,9 @@ def test_a_full_log_is_reported_until_it_has_room(tmp_path: Path) -> None:
                     log.append(bytes(100_000))
 
         fill_up()
-        assert "It keeps everything until there is a consumer" in ls(tmp_path)
+        assert "It retains everything until it has a consumer" in ls(tmp_path)
         with wal.consumer(path, "billing") as billing:
-            assert "when consumer billing has committed more" in " ".join(ls(tmp_path).split())
+            assert "when consumer billing commits" in " ".join(ls(tmp_path).split())
             billing.poll()
             billing.commit()
             billing.poll(timeout_s=0)
@@ -198,7 +198,7 @@ def test_a_full_log_is_reported_until_it_has_room(tmp_path: Path) -> None:
             fill_up()
     output = " ".join(ls(tmp_path).split())
     assert "!! The log is full" in output, "also when its program has ended"
-    assert "when consumer billing has committed more values. If the program that appends has ended" in output
+    assert "when consumer billing commits. Then restart the writer" in output
 
 
 def test_a_consumer_that_has_stopped_is_reported(tmp_path: Path) -> None:
@@ -231,9 +231,9 @@ def test_a_consumer_that_has_met_damage_is_not_to_be_started_again(tmp_path: Pat
     os.utime(path / "consumers" / "billing", (yesterday, yesterday))
     output = " ".join(ls(tmp_path).split())
     assert "!! The log is damaged" in output
-    assert f"wal salvage {path} NEW" in output
+    assert f"wal salvage {path} {path}.salvaged" in output
     assert "consumer billing: 50 behind" in output
-    assert "Start its program" not in output
+    assert "Restart it" not in output
 
 
 def test_a_consumer_is_told_that_its_values_were_removed(tmp_path: Path) -> None:
@@ -246,15 +246,17 @@ def test_a_consumer_is_told_that_its_values_were_removed(tmp_path: Path) -> None
             log.append(bytes(100_000))
         removed = log.first_index - 1
     output = " ".join(ls(tmp_path).split())
-    assert f"!! Consumer billing cannot continue: {removed} values have been removed" in output
+    assert f"!! Consumer billing is stuck: the log removed {removed} unread values" in output
     assert 'call seek("oldest")' in output
     with wal.consumer(path, "billing") as billing:
         billing.seek("oldest")
     assert "!!" not in ls(tmp_path)
 
 
-def test_logs_are_found_by_the_processes_that_have_them_open(tmp_path: Path, start: Start) -> None:
-    start(FAILED)
+def test_logs_are_found_by_the_processes_that_have_them_open(tmp_path, start, monkeypatch):
+    process = start(FAILED)
+    files = {name: pids for name, pids in open_files().items() if process in pids}  # leave unrelated logs alone
+    monkeypatch.setattr("wal._cli.monitoring.monitor.open_files", lambda: files)
     wal.open(tmp_path / "closed").close()
     found = [json.loads(line)["path"] for line in run("ls", "--json")[1].splitlines()]
     assert str(tmp_path / "log") in found
@@ -278,7 +280,7 @@ def test_a_log_that_is_in_use_is_not_salvaged(tmp_path: Path, start: Start, prog
     code, output = run("salvage", path, new)
     assert code == Exit.SYSTEM
     assert f"the log is open in {process} (" in output
-    assert "Stop that first" in output
+    assert "Stop it first" in output
     os.kill(process, signal.SIGKILL)
     os.waitid(os.P_PID, process, os.WEXITED | os.WNOWAIT)
     assert run("salvage", path, new)[0] == Exit.OK

@@ -14,8 +14,8 @@ import pytest
 import wal
 from support.commands import run
 from support.damage import overwrite
-from wal._cli.app import Exit
-from wal._cli.rows import LogRows
+from wal._backup.scan import LogScan
+from wal._cli.exits import Exit
 from wal._disk import processes
 from wal._log.log import Log
 
@@ -100,13 +100,13 @@ def test_what_is_appended_meanwhile_is_not_reported_as_lost(tmp_path: Path, monk
             log.append(b"value %d" % number)
         (segment,) = log.path.glob("*.wal")
         overwrite(segment, segment.read_bytes().index(b"value 5"), b"?")
-        batches = LogRows.batches
+        batches = LogScan.batches
 
-        def read_and_append(rows: LogRows) -> Iterator[Any]:
+        def read_and_append(rows: LogScan) -> Iterator[Any]:
             yield from batches(rows)
             log.append(b"more")
 
-        monkeypatch.setattr(LogRows, "batches", read_and_append)
+        monkeypatch.setattr(LogScan, "batches", read_and_append)
         assert "value 5 is lost; 8 of 9 are intact" in run("verify", log.path)[1]
 
 
@@ -266,7 +266,7 @@ def test_an_event_that_needs_a_lost_one_can_be_accepted(tmp_path: Path) -> None:
         wal.StateMachine(new, apply, [0])
     (note,) = error.value.__notes__
     assert "event 2 of" in note
-    assert "Let apply accept or ignore it" in note
+    assert "Make apply accept or ignore it" in note
     is_strict = False
     with wal.StateMachine(new, apply, [0], snapshot_every=1) as bank:
         bank.update(b"+1000")

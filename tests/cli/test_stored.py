@@ -12,8 +12,8 @@ import pytest
 import wal
 from support.commands import run
 from support.logs import tree
-from wal._cli.app import Exit
-from wal._cli.stored import StoredLog
+from wal._cli.exits import Exit
+from wal._cli.reading.remote import RemoteRows
 
 
 @pytest.fixture
@@ -36,7 +36,7 @@ def test_ls_shows_a_log_in_a_store(log: wal.Log[bytes], tmp_path: Path) -> None:
     url = f"file://{tmp_path}/orders"
     code, output = run("ls", url)
     assert code == Exit.OK
-    assert f"log of wal.open from value 1 on, last opened by process {os.getpid()} on " in output
+    assert f"log of wal.open, first index 1, last opened by process {os.getpid()} on " in output
     assert "  consumer mail: 2 behind\n" in output
     found = json.loads(run("ls", url, "--json")[1])
     assert (found["first_index"], found["last_index"]) == (1, 3)
@@ -53,7 +53,7 @@ def test_values_in_a_store_are_shown(log: wal.Log[bytes], tmp_path: Path) -> Non
         (["--from", "2", "--to", "2"], ["two"]),
     ):
         assert [json.loads(line)["text"] for line in run("dump", url, "--json", *options)[1].splitlines()] == expected
-    assert run("verify", url) == (Exit.OK, f"{url}: no damage. It has 3 values\n")
+    assert run("verify", url) == (Exit.OK, f"{url}: no damage in 3 values\n")
 
 
 def test_a_storage_can_be_verified_while_its_owner_releases_snapshots(tmp_path: Path) -> None:
@@ -65,7 +65,7 @@ def test_a_storage_can_be_verified_while_its_owner_releases_snapshots(tmp_path: 
             if index == 5:
                 storage.save_snap(wal.SnapshotData(index, b""))
                 storage.release(wal.SnapshotData(index, b""))
-        rows = StoredLog(url).read()
+        rows = RemoteRows(url).read()
         next(rows)  # it has found where to start
         storage.save_snap(wal.SnapshotData(10, b""))
         storage.release(wal.SnapshotData(10, b""))
@@ -76,7 +76,7 @@ def test_a_storage_can_be_verified_while_its_owner_releases_snapshots(tmp_path: 
 def test_follow_shows_new_values_in_a_store(tmp_path: Path) -> None:
     with wal.open(f"file://{tmp_path}/orders") as log:
         log.extend([b"one", b"two"])
-        rows = StoredLog(f"file://{tmp_path}/orders").follow(1)
+        rows = RemoteRows(f"file://{tmp_path}/orders").follow(1)
         assert [row.data for row in next(rows)] == [b"two"]
         assert next(rows) == []
         log.append(b"three")
@@ -150,19 +150,19 @@ def test_verify_finds_damage_in_a_copy(tmp_path: Path) -> None:
     with wal.open(tmp_path / "log") as log, wal.Replicator(tmp_path / "log", url):
         log.append(b"value")
     assert "copy of a directory" in run("ls", url)[1]
-    assert run("verify", url) == (Exit.OK, f"{url}: no damage. It has 1 file\n")
+    assert run("verify", url) == (Exit.OK, f"{url}: no damage in 1 file\n")
     assert "wal restore" in run("dump", url)[1]
     for piece in (tmp_path / "copy" / "log").iterdir():
         piece.write_bytes(piece.read_bytes().replace(b"value", b"valux"))
     code, output = run("verify", url)
     assert code == Exit.FOUND
-    assert "-> This is in a store. Restore it from a backup." in output
+    assert "-> The damage is in a store. Restore the log from a backup." in output
 
 
 def test_other_commands_say_what_to_use_for_urls(tmp_path: Path) -> None:
     for arguments in (["top"], ["metrics"], ["repair"], ["bench"], ["salvage", tmp_path / "new"]):
         code, output = run(*arguments[:1], "s3://bucket/orders", *arguments[1:])
         assert code == Exit.USAGE
-        assert "use wal ls, dump, follow, verify, and copy" in output
+        assert "expected a directory, not a URL" in output
     for url in "s3://", "nfs://server/orders", "postgresql://host/database":
         assert run("ls", url)[0] == run("dump", url)[0] == run("restore", url, tmp_path / "new")[0] == Exit.USAGE

@@ -20,7 +20,7 @@ import pytest
 
 import wal
 from support.logs import comes_to_its_end
-from wal._backup.copier import LogCopier
+from wal._backup.replica_writer import ReplicaWriter
 from wal._disk.files import OPERATING_SYSTEM, OperatingSystem, open_directory
 from wal._log.log import Log
 from wal._queue import queue as queue_module
@@ -144,14 +144,14 @@ def test_a_signal_handler_can_close_a_replicator(path: Path, tmp_path: Path, mon
         replicator = wal.Replicator(path, (tmp_path / "copy").as_uri(), interval_s=1000)
         replicator.sync()
         log.append(b"two")
-        copy = LogCopier.copy
+        copy = ReplicaWriter.copy
 
         def interrupted(copier: Any) -> None:
-            monkeypatch.setattr(LogCopier, "copy", copy)
+            monkeypatch.setattr(ReplicaWriter, "copy", copy)
             replicator.close()
             copy(copier)
 
-        monkeypatch.setattr(LogCopier, "copy", interrupted)
+        monkeypatch.setattr(ReplicaWriter, "copy", interrupted)
         assert comes_to_its_end(replicator.sync)
         with pytest.raises(wal.WALClosedError):
             replicator.sync()

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-The copy of a local log in a store: its format, and how to read it.
+The format of a replica, and its reader.
 
 It has the log's own bytes, in *pieces* that begin and end between two saves. They are the values of two logs (see
 ``values``). Each new piece is appended to the first one. When there are many, they go to the second one together, so
@@ -10,7 +10,7 @@ that restoring the log takes few requests::
     log/6  segment 1: a piece    merged/log/3  segment 0: 400 pieces
                                  merged/log/4  segment 1: the first piece
 
-The snapshots are stored as those of a state machine (see ``snapshots``). ``copier`` writes all this.
+The snapshots are stored as those of a state machine (see ``snapshots``). ``replica_writer`` writes all this.
 """
 
 from __future__ import annotations
@@ -21,8 +21,9 @@ from contextlib import suppress
 from itertools import chain
 from typing import NamedTuple
 
+from .._engine.inspection import Progress
 from .._errors import CompactedError, WALNotFoundError
-from .._remote.store import Store, SubStore
+from .._remote.store import Store, SubStore, identity_of
 from .._remote.values import Extent, StoredCursor, StoredValues
 from .._storage.remote.snapshots import StoredSnapshots
 
@@ -95,18 +96,13 @@ def needed_from(values: StoredValues, extent: Extent, includes: Callable[[Copied
     return Extent.of(first)
 
 
-def place_of(store: Store) -> str:
-    """Return what tells the store of a copy apart from others."""
-    return getattr(store, "place", store.name)
-
-
-class CopyReader:
-    """Reads a copy, and changes nothing."""
+class ReplicaReader:
+    """Reads a replica without changing it."""
 
     def __init__(self, store: Store) -> None:
         self._newest = StoredValues(store, [KIND])
         self._merged = StoredValues(SubStore(store, "merged"), [KIND])
-        self.place = place_of(store)
+        self.identity = identity_of(store)
         self.path = self._newest.objects.path.parent
         self.snapshots = StoredSnapshots(store, self._newest)
 
@@ -121,10 +117,18 @@ class CopyReader:
         extents = self._newest.look(), self._merged.look()
         end = max(map(CopiedSegment.of, extents))
         if not end.name:
-            raise WALNotFoundError(self.path, "nothing was copied yet")
+            raise WALNotFoundError(self.path, "nothing has been replicated yet")
         return end, *extents
 
-    def pieces(self, includes: Callable[[CopiedSegment], bool]) -> Iterator[Piece]:
+    def is_empty(self) -> bool:
+        """Return whether nothing has been uploaded. A replica that has lost one of its two logs is not empty."""
+        for log in self._newest, self._merged:
+            with suppress(WALNotFoundError):
+                if CopiedSegment.of(log.look()).name:
+                    return False
+        return True
+
+    def pieces(self, includes: Callable[[CopiedSegment], bool], progress: Progress | None = None) -> Iterator[Piece]:
         """
         Yield the pieces, oldest first, from the first one on that the log had in the last segment that is included.
 
@@ -132,8 +136,10 @@ class CopyReader:
             CompactedError: The owner has removed what comes next.
             CorruptionError: An object is damaged or missing.
         """
-        end, _, extent = self.look()
-        merged = self._merged.cursor_at(needed_from(self._merged, extent, includes).number)
+        end, newest, extent = self.look()
+        first = needed_from(self._merged, extent, includes)
+        merged = self._merged.cursor_at(first.number)
+        done, total = 0, extent.written_bytes - first.bytes_before + newest.written_bytes - newest.trimmed_bytes
         name, size = "", 0
         parts: list[bytes] = []
         while (name, size) < end[:2]:
@@ -144,6 +150,9 @@ class CopyReader:
                 if (piece.segment.name, piece.offset) == (name, size):
                     yield piece
                     size += len(piece.records)
+                    done += len(piece.records)
+                    if progress:
+                        progress(min(done, total), total)
                     if (name, size) >= end[:2]:  # the log may grow faster than it is read
                         return
             if (name, size) == before:

@@ -9,14 +9,17 @@ import threading
 from contextlib import suppress
 from typing import Self
 
-from .._disk.files import OPERATING_SYSTEM, real_path
+from .._disk.files import OPERATING_SYSTEM
+from .._disk.ownership import Uncopyable
+from .._disk.threads import Lock
 from .._engine.calls import Calls
+from .._engine.inspection import Progress
 from .._errors import FencedError, StoreUnavailableError, WALClosedError, WALExistsError
-from .._remote.store import Series, Store
+from .._locations import local_path
+from .._remote.store import Series, Store, former_identity_of, identity_of
 from .._remote.urls import open_store
 from .._times import Duration, optional_seconds, timeout
-from .copier import LogCopier
-from .replica import place_of
+from .replica_writer import ReplicaWriter
 
 MAX_BACKOFF_S = 60.0
 
@@ -33,7 +36,8 @@ class _StartupStore(Store):
     """A store with a short timeout. After an error, the replicator reopens the replica with the full timeout."""
 
     def __init__(self, store: Store) -> None:
-        self.name, self.place = store.name, place_of(store)
+        self.name, self.place = store.name, identity_of(store)
+        self._former_place = former_identity_of(store)
         self.timeout_s = min(store.timeout_s, START_S)
         self._store = store
 
@@ -41,7 +45,7 @@ class _StartupStore(Store):
         return self._store.series(name)
 
 
-class Replicator:
+class Replicator(Uncopyable):
     """
     Replicate a local log to a store in a background thread. Use ``wal.restore`` to get it back.
 
@@ -62,6 +66,7 @@ class Replicator:
         interval_s: The pause between uploads, in seconds or as a ``timedelta``.
         keep_s: How long the replica retains data that the log has removed; forever by default. This must be longer
             than a restore takes.
+        progress: Called during each upload with the bytes done and the size of the pending segments.
 
     Raises:
         WALNotFoundError: There is no log at ``path``.
@@ -77,27 +82,29 @@ class Replicator:
         *,
         interval_s: Duration = 1.0,
         keep_s: Duration | None = None,
+        progress: Progress | None = None,
     ) -> None:
         self._interval_s = timeout("interval_s", interval_s)
         self._keep_s = optional_seconds("keep_s", keep_s)
-        self.path = real_path(path)
-        self._store = open_store(store) if isinstance(store, str) else store
+        self.path = local_path(path)
+        self._store = open_store(store)
+        self._progress = progress
         self._calls = Calls(self.path)
-        self._lock = threading.Lock()
+        self._lock = Lock()
         self._closing = threading.Event()
         self._is_closed = False
         self._failure: BaseException | None = None
         self._owner = ""
-        self._copier: LogCopier | None = None
+        self._writer: ReplicaWriter | None = None
         with suppress(StoreUnavailableError):  # an outage must not keep the application from starting
-            self._copier = self._open(_StartupStore(self._store))
+            self._writer = self._open(_StartupStore(self._store))
         self._thread = threading.Thread(target=self._run, name="wal-replicator", daemon=True)
         self._thread.start()
 
-    def _open(self, store: Store) -> LogCopier:
-        copier = LogCopier(OPERATING_SYSTEM, self.path, store, self._keep_s, self._owner)
-        self._owner = copier.owner
-        return copier
+    def _open(self, store: Store) -> ReplicaWriter:
+        writer = ReplicaWriter(OPERATING_SYSTEM, self.path, store, self._keep_s, self._owner)
+        self._owner = writer.owner
+        return writer
 
     def sync(self) -> None:
         """
@@ -117,14 +124,14 @@ class Replicator:
                 raise self._failure
             if self._is_closed:
                 raise WALClosedError(f"the replicator of {self.path} is closed")
-            copier, self._copier = self._copier, None  # after an error, only the store knows what it has
+            writer, self._writer = self._writer, None  # after an error, only the store knows what it has
             try:
-                copier = copier or self._open(self._store)
-                copier.copy()
+                writer = writer or self._open(self._store)
+                writer.copy(self._progress)
             except _PERMANENT as error:
                 self._failure = error
                 raise
-            self._copier = copier
+            self._writer = writer
 
     def _run(self) -> None:
         try:

@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""``wal.restore``: a log from its copy, as it was at any index or time."""
+"""``wal.restore``: rebuild a log from its replica, as of any index or time."""
 
 from __future__ import annotations
 
 import os
-from collections.abc import Collection
+from contextlib import closing
 from itertools import groupby
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -12,27 +12,26 @@ from typing import Any, NamedTuple
 from .._deprecation import legacy
 from .._disk.files import CREATE, OPERATING_SYSTEM, READ_WRITE, File
 from .._engine.directory import SegmentName, exists
+from .._engine.inspection import Progress, salvage_segments
 from .._engine.removal import keep_uncopied
 from .._errors import CompactedError, CorruptionError, UnavailableError
+from .._locations import local_path
 from .._log.local.cursor import last_index
 from .._remote.store import Store
 from .._remote.urls import open_store
-from .._segment.batch import MAKERS, STATE_MACHINE, pack, unpack
-from .._segment.decoder import FIRST_HEAD, HEAD, Frame, Position, SegmentReader
+from .._segment.batch import STATE_MACHINE
+from .._segment.decoder import FIRST_HEAD, HEAD, Position, SegmentReader
 from .._segment.encoder import SegmentWriter
 from .._segment.format import Payload, RecordType
 from .._storage.remote.snapshots import StoredSnapshots
-from .._times import Time, timestamp
-from .._wal.reader import valid_snapshots
-from .._wal.records import DEFAULT_REGISTRY, RecordRegistry
+from .._times import Time
+from .._wal.records import RecordRegistry
 from .._wal.snapshots import Snapshotter
-from .copy import new_directory
-from .replica import CopiedSegment, CopyReader
+from .replica import CopiedSegment, ReplicaReader
+from .restore_point import RestorePoint, UploadTimes
+from .staging import new_directory
 
 _FS = OPERATING_SYSTEM
-
-Times = list[tuple[float, int]]
-"""When a segment had which length: seconds since 1970, and bytes."""
 
 
 @legacy
@@ -43,106 +42,33 @@ def restore(
     to_index: int | None = None,
     to_time: Time | None = None,
     registry: RecordRegistry[Any] | None = None,
+    progress: Progress | None = None,
 ) -> None:
     """
-    Bring back a log that a ``Replicator`` has copied, into a new directory.
+    Restore a log from the replica that a ``Replicator`` wrote.
 
-    When this returns, the log is complete, verified, and durable. If it raises, the directory does not exist.
+    On return, the log is complete, verified and durable. On error, nothing is left at ``path``.
 
     Args:
-        store: The URL of the copy, or a store of ``wal.stores``.
-        path: The new directory.
-        to_index: The last value or entry to bring back; by default everything. A log of ``WAL`` may have replaced
-            entries: it is restored as it was before it had any entry after this one.
-        to_time: Bring back the log as it was at this time. ``wal.open`` stores the time of each save. For a log of
-            ``WAL``, it is the time at which it was copied.
-        registry: The record classes of a log of ``WAL``, for ``to_index``.
+        store: The URL of the replica, or a store from ``wal.stores``.
+        path: A directory that is empty or does not exist. It may be a mount point.
+        to_index: The last value or entry to restore. A ``WAL`` is restored to the moment before it first went past
+            this index, so later overwrites and truncations are undone.
+        to_time: Restore the log as of this time: a ``datetime``, a ``date`` (its start), ISO 8601 text or a Unix
+            timestamp. Values carry the time of their append; for a ``WAL``, the time of the upload counts.
+        registry: The record classes of a ``WAL``. ``to_index`` needs them if they have a custom ``marshal``.
+        progress: Called with the bytes downloaded and their estimated total.
 
     Raises:
-        WALExistsError: There is something at ``path``, or the store has no copy, but something else.
+        WALExistsError: ``path`` is not empty, or the store holds something other than a replica.
         WALNotFoundError: The store is empty.
-        CorruptionError: Something is damaged or missing in the store. The message says what.
-        CompactedError: The copy does not go back that far.
-        UnavailableError: The copy does not have this index yet.
+        CorruptionError: An object of the replica is damaged or missing.
+        CompactedError: The replica does not reach back that far.
+        UnavailableError: The replica ends before ``to_index``.
     """
-    goal = _Goal(to_index, to_time, registry)
-    with new_directory(path) as new:
-        source = open_store(store) if isinstance(store, str) else store
-        try:
-            _FS.mkdir(new)
-            _restore(CopyReader(source), new, goal)
-        finally:
-            source.close()
-
-
-class _Goal:
-    """Up to which index or time a log is wanted."""
-
-    def __init__(self, index: int | None, time: Time | None, registry: RecordRegistry[Any] | None) -> None:
-        self.index = index
-        self.registry = registry or DEFAULT_REGISTRY
-        self.last_index = 0
-        """The greatest index that was read."""
-        self.maker = b""
-        """The metadata of the log."""
-        self._time = None if time is None else timestamp("to_time", time, inclusive=True)
-        self.wants_all = index is None and time is None
-        """Whether everything is wanted."""
-
-    @property
-    def has_batches(self) -> bool:
-        """Whether this is a log of values, as that of ``wal.open``."""
-        return self.maker in MAKERS
-
-    def includes(self, index: int, time: float) -> bool:
-        """Return whether something with this index, and from this time, is wanted."""
-        return (self.index is None or index <= self.index) and (self._time is None or time <= self._time)
-
-    def is_late(self, save: list[Frame], times: Times) -> bool:
-        """
-        Return whether a save is from a later time than the one that is wanted.
-
-        Args:
-            save: The save.
-            times: When its segment had which length in the copy.
-        """
-        if self._time is None:
-            return False
-        if self.has_batches:
-            batches = [unpack(frame.data) for frame in save if frame.type is RecordType.ENTRY]
-            return any(batch.time_ns / 1e9 > self._time for batch in batches)
-        return next((time for time, size in times if size >= save[-1].end), 0.0) > self._time
-
-    def part(self, save: list[Frame]) -> list[Payload] | None:
-        """Return the records that are wanted of a save with too great indexes, or ``None`` if all of it is wanted."""
-        if self.index is None:
-            return None
-        records: list[Payload] = []
-        for frame in save:
-            data = self._part_of_record(frame, self.index)
-            if data is not None:
-                records.append((frame.type, data))
-            if data != frame.data:
-                return records
-        return None
-
-    def _part_of_record(self, frame: Frame, last: int) -> bytes | None:
-        """Return what a record has up to an index."""
-        if self.has_batches and frame.type is RecordType.ENTRY:
-            batch = unpack(frame.data)
-            values = batch.values[: max(last + 1 - batch.first, 0)]
-            if not values:
-                return None
-            self.last_index = batch.first + len(values) - 1
-            if len(values) < len(batch.values):
-                return pack(batch.entry, batch.first, batch.time_ns, values)
-        elif frame.type in (RecordType.ENTRY, RecordType.SNAPSHOT):
-            record = self.registry.entry if frame.type is RecordType.ENTRY else self.registry.snapshot
-            index = record.unmarshal(frame.data).index
-            if index > last:
-                return None
-            self.last_index = max(self.last_index, index)
-        return frame.data
+    point, target = RestorePoint(to_index, to_time, registry), local_path(path)
+    with closing(open_store(store)) as source, new_directory(target) as staging:
+        _restore(ReplicaReader(source), staging, point, progress)
 
 
 class _Segment(NamedTuple):
@@ -157,19 +83,21 @@ class _Segment(NamedTuple):
     """Whether any of its saves is wanted, besides its head."""
 
 
-def _restore(copy: CopyReader, directory: Path, goal: _Goal) -> None:
-    """Write the files of a log to a directory, up to the goal."""
+def _restore(replica: ReplicaReader, directory: Path, point: RestorePoint, progress: Progress | None) -> None:
+    """Write the files of a log to a directory, up to the restore point."""
     first, last = CopiedSegment(), None
-    pieces = copy.pieces(lambda segment: goal.includes(segment.first_index, segment.started))
+    pieces = replica.pieces(lambda segment: point.includes(segment.first_index, segment.started), progress)
     for name, some in groupby(pieces, lambda piece: piece.segment.name):
         with File(_FS, directory / name, CREATE) as file:
-            times: Times = []
+            times: UploadTimes = []
             for piece in some:
                 first = first if first.name else piece.segment
                 file.write(piece.records, piece.offset)
                 times.append((piece.time, piece.offset + len(piece.records)))
             _FS.fsync(file.fd)
-            segment = _check(file, copy.path / name, last, times, goal)
+            if not last and point.index is not None:
+                point.indexes.calibrate(salvage_segments(_FS, directory, [SegmentName.parse(name)]))
+            segment = _check(file, replica.path / name, last, times, point)
         if last and segment.wanted.offset < segment.found.end.offset and not segment.has_saves and not segment.rest:
             _FS.unlink(directory / name)  # this segment and all later ones are too late
             break
@@ -185,62 +113,58 @@ def _restore(copy: CopyReader, directory: Path, goal: _Goal) -> None:
             writer.write_footer()
     else:
         _FS.unlink(directory / last.name)  # the log did not have this segment yet
-    if goal.wants_all:
-        # This log can continue its copy, so it must not remove what follows.
-        keep_uncopied(_FS, directory, SegmentName.parse(last.name), copy.place)
-    elif last.rest is None and goal.index is not None and goal.last_index < goal.index:
-        raise UnavailableError(goal.index, f"{copy.path}: the copy ends with index {goal.last_index}")
-    if not exists(directory) or not _restore_snapshots(copy.snapshots, directory, first, goal):
+    if point.is_latest:
+        # This log can continue its replica, so it must not remove what follows.
+        keep_uncopied(_FS, directory, SegmentName.parse(last.name), replica.identity)
+    elif last.rest is None and point.index is not None and point.last_index < point.index:
+        raise UnavailableError(point.index, f"{replica.path}: the replica ends with index {point.last_index}")
+    if not exists(directory) or not _restore_snapshots(replica.snapshots, directory, first, point):
         reason = (
-            "the copy does not go back that far" if not goal.wants_all else "the snapshot that the log needs is missing"
+            "the replica does not reach back that far"
+            if not point.is_latest
+            else "the snapshot that the log needs is missing"
         )
-        raise CompactedError(goal.index or 0, f"{copy.path}: {reason}")
+        raise CompactedError(point.index or 0, f"{replica.path}: {reason}")
 
 
-def _check(file: File, name: Path, before: _Segment | None, times: Times, goal: _Goal) -> _Segment:
+def _check(file: File, name: Path, before: _Segment | None, times: UploadTimes, point: RestorePoint) -> _Segment:
     """Check that a segment continues the one before, and find out how much of it is wanted."""
     is_first = not SegmentName.parse(name.name).sequence
     crc = before.found.end.crc if before else 0 if is_first else None
     segment = SegmentReader(file.read, file.size(), Position(0, crc), FIRST_HEAD if is_first else HEAD)
     wanted, rest, has_saves = segment.end, None, False
     for save in segment:
-        if save[0].type is RecordType.CRC:
-            goal.maker = save[1].data
-        if not goal.is_late(save, times):  # otherwise, a later one may be in time, since clocks are sometimes wrong
-            rest = goal.part(save)
+        if save[0].type is RecordType.CRC and len(save) > 1:  # a Go program writes each record separately
+            point.metadata = save[1].data
+        if not point.is_late(save, times):  # otherwise, a later one may be in time, since clocks are sometimes wrong
+            rest = point.cut(save)
             if rest is not None:
                 break
             wanted, has_saves = segment.end, save[0].type is not RecordType.CRC
     if rest is None and segment.end.offset < segment.size:
-        reason = "the copy is damaged: what is here does not continue what is before it"
+        reason = "the replica is damaged: this record does not continue the checksum chain"
         raise CorruptionError(name, segment.end.offset, reason)
     return _Segment(name.name, segment, wanted, rest, has_saves)
 
 
-def _restore_snapshots(copied: StoredSnapshots, directory: Path, first: CopiedSegment, goal: _Goal) -> bool:
-    """
-    Restore the snapshots that belong to a log.
-
-    Args:
-        copied: The copied snapshots. A log of ``WAL`` may have its snapshots elsewhere.
-        directory: Where the log is.
-        first: Its first segment.
-        goal: What is wanted.
-
-    Returns:
-        Whether the log can be opened with them.
-    """
-    indexes = copied.indexes()
-    wanted: Collection[int] = range(first.first_index - 1, 1 << 63)
-    if goal.has_batches:  # they may also cover values that were not copied yet
-        wanted = range(first.first_index - 1, last_index(directory) + 1)
-    elif not goal.wants_all:
-        wanted = {snapshot.index for snapshot in valid_snapshots(directory, registry=goal.registry)}
-    found = [index for index in indexes if index in wanted]
-    for index in found:
-        Snapshotter(directory).save(copied.read(index))
-    if not SegmentName.parse(first.name).sequence:
+def _restore_snapshots(stored: StoredSnapshots, directory: Path, first: CopiedSegment, point: RestorePoint) -> bool:
+    """Restore the snapshots that belong to a log, and return whether they suffice to open it."""
+    available = stored.indexes()
+    usable = [index for index in available if index >= first.first_index - 1]
+    markers = {index for index in point.markers if index is None or index >= first.first_index}
+    if point.has_values:  # a snapshot may cover values that were not replicated yet
+        last = last_index(directory)
+        usable = [index for index in usable if index <= last]
+    elif point.is_truncated:  # the newest snapshot stays valid, however many entries after it were dropped
+        usable = [index for index in available[: len(usable) + 1] if point.includes(index, 0)]
+    elif not point.is_latest and None not in markers:
+        usable = [index for index in usable if index in markers]
+    for index in usable:
+        Snapshotter(directory).save(stored.read(index))
+    if not SegmentName.parse(first.name).sequence or point.is_truncated:
         return True
-    if goal.has_batches and goal.maker != STATE_MACHINE:
-        return goal.wants_all or last_index(directory) >= first.first_index
-    return bool(found if indexes else wanted)
+    if point.has_values and point.metadata != STATE_MACHINE:
+        return point.is_latest or last >= first.first_index
+    if available:
+        return bool(usable)
+    return point.is_latest or point.has_values or bool(markers)  # the application keeps its snapshots elsewhere

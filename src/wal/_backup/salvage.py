@@ -1,125 +1,134 @@
 # SPDX-License-Identifier: Apache-2.0
-"""
-A new log with what is intact of a damaged one.
-
-The values keep their indexes, so that what refers to them remains true: the positions of consumers, the snapshots of a
-state machine, and the records that say which jobs of a queue are done. Where values are lost, the new log has a gap.
-"""
+"""Save the intact data of a damaged log in a new log of the same kind."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from itertools import chain
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from itertools import islice, takewhile
 from pathlib import Path
+from typing import Any
 
-from .._disk.files import OPERATING_SYSTEM
-from .._engine.inspection import RawRecord, salvage
-from .._engine.tail import TAIL, read_tail, retention_lock
-from .._log.local.position import committed_positions
-from .._log.local.retention import trim
-from .._log.local.shared_writer import SharedWriter, read_metadata
-from .._log.log import SEGMENT_BYTES
-from .._queue.jobs import is_record
-from .._segment.batch import LOG, MAKERS, QUEUE, STATE_MACHINE
-from .._wal.snapshots import Snapshotter
-from .copy import copy_other_files
+from .._engine.inspection import RawRecord
+from .._errors import CorruptionError, WALError
+from .._segment.batch import LOG, Batch
+from .._segment.entries import batch_records
+from .._segment.format import RecordType
+from .._wal.records.defaults import Entry
+from .._wal.records.registry import RecordRegistry
+from .copy import copy_positions, copy_snapshots
+from .indexed import missing_ranges, write_local_log
+from .progress import SegmentProgress
+from .record_indexes import RecordIndexes
+from .rewrite import rewrite_section
+from .scan import LogScan
+from .survey import Survey
 
-_FS = OPERATING_SYSTEM
-_GROUP_BYTES = 4096
-"""Save about this much together. If the new log is damaged one day, all of it is lost at once."""
 
-
-def maker_metadata(path: Path) -> bytes | None:
+@dataclass
+class Salvaged:
     """
-    Return the metadata of a log of batches, also if it is damaged, or ``None`` if this is a log of ``WAL.create``.
+    The outcome of a salvage.
 
-    If the heads of all segments are damaged, the values show who has written them.
+    Attributes:
+        damage: The gaps in the old log.
+        count: How many values or entries the new log has.
+        saved, lost: Their indexes, and those that it lacks; ``None`` if that takes the record classes.
+        omitted: How many intact entries follow a gap, and so could not be kept.
+        snapshot: The snapshot that stands in for damaged entries, or 0.
+        has_metadata: Whether the metadata of a ``WAL`` survived.
     """
-    metadata = read_metadata(_FS, path)
-    if metadata is not None:
-        return metadata if metadata in MAKERS else None
-    for found in salvage(path):
-        if isinstance(found, RawRecord) and found.values:
-            if is_record(found.values[0][1]):
-                return QUEUE
-            return STATE_MACHINE if Snapshotter(path).indexes() else LOG
-    return None
+
+    damage: list[CorruptionError]
+    count: int
+    saved: list[range] | None
+    lost: list[range] | None
+    omitted: int = 0
+    snapshot: int = 0
+    has_metadata: bool = True
 
 
-def save_salvaged(source: Path, target: Path, first: int, values: Iterable[tuple[int, int, bytes]]) -> list[range]:
-    """
-    Write the values of a damaged log to a new one, and copy the snapshots and the positions of consumers.
-
-    See ``save_values``.
-    """
-    saved = save_values(target, maker_metadata(source) or LOG, first, values, first_unused_index(source))
-    copy_other_files(source, target)
-    return saved
+class UnsalvageableError(WALError):
+    """The intact data does not make a valid log."""
 
 
-def save_values(
-    target: Path, metadata: bytes, first: int, values: Iterable[tuple[int, int, bytes]], unused: int = 1
-) -> list[range]:
-    """
-    Write values to a new log, with the indexes that they have.
+def salvage_values(scan: LogScan, target: Path) -> Salvaged:
+    """Salvage a log of values, a queue or a state machine. Lost values leave gaps."""
+    damage: list[CorruptionError] = []
 
-    When this returns, the files are durable, but not yet their names.
+    def intact() -> Iterator[Batch]:
+        for found in scan.batches():
+            if isinstance(found, CorruptionError):
+                damage.append(found)
+            else:
+                yield found
 
-    Args:
-        target: The directory of the new log.
-        metadata: Says who makes it, as in ``MAKERS``.
-        first: The index at which it starts.
-        values: The index of each value, when it was appended (0 if that is not known), and the value.
-        unused: Values that are appended later get this index or a later one.
-
-    Returns:
-        The indexes of the values. Between two ranges, some are lost.
-    """
-    saved: list[range] = []
-    group: list[bytes] = []
-    size, next_index, group_time_ns = 0, 1, 0
-
-    def commit() -> None:
-        if group:
-            start = writer.commit(group, size, group_time_ns).first
-            if saved and saved[-1].stop == start:
-                start = saved.pop().start
-            saved.append(range(start, next_index))
-            group.clear()
-
-    writer = SharedWriter(_FS, target, segment_bytes=SEGMENT_BYTES, sync=False, metadata=metadata)
-    try:
-        values = iter(values)
-        start = next(values, None)
-        if start is not None:
-            first, values = min(first, start[0]), chain([start], values)
-        if first > 1:
-            writer.rotate(next_index := first)
-            with retention_lock(target):
-                trim(_FS, target, first)  # as it was in the damaged log
-        for index, time_ns, value in values:
-            if index < next_index:
-                continue  # a piece of another log, which was stored as a value
-            if index != next_index or time_ns != group_time_ns or size > _GROUP_BYTES:
-                commit()
-                size, group_time_ns = 0, time_ns
-            if index != next_index:
-                writer.rotate(index)
-            group.append(value)
-            size += len(value)
-            next_index = index + 1
-        commit()
-        # Values that are lost at the end had indexes, too. If new ones got these, consumers would skip them.
-        if unused > next_index:
-            writer.rotate(unused)
-    finally:
-        writer.close()
-    return saved
+    expected = scan.expected_values()
+    saved = write_local_log(target, scan.kind or LOG, expected, intact())
+    copy_snapshots(scan.snapshots.path, target)
+    copy_positions(scan.path, target)
+    return Salvaged(damage, sum(map(len, saved)), saved, missing_ranges(saved, expected))
 
 
-def first_unused_index(source: Path) -> int:
-    """Return the index after all that the damaged log has had, as far as other files show."""
-    used = [*committed_positions(source).values(), *Snapshotter(source).indexes()]
-    if tail := read_tail(source / TAIL):  # also one from before the last start of the machine: this was durable once
-        used.append(tail.value)
-    return max(used, default=0) + 1
+def salvage_wal(scan: LogScan, target: Path, registry: RecordRegistry[Any] | None) -> Salvaged:
+    """Salvage a ``WAL`` or a storage. ``survey`` explains what survives."""
+    survey = _survey(scan, registry)
+    section = survey.survivor()
+    if section is None:
+        raise UnsalvageableError(f"{scan.path}: no intact snapshot marker was found at which a new log could start")
+    rewrite_section(survey, section, target, SegmentProgress(scan.path, scan.names, scan.progress))
+    copy_snapshots(scan.snapshots.path, target)
+    later = list(takewhile(lambda other: other is not section, reversed(survey.sections)))
+    saved = range(max(section.before, section.floor) + 1, section.last + 1)
+    lost = range(max(section.last + 1, survey.first_index), survey.last_index + 1)
+    return Salvaged(
+        survey.damage,
+        count=len(saved) if survey.is_exact else section.entries,
+        saved=([saved] if saved else []) if survey.is_exact else None,
+        lost=([lost] if lost else []) if survey.is_exact or not later else None,
+        omitted=sum(len(range(max(run.start, saved.stop), run.stop)) for _, run in survey.current),
+        snapshot=0 if section is survey.sections[0] else section.base or 0,
+        has_metadata=survey.metadata is not None,
+    )
+
+
+def salvage_entries_as_values(scan: LogScan, target: Path, registry: RecordRegistry[Any] | None) -> Salvaged:
+    """Export every intact entry of a ``WAL`` or a storage to a log of values, which may have gaps."""
+    survey = _survey(scan, registry)
+    if not survey.is_exact:
+        raise UnsalvageableError(f"{scan.path}: the indexes of the entries are unknown")
+
+    def batches() -> Iterator[Batch]:
+        entries, position = _entries(scan), 0
+        for ordinal, run in survey.current:
+            for index, entry in zip(run, islice(entries, ordinal - position, None), strict=False):
+                yield Batch(0, index, 0, [_payload(entry)])
+            position = ordinal + len(run)
+
+    expected = range(survey.first_index, survey.last_index + 1)
+    saved = write_local_log(target, LOG, expected, batches())
+    return Salvaged(survey.damage, sum(map(len, saved)), saved, missing_ranges(saved, expected))
+
+
+def _survey(scan: LogScan, registry: RecordRegistry[Any] | None) -> Survey:
+    indexes = RecordIndexes(registry)
+    indexes.calibrate(scan.records())
+    return Survey(scan, indexes)
+
+
+def _entries(scan: LogScan) -> Iterator[bytes]:
+    for found in scan.records():
+        if isinstance(found, RawRecord) and found.type is RecordType.ENTRY:
+            yield found.data
+        elif isinstance(found, RawRecord) and found.type is RecordType.BATCH:
+            yield from batch_records(found.data)
+
+
+def _payload(record: bytes) -> bytes:
+    """Return the data of a plain ``Entry``, or the whole record of any other."""
+    with suppress(ValueError):
+        entry = Entry.unmarshal(record)
+        if Entry(entry.index, entry.data).marshal() == record:
+            return entry.data
+    return record

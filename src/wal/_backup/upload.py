@@ -1,32 +1,37 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-A local log, copied to a store, where ``wal.open`` continues with it.
+Copy a local log to a store, where ``wal.open`` can continue it.
 
-Only the last object of the copy says that this is a log. Until that exists, nobody can read or open it. If the copy is
-interrupted, the next one takes over, and starts with an object that makes the others superfluous.
+Only the last object declares the copy to be a log, so it cannot be opened until it is complete. After an interruption,
+the next attempt takes over and discards the partial copy.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
+from itertools import chain
 from pathlib import Path
 
 from .._disk.files import OPERATING_SYSTEM
+from .._disk.shell import shell_quote
 from .._engine.directory import segments_after
-from .._engine.saves import SaveReader, retry_if_purged
+from .._engine.inspection import Progress
+from .._engine.kinds import read_metadata, value_before
+from .._engine.saves import retry_if_purged
 from .._errors import EntryTooLargeError, WALExistsError
 from .._log.local.position import committed_positions
-from .._log.local.shared_writer import read_metadata, value_before
 from .._log.remote.registry import Registry
-from .._remote.log import LogObject
+from .._remote.objects import LogObject
 from .._remote.store import Store
 from .._remote.values import KINDS, Extent, ValueWriter
 from .._segment.batch import MAKERS, pack, unpack
 from .._segment.format import RecordType
+from .._storage.layout import find_layout
 from .._storage.remote.snapshots import StoredSnapshots
 from .._wal.snapshots import Snapshotter
-from .copy import read_durable
+from .copy import read_durable, verified_saves
+from .indexed import write_indexed
 
 _FS = OPERATING_SYSTEM
 
@@ -55,6 +60,8 @@ class UploadWriter(ValueWriter):
     def __init__(self, store: Store, kind: str, first_index: int) -> None:
         super().__init__(store, PARTIAL)
         self._kind = kind
+        self.group_bytes = min(ENOUGH_BYTES, self.max_bytes)
+        self.keeps_times = False  # one request per timestamp would be too slow
         self.log.fence = replace(self.log.fence, kind=PARTIAL)  # there may have been a log without values
         new, last = self._extent.next()._replace(start=self.log.next_number), first_index - 1
         new = new._replace(last_index=last, index_before=last, first_index=first_index, trimmed_bytes=new.written_bytes)
@@ -64,11 +71,14 @@ class UploadWriter(ValueWriter):
     def extent_of(self, last: LogObject) -> Extent:
         extent = Extent.of(last)
         if last.kind != PARTIAL and (extent.number or last.kind not in KINDS.values()):
-            raise WALExistsError(self.objects.path.parent, f"there is a {last.kind} here already; name another place")
+            raise WALExistsError(self.objects.path.parent, f"there is a {last.kind} here already; use another URL")
         return extent
 
     def add(self, first: int, time_ns: int, values: Sequence[bytes]) -> None:
         """Append values. If there is a gap before them, it counts as a part of their object."""
+        size, limit = len(values[0]), self.max_bytes - 4  # an oversized value arrives alone
+        if size > limit:
+            raise EntryTooLargeError(size, limit, f"value {first} has {size:,} bytes, and this store accepts {limit:,}")
         self._advance(first + len(values) - 1, pack(self.log.next_number, first, time_ns, values))
 
     def finish(self, last_index: int) -> None:
@@ -80,7 +90,7 @@ class UploadWriter(ValueWriter):
         self._append(batch, self._extent.next()._replace(last_index=last_index))
 
 
-def copy_to_store(source: Path, store: Store) -> str:
+def copy_to_store(source: Path, store: Store, progress: Progress | None = None) -> str:
     """
     Copy a log with its newest snapshot and the positions of its consumers. The values keep their indexes.
 
@@ -97,19 +107,18 @@ def copy_to_store(source: Path, store: Store) -> str:
         FencedError: Another process copies a log to the same place.
     """
     try:
-        return retry_if_purged(lambda: _copy(source, store))
+        return retry_if_purged(lambda: _copy(source, store, progress))
     finally:
         store.close()
 
 
-def _copy(source: Path, store: Store) -> str:
+def _copy(source: Path, store: Store, progress: Progress | None = None) -> str:
+    source = find_layout(source, _FS).segments
     names = segments_after(_FS, source, None)
     metadata = read_metadata(_FS, source)
     if metadata not in MAKERS:
-        makers = "wal.open, wal.Queue, and wal.StateMachine"
-        raise WALExistsError(
-            source, f"wal copy can copy only logs of {makers} to a URL. Use wal replicate for this one"
-        )
+        command = f"wal replicate {shell_quote(source)} {shell_quote(store.name)}"
+        raise WALExistsError(source, f"a WAL or a storage cannot be copied to a URL. To back it up, run: {command}")
     first = value_before(_FS, source, names[0]) + 1
     # Read what refers to the log before its values, so that these go at least as far.
     positions, snapshots = committed_positions(source), Snapshotter(source)
@@ -117,11 +126,9 @@ def _copy(source: Path, store: Store) -> str:
         pass  # all of them have just been replaced
     reader = read_durable(source, names)
     writer = UploadWriter(store, KINDS[metadata], first)
-    last = first - 1
-    for start, time_ns, values in _groups(reader, writer.max_bytes):
-        writer.add(start, time_ns, values)
-        last = start + len(values) - 1
-    reader.check_end()
+    frames = chain.from_iterable(verified_saves(reader, progress))
+    written = write_indexed(writer, (unpack(frame.data) for frame in frames if frame.type is RecordType.ENTRY))
+    last = written[-1][-1] if written else first - 1
     stored = StoredSnapshots(store, writer)
     stored.remove_before(1 << 47)  # those of an interrupted copy
     if snapshot:
@@ -129,26 +136,3 @@ def _copy(source: Path, store: Store) -> str:
     Registry(store, writer.objects.path.parent).add_all(first, positions)
     writer.finish(max(last, value_before(_FS, source, reader.name)))
     return MAKERS[metadata]
-
-
-def _groups(reader: SaveReader, most_bytes: int) -> Iterator[tuple[int, int, list[bytes]]]:
-    """Yield the values for each object, the index of the first one, and when the last one was appended."""
-    group: list[bytes] = []
-    start = size = time_ns = 0
-    for save in reader:
-        for batch in (unpack(frame.data) for frame in save if frame.type is RecordType.ENTRY):
-            for index, value in enumerate(batch.values, batch.first):
-                length = len(value) + 4
-                if length > most_bytes:
-                    reason = f"value {index} has {len(value):,} bytes, and this store accepts {most_bytes - 4:,}"
-                    raise EntryTooLargeError(len(value), most_bytes - 4, reason)
-                if group and (index != start + len(group) or size + length > min(ENOUGH_BYTES, most_bytes)):
-                    yield start, time_ns, group
-                    group = []
-                if not group:
-                    start, size = index, 0
-                group.append(value)
-                size += length
-                time_ns = batch.time_ns
-    if group:
-        yield start, time_ns, group

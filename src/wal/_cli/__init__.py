@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The ``wal`` command. It needs the extra ``wal[cli]``, and no record classes: it shows what records say as bytes."""
+"""The ``wal`` command, built on typer and rich."""

@@ -10,9 +10,10 @@ from typing import Any, Protocol, runtime_checkable
 import wal
 from wal import stores
 
-from .._backup.copy import new_directory
+from .._backup.staging import new_directory
 from .._deprecation import LegacyFormatError, warn
 from .._disk.files import CREATE, OPERATING_SYSTEM, File, real_path
+from .._locations import local_path
 from .._remote.urls import locate
 from .archive_format import Archive, first_index
 from .history import History
@@ -144,8 +145,7 @@ def _size(report: wal.LogReport) -> int:
 def _import(archive: Archive, path: Any, index: int | None, registry: Any, progress: Progress | None) -> None:
     if index is not None and index < 1:
         raise ValueError(f"the index must be at least 1, not {index}")
-    with new_directory(path) as new:
-        OPERATING_SYSTEM.mkdir(new)
+    with new_directory(local_path(path)) as new:
         report = _download(archive, archive.needed_for(index), new, progress)
         if index is None:
             return

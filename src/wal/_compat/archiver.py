@@ -8,7 +8,7 @@ from typing import Any, Self
 
 import wal
 
-from .._backup.replica import CopyReader
+from .._backup.replica import ReplicaReader
 from .._deprecation import warn
 from .._disk.files import OPERATING_SYSTEM, real_path
 from .._storage.layout import find_layout
@@ -100,7 +100,7 @@ class Archiver:
 
     def _contents(self) -> tuple[str, set[str]]:
         try:
-            replica = CopyReader(self._store)
+            replica = ReplicaReader(self._store)
             return replica.look()[0].name, {f"{index:016x}.snap" for index in replica.snapshots.indexes()}
         except wal.WALNotFoundError:
             return "", set()

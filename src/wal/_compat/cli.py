@@ -13,7 +13,8 @@ from typing import Any
 
 import wal
 
-from .._cli.app import Exit, attempt, complain
+from .._cli.exits import Exit, attempt
+from .._cli.output import complain
 from .._errors import UsageError
 from .._wal.records.registry import DEFAULT_REGISTRY
 from . import commands

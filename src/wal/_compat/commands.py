@@ -12,7 +12,9 @@ from typing import Any
 
 import wal
 
-from .._cli.app import Exit, complain, main, say, say_json
+from .._cli.app import main
+from .._cli.exits import Exit
+from .._cli.output import complain, say, say_json
 from .._errors import StoreError
 from .._storage.layout import find_layout
 from . import archive as archives
@@ -124,7 +126,8 @@ def follow(options: Namespace) -> int:
 def repair(options: Namespace) -> int:
     flags = ["--force"] * options.force + ["--dry-run"] * options.dry_run
     if not (options.yes or options.dry_run) and plan_repair(_log(options), force=options.force).backup:
-        return complain("nothing was changed", "Pass --yes to repair the log, or --dry-run for a preview.")
+        complain("nothing was changed", "Pass --yes to repair the log, or --dry-run for a preview.")
+        return Exit.FOUND
     return main(["repair", *flags, "--", str(_log(options))])
 
 
@@ -199,7 +202,9 @@ def _report(options: Namespace, report: dict[str, Any]) -> None:
 def _report_damage(options: Namespace, report: dict[str, Any], errors: list[Any]) -> int:
     damage = [error for error in errors if error]
     _report(options, report | {"damage": damage})
-    return max(map(complain, damage), default=Exit.OK)
+    for error in damage:
+        complain(error)
+    return Exit.FOUND if damage else Exit.OK
 
 
 def _plain(value: Any) -> Any:

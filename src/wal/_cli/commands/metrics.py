@@ -1,8 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""``wal metrics``: the live numbers of logs for Prometheus."""
+"""``wal metrics``: a Prometheus exporter."""
 
 from __future__ import annotations
 
+import sys
+import threading
 from collections.abc import Callable
 from itertools import accumulate
 from pathlib import Path
@@ -10,10 +12,12 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from .app import Exit, command, complain, say
-from .findings import findings
-from .screen import Directories, Screen
-from .status import LogStatus
+from ..arguments import SearchPaths
+from ..exits import Exit
+from ..monitoring.findings import findings
+from ..monitoring.monitor import Monitor
+from ..monitoring.status import LogStatus
+from ..output import complain, say
 
 if TYPE_CHECKING:
     from prometheus_client import Metric
@@ -23,21 +27,23 @@ GAUGES: dict[str, tuple[str, Callable[[LogStatus], float]]] = {
     "wal_size_bytes": ("Length of the log.", lambda log: log.bytes),
     "wal_disk_free_bytes": ("Free space on its disk.", lambda log: log.free_bytes),
     "wal_last_append_timestamp_seconds": ("When a value was last appended.", lambda log: log.appended_s),
-    "wal_writers": ("Processes that have the log open for appending.", lambda log: len(log.processes)),
+    "wal_writers": (
+        "Processes that have the log open for appending.",
+        lambda log: max(len(log.processes), int(log.is_open)),
+    ),
     "wal_problems": ("Problems that wal ls shows.", lambda log: len(findings(log))),
 }
 
 
-@command
 def metrics(
-    paths: Directories = None,
-    port: Annotated[int, typer.Option("--port", min=0, max=65535, help="Serve them here.")] = 9464,
-    host: Annotated[str, typer.Option("--host", help="The address to listen to.")] = "127.0.0.1",
+    paths: SearchPaths = None,
+    port: Annotated[int, typer.Option("--port", min=0, max=65535, help="The port to listen on.")] = 9464,
+    host: Annotated[str, typer.Option("--host", help="The address to listen on.")] = "127.0.0.1",
 ) -> Exit:
     """
-    Serve the numbers of wal ls to Prometheus.
+    Export the figures of wal ls to Prometheus.
 
-    No program needs to be changed for this. It needs the extra wal[prometheus]. Press Ctrl-C to end it.
+    Applications need no changes. Requires prometheus-client. Press Ctrl-C to quit.
 
     \b
     Example:
@@ -46,13 +52,16 @@ def metrics(
     try:
         from prometheus_client import CollectorRegistry, start_http_server
     except ModuleNotFoundError:
-        complain("this needs the extra wal[prometheus]", "pip install 'wal[cli,prometheus]'")
+        complain("this command needs prometheus-client", "Run: pip install prometheus-client")
         return Exit.EXTRA_MISSING
     registry = CollectorRegistry()
     registry.register(Collector(paths))
     server, thread = start_http_server(port, host, registry)
-    say(f"http://{host}:{server.server_port}/metrics")
-    thread.join()
+    address = f"[{host}]" if ":" in host else host
+    say(f"http://{address}:{server.server_port}/metrics")
+    sys.stdout.flush()
+    while thread.is_alive():
+        thread.join(0.5)  # not every platform runs signal handlers during a wait
     return Exit.OK
 
 
@@ -60,13 +69,16 @@ class Collector:
     """Measures whenever Prometheus asks."""
 
     def __init__(self, paths: list[Path] | None) -> None:
-        self._screen = Screen(paths)
+        self._monitor = Monitor(paths)
+        self._lock = threading.Lock()  # each scrape has its own thread
 
     def collect(self) -> list[Metric]:
         """Return the metrics of all logs."""
         from prometheus_client.core import GaugeMetricFamily, HistogramMetricFamily
 
-        logs = [(str(log.path).encode(errors="replace").decode(), log) for log in self._screen.measure(0, 1)]
+        with self._lock:
+            statuses = self._monitor.measure(0, 1)
+        logs = [(str(log.path).encode(errors="replace").decode(), log) for log in statuses]
         metrics: list[Metric] = []
         for name, (text, value) in GAUGES.items():
             gauge = GaugeMetricFamily(name, text, labels=["log"])

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-Copying a local log to a store. See ``copy`` for what is there.
+Upload a local log to its replica. See ``replica`` for the format.
 
 Only what is durable here is copied. So the copy never has anything that this machine can lose in a power cut, and then
 write differently.
@@ -9,33 +9,39 @@ write differently.
 from __future__ import annotations
 
 import time
+from bisect import bisect_left
 from contextlib import suppress
 from pathlib import Path
 
 from .._disk.files import READ, File, FileSystem, sync_directory
 from .._engine.directory import SegmentName, list_segments, segments_after
+from .._engine.expiry import stored_cutoff
+from .._engine.inspection import Progress
+from .._engine.kinds import value_before
 from .._engine.removal import forget_copy, keep_uncopied
 from .._engine.saves import SaveReader
 from .._engine.tail import UNSYNCED, published
 from .._errors import CorruptionError, FencedError, StoreUnavailableError, WALExistsError, WALNotFoundError
-from .._log.local.shared_writer import value_before
-from .._remote.log import LogObject, LogObjects
-from .._remote.store import Store, SubStore
+from .._remote.objects import LogObject, LogObjects
+from .._remote.store import Store, SubStore, former_identity_of, identity_of
 from .._remote.values import Extent, ValueWriter
 from .._segment.batch import MAKERS
 from .._segment.decoder import FRAME_START_BYTES, Frame, Position, parse_frame
+from .._segment.format import RecordType
+from .._storage.layout import find_layout
 from .._storage.remote.snapshots import StoredSnapshots
 from .._wal.snapshots import Snapshotter
-from .replica import KIND, PIECE, CopiedSegment, CopyReader, needed_from, place_of
+from .progress import SegmentProgress
+from .replica import KIND, PIECE, CopiedSegment, ReplicaReader, needed_from
 
-MOST_BYTES = 4 << 20
+MAX_OBJECT_BYTES = 4 << 20
 """The longest object. Readers may have 32 of them in memory."""
 
-MOST_PIECES = 400
+MAX_PIECES = 400
 """Merge so many pieces, or reading them would take long."""
 
 
-class LogCopier:
+class ReplicaWriter:
     """
     Copies a log, and owns the copy. If a method raises, make a new object. Not thread-safe.
 
@@ -54,24 +60,31 @@ class LogCopier:
 
     def __init__(self, fs: FileSystem, path: Path, store: Store, keep_s: float | None, owner: str = "") -> None:
         self._fs = fs
-        self._path = path
-        self._name, self._place = store.name, place_of(store)
+        path, snapshots = find_layout(path, fs)
+        self._path, self._local_snapshots = path, Snapshotter(snapshots, fs=fs)
+        self._name, self._identity = store.name, identity_of(store)
         self._keep_s = keep_s
-        self._is_synced = False
+        self._is_synced = self._needs_snapshots = False
         self._listed: list[SegmentName] = []  # the segments that existed when snapshots were last copied
         names = segments_after(fs, path, None)
-        is_new = keep_uncopied(fs, path, names[0], self._place, replace=False)
+        if keep_s is not None:
+            stored_cutoff(fs, path, keep_s)  # read the clocks before the first upload is timestamped
+        is_new = keep_uncopied(fs, path, names[0], self._identity, replace=False)
         try:
             self._open(store, owner)
         except StoreUnavailableError:
             raise  # nothing is removed until the store has answered
         except BaseException:
             if is_new:
-                forget_copy(fs, path, self._place)
+                forget_copy(fs, path, self._identity)
             raise
         names = [name for name in names if str(name) >= self._copied.name]
         self._oldest = self._copied.oldest or str(names[0])
-        keep_uncopied(fs, path, names[0], self._place)
+        keep_uncopied(fs, path, names[0], self._identity)
+        if (former := former_identity_of(store)) != self._identity:
+            sync_directory(fs, path)  # the new file must be durable before the one that it replaces is deleted
+            with suppress(FileNotFoundError):
+                forget_copy(fs, path, former)
         start = Position(self._copied.size, self._copied.crc) if self._copied.name else None
         self._reader = SaveReader(fs, path, names, start=start, limit=self._limit)
 
@@ -79,21 +92,21 @@ class LogCopier:
         """Take over the copy, or create it."""
         with suppress(WALNotFoundError):
             # Look at all of it first, since taking over stops another replicator, which may be the right one.
-            self._check_history(CopyReader(store).look()[0])
+            self._check_history(ReplicaReader(store).look()[0])
 
         def check(last: LogObject) -> None:
             self._check_history(CopiedSegment.of(Extent.of(last)))
 
         def check_owner(last: LogObject) -> None:
             if owner and owner != last.owner:
-                raise FencedError(f"{store.name}: {LogObjects(store).opener(last)} has taken over the copy")
+                raise FencedError(f"{store.name}: {LogObjects(store).opener(last)} has taken over the replica")
             check(last)
 
         self._newest = ValueWriter(store, KIND, owner=owner, check=check_owner)
         self._merged = ValueWriter(SubStore(store, "merged"), KIND, check=check)
         self._snapshots = StoredSnapshots(store, self._newest)
         self.owner = self._newest.log.fence.owner
-        self._most_bytes = min(MOST_BYTES, self._merged.max_bytes - PIECE.size - 4)
+        self._max_bytes = min(MAX_OBJECT_BYTES, self._merged.max_bytes - PIECE.size - 4)
         self._copied, merged = (CopiedSegment.of(log.extent()) for log in (self._newest, self._merged))
         if merged >= self._copied:
             self._copied = merged
@@ -113,33 +126,39 @@ class LogCopier:
                 found = parse_frame(file.read(copied.last, FRAME_START_BYTES), 0, copied.last)
             if found is None or (found.end, found.crc) != (copied.size, copied.crc):
                 reason = (
-                    f"this is not the log whose copy is in {self._name}, or it was restored to an earlier state,"
-                    " repaired, or purged by hand. Copy it to a new place"
+                    f"this log does not match the replica in {self._name}: it is another log, or was rolled back,"
+                    " repaired or purged by hand. Replicate it to a new location"
                 )
                 raise WALExistsError(self._path, reason)
 
-    def copy(self) -> None:
+    def copy(self, progress: Progress | None = None) -> None:
         """Copy everything that is complete. When this returns, it is durable here and in the store."""
+        pending = self._reader.names[bisect_left(self._reader.names, self._reader.name) :]
+        meter = SegmentProgress(self._path, pending, progress)
         try:
-            self._copy()
+            self._copy(meter)
         except FencedError as error:
             self._newest.look()  # raises FencedError if another process has taken over
-            raise StoreUnavailableError(f"{error}, but not the copy") from error  # it was too late for the other log
+            raise StoreUnavailableError(f"{error}, but not the replica") from error  # it was too late for the other log
 
-    def _copy(self) -> None:
+    def _copy(self, meter: SegmentProgress) -> None:
         before = self._copied
         for save in self._reader:
             if str(self._reader.name) != self._copied.name:
                 self._copy_saves()
                 self._start_segment(self._reader.name, save)
+            elif save[-1].type is RecordType.TRUNCATE and self._listed[-1:] <= [self._reader.name]:
+                self._needs_snapshots = True
             self._remember(save)
-            if self._read_up_to.size - self._copied.size >= self._most_bytes:
+            meter.advance(self._reader.path, save[-1].end)
+            if self._read_up_to.size - self._copied.size >= self._max_bytes:
                 self._copy_saves()
         self._copy_saves()
         if self._copied == before:
             # Another log or damage would look as if nothing was written.
             self._check_history(before)
             self._reader.check_end()
+        meter.finish()
 
     def _remember(self, save: list[Frame]) -> None:
         self._read_up_to = self._copied._replace(size=save[-1].end, last=save[-1].offset, crc=save[-1].crc)
@@ -149,6 +168,8 @@ class LogCopier:
         copied, read = self._copied, self._read_up_to
         if read == copied:
             return
+        if self._needs_snapshots:
+            self._copy_snapshots()
         with File(self._fs, self._path / read.name, READ) as file:
             if not self._is_synced:
                 # Nothing on disk says whether the last saves of a WAL are synced. Its writer stops if a sync fails.
@@ -156,12 +177,12 @@ class LogCopier:
             records = file.read(copied.size, read.size - copied.size)
         if len(records) < read.size - copied.size:
             raise CorruptionError(file.path, copied.size, "the segment was truncated while it was copied")
-        is_long = len(records) > self._most_bytes
+        is_long = len(records) > self._max_bytes
         newest = self._newest.extent()
         count = newest.last_index + 1 - newest.first_index
-        if is_long or not copied.size or count >= MOST_PIECES or self._newest.size + len(records) > self._most_bytes:
+        if is_long or not copied.size or count >= MAX_PIECES or self._newest.size + len(records) > self._max_bytes:
             self._merge()
-        parts = [records[at : at + self._most_bytes] for at in range(0, len(records), self._most_bytes)]
+        parts = [records[at : at + self._max_bytes] for at in range(0, len(records), self._max_bytes)]
         log = self._newest if len(parts) == 1 and copied.size else self._merged
         for part in parts[:-1]:
             log.commit([PIECE.pack(0, 0, 0) + part])
@@ -193,23 +214,24 @@ class LogCopier:
             self._listed = list_segments(fs, path)
             self._copy_snapshots()
         self._remove_old()
-        first_index = value_before(fs, path, name) + 1 if head[1].data in MAKERS else name.first_index
+        has_values = len(head) > 1 and head[1].data in MAKERS  # a Go program writes each record separately
+        first_index = value_before(fs, path, name) + 1 if has_values else name.first_index
         started = max(time.time(), self._copied.started)  # even if the clock was set back
         self._copied = CopiedSegment(str(name), started=started, first_index=first_index, oldest=self._oldest)
         self._remember(head)
         self._copy_saves()
         if name == self._listed[-1] == list_segments(fs, path)[-1]:
             self._oldest = str(self._listed[0])  # the next segment comes after all that these snapshots cover
-        keep_uncopied(fs, path, name, self._place)
+        keep_uncopied(fs, path, name, self._identity)
 
     def _copy_snapshots(self) -> None:
         """
         Copy new snapshots.
 
-        A snapshot that came from another node starts a new segment, which cannot be used without it. All others only
-        save time: the copy has the entries that they cover.
+        A restart or a truncation makes the log depend on its newest snapshot, which must be uploaded first. Other
+        snapshots only save time, since the replica has the entries that they cover.
         """
-        snapshotter = Snapshotter(self._path, fs=self._fs)
+        snapshotter, self._needs_snapshots = self._local_snapshots, False
         newest = max(self._snapshots.indexes(), default=0)
         for index in reversed(snapshotter.indexes()):
             if index > newest:
@@ -219,9 +241,11 @@ class LogCopier:
     def _remove_old(self) -> None:
         """Remove what only a log from before the retained time needs."""
         if self._keep_s is not None and self._copied.name:
-            limit = time.time() - self._keep_s
+            limit = stored_cutoff(self._fs, self._path, self._keep_s)
             first = needed_from(self._merged, self._merged.extent(), lambda segment: segment.started <= limit)
             if first.number > self._merged.extent().start:
                 self._merged.trim(first)
                 self._merged.delete_trimmed()
-                self._snapshots.remove_before(CopiedSegment.of(first).first_index - 1)
+                start = CopiedSegment.of(first).first_index - 1
+                older = [index for index in self._snapshots.indexes() if index <= start]
+                self._snapshots.remove_before(max(older, default=start))  # a truncated log still needs that one

@@ -1,0 +1,104 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Read the intact parts of a local log of any kind, without locks or record classes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import groupby, pairwise
+from operator import attrgetter
+from pathlib import Path
+
+from .._disk.files import OPERATING_SYSTEM
+from .._engine.directory import SegmentName, list_segments
+from .._engine.inspection import Progress, RawRecord, salvage_segments
+from .._engine.kinds import read_metadata, value_before
+from .._engine.tail import TAIL, published, read_tail
+from .._errors import CorruptionError, WALNotFoundError
+from .._locations import check_not_a_store
+from .._log.local.position import committed_positions
+from .._queue.jobs import is_record
+from .._segment.batch import LOG, MAKERS, QUEUE, STATE_MACHINE, Batch, unpack
+from .._segment.format import RecordType
+from .._storage.layout import find_layout
+from .._wal.snapshots import Snapshotter
+from .progress import SegmentProgress
+
+_FS = OPERATING_SYSTEM
+
+
+class LogScan:
+    """
+    A log that may be damaged. Each method that reads it yields a ``CorruptionError`` in place of a gap.
+
+    Attributes:
+        path: The directory of the segments.
+        snapshots: The snapshot files.
+        names: The segments.
+        kind: The metadata of a log of values, as in ``MAKERS``, or ``None`` for a ``WAL`` or a storage.
+
+    Raises:
+        WALNotFoundError: There is no log.
+    """
+
+    def __init__(self, path: Path, progress: Progress | None = None) -> None:
+        self.path, snapshots = find_layout(path, _FS)
+        self.snapshots = Snapshotter(snapshots)
+        self.names = list_segments(_FS, self.path)
+        if not self.names:
+            check_not_a_store(path)
+            raise WALNotFoundError(path, "there is no log in this directory")
+        self.progress = progress
+        self.kind = self._find_kind()
+
+    def _find_kind(self) -> bytes | None:
+        metadata = read_metadata(_FS, self.path)
+        if metadata is not None:
+            return metadata if metadata in MAKERS else None
+        for found in self.records():  # every segment head is damaged, so go by the values
+            if isinstance(found, RawRecord) and found.values:
+                if is_record(found.values[0][1]):
+                    return QUEUE
+                return STATE_MACHINE if self.snapshots.indexes() else LOG
+        return None
+
+    def records(self, names: list[SegmentName] | None = None) -> Iterator[RawRecord | CorruptionError]:
+        """Yield the records of all segments, or of some."""
+        names = names or self.names
+        meter, tail = SegmentProgress(self.path, names, self.progress), published(self.path)
+        for path, records in groupby(salvage_segments(_FS, self.path, names), attrgetter("path")):
+            sequence = SegmentName.parse(path.name).sequence
+            for found in records:
+                if tail and (sequence, found.offset) >= (tail.sequence, tail.end):
+                    return  # never acknowledged
+                meter.advance(path, found.offset)
+                yield found
+
+    def batches(self) -> Iterator[Batch | CorruptionError]:
+        """
+        Yield the batches of a log of values, in index order.
+
+        A misdirected write duplicates or reorders batches. So they are sorted within each segment, and those that
+        belong to another segment are left out.
+        """
+        ends = {str(name): following.first_index for name, following in pairwise(self.names)}
+        for path, records in groupby(self.records(), attrgetter("path")):
+            entries = range(SegmentName.parse(path.name).first_index, ends.get(path.name, 1 << 64))
+            batches: dict[int, Batch] = {}
+            for found in records:
+                if isinstance(found, CorruptionError):
+                    yield found
+                elif found.type is RecordType.ENTRY and (batch := unpack(found.data)).entry in entries:
+                    batches[batch.entry] = batch
+            for entry in sorted(batches):
+                yield batches[entry]
+
+    def expected_values(self) -> range:
+        """Return the indexes that a log of values is known to have had, judging by its other files."""
+        try:
+            first = value_before(_FS, self.path, self.names[0]) + 1
+        except CorruptionError:
+            first = max(self.names[0].first_index, 1)
+        used = [first - 1, *committed_positions(self.path).values(), *self.snapshots.indexes()]
+        if tail := read_tail(self.path / TAIL):  # even a stale one is a lower bound
+            used.append(tail.value)
+        return range(first, max(used) + 1)

@@ -1,0 +1,283 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+Work out which part of a damaged ``WAL`` or storage is still a valid log.
+
+Unlike a log of values, these cannot have gaps. Damage splits the log into *sections*, and one of them survives:
+
+1. A gap that cost neither an entry nor a truncation does not end a section.
+2. A section is usable if it has every entry after some snapshot marker, and that snapshot is intact. Marker 0 needs no
+   snapshot.
+3. The last usable section wins, unless a later snapshot alone covers more.
+
+Entries of an unknown class are counted. Since an entry may replace earlier ones, counting gives an upper bound of each
+index. That suffices for rule 2, and the bound is exact if it agrees with the segment names and the last known index.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from itertools import islice, pairwise
+from pathlib import Path
+from typing import NamedTuple
+
+from .._disk.files import OPERATING_SYSTEM, READ, File
+from .._engine.directory import SegmentName
+from .._engine.tail import LIVE, read_tail
+from .._errors import CorruptionError, TornWriteError
+from .._segment.checksum import extend
+from .._segment.decoder import FRAME_START_BYTES, Decoder, Frame, Position, find_frames, parse_frame, read_frame
+from .._segment.format import RecordType
+from .._segment.truncation import decode_truncation
+from .record_indexes import RecordIndexes
+from .scan import LogScan
+
+_FS = OPERATING_SYSTEM
+_MIN_FRAME_BYTES = 16
+
+
+class Span(NamedTuple):
+    """Consecutive intact saves in one segment."""
+
+    path: Path
+    start: int
+    end: int
+
+    def saves(self) -> Iterator[list[Frame]]:
+        """Read the saves."""
+        with File(_FS, self.path, READ) as file:
+            yield from Decoder(file.read, self.end, Position(self.start, None))
+
+
+@dataclass
+class Section:
+    """
+    Saves between which no entry is missing.
+
+    Attributes:
+        before: The section has every entry after this index...
+        last: ...up to this one.
+        state: The hard state at its start.
+        spans: Where its saves are.
+        entries: How many entries they hold.
+        base: The index of a snapshot at which it can be opened, if any.
+        floor: It no longer has the entries up to this index, because of a restart or a truncation.
+    """
+
+    before: int
+    last: int
+    state: bytes | None
+    spans: list[Span] = field(default_factory=list)
+    entries: int = 0
+    base: int | None = None
+    floor: int = 0
+
+
+class Survey:
+    """
+    The result of reading a whole log.
+
+    Attributes:
+        damage: The gaps.
+        sections: What lies between them.
+        metadata: The log's metadata, or ``None`` if every copy of it is damaged.
+        is_packed: Whether the log is in the packed format.
+        markers: For each usable snapshot, its marker and the hard state when it was saved.
+        current: The intact entries that were neither replaced nor truncated. Each item has the ordinal of its first
+            entry among all intact ones, and the indexes.
+        first_index, last_index: What the log spanned before it was damaged.
+        is_exact: Whether all indexes are exact rather than upper bounds.
+    """
+
+    def __init__(self, scan: LogScan, indexes: RecordIndexes) -> None:
+        self._scan, self._indexes = scan, indexes
+        self._has_snapshot_files = bool(scan.snapshots.indexes())
+        self._state: bytes | None = None
+        self._ordinal = 0
+        self._is_counted, self._counts_agree = False, True
+        self.damage: list[CorruptionError] = []
+        self.metadata: bytes | None = None
+        self.is_packed = False
+        self.markers: dict[int, tuple[bytes, bytes | None]] = {}
+        self.current: list[tuple[int, range]] = []
+        self.first_index = max(scan.names[0].first_index, 1)
+        self.sections = [Section(self.first_index - 1, self.first_index - 1, None)]
+        self._read()
+        live = read_tail(scan.path / LIVE)
+        self.is_exact = not self._is_counted or (self._counts_agree and bool(live and live.value == self._section.last))
+        self.last_index = self._section.last
+        if self.damage and not self._section.entries:  # the end is lost, and ``last`` is an upper bound
+            known = [section.last for section in self.sections if section.entries]
+            self.last_index = max([live.value if live else 0, *known[-1:], self.first_index - 1])
+
+    def survivor(self) -> Section | None:
+        """Apply rule 3."""
+        if not self.damage:
+            return self._section
+        best = next((section for section in reversed(self.sections) if section.base is not None), None)
+        newest = max(self.markers, default=0)
+        if newest > (best.last if best else 0):
+            return Section(newest, newest, self.markers[newest][1], base=newest)
+        return best
+
+    @property
+    def _section(self) -> Section:
+        return self.sections[-1]
+
+    def _read(self) -> None:
+        gaps: list[CorruptionError] = []
+        path, end = None, 0
+        for found in self._scan.records():
+            if isinstance(found, CorruptionError):
+                self.damage.append(found)
+                if isinstance(found, TornWriteError):
+                    break  # nothing after it was acknowledged
+                gaps.append(found)
+                continue
+            if gaps or found.path != path:
+                start = 0 if found.path != path and found.type is RecordType.METADATA else found.offset
+                for gap in gaps:
+                    self._skip(gap.path, end if gap.path == path else 0, start if gap.path == found.path else None)
+                if not start:
+                    self._enter_segment(found.path)
+                self._section.spans.append(Span(found.path, start, start))
+                gaps.clear()
+            path, end = found.path, found.end
+            self._section.spans[-1] = Span(path, self._section.spans[-1].start, end)
+            self._add(found.type, found.data)
+        for gap in gaps:
+            self._skip(gap.path, end if gap.path == path else 0, None)
+
+    def _enter_segment(self, path: Path) -> None:
+        section, last = self._section, max(SegmentName.parse(path.name).first_index - 1, 0)
+        self._counts_agree = self._counts_agree and (last == section.last or not section.spans)
+        if not section.spans:
+            section.before = last
+        section.last = last
+
+    def _add(self, type: RecordType, data: bytes) -> None:
+        if type is RecordType.METADATA:
+            self.metadata = data if self.metadata is None else self.metadata
+        elif type is RecordType.STATE:
+            self._state = data
+        elif type is RecordType.SNAPSHOT:
+            self._add_marker(data)
+        elif type is RecordType.TRUNCATE:
+            self._truncate(data)
+        elif type is RecordType.BATCH and not data:
+            self.is_packed = True
+        elif type is not RecordType.CRC:
+            self.is_packed = self.is_packed or type is RecordType.BATCH
+            self._add_entries(self._indexes.entries(type, data))
+
+    def _add_entries(self, indexes: range | None) -> None:
+        section = self._section
+        if indexes is None:
+            indexes, self._is_counted = range(section.last + 1, section.last + 2), True
+        elif len(self.sections) > 1 and not section.entries and not section.floor:
+            section.before = indexes.start - 1
+        elif indexes.start > section.last + 1 and self.damage:  # the marker that allowed this jump is lost
+            section.floor, section.base = indexes.start - 1, None
+        if section.base is None and not section.entries and not section.floor:
+            section.base = min((index for index in self.markers if index >= section.before), default=None)
+        self._drop_after(indexes.start - 1)
+        ordinal, run = self.current[-1] if self.current else (0, range(0))
+        if run.stop == indexes.start and ordinal + len(run) == self._ordinal:
+            self.current[-1] = ordinal, range(run.start, indexes.stop)
+        else:
+            self.current.append((self._ordinal, indexes))
+        self._ordinal += len(indexes)
+        section.entries += len(indexes)
+        section.last = indexes[-1]
+
+    def _add_marker(self, data: bytes) -> None:
+        section = self._section
+        is_first = self.first_index == 1 and len(self.sections) == 1 and not self._ordinal and not self.markers
+        index = 0 if is_first else self._indexes.marker(data)
+        if index is None:
+            return
+        if index > section.last:  # it covers entries that the log never had
+            self._drop_before(index + 1)
+            self._drop_after(index)
+            section.last, section.base = index, None
+        if self._remember(index, data) and section.base is None and index >= max(section.before, section.floor):
+            section.base = index
+
+    def _truncate(self, data: bytes) -> None:
+        section, ((first, last), marker) = self._section, decode_truncation(data)
+        self._drop_before(first)
+        self._drop_after(last)
+        section.last = last
+        index = self._indexes.marker(marker)
+        if index is None or self._remember(index, marker):
+            if section.before <= max(first - 1, index or 0):
+                section.base = index or 0
+        elif section.base is not None and section.base < first - 1:
+            section.base = None
+
+    def _remember(self, index: int, marker: bytes) -> bool:
+        """Keep a marker if its snapshot is usable, and return whether it is."""
+        if index not in self.markers:
+            if index and self._has_snapshot_files and not self._scan.snapshots.is_intact(index):
+                return False
+            self.markers[index] = marker, self._state
+        return True
+
+    def _drop_after(self, last: int) -> None:
+        while self.current and self.current[-1][1][-1] > last:
+            ordinal, run = self.current.pop()
+            if run.start <= last:
+                self.current.append((ordinal, range(run.start, last + 1)))
+
+    def _drop_before(self, first: int) -> None:
+        self.first_index = max(self.first_index, first)
+        self._section.floor = max(self._section.floor, first - 1)
+        while self.current and self.current[0][1].start < first:
+            ordinal, run = self.current.pop(0)
+            if run.stop > first:
+                self.current.insert(0, (ordinal + first - run.start, range(first, run.stop)))
+
+    def _skip(self, path: Path, start: int, stop: int | None) -> None:
+        """Apply rule 1 to a gap. Without ``stop``, it extends to the end of the segment."""
+        with File(_FS, path, READ) as file:
+            end = file.size() if stop is None else stop
+            lost = _lost_frames(file, start, end)
+            head = [] if start else list(_intact_head(file, end))
+        is_harmless = lost is not None and all(_is_dispensable(frame, is_in_head=not start) for frame in lost)
+        name = SegmentName.parse(path.name)
+        last = self._section.last if start else max(name.first_index - 1, 0)
+        is_harmless = is_harmless and last == self._section.last
+        for frame in head:
+            if frame.type is not RecordType.SNAPSHOT or not name.sequence:
+                self._add(frame.type, frame.data)
+        if not is_harmless:
+            entries = sum(frame.type is RecordType.ENTRY for frame in lost or ())
+            is_countable = lost is not None and not self.is_packed
+            last += entries if is_countable else (end - start) // (1 if self.is_packed else _MIN_FRAME_BYTES)
+            self.sections.append(Section(last, last, self._state))
+        if not start and not name.sequence and 0 not in self.markers and (registry := self._indexes.registry):
+            self._remember(0, registry.snapshot_codec.marshal(registry.snapshot_codec.empty()))
+
+
+def _lost_frames(file: File, start: int, end: int) -> list[Frame] | None:
+    """Return the frames in a gap, with unreliable data, or ``None`` if their boundaries are damaged too."""
+    frames = []
+    while start < end and (frame := parse_frame(file.read(start, FRAME_START_BYTES), 0, start)):
+        frames.append(frame)
+        start = frame.end
+    return frames if frames and start == end else None
+
+
+def _is_dispensable(frame: Frame, *, is_in_head: bool) -> bool:
+    if frame.type is RecordType.BATCH:
+        return is_in_head and not frame.data
+    return frame.type not in (RecordType.ENTRY, RecordType.TRUNCATE)
+
+
+def _intact_head(file: File, end: int) -> Iterator[Frame]:
+    """Yield the metadata and the marker of a damaged segment head, if their own checksums match."""
+    for before, candidate in pairwise(islice(find_frames(file.read, end, 0), 4)):
+        frame = read_frame(file.read, end, candidate.offset)
+        is_wanted = candidate.type in (RecordType.METADATA, RecordType.SNAPSHOT)
+        if frame and is_wanted and extend(before.crc, frame.data) == frame.crc:
+            yield frame

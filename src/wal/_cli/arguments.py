@@ -1,0 +1,110 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Arguments and options that several commands share. Each parser accepts what the commands print."""
+
+from __future__ import annotations
+
+import importlib
+import os
+import re
+import sys
+from collections.abc import Callable
+from functools import wraps
+from operator import attrgetter
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+
+import wal
+
+from .._locations import is_url, local_path
+from .._remote.urls import open_store
+from .._wal.records.registry import DEFAULT_REGISTRY
+
+
+def directory(text: str) -> Path:
+    """Parse a local path. It stays relative, so that messages repeat it as it was typed."""
+    if is_url(text):
+        raise ValueError(
+            "expected a directory, not a URL. Only ls, dump, follow, jobs, verify and copy read remote logs"
+        )
+    path = local_path(text)
+    return path if text.startswith("~") else Path(text)
+
+
+def url(text: str) -> str:
+    """Validate the URL of a store."""
+    open_store(text).close()
+    return text
+
+
+def location(text: str) -> str:
+    """Parse a local path or a URL."""
+    if is_url(text):
+        return url(text)
+    path = directory(text)
+    return str(path) if text.startswith("~") else text
+
+
+def index_number(text: str) -> int:
+    """Parse an index, with or without thousands separators."""
+    try:
+        return int(text.replace(",", "") if re.fullmatch(r"\d{1,3}(,\d{3})+", text) else text)
+    except ValueError:
+        raise ValueError(f"expected an index such as 1234 or 1,234, not {text!r}") from None
+
+
+def import_registry(text: str) -> wal.RecordRegistry[Any]:
+    """Import ``MODULE:NAME``, or a ``MODULE`` that calls ``register_record``. The current directory is searched too."""
+    module_name, _, name = text.partition(":")
+    sys.path.insert(0, here := os.getcwd())
+    try:
+        module = importlib.import_module(module_name)
+        found = attrgetter(name)(module) if name else DEFAULT_REGISTRY
+    except Exception as error:
+        raise ValueError(f"cannot import {text}: {error!r}") from error
+    finally:
+        sys.path.remove(here)
+    if not isinstance(found, wal.RecordRegistry):
+        raise ValueError(f"{text} is not a RecordRegistry")
+    return found
+
+
+def argument(metavar: str, help: str, parser: Callable[[str], Any]) -> Any:
+    """Declare a positional argument."""
+    return typer.Argument(metavar=metavar, help=help, show_default=False, parser=_with_reason(parser))
+
+
+def option(flag: str, metavar: str, help: str, parser: Callable[[str], Any]) -> Any:
+    """Declare an option that takes a value."""
+    return typer.Option(flag, metavar=metavar, help=help, show_default=False, parser=_with_reason(parser))
+
+
+def _with_reason(parser: Callable[[str], Any]) -> Callable[[Any], Any]:
+    """Keep the message of a ``ValueError``, which typer would drop."""
+
+    @wraps(parser)
+    def parse(value: Any) -> Any:
+        try:
+            return parser(value) if isinstance(value, str) else value
+        except ValueError as error:
+            raise typer.BadParameter(str(error)) from None
+
+    return parse
+
+
+SEARCH_HELP = "Logs, or directories to search for logs. Default: all open logs (Linux only)."
+
+LogPath = Annotated[Path, argument("PATH", "The log directory.", directory)]
+NewPath = Annotated[Path, argument("NEW", "A new or empty directory.", directory)]
+LogLocation = Annotated[str, argument("PATH", "The directory or URL of the log.", location)]
+LogLocations = Annotated[list[str], argument("PATH...", "The directories or URLs of the logs.", location)]
+SearchPaths = Annotated[list[Path] | None, argument("[PATH]...", SEARCH_HELP, directory)]
+ReplicaUrl = Annotated[str, argument("URL", "The replica, such as s3://bucket/events.", url)]
+
+AsJson = Annotated[bool, typer.Option("--json", help="Print JSON, one object per line.")]
+Full = Annotated[bool, typer.Option("--full", help="Do not shorten long values.")]
+Last = Annotated[int, typer.Option("--last", metavar="N", min=0, help="Show the last N records.", show_default=False)]
+RegistryOption = Annotated[
+    Any, option("--registry", "MODULE:NAME", "The RecordRegistry of a WAL with custom record classes.", import_registry)
+]

@@ -1,0 +1,66 @@
+# SPDX-License-Identifier: Apache-2.0
+"""``wal bench``: the append latency of a disk."""
+
+from __future__ import annotations
+
+import tempfile
+import time
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+import wal
+
+from ..arguments import AsJson, argument, directory
+from ..exits import Exit, UsageError, for_each
+from ..monitoring.findings import SLOW_SYNC_S
+from ..output import complain, say, say_json
+from ..progress import progress_bar
+from ..units import duration
+
+
+def bench(
+    directories: Annotated[
+        list[Path],
+        argument("DIRECTORY...", "A directory on each disk.", directory),
+    ],
+    appends: Annotated[int, typer.Option("--appends", min=1, help="The number of appends.")] = 1000,
+    size: Annotated[int, typer.Option("--bytes", min=1, max=1_000_000, help="The size of each value.")] = 100,
+    as_json: AsJson = False,
+) -> Exit:
+    """
+    Measure the latency of durable appends on a disk.
+
+    Appends one value at a time to a temporary log, then deletes it.
+
+    \b
+    Example:
+      wal bench /var/lib/shop /mnt/other
+    """
+
+    def measure(directory: Path) -> Exit:
+        if wal.exists(directory):
+            raise UsageError(f"{directory} is a log", "Use another directory on the same disk.")
+        times, value = [], bytes(size)
+        with tempfile.TemporaryDirectory(prefix="wal-bench-", dir=directory) as path:
+            with wal.open(path) as log, progress_bar("Appending") as progress:
+                for done in range(1, appends + 1):
+                    start = time.perf_counter()
+                    log.append(value)
+                    times.append(time.perf_counter() - start)
+                    if progress:
+                        progress(done, appends)
+        times.sort()
+        median, p99, longest = (times[round(part * (appends - 1))] for part in (0.5, 0.99, 1))
+        if as_json:
+            say_json({"path": directory, "median_s": median, "p99_s": p99, "longest_s": longest})
+        else:
+            text = f"median {duration(median)}, p99 {duration(p99)}, max {duration(longest)}"
+            say(f"{directory}: {text}")
+        if p99 > SLOW_SYNC_S:
+            complain("syncs are slow on this disk", "Look for competing I/O with iostat or iotop.")
+            return Exit.FOUND
+        return Exit.OK
+
+    return for_each(directories, measure)

@@ -1,0 +1,58 @@
+# SPDX-License-Identifier: Apache-2.0
+"""``wal copy``: a one-time copy of a live log."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from pathlib import Path
+from typing import Annotated
+
+from ..._backup.copy import copy_log
+from ..._backup.download import copy_from_store
+from ..._backup.upload import copy_to_store
+from ..._disk.shell import shell_quote
+from ..._locations import is_url, local_path
+from ..._remote.urls import open_store
+from ..arguments import LogLocation, argument, location
+from ..exits import Exit, UsageError
+from ..output import python_call, say
+from ..progress import progress_bar
+from ..reading.read_only_store import ReadOnlyStore
+from ..units import size
+
+
+def copy(
+    path: LogLocation,
+    new: Annotated[str, argument("NEW", "A new or empty directory, or an unused URL.", location)],
+) -> Exit:
+    """
+    Copy a log, even while it is in use.
+
+    The copy holds everything that was durable when the command started, including snapshots. Consumer positions are
+    copied from a directory, but not from a URL.
+
+    A copy at a URL can be opened there with wal.open, wal.Queue or wal.StateMachine. To move a log, stop its writers
+    first. After an interruption, run the command again to start over.
+
+    \b
+    Examples:
+      wal copy events /backup/events
+      wal copy s3://bucket/orders orders
+      wal copy orders s3://bucket/orders
+    """
+    if is_url(path) and is_url(new):
+        advice = f"Copy it to a directory first: wal copy {shell_quote(path)} local-copy"
+        raise UsageError("either PATH or NEW must be a directory", advice)
+    with progress_bar("Copying") as progress:
+        if is_url(new):
+            opener = copy_to_store(local_path(path), open_store(new), progress)
+        elif is_url(path):
+            with closing(ReadOnlyStore(open_store(path))) as store:
+                copy_from_store(store, local_path(new), progress)
+        else:
+            copy_log(local_path(path), local_path(new), progress)
+    if is_url(new):
+        say(f"{new} is complete. Open it with {python_call(opener, new)}")
+    else:
+        say(f"Copied {size(sum(file.stat().st_size for file in Path(new).iterdir() if file.is_file()))} to {new}")
+    return Exit.OK

@@ -1,0 +1,100 @@
+# SPDX-License-Identifier: Apache-2.0
+"""``wal dump``: print the contents of logs."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterable, Iterator
+from typing import Annotated
+
+import wal
+
+from ..._segment.truncation import decode_truncation
+from ..arguments import AsJson, Full, Last, LogLocations, RegistryOption, index_number, option
+from ..exits import Exit, UsageError, for_each, report_damage
+from ..progress import progress_bar
+from ..reading.display import show
+from ..reading.opening import open_rows
+from ..reading.rows import Row
+
+
+def dump(
+    paths: LogLocations,
+    first: Annotated[int, option("--from", "INDEX", "The first index to show.", index_number)] = 0,
+    to: Annotated[int | None, option("--to", "INDEX", "The last index to show.", index_number)] = None,
+    last: Last = 0,
+    registry: RegistryOption = None,
+    as_json: AsJson = False,
+    full: Full = False,
+) -> Exit:
+    """
+    Print the records of a log, even if it is damaged.
+
+    Binary data is shown in hexadecimal. For a WAL, this is the history: an entry replaces earlier ones from its index
+    on, and a truncate record drops those outside its range. Entries whose index cannot be decoded are always shown; see
+    --registry.
+
+    \b
+    Examples:
+      wal dump events --last 20
+      wal dump events --from 100 --to 199 --json | jq -r .text
+    """
+    wanted = range(first, 1 << 64 if to is None else to + 1) if first > 0 or to is not None else None
+    if last and wanted is not None:
+        raise UsageError("--last cannot be combined with --from or --to")
+
+    def dump_one(path: str) -> Exit:
+        code, prefix = Exit.OK, f"{path}: " if len(paths) > 1 else ""
+        # A bar would garble a terminal that shows the rows, directly or through a pager.
+        with progress_bar("Reading", enabled=sys.stdout.seekable() and not sys.stdout.isatty()) as progress:
+            log = open_rows(path, registry, progress)
+            rows: Iterable[Row | wal.CorruptionError] = log.newest(last) if last else log.read(first)
+            if wanted is not None:
+                rows = _values_in(wanted, rows) if log.has_values else _history_of(wanted, rows)
+            for row in rows:
+                if isinstance(row, wal.CorruptionError):
+                    code = report_damage(row)
+                else:
+                    show(row, log.path, prefix, as_json=as_json, full=full)
+        return code
+
+    return for_each(paths, dump_one)
+
+
+def _values_in(wanted: range, rows: Iterable[Row | wal.CorruptionError]) -> Iterator[Row | wal.CorruptionError]:
+    """Select values, and stop after the last one. After damage, values may be out of order."""
+    is_ordered = True
+    for row in rows:
+        if isinstance(row, wal.CorruptionError):
+            is_ordered = False
+            yield row
+        elif row.log_index is not None:
+            if row.log_index in wanted:
+                yield row
+            if is_ordered and row.log_index >= wanted.stop - 1:
+                return
+
+
+def _history_of(wanted: range, rows: Iterable[Row | wal.CorruptionError]) -> Iterator[Row | wal.CorruptionError]:
+    """Select the records of a WAL that affect a range of entries. The very last one may still overwrite them."""
+    shown = range(0)  # the entries that were selected and are still in the log
+    for row in rows:
+        if isinstance(row, wal.CorruptionError):
+            yield row
+        elif row.type == "TRUNCATE":
+            (first, last), _ = decode_truncation(row.data)
+            remaining = range(max(shown.start, first), min(shown.stop, last + 1))
+            if remaining != shown:
+                shown = remaining
+                yield row
+        elif row.log_index is None:
+            if row.type == "ENTRY":
+                shown = range(1, 1 << 64)
+            if row.type in ("ENTRY", "SNAPSHOT"):
+                yield row
+        elif row.type == "ENTRY" and (row.log_index in wanted or (shown and row.log_index < shown.start)):
+            start = min(shown.start, row.log_index) if shown else row.log_index
+            shown = range(max(start, wanted.start), row.log_index + 1)
+            yield row
+        elif row.log_index in wanted:
+            yield row

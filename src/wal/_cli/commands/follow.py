@@ -1,0 +1,43 @@
+# SPDX-License-Identifier: Apache-2.0
+"""``wal follow``: print records as they are appended."""
+
+from __future__ import annotations
+
+import sys
+import time
+
+from ..arguments import AsJson, Full, Last, LogLocations, RegistryOption
+from ..exits import Exit
+from ..reading.display import show
+from ..reading.opening import open_rows
+
+_PAUSE_S = 0.1
+
+
+def follow(
+    paths: LogLocations, last: Last = 0, registry: RegistryOption = None, as_json: AsJson = False, full: Full = False
+) -> Exit:
+    """
+    Print records as they are appended, like tail -f.
+
+    Press Ctrl-C to quit.
+
+    \b
+    Examples:
+      wal follow events --last 20
+      wal follow events orders --json | jq .index
+    """
+    logs = [open_rows(path, registry) for path in paths]
+    prefixes = [f"{path}: " if len(paths) > 1 else "" for path in paths]
+    followers = [log.follow(last) for log in logs]
+    while True:
+        rows = [
+            (row, log.path, prefix)
+            for log, prefix, follower in zip(logs, prefixes, followers, strict=True)
+            for row in next(follower)
+        ]
+        for row, path, prefix in rows:
+            show(row, path, prefix, as_json=as_json, full=full)
+        sys.stdout.flush()
+        if not rows:
+            time.sleep(_PAUSE_S)

@@ -1,0 +1,124 @@
+# SPDX-License-Identifier: Apache-2.0
+"""``wal jobs``: list, retry or discard dead-lettered jobs."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+import wal
+
+from ..._disk.processes import foreign_owner
+from ..._disk.shell import shell_quote
+from ..._locations import is_url
+from ..._queue.jobs import FailedJob, find_failed
+from ..arguments import AsJson, Full, LogLocation, argument, index_number
+from ..exits import Exit, UsageError, report_damage
+from ..monitoring.findings import retries
+from ..monitoring.meter import Meter
+from ..output import complain, explain, say, say_json
+from ..progress import progress_bar
+from ..reading.display import shorten, text_or_hex
+from ..reading.opening import open_rows
+from ..reading.rows import Row
+from ..units import plural
+
+_REMOTE_ADVICE = "Call queue.retry() or queue.discard() in the process that owns the queue."
+
+
+def jobs(
+    path: LogLocation,
+    indexes: Annotated[list[int] | None, argument("[INDEX]...", "The jobs. Default: all.", index_number)] = None,
+    retry: Annotated[bool, typer.Option("--retry", help="Requeue the jobs.")] = False,
+    discard: Annotated[bool, typer.Option("--discard", help="Delete the jobs permanently.")] = False,
+    as_json: AsJson = False,
+    full: Full = False,
+) -> Exit:
+    """
+    List, retry or discard the dead-lettered jobs of a queue.
+
+    --retry resets their attempt counts. The worker can keep running.
+
+    \b
+    Examples:
+      wal jobs emails
+      wal jobs emails 17 --discard
+      wal jobs emails --retry
+    """
+    if retry and discard:
+        raise UsageError("--retry and --discard are mutually exclusive")
+    found, damage = _read_failed(path)
+    if damage:
+        report_damage(damage)
+        if retry or discard:
+            return Exit.FOUND  # a lost record may have settled these jobs
+    wanted = set(indexes or ())
+    failed = [job for job in found if not wanted or job.index in wanted]
+    if missing := wanted - {job.index for job in failed}:
+        advice = f"To list them, run: wal jobs {shell_quote(path)}"
+        raise UsageError(f"{path} has no dead-lettered job {min(missing)}", advice)
+    command = " ".join(["wal jobs", shell_quote(path), *map(str, indexes or ())])
+    if retry or discard:
+        _check_can_modify(path, f"{command} {'--retry' if retry else '--discard'}")
+        return _settle(path, failed, retry=retry)
+    for job in failed:
+        _show(path, job, as_json=as_json, full=full)
+    if not as_json:
+        explain(f"{path}: {plural(len(failed), 'dead-lettered job')}{' in the intact records' if damage else ''}")
+        if not is_url(path) and not damage and (status := Meter(Path(path), 1).queue_status()) and status.retried:
+            explain(f"{path}: {retries(status)}")
+        if failed and not damage:
+            advice = f"Delete them with --discard, or requeue them: {command} --retry"
+            explain(f"  -> {_REMOTE_ADVICE if is_url(path) else advice}")
+    return Exit.FOUND if failed or damage else Exit.OK
+
+
+def _read_failed(path: str) -> tuple[list[FailedJob[bytes]], wal.CorruptionError | None]:
+    """Return the dead-lettered jobs, and the first damage."""
+    damage: list[wal.CorruptionError] = []
+
+    def records() -> Iterator[tuple[int, bytes]]:
+        for row in log.read():
+            if isinstance(row, Row):
+                assert row.log_index is not None
+                yield row.log_index, row.data
+            elif not isinstance(row, wal.TornWriteError):
+                damage.append(row)
+
+    with progress_bar("Reading") as progress:
+        log = open_rows(path, progress=progress)
+        if not log.is_queue:
+            raise UsageError(f"{path} is not a queue", f"To see its contents, run: wal dump {shell_quote(path)}")
+        failed: list[FailedJob[bytes]] = find_failed(None, records())
+    return failed, next(iter(damage), None)
+
+
+def _check_can_modify(path: str, command: str) -> None:
+    if is_url(path):
+        raise UsageError("modifying a remote queue would fence its owner", _REMOTE_ADVICE)
+    if owner := foreign_owner(Path(path)):  # root might create a file that the worker cannot open
+        raise UsageError(f"{path} belongs to another user", f"Run this as that user: sudo -u '#{owner}' {command}")
+
+
+def _settle(path: str, failed: list[FailedJob[bytes]], *, retry: bool) -> Exit:
+    with progress_bar("Updating"), wal.Queue(path) as queue:
+        try:
+            (queue.retry if retry else queue.discard)(*(job.index for job in failed))
+        except LookupError as error:
+            complain(error, "Another process changed these jobs at the same time. Try again.")
+            return Exit.FOUND
+    say(f"{path}: {'requeued' if retry else 'discarded'} {plural(len(failed), 'job')}")
+    return Exit.OK
+
+
+def _show(path: str, job: FailedJob[bytes], *, as_json: bool, full: bool) -> None:
+    shown = text_or_hex(job.data)
+    if as_json:
+        say_json({"path": path, "index": job.index, "error": job.error} | shown)
+    else:
+        ((kind, text),) = shown.items()
+        say(f"{job.index:>10}  {shorten(job.error, False, 12, full=full)}")
+        say(" " * 12 + shorten(text, kind == "hex", 12, full=full))

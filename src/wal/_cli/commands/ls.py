@@ -1,0 +1,76 @@
+# SPDX-License-Identifier: Apache-2.0
+"""``wal ls``: the health of logs."""
+
+from __future__ import annotations
+
+import shutil
+from dataclasses import asdict
+from pathlib import Path
+from typing import Annotated
+
+from ..._locations import check_not_a_store, is_url, local_path
+from ..arguments import SEARCH_HELP, AsJson, argument, location
+from ..exits import Exit, for_each
+from ..monitoring.findings import findings
+from ..monitoring.monitor import SAMPLES, Monitor
+from ..monitoring.table import table_lines
+from ..output import complain, say, say_json
+from ..progress import progress_bar
+from ..reading.remote import RemoteRows, StoredStatus
+
+MEASURED_S = 1.0
+
+
+def ls(
+    paths: Annotated[list[str] | None, argument("[PATH]...", f"{SEARCH_HELP} URLs work too.", location)] = None,
+    as_json: AsJson = False,
+) -> Exit:
+    """
+    Show the health of logs and how to fix any problems.
+
+    Rates are measured over one second. LAST is the time since the last append, and SYNC the 99th percentile of sync
+    latency. Only root sees the logs and processes of other users.
+
+    \b
+    Examples:
+      wal ls
+      wal ls /var/lib --json | jq .findings
+      wal ls s3://bucket/orders
+    """
+    directories: list[Path] = []
+    stored: list[StoredStatus] = []
+
+    def find(path: str) -> Exit:
+        if is_url(path):
+            stored.append(RemoteRows(path).status())
+        elif Path(path).exists():
+            check_not_a_store(local_path(path))
+            directories.append(Path(path))
+        else:
+            complain(f"{path} does not exist")
+            return Exit.SYSTEM
+        return Exit.OK
+
+    code = for_each(paths, find) if paths else Exit.OK
+    with progress_bar("Measuring"):
+        statuses = Monitor(directories).measure(MEASURED_S / (SAMPLES - 1), SAMPLES) if directories or not paths else []
+    if not statuses and not stored:
+        if code is Exit.OK:
+            if paths:
+                complain(f"There is no log in {', '.join(paths)}.")
+            else:
+                problem = "No open log is visible to this user."
+                complain(problem, "To search the current directory, run: wal ls .")
+        return code or Exit.SYSTEM
+    if as_json:
+        for status in statuses:
+            found = [{"problem": problem, "next_step": next_step} for _, problem, next_step in findings(status)]
+            say_json(asdict(status) | {"findings": found})
+        for found_log in stored:
+            say_json(asdict(found_log))
+    else:
+        for line in table_lines([*statuses, *stored], shutil.get_terminal_size().columns):
+            say(line.rstrip())
+        say()
+        say("This is a quick check. Use wal verify to scan a whole log for damage.")
+    return Exit.FOUND if any(map(findings, statuses)) else code

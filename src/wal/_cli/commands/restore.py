@@ -1,0 +1,83 @@
+# SPDX-License-Identifier: Apache-2.0
+"""``wal restore``: rebuild a log from its replica."""
+
+from __future__ import annotations
+
+from contextlib import closing, suppress
+from typing import Annotated
+
+import typer
+
+import wal
+
+from ..._backup.replica import ReplicaReader
+from ..._backup.staging import is_unfinished
+from ..._deprecation import LegacyFormatError
+from ..._engine.kinds import is_shared
+from ..._log.local.cursor import last_index
+from ..._options import integer
+from ..._remote.urls import open_store
+from ..._storage.layout import find_layout
+from ..._times import timestamp
+from ..arguments import NewPath, RegistryOption, ReplicaUrl, index_number, option
+from ..exits import Exit
+from ..output import say
+from ..progress import progress_bar
+
+
+def _time(text: str) -> str:
+    timestamp("it", text)
+    return text
+
+
+def _index(text: str) -> int:
+    return integer("it", index_number(text), minimum=0)
+
+
+def restore(
+    store: ReplicaUrl,
+    path: NewPath,
+    index: Annotated[int | None, option("--to-index", "INDEX", "The last value or entry to restore.", _index)] = None,
+    time: Annotated[
+        str | None, option("--to-time", "TIME", "Restore the log as of this ISO 8601 time, local by default.", _time)
+    ] = None,
+    if_not_exists: Annotated[
+        bool, typer.Option("--if-not-exists", help="Do nothing and succeed if NEW already holds a log.")
+    ] = False,
+    if_replica_exists: Annotated[
+        bool, typer.Option("--if-replica-exists", help="Do nothing and succeed if there is no replica yet.")
+    ] = False,
+    registry: RegistryOption = None,
+) -> Exit:
+    """
+    Restore a log from a replica made by wal replicate.
+
+    Every record is verified. If the command fails, it leaves no log behind.
+
+    \b
+    Examples:
+      wal restore s3://bucket/events events
+      wal restore s3://bucket/events earlier --to-time "2027-01-31 18:00:00"
+      wal restore s3://bucket/events /data --if-not-exists --if-replica-exists
+    """
+    if if_not_exists and wal.exists(find_layout(path).segments) and not is_unfinished(path):
+        say(f"{path} already holds a log; nothing to restore")
+        return Exit.OK
+    if if_replica_exists and not is_unfinished(path) and _is_empty(store):
+        say(f"{store} holds no replica yet; nothing to restore")
+        return Exit.OK
+    with progress_bar("Restoring") as progress:
+        wal.restore(store, path, to_index=index, to_time=time, registry=registry, progress=progress)
+    if is_shared(path):
+        last = last_index(path)
+        say(f"Restored {path} up to index {last:,}" if last else f"Restored {path}, which was empty at that point")
+    else:
+        say(f"Restored {path}")
+    return Exit.OK
+
+
+def _is_empty(url: str) -> bool:
+    """Return whether nothing was replicated. An outage or damage raises: starting with a new log would be wrong."""
+    with closing(open_store(url)) as store, suppress(LegacyFormatError):  # which wal.restore imports
+        return ReplicaReader(store).is_empty()
+    return False

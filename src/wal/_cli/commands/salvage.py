@@ -1,0 +1,116 @@
+# SPDX-License-Identifier: Apache-2.0
+"""``wal salvage``: rescue the intact data of a damaged log."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+import wal
+
+from ..._backup.salvage import Salvaged, UnsalvageableError, salvage_entries_as_values, salvage_values, salvage_wal
+from ..._backup.scan import LogScan
+from ..._backup.staging import new_directory
+from ..._disk.processes import open_files
+from ..._disk.shell import shell_quote
+from ..._engine.locks import is_in_use
+from ..._locations import local_path
+from ..._segment.batch import LOG, MAKERS, QUEUE
+from ..arguments import AsJson, LogPath, NewPath, RegistryOption
+from ..exits import Exit, describe
+from ..monitoring.processes import process_names, users
+from ..output import complain, explain, python_call, say, say_json
+from ..progress import progress_bar
+from ..units import index_range, plural
+
+_REGISTRY_ADVICE = "If the log has custom record classes, pass --registry."
+
+
+def salvage(
+    path: LogPath,
+    new: NewPath,
+    as_values: Annotated[
+        bool, typer.Option("--as-values", help="Export all intact entries of a WAL to a log for wal.open.")
+    ] = False,
+    registry: RegistryOption = None,
+    as_json: AsJson = False,
+) -> Exit:
+    """
+    Copy the intact data of a damaged log to a new one.
+
+    The new log opens with the same call as the original, and keeps its indexes, snapshots and consumer positions. The
+    original is not modified. Stop its writers and consumers first.
+
+    A log of values, a queue or a state machine keeps every intact value. A WAL or a storage cannot have gaps, so it
+    ends at the damage unless a snapshot covers the damaged entries.
+
+    Exits with 0 even if some data is lost, and with 1 if nothing could be saved.
+
+    \b
+    Example:
+      wal salvage events events.salvaged
+    """
+    with progress_bar("Salvaging") as progress:
+        scan = LogScan(local_path(path), progress)
+        _check_unused(scan.path)
+        try:
+            with new_directory(local_path(new), scan.path) as staging:
+                if scan.kind:
+                    result = salvage_values(scan, staging)
+                else:
+                    result = (salvage_entries_as_values if as_values else salvage_wal)(scan, staging, registry)
+                _check_unused(scan.path)  # a writer may have started meanwhile
+        except UnsalvageableError as error:
+            advice = [] if registry else [_REGISTRY_ADVICE]
+            complain(error, " ".join(advice if as_values else [*advice, _export_advice(path, new)]))
+            return Exit.FOUND
+    for damage in result.damage:
+        complain(describe(damage))
+    if as_json:
+        say_json({"path": new, "saved": _bounds(result.saved), "lost": _bounds(result.lost)})
+    else:
+        runs = [(run, "saved") for run in result.saved or ()] + [(run, "lost ") for run in result.lost or ()]
+        for run, fate in sorted(runs, key=lambda found: found[0].start):
+            say(f"{fate}  {index_range(run)}")
+        if scan.kind or as_values:
+            _explain_values(result, new, scan.kind or LOG)
+        else:
+            _explain_wal(result, path, new)
+    return Exit.FOUND if result.damage and not result.count and not result.snapshot else Exit.OK
+
+
+def _check_unused(path: Path) -> None:
+    if is_in_use(path):
+        names = process_names(users(path, open_files()))
+        raise wal.WALLockedError(path, f"the log is open in {names}. Stop it first, or its next writes would be lost")
+
+
+def _bounds(runs: list[range] | None) -> list[dict[str, int]] | None:
+    return None if runs is None else [{"from": run[0], "to": run[-1]} for run in runs]
+
+
+def _explain_values(result: Salvaged, new: Path, kind: bytes) -> None:
+    if result.lost and kind == QUEUE:
+        explain("A lost value is either a job or an acknowledgment. In the second case, the job is delivered again.")
+    say(f"{new} has {plural(result.count, 'value')}. Open it with {python_call(MAKERS[kind], new)}")
+
+
+def _explain_wal(result: Salvaged, path: Path, new: Path) -> None:
+    if result.snapshot:
+        explain(f"The new log starts at snapshot {result.snapshot:,}.")
+    if result.lost is None:
+        explain(f"The new log ends at the damage; which indexes are lost is unknown. {_REGISTRY_ADVICE}")
+    if result.omitted:
+        explain(f"Left out {plural(result.omitted, 'intact entry')} after the damage. {_export_advice(path, new)}")
+    if not result.has_metadata:
+        explain("The metadata was damaged, and is empty in the new log.")
+    if result.damage:
+        explain("The hard state may be out of date. A Raft node must rejoin its cluster as a new member.")
+    explain(f"{new} has {plural(result.count, 'entry')}. Open it with the same call as the original.")
+
+
+def _export_advice(path: Path, new: Path) -> str:
+    command = f"wal salvage --as-values {shell_quote(path)} {shell_quote(f'{new}.values')}"
+    return f"To export all intact entries, run: {command}"

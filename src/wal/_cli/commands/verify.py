@@ -1,0 +1,95 @@
+# SPDX-License-Identifier: Apache-2.0
+"""``wal verify``: scan whole logs for damage."""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+from functools import partial
+from pathlib import Path
+
+import wal
+
+from ..._backup.indexed import add_range, missing_ranges
+from ..._backup.scan import LogScan
+from ..._locations import check_not_a_store, is_url, local_path
+from ..._storage.layout import find_layout
+from ..arguments import AsJson, LogLocations
+from ..exits import Exit, for_each, report_damage
+from ..monitoring.monitor import find_logs
+from ..output import explain, say, say_json
+from ..progress import progress_bar
+from ..reading.remote import RemoteRows
+from ..units import index_range, plural
+
+_MAX_GAPS = 5
+"""``wal salvage`` lists them all."""
+
+
+def verify(paths: LogLocations, as_json: AsJson = False) -> Exit:
+    """
+    Check every record of a log for damage.
+
+    PATH may also be a directory to search for logs, or the URL of a remote log or a replica.
+
+    A torn write left by a crash is reported too, although the next writer repairs it.
+
+    \b
+    Examples:
+      wal verify events && echo "no damage"
+      wal verify /var/lib/shop s3://bucket/orders
+      wal verify events --json | jq ".segments[].entries"
+    """
+
+    def check(location: str) -> Exit:
+        if is_url(location):
+            return _verify_remote(location, as_json=as_json)
+        path = Path(location)
+        logs = [path] if wal.exists(path) else find_logs([path], {}) or [path]
+        return for_each(logs, partial(_verify_local, as_json=as_json))
+
+    return for_each(paths, check)
+
+
+def _verify_remote(url: str, *, as_json: bool) -> Exit:
+    with progress_bar("Verifying") as progress:
+        log = RemoteRows(url, progress=progress)
+        count = log.verify()
+    if as_json:
+        say_json({"path": url, log.unit: count})
+    else:
+        say(f"{url}: no damage in {plural(count, log.unit.removesuffix('s'))}")
+    return Exit.OK
+
+
+def _verify_local(path: Path, *, as_json: bool) -> Exit:
+    check_not_a_store(local_path(path))
+    with progress_bar("Verifying") as progress:
+        report = wal.inspect(find_layout(path).segments, progress=progress)
+    if as_json:
+        say_json(asdict(report))
+    found = [damage for damage in (*(segment.damage for segment in report.segments), report.tail) if damage]
+    for damage in found:
+        report_damage(damage)
+    if report.damage and not as_json:
+        _explain_loss(path)
+    if not found and not as_json:
+        say(f"{path}: no damage in {report.records:,} records, {report.bytes:,} bytes")
+    return Exit.FOUND if found else Exit.OK
+
+
+def _explain_loss(path: Path) -> None:
+    """List the values that a damaged log has lost."""
+    intact: list[range] = []
+    with progress_bar("Locating losses") as progress:
+        scan = LogScan(local_path(path), progress)
+        if scan.kind is None:
+            return
+        expected = scan.expected_values()  # first, since a writer may append during the scan
+        for batch in scan.batches():
+            if not isinstance(batch, wal.CorruptionError):
+                add_range(intact, range(batch.first, batch.first + len(batch.values)))
+    if lost := missing_ranges(intact, expected):
+        shown = ", ".join(map(index_range, lost[:_MAX_GAPS])) + (", ..." if len(lost) > _MAX_GAPS else "")
+        kept, missing = sum(map(len, intact)), sum(map(len, lost))
+        values = f"value {shown} is" if missing == 1 else f"values {shown} are"
+        explain(f"{path}: {values} lost; {kept:,} of {kept + missing:,} are intact")

@@ -1,0 +1,122 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Exit codes, and how exceptions become messages and exit codes."""
+
+from __future__ import annotations
+
+import errno
+import os
+import sys
+import traceback
+from collections.abc import Callable, Sequence
+from enum import IntEnum
+from functools import partial
+from pathlib import Path
+from typing import TypeVar
+
+import wal
+
+from .._backup.staging import is_unfinished
+from .._disk.shell import shell_quote
+from .._segment.advice import salvage_advice
+from .output import complain, discard_output, visible
+
+_Location = TypeVar("_Location", str, Path)
+
+
+class Exit(IntEnum):
+    """The exit codes. Scripts rely on them, so a code never changes its meaning."""
+
+    OK = 0
+    FOUND = 1
+    USAGE = 2
+    SYSTEM = 3
+    EXTRA_MISSING = 5
+    BUG = 70
+    INTERRUPTED = 130
+    BROKEN_PIPE = 141
+
+
+class UsageError(Exception):
+    """The arguments are valid one by one, but the command cannot apply them."""
+
+    def __init__(self, problem: str, next_step: str = "") -> None:
+        super().__init__(problem)
+        self.next_step = next_step
+
+
+def report_damage(error: wal.CorruptionError) -> Exit:
+    """Print damage and what to do about it."""
+    complain(describe(error), next_step(error))
+    return Exit.FOUND
+
+
+def attempt(call: Callable[[], Exit]) -> Exit:
+    """Return the exit code of a call, or report what it raises and return the code for that."""
+    try:
+        return call()
+    except BrokenPipeError:
+        raise
+    except wal.CorruptionError as error:
+        return report_damage(error)
+    except UsageError as error:
+        complain(error, error.next_step)
+        return Exit.USAGE
+    except (wal.WALError, OSError) as error:
+        complain(describe(error), next_step(error))
+        discard_output()
+        return Exit.SYSTEM
+    except Exception:
+        complain("This is a bug in wal. Please report it:")
+        for line in traceback.format_exc().splitlines():
+            sys.stderr.write(visible(line) + "\n")
+        return Exit.BUG
+
+
+def for_each(paths: Sequence[_Location], function: Callable[[_Location], Exit]) -> Exit:
+    """Do the same with several logs. Return 1 if one of them is damaged, or else the greatest exit code."""
+    codes = [attempt(partial(function, path)) for path in paths]
+    return Exit.FOUND if Exit.FOUND in codes else max(codes)
+
+
+def describe(error: Exception) -> str:
+    """Return the message of an error, without the advice that ``next_step`` repeats."""
+    match error:
+        case wal.CorruptionError():
+            return str(error).partition(" To save what is intact")[0]
+        case wal.WALError():
+            return str(error)
+        case OSError(strerror=str(reason), filename=name):
+            return f"{name}: {reason}" if name else reason
+    return str(error)
+
+
+def next_step(error: Exception) -> str:
+    """Return what to do about an error."""
+    match error:
+        case wal.TornWriteError():
+            return (
+                "Usually no action is needed: the write was never acknowledged, and the next writer moves it to a"
+                " .broken file. Damage to the last append before a crash looks the same, though."
+            )
+        case wal.CorruptionError() if is_unfinished(error.path) or is_unfinished(error.path.parent):
+            return (
+                "A restore, copy or salvage into this directory has not finished. Run it again if it was interrupted."
+            )
+        case wal.CorruptionError() if not os.path.exists(
+            error.path.parent if error.path.suffix == ".wal" else error.path
+        ):
+            return "The damage is in a store. Restore the log from a backup."
+        case wal.CorruptionError():
+            return f"Restore a backup if you have one. {salvage_advice(error.path)}"
+        case wal.WALLockedError():
+            log = error.path.parent if error.path.is_file() else error.path
+            return f"To see which processes use the log, run: wal ls {shell_quote(log)}"
+        case wal.WALNotFoundError() | FileNotFoundError():
+            return "Check the location. To list the logs below the current directory, run: wal ls ."
+        case NotADirectoryError():
+            return "Pass the log directory, not a file in it."
+        case PermissionError():
+            return "Run this as the user who owns the log."
+        case OSError(errno=errno.ENOSPC):
+            return "The disk is full. Free some space, but never by deleting segment files."
+    return ""

@@ -1,0 +1,49 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Count the jobs of a queue from outside."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+
+from ..._disk.processes import locking_pid
+from ..._engine.locks import is_held
+from ..._log.local.cursor import Cursor, first_index, last_index
+from ..._queue.attempts import AttemptsFile
+from ..._queue.jobs import JobCounts
+from .processes import describe_processes
+from .status import QueueStatus
+
+
+class JobMeter:
+    """Counts the jobs of a queue. The first call reads the whole queue, and later ones only what is new."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._counts = JobCounts()
+        self._cursor = Cursor(path, first_index(path))
+
+    def status(self) -> QueueStatus:
+        """Return how the queue is doing."""
+        end, counts = last_index(self._path), self._counts
+        while self._cursor.next_index <= end and (records := self._cursor.read(10_000)):
+            for index, record in records:
+                counts.add(index, record)
+        attempts = self._path / "attempts"
+        processes, tried, taken_s = describe_processes([locking_pid(attempts)]), [], 0.0
+        with suppress(FileNotFoundError):  # nobody has taken a job yet
+            tried = [recorded for index, recorded in AttemptsFile.look(attempts).items() if index in counts.left]
+            taken_s = attempts.stat().st_mtime
+        has_worker = bool(processes) or is_held(attempts)
+        started = [recorded for recorded in tried if recorded.in_progress and has_worker]
+        return QueueStatus(
+            waiting=len(counts.left) - len(started),
+            in_progress=len(started),
+            retried=sum(recorded.attempts > (recorded in started) for recorded in tried),
+            failed=len(counts.failed),
+            error=next(reversed(counts.failed.values()), ""),
+            is_complete=True,
+            taken_s=taken_s,
+            processes=processes,
+            has_worker=has_worker,
+        )

@@ -1,0 +1,174 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+Sample one log.
+
+Writers publish where the log ends, when they last appended, and how long their syncs take, so they need not be asked.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import deque
+from contextlib import suppress
+from itertools import pairwise
+from pathlib import Path
+from typing import NamedTuple
+
+from ..._disk.files import OPERATING_SYSTEM, READ, File
+from ..._disk.processes import locking_pid
+from ..._disk.system import disk_space
+from ..._engine.directory import SegmentName, list_segments
+from ..._engine.kinds import read_metadata
+from ..._engine.locks import has_writer, is_held
+from ..._engine.tail import CONSUMERS, FAILED, FULL, LIVE, OWNED, Tail, published
+from ..._errors import CompactedError, CorruptionError, WALError, WALNotFoundError
+from ..._log.local.cursor import Places, read_last_index
+from ..._log.local.position import committed_positions, position_files
+from ..._segment.batch import QUEUE
+from .job_meter import JobMeter
+from .processes import OpenFiles, describe_processes
+from .status import ConsumerStatus, LogStatus, QueueStatus
+
+_FS = OPERATING_SYSTEM
+
+
+class _Look(NamedTuple):
+    time_s: float
+    tail: Tail | None
+    bytes: int
+    locked_by: int
+
+
+class Meter:
+    """Looks at a log again and again, and remembers the last looks."""
+
+    def __init__(self, path: Path, looks: int) -> None:
+        self.path = path
+        self._looks: deque[_Look] = deque(maxlen=looks)
+        self._sealed: dict[SegmentName, int] = {}  # the sizes of segments that no longer change
+        self._read_s = 0.0
+        self._end: tuple[int | None, CorruptionError | None] = None, None
+        self._is_queue: bool | None = None
+        self._jobs: JobMeter | None = None
+        self._places = Places(_FS, path)  # so that only the first look reads up to where a consumer is
+
+    def look(self) -> None:
+        """Look once more."""
+        tail = published(self.path) or published(self.path, name=LIVE)
+        names, sizes = list_segments(_FS, self.path), {}
+        for name in names:
+            with suppress(FileNotFoundError):
+                sizes[name] = tail.end if tail and name == tail[:2] else self._sealed.get(name) or self._size(name)
+        self._sealed = {name: sizes[name] for name in names[:-2] if name in sizes and not (tail and name >= tail[:2])}
+        self._looks.append(_Look(time.time(), tail, sum(sizes.values()), locking_pid(self.path)))
+
+    def _size(self, name: SegmentName) -> int:
+        with File(_FS, self.path / str(name), READ) as file:
+            return file.size()
+
+    def status(self, files: OpenFiles) -> LogStatus:
+        """Return how the log is doing."""
+        old, new = self._looks[0], self._looks[-1]
+        seconds = max(new.time_s - old.time_s, 0.001)
+        tail = new.tail
+        processes = describe_processes(files.get(str(self.path), set()))
+        is_open = has_writer(self.path)
+        is_current = tail and (tail.zeros_end == tail.end or is_open)
+        if not is_current and self._read_s != (modified_s := _modified_s(self.path)):
+            self._read_s, self._end = modified_s, _read_end(self.path)
+        index, damage = (None, None) if is_current else self._end
+        index = tail.value if tail else index
+        queue = None
+        try:
+            queue = self.queue_status()
+        except CorruptionError as error:
+            damage = damage or error
+        consumers, paths = [], position_files(self.path)
+        for name, position in committed_positions(self.path).items():
+            file, lag, removed = paths.get(name, self.path / CONSUMERS / name), max((index or 0) - position, 0), 0
+            runs_in = describe_processes(files.get(str(file), set()))
+            is_running = bool(runs_in) or is_held(file)
+            if lag and not is_running:
+                try:
+                    removed = self._removed_before_read(name, position)
+                except CorruptionError as error:
+                    damage = damage or error
+            consumers.append(ConsumerStatus(name, lag, removed, file.stat().st_mtime, runs_in, is_running))
+        is_stuck = new is not old and tail and tail == old.tail and old.locked_by == new.locked_by
+        is_owned = tail and tail.flags & OWNED  # then it keeps the lock anyway
+        disk_bytes, free_bytes = disk_space(self.path)
+        return LogStatus(
+            path=self.path,
+            last_index=index,
+            values_per_s=max(tail.value - old.tail.value, 0) / seconds if tail and old.tail else 0.0,
+            bytes=new.bytes,
+            bytes_per_s=(new.bytes - old.bytes) / seconds,
+            free_bytes=free_bytes,
+            appended_s=tail.time_ns / 1e9 if tail else _modified_s(self.path),
+            sync_s=_latency(old.tail, tail),
+            syncs_s=[_latency(before.tail, after.tail) for before, after in pairwise(self._looks)],
+            latencies=_counts(tail) if tail else [],
+            failed=bool(tail and tail.flags & FAILED),
+            full=bool(tail and tail.flags & FULL),
+            damage=damage,
+            processes=processes,
+            blocked_by=next(iter(describe_processes([new.locked_by])), None) if is_stuck and not is_owned else None,
+            consumers=consumers,
+            queue=queue,
+            is_open=is_open,
+            disk_bytes=disk_bytes,
+        )
+
+    def _removed_before_read(self, name: str, position: int) -> int:
+        """Read what a consumer needs next, and return how many values were removed before it has read them."""
+        try:
+            with self._places.cursor(position + 1) as cursor:
+                cursor.read(1)
+        except CompactedError:
+            first = self._places.first_index  # before the position: if the consumer runs after all, that moves first
+            return max(first - 1 - committed_positions(self.path).get(name, first), 0)
+        return 0
+
+    def queue_status(self) -> QueueStatus | None:
+        """Return how the jobs are doing, or ``None`` if this is not a queue."""
+        if self._is_queue is None:
+            self._is_queue = read_metadata(_FS, self.path) == QUEUE
+        for _ in range(3 if self._is_queue else 0):
+            try:
+                self._jobs = self._jobs or JobMeter(self.path)
+                return self._jobs.status()
+            except (CompactedError, WALNotFoundError):  # these jobs were removed before they were read
+                self._jobs = None
+        return None
+
+
+def _counts(tail: Tail) -> list[int]:
+    return list(memoryview(tail.latencies).cast("Q"))
+
+
+def _latency(before: Tail | None, after: Tail | None) -> float | None:
+    """Return how long 99 % of the syncs between two looks took at most, up to a factor of two."""
+    if before is None or after is None:
+        return None
+    counts = [new - old for old, new in zip(_counts(before), _counts(after), strict=True)]
+    counts[0] = 0  # these are commits without a sync
+    left = sum(counts) * 0.01
+    for place in reversed(range(len(counts))):
+        left -= counts[place]
+        if left < 0:
+            return (1 << place) / 1e6
+    return None
+
+
+def _read_end(path: Path) -> tuple[int | None, CorruptionError | None]:
+    """Read the last segment of a log that was not closed, as the next program that opens it does."""
+    try:
+        return read_last_index(path), None
+    except CorruptionError as error:
+        return None, error
+    except (WALError, OSError):
+        return None, None
+
+
+def _modified_s(path: Path) -> float:
+    return max(((path / str(name)).stat().st_mtime for name in list_segments(_FS, path)[-1:]), default=0.0)

@@ -1,0 +1,61 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Find logs and sample all of them."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from ..._disk.processes import open_files
+from ..._engine.directory import exists
+from .meter import Meter
+from .processes import OpenFiles
+from .status import LogStatus
+
+SAMPLES = 9
+"""Rates and latencies are computed over this many samples."""
+
+
+def find_logs(paths: Sequence[Path], files: OpenFiles) -> list[Path]:
+    """Return the logs in and below some directories; by default those that a process has open for appending."""
+    found = []
+    for name in () if paths else files:
+        with suppress(OSError):  # it may be unreadable
+            if os.path.isdir(name) and exists(name):
+                found.append(Path(name))
+    for path in paths:
+        for name, directories, _ in os.walk(path.resolve()):
+            if exists(name):
+                found.append(Path(name))
+                directories.clear()
+    return sorted(set(found))
+
+
+class Monitor:
+    """The state of some logs, as it changes."""
+
+    def __init__(self, paths: list[Path] | None) -> None:
+        self._paths = paths or []
+        self._meters: dict[Path, Meter] = {}
+
+    def measure(self, pause_s: float, looks: int) -> list[LogStatus]:
+        """Look at all logs several times, and return how they are doing."""
+        logs = find_logs(self._paths, {} if self._paths else open_files())
+        self._meters = {path: self._meters.get(path) or Meter(path, SAMPLES) for path in logs}
+        for look in range(looks):
+            if look:
+                time.sleep(pause_s)
+            for path in list(self._meters):
+                try:
+                    self._meters[path].look()
+                except (FileNotFoundError, PermissionError):
+                    del self._meters[path]  # it was removed, or belongs to another user
+        files, statuses = open_files(), []
+        for meter in self._meters.values():
+            with suppress(FileNotFoundError, PermissionError):
+                if exists(meter.path):
+                    statuses.append(meter.status(files))
+        return statuses

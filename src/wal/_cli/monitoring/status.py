@@ -1,0 +1,108 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The health of a log. These fields are the output of ``wal ls --json``."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from pathlib import Path
+
+from ..._errors import CorruptionError
+from .processes import Process
+
+
+@dataclass(frozen=True, slots=True)
+class ConsumerStatus:
+    """
+    How a consumer is doing.
+
+    Attributes:
+        name: Its name.
+        lag: How many values it still has to read.
+        removed: How many of them the log does not have any more. This is only known if no process runs it.
+        committed_s: When it last committed, in seconds since 1970.
+        processes: The visible processes that run it.
+        is_running: Whether any process does.
+    """
+
+    name: str
+    lag: int
+    removed: int
+    committed_s: float
+    processes: list[Process]
+    is_running: bool
+
+
+@dataclass(frozen=True, slots=True)
+class QueueStatus:
+    """
+    How a queue is doing.
+
+    Attributes:
+        waiting: How many jobs nobody works on.
+        in_progress: How many jobs somebody works on.
+        retried: How many of all these jobs have failed before, and have attempts left.
+        failed: How many jobs were dead-lettered.
+        error: What the last one of them has raised.
+        is_complete: Always true. It is part of the JSON output.
+        taken_s: When a job was last started, in seconds since 1970, or 0.
+        processes: The visible processes that take jobs.
+        has_worker: Whether any process does.
+    """
+
+    waiting: int
+    in_progress: int
+    retried: int
+    failed: int
+    error: str
+    is_complete: bool
+    taken_s: float
+    processes: list[Process]
+    has_worker: bool
+
+
+@dataclass(frozen=True, slots=True)
+class LogStatus:
+    """
+    How a log is doing. Rates and durations are those since the first of the last looks.
+
+    Attributes:
+        path: Its directory.
+        last_index: The index of the last value, or ``None`` if no writer has published it.
+        values_per_s: How many values are appended per second.
+        bytes: Its length.
+        bytes_per_s: How fast that grows.
+        free_bytes: How much space the disk has left.
+        appended_s: When the last value was appended, in seconds since 1970.
+        sync_s: 99 % of the syncs took no longer, or ``None`` if there was none.
+        syncs_s: The same between each two looks.
+        latencies: How many syncs took less than 1 µs, 2 µs, 4 µs, and so on, since the log was created.
+        failed: Whether a write or a sync has failed, and nobody can append.
+        full: Whether the last append found the log at the limit that ``Keep`` sets.
+        damage: What the next program that opens the log, takes its jobs, or runs one of its consumers would find.
+        processes: Those that have the log open for appending.
+        blocked_by: The process that has kept the lock all the time without appending, so that others cannot.
+        consumers: Its consumers.
+        queue: Its jobs, if it is a queue.
+        is_open: Whether it has a writer, visible or not.
+        disk_bytes: The capacity of the disk.
+    """
+
+    path: Path
+    last_index: int | None
+    values_per_s: float
+    bytes: int
+    bytes_per_s: float
+    free_bytes: int
+    appended_s: float
+    sync_s: float | None
+    syncs_s: list[float | None]
+    latencies: list[int]
+    failed: bool
+    full: bool
+    damage: CorruptionError | None
+    processes: list[Process]
+    blocked_by: Process | None
+    consumers: list[ConsumerStatus]
+    queue: QueueStatus | None
+    is_open: bool
+    disk_bytes: int

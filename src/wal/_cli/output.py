@@ -1,0 +1,81 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Write to the terminal: escaped, wrapped, and with suggested commands intact."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shutil
+import sys
+import textwrap
+from contextlib import suppress
+
+from .._disk.shell import is_visible
+
+_INDENT = "     "
+_COMMAND = re.compile(r"(?<=: )(?:wal[ .]|kill |pip |sudo |iostat |dmesg ).*")
+"""A suggested command follows a colon and ends the message."""
+
+
+def say(line: str = "") -> None:
+    """Write a line to standard output."""
+    sys.stdout.write(visible(line) + "\n")
+
+
+def explain(text: str) -> None:
+    """Write a long line to standard output, in several lines if that is a terminal."""
+    width = shutil.get_terminal_size().columns if sys.stdout.isatty() else sys.maxsize
+    for line in wrap("", text, width):
+        say(line)
+
+
+def say_json(value: object) -> None:
+    """Write an object to standard output."""
+    say(json.dumps(value, default=str))
+
+
+def complain(problem: object, next_step: str = "") -> None:
+    """Write a problem to standard error, and what to do about it."""
+    with suppress(OSError):
+        sys.stdout.flush()  # so that both are in order if they go to the same place
+    width = shutil.get_terminal_size().columns if sys.stderr.isatty() else sys.maxsize
+    lines = wrap("wal: ", str(problem), width) + wrap("  -> ", next_step, width)
+    sys.stderr.write("".join(f"{line}\n" for line in lines))
+
+
+def wrap(start: str, text: str, width: int) -> list[str]:
+    """Wrap text with a hanging indent. A suggested command stays on one line, however long it is."""
+    text = visible(text)
+    command = _COMMAND.search(text)
+    prose = text[: command.start()] if command else text
+    lines = textwrap.wrap(
+        prose, width, initial_indent=start, subsequent_indent=_INDENT, break_on_hyphens=False, break_long_words=False
+    )
+    if command and len(lines[-1]) + len(command[0]) < width:
+        lines[-1] += f" {command[0]}"
+    elif command:
+        lines.append(_INDENT + command[0])
+    return lines
+
+
+def visible(text: str) -> str:
+    """Escape the control characters in a record or a file name."""
+    if text.isprintable():
+        return text
+    return "".join(c if is_visible(c) else c.encode("unicode_escape").decode() for c in text)
+
+
+def python_call(function: str, location: object) -> str:
+    """Format a call that opens a log."""
+    return f"{function}({json.dumps(str(location), ensure_ascii=False)}, ...)"
+
+
+def discard_output() -> None:
+    """Python writes what is left when it exits, and would complain if that fails again."""
+    try:
+        sys.stdout.flush()
+    except OSError:
+        nowhere = os.open(os.devnull, os.O_WRONLY)
+        os.dup2(nowhere, sys.stdout.fileno())
+        os.close(nowhere)

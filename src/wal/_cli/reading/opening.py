@@ -1,0 +1,22 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Select the reader for a path or a URL."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+from ..._engine.inspection import Progress
+from ..._locations import is_url
+from ..._wal.records.registry import RecordRegistry
+from .local import LocalRows
+from .remote import RemoteRows
+
+
+def open_rows(
+    location: str, registry: RecordRegistry[Any] | None = None, progress: Progress | None = None
+) -> LocalRows | RemoteRows:
+    """Open a log for reading."""
+    if is_url(location):
+        return RemoteRows(location, registry, progress)
+    return LocalRows(Path(location), registry, progress)

@@ -1,0 +1,51 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Split records into rows: one for each value, entry or other record."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from ..._backup.record_indexes import RecordIndexes
+from ..._segment.batch import Batch
+from ..._segment.entries import batch_range, batch_records
+from ..._segment.format import RecordType
+
+
+class Row(NamedTuple):
+    """
+    A value or a record, not yet formatted.
+
+    Attributes:
+        segment: The segment file, or the object in a store.
+        offset: Where the record starts in it.
+        type: ``VALUE``, ``QUEUE``, or the name of a ``RecordType``.
+        log_index: Its index, if it has one and that is known.
+        data: Its bytes.
+        time_ns: When a value was appended.
+    """
+
+    segment: str
+    offset: int
+    type: str
+    log_index: int | None
+    data: bytes
+    time_ns: int = 0
+
+
+def value_rows(segment: str, offset: int, batch: Batch, *, is_queue: bool) -> Iterator[Row]:
+    """Yield the values in a batch."""
+    for index, value in enumerate(batch.values, batch.first):
+        yield Row(segment, offset, "QUEUE" if is_queue else "VALUE", index, value, batch.time_ns)
+
+
+def record_rows(segment: str, offset: int, type: RecordType, data: bytes, indexes: RecordIndexes) -> Iterator[Row]:
+    """Yield a record of a ``WAL``, or the entries that are packed in it."""
+    if type is RecordType.BATCH:
+        for index, entry in zip(batch_range(data), batch_records(data), strict=True):
+            yield Row(segment, offset, "ENTRY", index, entry)
+    elif type is RecordType.ENTRY:
+        found = indexes.entries(type, data)
+        yield Row(segment, offset, "ENTRY", found[0] if found else None, data)
+    elif type is not RecordType.CRC:
+        yield Row(segment, offset, type.name, indexes.marker(data) if type is RecordType.SNAPSHOT else None, data)

@@ -1,0 +1,32 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Format numbers for people."""
+
+from __future__ import annotations
+
+_UNITS = ("d", 86400), ("h", 3600), ("min", 60), ("s", 1), ("ms", 1e-3), ("µs", 1e-6)
+
+
+def plural(number: int, noun: str) -> str:
+    """Format a count, such as "1 job" or "2,000 entries"."""
+    many = f"{noun[:-1]}ies" if noun.endswith("y") else f"{noun}s"
+    return f"{number:,} {noun if number == 1 else many}"
+
+
+def index_range(indexes: range) -> str:
+    """Format a nonempty range of indexes."""
+    return f"{indexes[0]:,}" if len(indexes) == 1 else f"{indexes[0]:,} to {indexes[-1]:,}"
+
+
+def size(count: float) -> str:
+    """Return a number of bytes with its unit, in seven characters at most."""
+    for unit in ("B", "KB", "MB", "GB", "TB"):
+        if abs(count) < 999.5 or unit == "TB":
+            break
+        count /= 1000
+    return f"{count:.1f} {unit}" if 0 < abs(count) < 9.95 and unit != "B" else f"{count:.0f} {unit}"
+
+
+def duration(seconds: float) -> str:
+    """Return a time with its unit, in six characters at most."""
+    unit, length = next((pair for pair in _UNITS if seconds >= 0.9995 * pair[1]), _UNITS[-1])
+    return f"{seconds / length:.0f} {unit}"
