@@ -1,123 +1,39 @@
-"""Consumers: named readers with a durable position."""
+"""``wal.consumer``: behavior that every backend shares."""
 
 from __future__ import annotations
 
-import asyncio
-import os
 import signal
-import socket
 import sys
 import threading
 from linecache import getline
-from pathlib import Path
 from types import FrameType
 from typing import Any
 
 import pytest
 
 import wal
-from support.damage import overwrite
-from support.faults import FaultyFileSystem
-from wal._disk.files import File
-from wal._engine import directory
+from support.value_logs import fill, indexes
 from wal._log import consumer as consumer_module
-from wal._log.consumer import slowest_consumer
 
 
-@pytest.fixture
-def path(memory: Path) -> Path:
-    return memory / "wal"
-
-
-def fill(path: Path, count: int) -> None:
-    with wal.open(path) as log:
-        log.extend([b"%d" % (log.last_index + place) for place in range(1, count + 1)])
-
-
-def indexes(found: list[tuple[int, bytes]]) -> list[int]:
-    for index, value in found:
-        assert value == b"%d" % index
-    return [index for index, _ in found]
-
-
-def test_a_consumer_continues_after_its_last_commit(path: Path) -> None:
-    fill(path, 10)
-    with wal.consumer(path, "shipper") as events:
+def test_a_consumer_continues_after_its_last_commit(any_backend) -> None:
+    fill(any_backend(), 10)
+    with wal.consumer(any_backend(), "shipper") as events:
         assert indexes(events.poll(4)) == [1, 2, 3, 4]
         events.commit()
         assert indexes(events.poll(4)) == [5, 6, 7, 8]
         assert (events.position, events.lag) == (4, 6)
-    with wal.consumer(path, "shipper", start="newest") as events:  # `start` is for new names
+    with wal.consumer(any_backend(), "shipper", start="newest") as events:  # `start` is for new names
         assert indexes(events.poll()) == [5, 6, 7, 8, 9, 10]
         events.commit()
         assert events.poll(timeout_s=0) == []
 
 
-def test_what_is_before_damage_is_returned(path: Path) -> None:
-    for _ in range(9):
-        fill(path, 1)
-    (segment,) = path.glob("*.wal")
-    one_byte = bytes([1, 0, 0, 0, 1, 0, 0, 0])  # one value, of one byte
-    at = segment.read_bytes().index(one_byte + b"7") + len(one_byte)
-    overwrite(segment, at, b"?")
-    with wal.consumer(path, "shipper") as events:
-        for _ in range(2):
-            assert indexes(events.poll()) == [1, 2, 3, 4, 5, 6]
-        events.commit()
-        for _ in range(2):
-            with pytest.raises(wal.CorruptionError, match="use the command: wal salvage OLD NEW"):
-                events.poll()
-
-    async def read() -> None:
-        found = []
-        async with await wal.aio.open(path, "r") as log:
-            with pytest.raises(wal.CorruptionError):
-                async for value in log:
-                    found.append(value)
-        assert indexes(found) == [1, 2, 3, 4, 5, 6]
-
-    asyncio.run(read())
-
-
-def test_values_that_were_not_committed_are_not_skipped(path: Path) -> None:
-    fill(path, 10)
-    with wal.consumer(path, "shipper") as events:
-        for _ in range(2):  # the first attempt to process them has failed
-            assert indexes(events.poll(4)) == [1, 2, 3, 4]
-        assert indexes(events.poll(2)) == [1, 2]
-        events.commit()
-        assert (events.position, indexes(events.poll(2))) == (2, [3, 4])
-
-
-@pytest.mark.parametrize("start, first", [("oldest", 1), ("newest", 11), (4, 4), (11, 11)])
-def test_where_a_new_consumer_starts(path: Path, start: Any, first: int) -> None:
-    fill(path, 10)
-    with wal.consumer(path, "shipper", start=start) as events:
-        fill(path, 1)
-        assert indexes(events.poll()) == list(range(first, 12))
-
-
-def test_a_consumer_cannot_start_after_the_end(path: Path) -> None:
-    fill(path, 10)
-    with pytest.raises(wal.UnavailableError, match="there is no value 12 yet"):
-        wal.consumer(path, "shipper", start=12)
-    assert not [*(path / "consumers").iterdir()]
-
-
-def test_a_wrong_path_is_an_error(path: Path) -> None:
-    with pytest.raises(wal.WALNotFoundError, match=r"there is no log .* pass missing_ok=True"):
-        wal.consumer(path, "shipper")
-    assert not path.exists()
-    wal.consumer(path, "shipper", missing_ok=True).close()
-    with pytest.raises(wal.WALNotFoundError):
-        wal.consumer(path, "shipper")
-
-
-def test_a_consumer_may_be_started_before_the_writer(path: Path) -> None:
-    with wal.consumer(path, "shipper", missing_ok=True) as events:
+def test_a_consumer_may_be_started_before_the_writer(any_backend) -> None:
+    with wal.consumer(any_backend(), "shipper", missing_ok=True) as events:
         assert events.poll(timeout_s=0) == []
         assert (events.position, events.lag) == (0, 0)
-        writer = threading.Timer(0.01, fill, (path, 3))
+        writer = threading.Timer(0.01, fill, (any_backend(), 3))
         writer.start()
         found = indexes(events.poll(timeout_s=None))
         while len(found) < 3:
@@ -126,154 +42,56 @@ def test_a_consumer_may_be_started_before_the_writer(path: Path) -> None:
         assert found == [1, 2, 3]
 
 
-def test_a_consumer_that_waits_for_a_log_does_not_read_a_queue(path: Path) -> None:
-    with wal.consumer(path, "shipper", missing_ok=True) as events:
-        assert events.poll(timeout_s=0) == []
-        with wal.Queue(path) as queue:
-            queue.put(b"job")
-        with pytest.raises(wal.WALExistsError, match="this is a queue"):
-            events.poll(timeout_s=0)
-
-
-def test_a_consumer_does_not_touch_a_log_of_wal_create(path: Path) -> None:
-    wal.WAL.create(path).close()
-    before = sorted(path.iterdir())
-    with pytest.raises(wal.WALExistsError, match=r"WAL\.create has made this log"):
-        wal.consumer(path, "shipper")
-    assert sorted(path.iterdir()) == before
-
-
-def test_damage_to_any_byte_of_a_position_changes_nothing(path: Path) -> None:
-    fill(path, 30)
-    with wal.consumer(path, "shipper") as events:
-        for _ in range(2):
-            events.poll(10)
-            events.commit()
-    file = path / "consumers" / "shipper"
-    content = file.read_bytes()
-    found = set()
-    for place, byte in enumerate(content):
-        if byte or place % 4096 < 32:
-            file.write_bytes(content[:place] + bytes([byte ^ 0x10]) + content[place + 1 :])
-            needed = slowest_consumer(path)
-            with wal.consumer(path, "shipper") as events:
-                found.add(events.position)
-                assert needed is not None and needed <= events.position + 1, "the log may have removed it"
-    assert found == {20}
-    file.write_bytes(bytes(len(content)))
-    assert slowest_consumer(path) == 1, "if nobody knows what a consumer needs, everything is kept"
-    with pytest.raises(wal.CorruptionError, match="both copies"):
-        wal.consumer(path, "shipper")
-
-
-def test_a_consumer_can_start_while_a_segment_is_purged(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    with wal.open(path) as log:
-        log.append(b"one")
-    list_segments = directory.list_segments
-
-    def list_purged(*arguments: Any) -> Any:
-        return [directory.SegmentName(0, 1 << 60), *list_segments(*arguments)]
-
-    monkeypatch.setattr("wal._engine.kinds.list_segments", list_purged)
-    with wal.consumer(path, "shipper") as events:
-        assert events.poll() == [(1, b"one")]
-
-
-def test_one_process_per_name(path: Path) -> None:
-    fill(path, 3)
-    with wal.consumer(path, "shipper") as events, wal.consumer(path, "other"):
-        with pytest.raises(wal.WALLockedError, match="consumer 'shipper' is in use by this process"):
-            wal.consumer(path, "shipper")
-        child = os.fork()
-        if child == 0:
-            status = 1
-            try:
-                with pytest.raises(wal.WALClosedError, match="opened by the parent"):
-                    events.poll()
-                with pytest.raises(wal.WALLockedError, match=rf"in use by process {os.getppid()} \("):
-                    wal.consumer(path, "shipper")
-                status = 0
-            finally:
-                os._exit(status)
-        assert os.waitpid(child, 0)[1] == 0
-        assert indexes(events.poll()) == [1, 2, 3]
-
-
-def test_a_forked_child_does_not_keep_the_lock_of_its_parent(path: Path) -> None:
-    fill(path, 3)
-    events = wal.consumer(path, "shipper")
-    here, there = socket.socketpair()
-    child = os.fork()
-    if child == 0:
-        here.close()
-        there.send(b"started")
-        there.recv(1)
-        os._exit(0)
-    here.recv(7)
-    File.close(events._file)  # as if the parent had been killed: nothing is unlocked
-    wal.consumer(path, "shipper").close()
-    here.send(b"!")
-    os.waitpid(child, 0)
-    here.close()
-    there.close()
-
-
-def test_a_consumer_does_not_skip_the_start_of_another_log(path: Path) -> None:
-    fill(path, 10)
-    with wal.consumer(path, "shipper") as events:
+def test_seek_is_durable(any_backend) -> None:
+    fill(any_backend(), 10)
+    with wal.consumer(any_backend(), "shipper") as events:
         events.poll()
         events.commit()
-    for file in path.iterdir():
-        if file.is_file():
-            file.unlink()
-    with pytest.raises(wal.UnavailableError, match="read up to value 10, but the log ends before"):
-        wal.consumer(path, "shipper")
-    fill(path, 5)
-    with pytest.raises(wal.UnavailableError, match="read up to value 10, but the log ends before"):
-        wal.consumer(path, "shipper")
-    with wal.open(path) as log:
-        log.extend([b"new %d" % number for number in range(10)])
-    with pytest.raises(wal.UnavailableError, match="has another value there"):
-        wal.consumer(path, "shipper")
-    wal.remove_consumer(path, "shipper")
-    with wal.consumer(path, "shipper") as events:
-        assert indexes(events.poll(5)) == [1, 2, 3, 4, 5]
+        events.seek(3)
+    with wal.consumer(any_backend(), "shipper") as events:
+        assert indexes(events.poll()) == list(range(3, 11))
+        events.seek("newest")
+        assert (events.lag, events.position) == (0, 10)
 
 
-@pytest.mark.parametrize("new", [0, 5, 10, 20])
-def test_a_consumer_notices_that_its_log_was_replaced_while_it_is_open(path: Path, new: int) -> None:
-    """There may be no log now, or one with fewer values, as many, or more."""
-    fill(path, 10)
-    with wal.consumer(path, "shipper") as events:
-        events.poll()
+def test_a_removed_consumer_starts_over(any_backend):
+    with pytest.raises(wal.WALNotFoundError, match="missing_ok"):
+        wal.consumer(any_backend(), "shipper")
+    fill(any_backend(), 3)
+    wal.consumer(any_backend(), "shipper", start="newest").close()
+    wal.remove_consumer(any_backend(), "shipper")
+    with pytest.raises(FileNotFoundError, match="has no consumer 'shipper'"):
+        wal.remove_consumer(any_backend(), "shipper")
+    with wal.consumer(any_backend(), "shipper") as events:
+        assert events.position == 0
+
+
+def test_values_that_were_not_committed_are_not_skipped(backend) -> None:
+    fill(backend(), 10)
+    with wal.consumer(backend(), "shipper") as events:
+        for _ in range(2):  # the first attempt to process them has failed
+            assert indexes(events.poll(4)) == [1, 2, 3, 4]
+        assert indexes(events.poll(2)) == [1, 2]
         events.commit()
-        path.rename(path.with_name("old"))
-        if new:
-            fill(path, new)
-        for _ in range(2):
-            with pytest.raises(wal.WALFailedError, match=r"was moved, replaced, or deleted .* open it again"):
-                events.poll(timeout_s=0)
+        assert (events.position, indexes(events.poll(2))) == (2, [3, 4])
 
 
-def test_a_consumer_notices_that_its_log_was_deleted_while_it_has_more_to_read(path: Path) -> None:
-    fill(path, 10)
-    with wal.consumer(path, "shipper") as events:
-        for _ in range(2):
-            events.poll(1)
-            events.commit()
-        path.rename(path.with_name("old"))
-        with pytest.raises(wal.WALFailedError, match="was moved, replaced, or deleted"):
-            events.poll(1)
+@pytest.mark.parametrize("start, first", [("oldest", 1), ("newest", 11), (4, 4), (11, 11)])
+def test_where_a_new_consumer_starts(backend, start: Any, first: int) -> None:
+    fill(backend(), 10)
+    with wal.consumer(backend(), "shipper", start=start) as events:
+        fill(backend(), 1)
+        assert indexes(events.poll()) == list(range(first, 12))
 
 
-def test_a_consumer_that_was_overtaken_says_so_until_it_seeks(path: Path) -> None:
-    fill(path, 10)
-    with wal.consumer(path, "shipper") as events:
+def test_a_consumer_that_was_overtaken_says_so_until_it_seeks(backend) -> None:
+    fill(backend(), 10)
+    with wal.consumer(backend(), "shipper") as events:
         events.poll(3)
         events.commit()
-    with wal.open(path) as log:
+    with wal.open(backend()) as log:
         log.trim(11)
-    with wal.consumer(path, "shipper") as events:
+    with wal.consumer(backend(), "shipper") as events:
         for _ in range(2):
             with pytest.raises(wal.CompactedError, match=r'value 4 was removed .* call seek\("oldest"\)'):
                 events.poll()
@@ -281,53 +99,8 @@ def test_a_consumer_that_was_overtaken_says_so_until_it_seeks(path: Path) -> Non
             events.seek(10)
         events.seek("oldest")
         assert events.position == 10
-        fill(path, 1)
+        fill(backend(), 1)
         assert indexes(events.poll()) == [11]
-
-
-def test_seek_is_durable(path: Path) -> None:
-    fill(path, 10)
-    with wal.consumer(path, "shipper") as events:
-        events.poll()
-        events.commit()
-        events.seek(3)
-        assert slowest_consumer(path) == 3
-    with wal.consumer(path, "shipper") as events:
-        assert indexes(events.poll()) == list(range(3, 11))
-        events.seek("newest")
-        assert (events.lag, slowest_consumer(path)) == (0, 11)
-
-
-def test_the_log_keeps_what_the_slowest_consumer_needs(path: Path) -> None:
-    fill(path, 10)
-    assert slowest_consumer(path) is None
-    with wal.consumer(path, "a", start=4), wal.consumer(path, "b", start=8):
-        assert slowest_consumer(path) == 4
-        with pytest.raises(wal.WALLockedError, match="Close it there first"):
-            wal.remove_consumer(path, "a")
-    wal.remove_consumer(path, "a")
-    assert slowest_consumer(path) == 8
-    wal.remove_consumer(path, "b")
-    assert slowest_consumer(path) is None
-    with pytest.raises(FileNotFoundError, match="has no consumer 'b'"):
-        wal.remove_consumer(path, "b")
-
-
-def test_a_full_log_has_room_as_soon_as_everything_is_committed(path: Path) -> None:
-    with wal.open(path, keep=wal.Keep(consumed=True, bytes=1_000_000)) as log, wal.consumer(path, "hourly") as events:
-        with pytest.raises(wal.LogFullError):
-            for _ in range(100):
-                log.append(bytes(50_000))
-        events.poll()
-        events.commit()
-        log.append(bytes(50_000))
-
-
-def test_a_directory_among_the_consumers_is_ignored(path: Path) -> None:
-    fill(path, 3)
-    (path / "consumers" / "backup").mkdir(parents=True)
-    with wal.consumer(path, "shipper"):
-        assert slowest_consumer(path) == 1
 
 
 class Numbers:
@@ -340,23 +113,23 @@ class Numbers:
         return int(data)
 
 
-def test_a_value_that_cannot_be_decoded_is_not_skipped(path: Path) -> None:
-    with wal.open(path) as log:
+def test_a_value_that_cannot_be_decoded_is_not_skipped(backend) -> None:
+    with wal.open(backend()) as log:
         log.extend([b"1", b"2", b"three", b"4"])
-    with wal.consumer(path, "shipper", codec=Numbers()) as numbers:
+    with wal.consumer(backend(), "shipper", codec=Numbers()) as numbers:
         assert numbers.poll() == [(1, 1), (2, 2)]
         numbers.commit()
         for _ in range(2):
             with pytest.raises(ValueError, match="three") as error:
                 numbers.poll()
-            assert error.value.__notes__ == [f"This is value 3 of {path}. To skip it, call seek(4)"]
+            assert error.value.__notes__ == [f"This is value 3 of {log.path}. To skip it, call seek(4)"]
         numbers.commit()
         assert numbers.position == 2
         numbers.seek(4)
         assert numbers.poll() == [(4, 4)]
 
 
-def test_a_time_limit_ends_a_poll_that_decodes_values(path: Path) -> None:
+def test_a_time_limit_ends_a_poll_that_decodes_values(backend) -> None:
     class SlowNumbers(Numbers):
         def decode(self, data: bytes) -> int:
             if data == b"2":
@@ -366,10 +139,10 @@ def test_a_time_limit_ends_a_poll_that_decodes_values(path: Path) -> None:
     def limit(*_: object) -> None:
         raise TimeoutError
 
-    fill(path, 3)
+    fill(backend(), 3)
     before = signal.signal(signal.SIGUSR1, limit)
     try:
-        with wal.consumer(path, "shipper", codec=SlowNumbers()) as numbers:
+        with wal.consumer(backend(), "shipper", codec=SlowNumbers()) as numbers:
             with pytest.raises(TimeoutError):
                 numbers.poll()
             signal.signal(signal.SIGUSR1, signal.SIG_IGN)
@@ -378,37 +151,20 @@ def test_a_time_limit_ends_a_poll_that_decodes_values(path: Path) -> None:
         signal.signal(signal.SIGUSR1, before)
 
 
-def test_close_ends_a_poll_in_another_thread(path: Path) -> None:
-    wal.open(path).close()
-    events = wal.consumer(path, "shipper")
+def test_close_ends_a_poll_in_another_thread(backend) -> None:
+    wal.open(backend()).close()
+    events = wal.consumer(backend(), "shipper")
     closer = threading.Timer(0.05, events.close)
     closer.start()
     with pytest.raises(wal.WALClosedError):
         events.poll(timeout_s=30)
     closer.join()
-    wal.consumer(path, "shipper").close()
+    wal.consumer(backend(), "shipper").close()
 
 
-def test_a_poll_fails_with_the_right_error_while_another_thread_closes_the_consumer(path: Path) -> None:
-    wal.open(path).close()
-    events = wal.consumer(path, "shipper")
-
-    class Closing:
-        """The file, which another thread closes at this moment."""
-
-        def close(self) -> None:
-            file.close()
-            with pytest.raises(wal.WALClosedError):
-                events.poll()
-
-    file, events._file = events._file, Closing()  # type: ignore[assignment]
-    events.close()
-    events._file = file
-
-
-def test_an_interrupted_poll_does_not_block_the_consumer(path: Path) -> None:
+def test_an_interrupted_poll_does_not_block_the_consumer(backend) -> None:
     """A signal handler can raise an exception between any two lines. If the program catches it, it can continue."""
-    fill(path, 3)
+    fill(backend(), 3)
     left = 0
 
     def interrupt(frame: FrameType, event: str, _: object) -> Any:
@@ -422,7 +178,7 @@ def test_an_interrupted_poll_does_not_block_the_consumer(path: Path) -> None:
                 raise KeyboardInterrupt
         return interrupt
 
-    with wal.consumer(path, "shipper") as events:
+    with wal.consumer(backend(), "shipper") as events:
         for place in range(1, 1000):
             left, trace = place, sys.gettrace()
             sys.settrace(interrupt)
@@ -435,19 +191,10 @@ def test_an_interrupted_poll_does_not_block_the_consumer(path: Path) -> None:
                 sys.settrace(trace)
             assert indexes(events.poll()) == [1, 2, 3]
         assert place > 10
-    wal.consumer(path, "shipper").close()
+    wal.consumer(backend(), "shipper").close()
 
 
 @pytest.mark.parametrize("name", ["", "a/b", "..", ".hidden", "x" * 101])
-def test_a_name_that_cannot_be_a_file_is_refused(path: Path, name: str) -> None:
+def test_a_name_that_cannot_be_a_file_is_refused(backend, name: str) -> None:
     with pytest.raises(ValueError, match="cannot be the name of a consumer"):
-        wal.consumer(path, name)
-
-
-def test_no_file_is_open_after_a_close(path: Path) -> None:
-    fs = FaultyFileSystem()
-    fill(path, 1)
-    fill(path, 1)
-    with wal.Consumer[bytes](path, "shipper", None, "oldest", fs=fs) as events:
-        assert indexes(events.poll(1)) == [1]
-    assert not fs.open_descriptors
+        wal.consumer(backend(), name)

@@ -18,3 +18,14 @@ def small(path: Path, **options: Any) -> Log[bytes]:
 
 def values(log: wal.LogReader[bytes]) -> list[bytes]:
     return [value for _, value in log]
+
+
+def fill(path: Path, count: int) -> None:
+    with wal.open(path) as log:
+        log.extend([b"%d" % (log.last_index + place) for place in range(1, count + 1)])
+
+
+def indexes(found: list[tuple[int, bytes]]) -> list[int]:
+    for index, value in found:
+        assert value == b"%d" % index
+    return [index for index, _ in found]
