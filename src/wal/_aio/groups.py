@@ -8,14 +8,15 @@ from itertools import accumulate, groupby, pairwise
 from typing import Any, Protocol
 
 from .._log.encoding import save_size
-from .._log.log import Log, Pending
-
-Append = bytes | list[bytes] | Callable[[], Pending]
-"""One encoded value, several, or a function that submits a save of its own."""
+from .._log.log import Log
 
 
 class _Save(Protocol):
     def wait(self) -> Any: ...
+
+
+Append = bytes | list[bytes] | Callable[[], _Save]
+"""One encoded value, several, or a function that submits a save of its own."""
 
 
 def append_group(log: Log[Any], group: list[Append]) -> Sequence[Any]:
@@ -27,7 +28,7 @@ def append_group(log: Log[Any], group: list[Append]) -> Sequence[Any]:
     return [result for items, pending in submitted for result in _results(items, pending)]
 
 
-def _submit(log: Log[Any], group: list[Any]) -> Iterator[tuple[list[Any], Pending | Exception]]:
+def _submit(log: Log[Any], group: list[Any]) -> Iterator[tuple[list[Any], _Save | Exception]]:
     for is_function, items in groupby(group, callable):
         if is_function:
             yield from (([submit], _outcome(submit)) for submit in items)
@@ -35,7 +36,7 @@ def _submit(log: Log[Any], group: list[Any]) -> Iterator[tuple[list[Any], Pendin
             yield from _submit_merged(log, list(items))
 
 
-def _submit_merged(log: Log[Any], items: list[Any]) -> Iterator[tuple[list[Any], Pending | Exception]]:
+def _submit_merged(log: Log[Any], items: list[Any]) -> Iterator[tuple[list[Any], _Save | Exception]]:
     values = [value for item in items for value in ((item,) if type(item) is bytes else item)]
     if len(items) == 1 or save_size(values) <= log._group_bytes:
         yield items, _outcome(log._submit, values)
@@ -44,7 +45,7 @@ def _submit_merged(log: Log[Any], items: list[Any]) -> Iterator[tuple[list[Any],
         yield from _submit_merged(log, items[len(items) // 2 :])
 
 
-def _results(items: list[Any], pending: Pending | Exception) -> list[Any]:
+def _results(items: list[Any], pending: _Save | Exception) -> list[Any]:
     """Wait for a save, and divide its indexes among its items."""
     indexes = pending if isinstance(pending, Exception) else _outcome(pending.wait)
     if isinstance(indexes, Exception) or callable(items[0]):

@@ -46,21 +46,28 @@ class Log(LogReader[V]):
         self._batcher = Batcher(worker, partial(append_group, log))
         self._encode = log._encoder.encode
 
-    def append(self, value: V) -> Coroutine[Any, Any, int]:
+    def append(self, value: V, *, expected_index: int | None = None) -> Coroutine[Any, Any, int]:
         """
         Append a value. Awaiting the result returns its index once it is durable.
 
-        Values are appended in call order, whenever they are awaited. See ``wal.Log.append`` for the errors, which are
-        raised by ``await``.
+        Values are appended in call order, whenever they are awaited. See ``wal.Log.append`` for ``expected_index``
+        and the errors, which are raised by ``await``.
         """
+        if expected_index is not None:
+            return self._batcher.save(partial(self._encode_conditional, expected_index), value)
         return self._batcher.save(self._encode, value)
 
-    def extend(self, values: Iterable[V]) -> Coroutine[Any, Any, range]:
+    def extend(self, values: Iterable[V], *, expected_index: int | None = None) -> Coroutine[Any, Any, range]:
         """Append values atomically. See ``append`` and ``wal.Log.extend``."""
-        return self._batcher.save(self._encode_all, values)
+        return self._batcher.save(partial(self._encode_all, expected_index), values)
 
-    def _encode_all(self, values: Iterable[V]) -> Append:
-        return self.log._encoder.encode_all(values)[0]
+    def _encode_conditional(self, expected_index: int, value: V) -> Append:
+        data = self._encode(value)
+        return lambda: _FirstIndex(self.log._submit([data], expected_index))
+
+    def _encode_all(self, expected_index: int | None, values: Iterable[V]) -> Append:
+        data, _ = self.log._encoder.encode_all(values)
+        return data if expected_index is None else partial(self.log._submit, data, expected_index)
 
     async def trim(self, before: int) -> int:
         """Remove the values before an index, and return the new ``first_index``. See ``wal.Log.trim``."""
@@ -77,6 +84,16 @@ class Log(LogReader[V]):
             self.log._capacity.may_wait = False
         self._batcher.flush()
         await super().close()
+
+
+class _FirstIndex:
+    """A submitted save of one value, whose result is an index rather than a range."""
+
+    def __init__(self, pending: blocking.Pending) -> None:
+        self._pending = pending
+
+    def wait(self) -> int:
+        return self._pending.wait().start
 
 
 @atexit.register  # runs before WorkerThread.stop_all, which was registered earlier and would wait forever

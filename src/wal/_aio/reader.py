@@ -6,13 +6,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Coroutine, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, overload
 
 from .._disk.ownership import Uncopyable
+from .._engine.value_cursor import ValueCursor
 from .._errors import WALClosedError
 from .._log import reader as blocking
-from .._log.local.cursor import ValueCursor
-from .._times import Duration, timeout
+from .._times import Duration, Time, timeout
 from .follower import AsyncFollower
 from .waiting import Waiting, changes_of
 from .worker import Worker, refuse_in_loop
@@ -22,7 +22,7 @@ V = TypeVar("V")
 
 class LogReader(Uncopyable, Generic[V]):
     """
-    A log opened with ``await wal.aio.open(path, "r")``. Use ``async for`` and ``await log[i]``.
+    A log opened with ``await wal.aio.open(path, "r")``. Use ``async for``, ``await log[i]`` and ``await log[a:b]``.
 
     For a reader of a store, ``first_index``, ``last_index`` and ``len`` make requests, so they raise ``RuntimeError``
     in the event loop. Use ``asyncio.to_thread``.
@@ -66,8 +66,16 @@ class LogReader(Uncopyable, Generic[V]):
     def __bool__(self) -> bool:
         return True  # as for wal.LogReader
 
-    def __getitem__(self, index: int) -> Coroutine[Any, Any, V]:
-        return asyncio.to_thread(self.log.__getitem__, index)
+    @overload
+    def __getitem__(self, index: int) -> Coroutine[Any, Any, V]: ...
+    @overload
+    def __getitem__(self, index: slice) -> Coroutine[Any, Any, list[V]]: ...
+    def __getitem__(self, index: int | slice) -> Coroutine[Any, Any, Any]:
+        return asyncio.to_thread(lambda: self.log[index])
+
+    async def index_at(self, time: Time) -> int:
+        """Return the first index appended at or after a time. See ``wal.LogReader.index_at``."""
+        return await asyncio.to_thread(self.log.index_at, time)
 
     __reversed__ = None  # as for wal.LogReader
 

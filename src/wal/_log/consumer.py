@@ -19,8 +19,8 @@ from .._disk.forks import current_process
 from .._disk.ownership import Uncopyable
 from .._disk.threads import Lock
 from .._engine.calls import raise_interrupt
+from .._engine.value_cursor import ValueCursor
 from .._errors import CompactedError, CorruptionError, UnavailableError, WALClosedError, WALNotFoundError, add_place
-from .._log.local.cursor import ValueCursor
 from .._options import flag, integer
 from .._times import Duration, timeout
 from .backends import select

@@ -109,11 +109,17 @@ class Log(Uncopyable, LogReader[V]):
         )
         self._capacity = None if self._keep == KEEP_ALL else Capacity(self._backend, self._commits, self._keep)
 
-    def append(self, value: V) -> int:
+    def append(self, value: V, *, expected_index: int | None = None) -> int:
         """
         Append a value and return its index. The value is durable on return.
 
+        Args:
+            value: ``bytes``, or whatever the codec accepts.
+            expected_index: Append only if the value gets this index, for optimistic concurrency control. The check is
+                atomic across threads and processes. Such an append does not share its sync with others.
+
         Raises:
+            IndexOrderError: The next index is not ``expected_index``. Nothing has changed.
             EntryTooLargeError: The value exceeds 8 MB, or the limit for a save: see ``extend``. Nothing has changed.
             LogFullError: The log has reached its limit: see ``Keep``. Nothing has changed.
             WALClosedError: The log is closed.
@@ -121,16 +127,21 @@ class Log(Uncopyable, LogReader[V]):
             FencedError: Another process has opened the log in its store.
         """
         data = self._encoder.encode(value)
+        if expected_index is not None:
+            return self._submit([data], expected_index).wait().start
         return self._commit([data], len(data) + LENGTH_BYTES).start
 
-    def extend(self, values: Iterable[V]) -> range:
+    def extend(self, values: Iterable[V], *, expected_index: int | None = None) -> range:
         """
-        Append values atomically and return their indexes. They are durable on return. See ``append`` for the errors.
+        Append values atomically and return their indexes. They are durable on return.
+
+        ``expected_index`` is that of the first value. See ``append`` for it and for the errors.
 
         A save is limited to 50 million values and 2 GiB, counting 4 extra bytes per value. In a store it must fit in
         one object, and with ``Keep(consumed=True, bytes=...)``, in 75% of that size.
         """
-        return self._commit(*self._encoder.encode_all(values))
+        data, size = self._encoder.encode_all(values)
+        return self._commit(data, size) if expected_index is None else self._submit(data, expected_index).wait()
 
     def submit(self, values: Iterable[V]) -> Pending:
         """
@@ -190,26 +201,32 @@ class Log(Uncopyable, LogReader[V]):
         indexes: range = self._commits.commit(data, size, True, None)
         return indexes
 
-    def _submit(self, data: list[bytes]) -> Pending:
+    def _submit(self, data: list[bytes], expected_index: int | None = None) -> Pending:
+        if expected_index is not None:
+            expected_index = integer("expected_index", expected_index)
         size = save_size(data)
         self._encoder.check_size(size)
         current_process()
         if self._capacity is not None:
             self._capacity.admit(size)
-        return Pending(self._commits.submit(data, size, True, None))
+        # Until a save is written, its state is its expected index. A rejection affects a whole group, so it goes alone.
+        save = self._commits.submit(data, size, True, lambda _: expected_index, alone=expected_index is not None)
+        return Pending(save)
 
     def _write_group(self, group: list[PendingSave]) -> Report:
         values = group[0].records if len(group) == 1 else [value for save in group for value in save.records]
-        indexes, report = self._write(values, sum([save.size for save in group]), None, len(group))
+        indexes, report = self._write(values, sum([save.size for save in group]), group[0].state, len(group))
         index = indexes.start
         for save in group:
             save.state = range(index, index + len(save.records))
             index = save.state.stop
         return report
 
-    def _write(self, values: list[bytes], size: int, state: None, saves: int = 1) -> tuple[range, Report]:
+    def _write(
+        self, values: list[bytes], size: int, expected_index: int | None, saves: int = 1
+    ) -> tuple[range, Report]:
         try:
-            first, written, write_s, sync_s, has_work = self._backend.commit(values, size)
+            first, written, write_s, sync_s, has_work = self._backend.commit(values, size, expected_index)
         except Rejected:
             raise
         except BaseException as error:

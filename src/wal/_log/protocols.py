@@ -13,7 +13,7 @@ from typing import Protocol
 
 from .._disk.watch import Watch
 from .._engine.commit import GroupCommit
-from .._log.local.cursor import ValueCursor
+from .._engine.value_cursor import ValueCursor
 from .checkpoint import Checkpoint, Start
 
 
@@ -38,6 +38,9 @@ class Source(Protocol):
 
     def cursor(self, next_index: int) -> ValueCursor:
         """Return a cursor that starts at an index."""
+
+    def index_at(self, time_ns: int) -> int:
+        """Return the first index appended at or after a time, or ``last_index + 1``."""
 
     def watch(self) -> Watch:
         """Return a new watch for appends. The caller closes it."""
@@ -79,9 +82,13 @@ class Backend(Protocol):
     def before_submit(self, commits: GroupCommit, size: int) -> None:
         """Apply the retention that is due before a save. Called only if the log has a retention policy."""
 
-    def commit(self, values: Sequence[bytes], size: int) -> tuple[int, int, float, float, bool]:
+    def commit(
+        self, values: Sequence[bytes], size: int, expected_index: int | None
+    ) -> tuple[int, int, float, float, bool]:
         """
         Append values atomically and durably. Any exception but ``Rejected`` stops the log.
+
+        If the next index differs from an ``expected_index``, reject the save with ``IndexOrderError``.
 
         Returns:
             The first index, the bytes written, the seconds spent writing and syncing, and whether ``after_commit`` has

@@ -29,8 +29,6 @@ def test_mistakes_are_explained(path: Path) -> None:
         log.extend([b"1", b"2", b"3"])
     with wal.open(path, "r") as reader:
         assert reader[-1] == b"3"
-        with pytest.raises(TypeError, match=r"use read\(1, 3\)"):
-            reader[1:3]
         with pytest.raises(TypeError, match="not reversible"):
             reversed(reader)
         with pytest.raises(TypeError, match="b'4' is one value"):

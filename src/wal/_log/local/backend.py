@@ -69,15 +69,19 @@ class LocalBackend:
     def before_submit(self, commits: GroupCommit, size: int) -> None:
         pass  # removing a segment is quick, so the leader does it in after_commit
 
-    def commit(self, values: Sequence[bytes], size: int) -> tuple[int, int, float, float, bool]:
+    def commit(
+        self, values: Sequence[bytes], size: int, expected_index: int | None
+    ) -> tuple[int, int, float, float, bool]:
         writer, deadline = self._writer, math.inf
-        if not values:
+        if not values and expected_index is None:
             return (writer.last_value if writer else self.source.last_index) + 1, 0, 0.0, 0.0, self._keep.consumed
         while True:
             try:
                 if writer is None:
                     writer = self._writer = self._open_writer(timeout_s=math.inf)
-                first, written, write_s, sync_s = writer.commit(values, size - LENGTH_BYTES * len(values))
+                first, written, write_s, sync_s = writer.commit(
+                    values, size - LENGTH_BYTES * len(values), 0, expected_index
+                )
                 break
             except OSError as error:
                 # Files are opened only before anything is written, so this is safe to retry.

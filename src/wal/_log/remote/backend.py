@@ -15,10 +15,10 @@ from functools import partial
 
 from ..._disk.clock import monotonic
 from ..._disk.threads import RLock
-from ..._engine.commit import GroupCommit
+from ..._engine.commit import GroupCommit, Rejected
 from ..._engine.expiry import ExpiryClock
 from ..._engine.observer import log_afterwards
-from ..._errors import WALError
+from ..._errors import IndexOrderError, WALError
 from ..._remote.values import Extent, ValueWriter
 from ..capacity import describe_slowest, removal_errors_logged
 from ..local.retention import Keep
@@ -62,9 +62,17 @@ class RemoteBackend:
         if self._is_removal_due(size):
             log_afterwards(self._remove_if_due, commits, size)
 
-    def commit(self, values: Sequence[bytes], size: int) -> tuple[int, int, float, float, bool]:
+    def commit(
+        self, values: Sequence[bytes], size: int, expected_index: int | None
+    ) -> tuple[int, int, float, float, bool]:
+        first = self._writer.last_index + 1
+        if expected_index is not None and (expected_index != first or not values):
+            self._writer.log.check_owner()  # nothing is written, so a takeover would go unnoticed
+            if expected_index != first:
+                reason = f"{self.source.name}: expected_index is {expected_index}, but the next index is {first}"
+                raise Rejected(IndexOrderError(expected_index, first, reason))
         if not values:
-            return self._writer.last_index + 1, 0, 0.0, 0.0, False
+            return first, 0, 0.0, 0.0, False
         first, written, write_s, sync_s = self._writer.commit(values)
         return first, written, write_s, sync_s, True
 

@@ -32,6 +32,9 @@ class RemoteSource:
     def cursor(self, next_index: int) -> StoredCursor:
         return self.values.cursor(next_index)
 
+    def index_at(self, time_ns: int) -> int:
+        return self.values.index_at(time_ns)
+
     def watch(self) -> Watch:
         return Watch(None)
 

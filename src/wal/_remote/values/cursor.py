@@ -3,18 +3,19 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
-from queue import Empty, SimpleQueue
+from queue import Empty
 from typing import Any, Protocol
 
+from ..._disk.clock import monotonic
+from ..._disk.threads import SimpleQueue
+from ..._engine.value_cursor import ValueCursor
 from ..._errors import (
     CorruptionError,
     StoreUnavailableError,
 )
-from ..._log.local.cursor import ValueCursor
 from ..._segment.batch import unpack
 from ..log import LogObject, LogObjects
 from .extent import Extent
@@ -104,13 +105,13 @@ class StoredCursor(ValueCursor):
             if isinstance(found, LogObject):
                 return found
             self.next_number, self._last_index = found.number + 1, found.last_index
-        if self._objects is None and self._left and time.monotonic() < self._list_at:
+        if self._objects is None and self._left and monotonic() < self._list_at:
             following = self._values.objects.find(self.next_number)
             self._left -= 1
         else:
             if self._objects is None:
                 self._objects = self._values.objects.objects(self.next_number)
-                self._list_at = time.monotonic() + LIST_S
+                self._list_at = monotonic() + LIST_S
             following = next(self._objects, None)
         if following is None:
             self._objects = None
@@ -125,8 +126,8 @@ class StoredCursor(ValueCursor):
 
     def wait(self, timeout_s: float) -> bool:
         """See ``ValueCursor``. This asks for one object only, which is cheaper than a list."""
-        series, end = self._values.objects.requests.series, time.monotonic() + timeout_s
-        while self.next_number and (left := end - time.monotonic()) > 0:
+        series, end = self._values.objects.requests.series, monotonic() + timeout_s
+        while self.next_number and (left := end - monotonic()) > 0:
             with suppress(Empty):
                 self._woken.get(timeout=min(series.poll_s, left))
                 return True

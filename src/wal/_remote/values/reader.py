@@ -11,7 +11,7 @@ from ..._errors import (
     CorruptionError,
     WALExistsError,
 )
-from ..._segment.batch import LOG, STATE_MACHINE
+from ..._segment.batch import LOG, STATE_MACHINE, unpack
 from ..log import LogObject, LogObjects
 from ..store import Store
 from .cursor import LIST_S, StoredCursor
@@ -125,6 +125,37 @@ class StoredValues:
                 before, extent = extent, self.look()
                 if extent.start == before.start:  # otherwise the object was trimmed meanwhile
                     raise
+
+    def index_at(self, time_ns: int) -> int:
+        """Return the first index appended at or after a time, or ``last_index + 1``. Assumes ascending timestamps."""
+        extent = self.extent()
+        while True:
+            try:
+                return self._search_time(extent, time_ns)
+            except CorruptionError:
+                before, extent = extent, self.look()
+                if extent.start == before.start:  # otherwise a trim has overtaken the search
+                    raise
+
+    def _search_time(self, extent: Extent, time_ns: int) -> int:
+        low, high, index = extent.start, extent.number, extent.last_index + 1
+        while low <= high:
+            middle = (low + high) // 2
+            found = self._last_with_values(low, middle)
+            if found and (batch := unpack(found.records)).time_ns >= time_ns:
+                index, high = batch.first, found.number - 1
+            else:
+                low = middle + 1
+        return index
+
+    def _last_with_values(self, low: int, high: int) -> LogObject | None:
+        """Return the last object in a range that is neither a fence nor a trim."""
+        while low <= high:
+            found = self.objects.read(high)
+            if found.records and not found.fence:
+                return found
+            high = min(Extent.of(found).number, high - 1)
+        return None
 
     def search(self, extent: Extent, compare: Callable[[Extent], int]) -> LogObject | None:
         """

@@ -15,7 +15,6 @@ from ..._errors import (
     FencedError,
     WALClosedError,
 )
-from ..._log.local.shared_writer import Written
 from ..._segment.batch import LOG, STATE_MACHINE, pack
 from ..log import LogObject, LogObjects, open_log
 from ..store import Store
@@ -124,13 +123,13 @@ class ValueWriter(StoredValues):
         self._is_closed, self.objects.fence = True, None
         super().close()
 
-    def commit(self, values: Sequence[bytes], note: Any = None) -> Written:
+    def commit(self, values: Sequence[bytes], note: Any = None) -> tuple[int, int, float, float]:
         """Append values. When this returns, they are durable. ``note`` replaces that of the extent."""
         started, extent = time.perf_counter(), self._extent.next()
         first = extent.last_index + 1
         batch = pack(self.log.next_number, first, time.time_ns(), values)
         self._append(batch, extent._replace(last_index=extent.last_index + len(values), note=note or extent.note))
-        return Written(first, len(batch), 0.0, time.perf_counter() - started)
+        return first, len(batch), 0.0, time.perf_counter() - started
 
     @property
     def size(self) -> int:
