@@ -137,8 +137,8 @@ def legacy(target: _T) -> _T:
     if not isinstance(target, type):
         return cast(_T, _wrap(target, _FUNCTIONS[name]))
     cls: Any = target
-    if parameters := getattr(cls, "__parameters__", ()):
-        _ignore_surplus_type_arguments(cls, len(parameters))
+    if hasattr(cls, "__parameters__"):
+        _ignore_surplus_type_arguments(cls, len(cls.__parameters__))
     for method, call in _METHODS.get(name, {}).items():
         setattr(cls, method, _wrap(vars(cls).get(method) or getattr(cls, method), call))
     if name in _CONSTRUCTORS:
@@ -189,6 +189,8 @@ def _ignore_surplus_type_arguments(owner: Any, count: int) -> None:
     subscript = getattr(owner.__class_getitem__, "__func__", GenericAlias)
 
     def __class_getitem__(cls: type, arguments: Any) -> Any:
+        if cls is owner and not count:
+            return GenericAlias(cls, arguments)
         if cls is owner and isinstance(arguments, tuple) and len(arguments) <= 3:
             arguments = arguments[:count]
         return subscript(cls, arguments)

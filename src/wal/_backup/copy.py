@@ -18,7 +18,7 @@ from .._log.local.position import position_files
 from .._segment.batch import MAKERS
 from .._segment.decoder import Frame
 from .._segment.encoder import Encoder
-from .._storage.layout import find_layout
+from .._storage.layout import find_backup_layout
 from .progress import SegmentProgress
 from .staging import clear_directory, new_directory
 
@@ -42,7 +42,7 @@ def copy_log(source: Path, target: Path, progress: Progress | None = None) -> No
 
 def _copy(source: Path, target: Path, progress: Progress | None) -> None:
     clear_directory(target)  # of the previous attempt
-    segments, snapshots = find_layout(source, _FS)
+    segments, snapshots = find_backup_layout(source, _FS)
     # Copy what refers to the log after its start is known and before its end is, so that the copy covers every
     # snapshot and every consumer position.
     reader = read_durable(segments, segments_after(_FS, segments, None))

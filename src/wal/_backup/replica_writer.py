@@ -28,7 +28,7 @@ from .._remote.values import Extent, ValueWriter
 from .._segment.batch import MAKERS
 from .._segment.decoder import FRAME_START_BYTES, Frame, Position, parse_frame
 from .._segment.format import RecordType
-from .._storage.layout import find_layout
+from .._storage.layout import find_backup_layout
 from .._storage.remote.snapshots import StoredSnapshots
 from .._wal.snapshots import Snapshotter
 from .progress import SegmentProgress
@@ -60,7 +60,7 @@ class ReplicaWriter:
 
     def __init__(self, fs: FileSystem, path: Path, store: Store, keep_s: float | None, owner: str = "") -> None:
         self._fs = fs
-        path, snapshots = find_layout(path, fs)
+        path, snapshots = find_backup_layout(path, fs)
         self._path, self._local_snapshots = path, Snapshotter(snapshots, fs=fs)
         self._name, self._identity = store.name, identity_of(store)
         self._keep_s = keep_s

@@ -19,7 +19,7 @@ from .._log.local.position import committed_positions
 from .._queue.jobs import is_record
 from .._segment.batch import LOG, MAKERS, QUEUE, STATE_MACHINE, Batch, unpack
 from .._segment.format import RecordType
-from .._storage.layout import find_layout
+from .._storage.layout import find_backup_layout
 from .._wal.snapshots import Snapshotter
 from .progress import SegmentProgress
 
@@ -41,7 +41,7 @@ class LogScan:
     """
 
     def __init__(self, path: Path, progress: Progress | None = None) -> None:
-        self.path, snapshots = find_layout(path, _FS)
+        self.path, snapshots = find_backup_layout(path, _FS)
         self.snapshots = Snapshotter(snapshots)
         self.names = list_segments(_FS, self.path)
         if not self.names:

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._engine.directory import exists
+from .._wal.snapshots import Snapshotter
 
 
 class Layout(NamedTuple):
@@ -28,3 +29,14 @@ def find_layout(path: Path, fs: FileSystem = OPERATING_SYSTEM) -> Layout:
     if exists(segments, fs=fs) or any(name.endswith(".snap") for name in fs.listdir(snapshots)):
         return Layout(segments.resolve(), snapshots.resolve())
     return Layout(path, path)
+
+
+def find_backup_layout(path: Path, fs: FileSystem = OPERATING_SYSTEM) -> Layout:
+    """Like ``find_layout``, but ``DIR/wal`` also names a split storage, so that its backup includes the snapshots."""
+    snapshots = path.parent / "snap"
+    if path.name == "wal" and fs.is_directory(snapshots) and fs.is_directory(path):
+        parent = find_layout(path.parent, fs)
+        has_own = bool(Snapshotter(path, fs=fs).indexes())
+        if parent.segments == path.resolve() and not has_own and Snapshotter(snapshots, fs=fs).indexes():
+            return parent
+    return find_layout(path, fs)
