@@ -8,6 +8,7 @@ import time
 from dataclasses import dataclass
 from itertools import pairwise
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from ..._disk.files import READ, File, FileSystem
 from ..._engine.directory import SegmentName, list_segments
@@ -15,30 +16,31 @@ from ..._engine.expiry import stored_cutoff
 from ..._engine.kinds import value_before
 from ..._engine.removal import remove_before
 from ..._engine.tail import NOTHING, TAIL, read_tail
-from ..._segment.batch import unpack
-from ..._segment.decoder import Position, SegmentReader
+from ..._segment.batch import read_header
+from ..._segment.decoder import Decoder, Position
 from ..._segment.format import RecordType
+from ..._times import Duration, optional_seconds
 
-LEAST_BYTES = 1_000_000
-_LEAST_SEGMENT_BYTES = 64 << 10
+MIN_BYTES = 1_000_000
+_MIN_SEGMENT_BYTES = 64 << 10
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Keep:
     """
-    What a log keeps. The default keeps everything. A log in a directory removes whole segments, so it may keep more.
+    The retention policy of a log. The default keeps everything.
 
-    This is not stored in the log. If several processes append, pass the same to all of them.
+    A log in a directory removes whole segments, so it may keep more. The policy is not stored in the log: pass the same
+    one in every process that appends.
 
     Attributes:
-        consumed: ``True`` removes what every consumer has committed, and nothing else. While there is no consumer,
-            nothing is removed.
-        bytes: The most bytes on disk. If the log is full, the oldest values are removed. Only if what is saved at once
-            is a large part of this, it may need more. But with ``consumed=True``, ``append`` raises ``LogFullError``
-            until the consumers have committed more. Values of more than 75% of this do not fit.
-        seconds: Keep the values of this many seconds, even if a consumer needs more.
-        wait_s: Let ``append`` wait this many seconds for the consumers before it raises ``LogFullError``; if ``None``,
-            forever.
+        consumed: Remove only what every consumer has committed. Without a consumer, nothing is removed.
+        bytes: The size limit, at least 1 MB. The oldest values are removed to stay below it, though one large save can
+            exceed it. With ``consumed=True``, a full log raises ``LogFullError`` instead, and a save is limited to 75%
+            of this size.
+        seconds: Remove values older than this, even if a consumer still needs them. Time that the system clock skips
+            does not count. Accepts a ``timedelta``.
+        wait_s: How long ``append`` waits for consumers before it raises ``LogFullError``; ``None`` waits forever.
     """
 
     consumed: bool = False
@@ -46,17 +48,26 @@ class Keep:
     seconds: float | None = None
     wait_s: float | None = 0.0
 
+    if TYPE_CHECKING:  # the arguments accept more than the attributes hold
+
+        def __init__(
+            self,
+            *,
+            consumed: bool = ...,
+            bytes: int | None = ...,
+            seconds: Duration | None = ...,
+            wait_s: Duration | None = ...,
+        ) -> None: ...
+
     def __post_init__(self) -> None:
         if not isinstance(self.consumed, bool):
-            raise TypeError(f"consumed must be True or False, not {self.consumed!r}. It is about all consumers")
-        for name, example in (("bytes", "100_000_000"), ("seconds", "7 * 86400"), ("wait_s", "30")):
-            value = getattr(self, name)
-            if value is not None and (isinstance(value, bool) or not isinstance(value, (int, float))):
-                raise TypeError(f"{name} must be a number, such as {name}={example}, not {value!r}")
-            if value is not None and not value >= 0:
-                raise ValueError(f"{name} must be 0 or greater, not {value}")
-        if self.bytes is not None and self.bytes < LEAST_BYTES:
-            raise ValueError(f"bytes must be at least {LEAST_BYTES:,}, not {self.bytes:,}")
+            raise TypeError(f"consumed must be True or False, not {self.consumed!r}. It applies to all consumers")
+        for name in "seconds", "wait_s":
+            object.__setattr__(self, name, optional_seconds(name, getattr(self, name)))
+        if isinstance(self.bytes, bool) or not isinstance(self.bytes, int | float | None):
+            raise TypeError(f"bytes must be a number, such as bytes=100_000_000, not {self.bytes!r}")
+        if self.bytes is not None and not self.bytes >= MIN_BYTES:
+            raise ValueError(f"bytes must be at least {MIN_BYTES:,}, not {self.bytes:,}")
         if self.consumed and self.seconds is not None:
             raise ValueError("consumed=True keeps what a consumer needs, however old it is. Leave out seconds")
         if self.wait_s != 0 and not self.refuses:
@@ -73,7 +84,7 @@ class Keep:
 
     def segment_bytes(self, most: int) -> int:
         """Return the length of segments. Short ones allow the log to come close to its limit."""
-        return most if self.bytes is None else min(most, max(int(self.bytes) // 16, _LEAST_SEGMENT_BYTES))
+        return most if self.bytes is None else min(most, max(int(self.bytes) // 16, _MIN_SEGMENT_BYTES))
 
 
 def trim(fs: FileSystem, path: Path, before: int, most: int = 1 << 62) -> list[str]:
@@ -148,7 +159,7 @@ def _size(fs: FileSystem, path: Path, name: SegmentName) -> int:
 def _start_time(fs: FileSystem, path: Path, name: SegmentName) -> float:
     """Return when the first value in a segment was saved."""
     with File(fs, path / str(name), READ) as file:
-        for save in SegmentReader(file.read, file.size(), Position(0, None)):
+        for save in Decoder(file.read, file.size(), Position(0, None)):
             if save[0].type is RecordType.ENTRY:
-                return unpack(save[0].data).time_ns / 1e9
+                return read_header(save[0].data)[1] / 1e9
     return float("inf")
