@@ -13,7 +13,7 @@ from .._engine.inspection import Progress
 from .._engine.kinds import is_shared, read_metadata
 from .._engine.saves import SaveReader, retry_if_purged
 from .._engine.tail import CONSUMERS, TAIL, published, read_tail
-from .._errors import TornWriteError
+from .._errors import TornWriteError, WALExistsError
 from .._log.local.position import position_files
 from .._segment.batch import MAKERS
 from .._segment.decoder import Frame
@@ -24,6 +24,10 @@ from .staging import clear_directory, new_directory
 
 _FS = OPERATING_SYSTEM
 _CHUNK_BYTES = 1 << 20
+
+
+class NeedsReplicaError(WALExistsError):
+    """This takes replication or a restore rather than a copy."""
 
 
 def copy_log(source: Path, target: Path, progress: Progress | None = None) -> None:

@@ -7,7 +7,6 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from .._disk.shell import shell_quote
 from .._engine.inspection import Progress
 from .._errors import CompactedError, WALExistsError
 from .._remote.store import Store
@@ -15,6 +14,7 @@ from .._remote.values import KINDS, StoredValues
 from .._segment.batch import Batch
 from .._storage.remote.snapshots import StoredSnapshots
 from .._wal.snapshots import Snapshotter
+from .copy import NeedsReplicaError
 from .indexed import write_local_log
 from .replica import KIND
 from .staging import clear_directory, new_directory
@@ -33,13 +33,10 @@ def copy_from_store(store: Store, target: Path, progress: Progress | None = None
     values = StoredValues(store, [*KINDS.values()])
     kind = values.objects.read_last().kind
     metadata = next((metadata for metadata in KINDS if KINDS[metadata] == kind), None)
+    if kind == KIND:
+        raise NeedsReplicaError(values.objects.path.parent, "this is a replica")
     if metadata is None:
-        reason = f"this is a {kind}, and wal copy cannot copy it"
-        if kind == KIND:
-            reason = (
-                f"this is a replica. To restore it, run: wal restore {shell_quote(store.name)} {shell_quote(target)}"
-            )
-        raise WALExistsError(values.objects.path.parent, reason)
+        raise WALExistsError(values.objects.path.parent, f"this is a {kind}, and wal copy cannot copy it")
     with new_directory(target) as staging:
         for attempts_left in reversed(range(_ATTEMPTS)):
             try:

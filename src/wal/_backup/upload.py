@@ -14,7 +14,6 @@ from itertools import chain
 from pathlib import Path
 
 from .._disk.files import OPERATING_SYSTEM
-from .._disk.shell import shell_quote
 from .._engine.directory import segments_after
 from .._engine.inspection import Progress
 from .._engine.kinds import read_metadata, value_before
@@ -30,7 +29,7 @@ from .._segment.format import RecordType
 from .._storage.layout import find_layout
 from .._storage.remote.snapshots import StoredSnapshots
 from .._wal.snapshots import Snapshotter
-from .copy import read_durable, verified_saves
+from .copy import NeedsReplicaError, read_durable, verified_saves
 from .indexed import write_indexed
 
 _FS = OPERATING_SYSTEM
@@ -117,8 +116,7 @@ def _copy(source: Path, store: Store, progress: Progress | None = None) -> str:
     names = segments_after(_FS, source, None)
     metadata = read_metadata(_FS, source)
     if metadata not in MAKERS:
-        command = f"wal replicate {shell_quote(source)} {shell_quote(store.name)}"
-        raise WALExistsError(source, f"a WAL or a storage cannot be copied to a URL. To back it up, run: {command}")
+        raise NeedsReplicaError(source, "a WAL or a storage cannot be copied to a URL")
     first = value_before(_FS, source, names[0]) + 1
     # Read what refers to the log before its values, so that these go at least as far.
     positions, snapshots = committed_positions(source), Snapshotter(source)

@@ -7,15 +7,16 @@ from contextlib import closing
 from pathlib import Path
 from typing import Annotated
 
-from ..._backup.copy import copy_log
+from ..._backup.copy import NeedsReplicaError, copy_log
 from ..._backup.download import copy_from_store
 from ..._backup.upload import copy_to_store
 from ..._disk.shell import shell_quote
+from ..._engine.inspection import Progress
 from ..._locations import is_url, local_path
 from ..._remote.urls import open_store
 from ..arguments import LogLocation, argument, location
 from ..exits import Exit, UsageError
-from ..output import python_call, say
+from ..output import complain, python_call, say
 from ..progress import progress_bar
 from ..reading.read_only_store import ReadOnlyStore
 from ..units import size
@@ -43,16 +44,24 @@ def copy(
     if is_url(path) and is_url(new):
         advice = f"Copy it to a directory first: wal copy {shell_quote(path)} local-copy"
         raise UsageError("either PATH or NEW must be a directory", advice)
-    with progress_bar("Copying") as progress:
-        if is_url(new):
-            opener = copy_to_store(local_path(path), open_store(new), progress)
-        elif is_url(path):
-            with closing(ReadOnlyStore(open_store(path))) as store:
-                copy_from_store(store, local_path(new), progress)
-        else:
-            copy_log(local_path(path), local_path(new), progress)
-    if is_url(new):
-        say(f"{new} is complete. Open it with {python_call(opener, new)}")
-    else:
-        say(f"Copied {size(sum(file.stat().st_size for file in Path(new).iterdir() if file.is_file()))} to {new}")
+    try:
+        with progress_bar("Copying") as progress:
+            summary = _copy(path, new, progress)
+    except NeedsReplicaError as error:
+        command = "replicate" if is_url(new) else "restore"
+        complain(error, f"Run this instead: wal {command} {shell_quote(path)} {shell_quote(new)}")
+        return Exit.SYSTEM
+    say(summary)
     return Exit.OK
+
+
+def _copy(path: str, new: str, progress: Progress | None) -> str:
+    if is_url(new):
+        opener = copy_to_store(local_path(path), open_store(new), progress)
+        return f"{new} is complete. Open it with {python_call(opener, new)}"
+    if is_url(path):
+        with closing(ReadOnlyStore(open_store(path))) as store:
+            copy_from_store(store, local_path(new), progress)
+    else:
+        copy_log(local_path(path), local_path(new), progress)
+    return f"Copied {size(sum(file.stat().st_size for file in Path(new).iterdir() if file.is_file()))} to {new}"
