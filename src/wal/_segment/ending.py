@@ -36,7 +36,8 @@ from __future__ import annotations
 import struct
 from pathlib import Path
 
-from .._errors import SALVAGE, CorruptionError, TornWriteError
+from .._errors import CorruptionError, TornWriteError
+from .advice import salvage_advice
 from .checksum import extend
 from .decoder import (
     CHUNK_BYTES,
@@ -83,8 +84,8 @@ def classify(segment: Decoder, path: Path, *, is_last: bool) -> CorruptionError 
     end, stop = segment.end, segment.stop
     only_zeros, closed = _read_rest(segment)
 
-    def corrupt(reason: str = "the record here is damaged or missing", advice: str = SALVAGE) -> CorruptionError:
-        return CorruptionError(path, stop.offset, f"{reason}. {advice}")
+    def corrupt(reason: str = "the record here is damaged or missing", advice: str = "") -> CorruptionError:
+        return CorruptionError(path, stop.offset, f"{reason}. {advice or salvage_advice(path)}")
 
     if segment.missing_head or not end.offset:
         return corrupt("the head of the segment is incomplete")

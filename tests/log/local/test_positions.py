@@ -36,7 +36,7 @@ def test_what_is_before_damage_is_returned(path: Path) -> None:
             assert indexes(events.poll()) == [1, 2, 3, 4, 5, 6]
         events.commit()
         for _ in range(2):
-            with pytest.raises(wal.CorruptionError, match="use the command: wal salvage OLD NEW"):
+            with pytest.raises(wal.CorruptionError, match="run: wal salvage "):
                 events.poll()
 
     async def read() -> None:
