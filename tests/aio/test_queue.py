@@ -16,7 +16,6 @@ import pytest
 import wal.aio
 from support.logs import HANG, logged, stop_service
 from support.tasks import run
-from wal._queue import queue as queue_module
 from wal._queue.attempts import AttemptsFile
 
 
@@ -60,7 +59,7 @@ with wal.Queue(sys.argv[1], attempts=1) as queue:
     async def main() -> None:
         async with wal.aio.Queue(path, attempts=1) as queue:
             async with queue.take() as job:
-                with pytest.raises(TimeoutError, match="Job 1 has to be over first"):
+                with pytest.raises(TimeoutError, match="Job 1 must finish first"):
                     await take(queue, 0.1)
                 assert job == b"a"
             async with asyncio.timeout(HANG), queue.take() as second, queue.take() as third:
@@ -151,19 +150,19 @@ def test_run_goes_on_if_a_job_cancels_its_task_too_late(path: Path) -> None:
 
 
 def test_run_starts_without_file_descriptors(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(queue_module, "STANDBY_S", 0.01)
+    monkeypatch.setattr("wal._queue.workers.STANDBY_S", 0.01)
 
     async def main() -> None:
         async with wal.aio.Queue(path) as queue:
             await queue.put(b"job")
-            real, failures = type(queue)._get_taker, [OSError(errno.EMFILE, "too many open files")]
+            real, failures = type(queue)._get_dispatcher, [OSError(errno.EMFILE, "too many open files")]
 
-            def get_taker(self: wal.aio.Queue[bytes]) -> object:
+            def get_dispatcher(self: wal.aio.Queue[bytes]) -> object:
                 if failures:
                     raise failures.pop()
                 return real(self)
 
-            monkeypatch.setattr(type(queue), "_get_taker", get_taker)
+            monkeypatch.setattr(type(queue), "_get_dispatcher", get_dispatcher)
             await queue.run(lambda job: queue.close())
 
     run(main)
@@ -286,7 +285,7 @@ def test_run_reports_at_once_that_it_has_failed(path: Path) -> None:
             assert len(messages) == 1 and "run has failed" in messages[0] and "CorruptionError" in messages[0]
             with pytest.raises(wal.CorruptionError):
                 await running
-            with pytest.raises(wal.WALFailedError, match="nobody works on jobs here"):
+            with pytest.raises(wal.WALFailedError, match="no jobs are accepted"):
                 await queue.put(b"another job")
 
     run(main)
@@ -352,7 +351,7 @@ def test_tasks_that_look_once_empty_the_queue_together(path: Path) -> None:
 def test_take_waits_for_a_job(path: Path) -> None:
     async def main() -> None:
         async with wal.aio.Queue(path) as queue:
-            with pytest.raises(TimeoutError, match=r"no job came within 0\.01 seconds"):
+            with pytest.raises(TimeoutError, match=r"no job became available within 0\.01 seconds"):
                 await take(queue, 0.01)
             taking = [asyncio.create_task(take(queue)) for _ in range(3)]
             await asyncio.sleep(0.01)
@@ -364,7 +363,7 @@ def test_take_waits_for_a_job(path: Path) -> None:
     run(main)
 
 
-def test_a_failed_job_is_delivered_again_and_then_put_aside(path: Path) -> None:
+def test_a_failed_job_is_delivered_again_and_then_dead_lettered(path: Path) -> None:
     async def main() -> None:
         async with wal.aio.Queue(path, attempts=3, retry_delay_s=0.02) as queue:
             assert await queue.put(b"bad") == range(1, 2)

@@ -29,10 +29,8 @@ import wal
 from support.faults import FaultyFileSystem
 from support.logs import HANG, Child, Interrupt, comes_to_its_end, logged, stop_service
 from support.volumes import Memory, why_not
-from wal._queue import dispatcher as taker_module
-from wal._queue import queue as queue_module
 from wal._queue.attempts import CHECK_S
-from wal._queue.dispatcher import Taker
+from wal._queue.dispatcher import Dispatcher
 from wal.stores import MemoryStore
 
 
@@ -85,7 +83,7 @@ def test_take_waits_for_a_job_of_another_thread(queue: wal.Queue[bytes]) -> None
 
 
 def test_take_raises_timeout_error_if_nothing_comes(queue: wal.Queue[bytes]) -> None:
-    with pytest.raises(TimeoutError, match=r"no job came within 0\.05 seconds"):
+    with pytest.raises(TimeoutError, match=r"no job became available within 0\.05 seconds"):
         with queue.take(timeout_s=0.05):
             pass
 
@@ -93,12 +91,12 @@ def test_take_raises_timeout_error_if_nothing_comes(queue: wal.Queue[bytes]) -> 
 def test_a_child_forked_while_a_thread_opens_the_queue_can_take_a_job(queue: wal.Queue[bytes]) -> None:
     outcomes: list[str] = []
     queue.put(b"job")
-    with queue._opening, Child(partial(take, queue)) as child:
+    with queue._session._opening, Child(partial(take, queue)) as child:
         assert comes_to_its_end(lambda: outcomes.append(child.wait()))
     assert outcomes == ["b'job'"]
 
 
-def test_a_job_that_raises_is_delivered_again_and_then_put_aside(queue: wal.Queue[bytes]) -> None:
+def test_a_job_that_raises_is_delivered_again_and_then_dead_lettered(queue: wal.Queue[bytes]) -> None:
     bad, _ = queue.put(b"bad", b"good")
     assert [fail(queue, ValueError(f"no. {attempt}")) for attempt in range(2)] == [b"bad"] * 2
     assert take(queue) == b"good"
@@ -134,7 +132,7 @@ def test_attempts_are_remembered_when_the_queue_is_opened_again(path: Path) -> N
         assert [failed.error for failed in queue.failed()] == ["ValueError: broken"]
 
 
-def test_a_job_whose_error_has_no_message_is_put_aside(path: Path) -> None:
+def test_a_job_whose_error_has_no_message_is_dead_lettered(path: Path) -> None:
     class RefusedError(Exception):
         def __str__(self) -> str:
             raise AttributeError("detail")
@@ -150,10 +148,10 @@ def test_a_full_disk_does_not_skip_a_job(path: Path, monkeypatch: pytest.MonkeyP
     monkeypatch.setattr(wal.Queue, "_fs", disk)
     with wal.Queue(path, attempts=1) as queue:
         queue.put(b"one", b"two")
-        queue._open_taker()
+        queue._session.open_dispatcher()
         for call in take, lambda queue: queue.run(print):
             disk.fail("pwrite", error=errno.ENOSPC)
-            with pytest.raises(wal.WALFailedError, match=r"No space .* Close the queue, and open it again"):
+            with pytest.raises(wal.WALFailedError, match=r"No space .* Close and reopen the queue"):
                 call(queue)
         assert [take(queue), take(queue)] == [b"one", b"two"]
 
@@ -177,7 +175,7 @@ def test_a_queue_that_has_filled_its_disk_can_finish_its_jobs(tmp_path: Path, mo
 
 @pytest.mark.skipif(bool(why_not()), reason=f"needs to mount file systems: {why_not()}")
 def test_an_outage_on_a_full_disk_leaves_room_to_finish_the_jobs(tmp_path: Path) -> None:
-    """A job that is put aside is written again, and recording that a tiny job is done takes more space than the job."""
+    """Dead-lettering rewrites a job, and acknowledging a tiny job takes more space than the job."""
     with Memory(tmp_path / "disk") as disk:
         for job, at_once in (bytes(10_000), 1), (b"tiny", 1000):
             with wal.Queue(disk.path / f"{at_once}", attempts=1, retry_delay_s=0) as queue:
@@ -359,13 +357,13 @@ def test_a_thread_that_collects_jobs_can_be_closed(path: Path) -> None:
 
 
 def test_run_goes_on_after_a_moment_without_file_descriptors(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(queue_module, "STANDBY_S", 0.01)
+    monkeypatch.setattr("wal._queue.workers.STANDBY_S", 0.01)
     disk = FaultyFileSystem()
     monkeypatch.setattr(wal.Queue, "_fs", disk)
     done: list[bytes] = []
     with wal.Queue(path) as queue, logged() as messages:
         queue.put(b"a")
-        queue._open_taker()
+        queue._session.open_dispatcher()
         disk.fail("open", error=errno.EMFILE)
 
         def work(job: bytes) -> None:
@@ -429,7 +427,7 @@ queue.run(work)
     assert (done.returncode, done.stderr) == (0, "")
 
 
-def test_a_taker_stops_if_another_process_may_take_jobs_too(path: Path) -> None:
+def test_a_dispatcher_stops_if_another_process_may_take_jobs_too(path: Path) -> None:
     with wal.Queue(path) as queue:
         queue.put(b"a", b"b")
         assert take(queue) == b"a"
@@ -442,7 +440,7 @@ def test_a_taker_stops_if_another_process_may_take_jobs_too(path: Path) -> None:
 def test_a_short_look_is_quick_although_many_jobs_have_failed(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with wal.Queue(path) as queue:
         assert is_empty(queue)
-        monkeypatch.setattr(Taker, "_find_lost", None)
+        monkeypatch.setattr(Dispatcher, "_requeue_orphans", None)
         assert is_empty(queue)
 
 
@@ -490,14 +488,14 @@ def test_a_thread_that_takes_what_is_there_gets_one_job_after_a_crash(path: Path
         for index, job in (1, b"a"), (2, b"b"):
             with queue.take() as first:
                 assert first == job
-                with pytest.raises(TimeoutError, match=f"Job {index} has to be over first"), queue.take(timeout_s=0.1):
+                with pytest.raises(TimeoutError, match=f"Job {index} must finish first"), queue.take(timeout_s=0.1):
                     pass
 
 
 def test_retrying_jobs_that_were_put_together_reads_them_a_few_times(
     path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(taker_module, "MOST_SHORT", 10)
+    monkeypatch.setattr("wal._queue.schedule.MAX_CACHED_JOBS", 10)
     reads: list[int | None] = []
     with wal.Queue(path, retry_delay_s=0, attempts=3) as queue:
         jobs = [b"%d" % number for number in range(1000)]
@@ -525,7 +523,7 @@ class Clock:
 
 def test_a_failed_job_waits_twice_as_long_before_each_attempt(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     clock = Clock()
-    monkeypatch.setattr(taker_module, "time", clock)
+    monkeypatch.setattr("wal._queue.schedule.monotonic", clock.monotonic)
     with wal.Queue(path, attempts=13) as queue:
         queue.put(b"bad", b"good")
         for delay_s in 1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 600, 600:
@@ -547,8 +545,8 @@ def test_take_waits_for_the_next_attempt(path: Path) -> None:
 
 def test_failed_jobs_that_wait_do_not_fill_the_memory(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     clock = Clock()
-    monkeypatch.setattr(taker_module, "time", clock)
-    monkeypatch.setattr(taker_module, "MOST_SHORT", 20)
+    monkeypatch.setattr("wal._queue.schedule.monotonic", clock.monotonic)
+    monkeypatch.setattr("wal._queue.schedule.MAX_CACHED_JOBS", 20)
     jobs = [
         *(b"%d" % number + bytes(1_000_000) for number in range(20)),
         *(bytes([number]) * 9000 for number in range(200)),
@@ -636,7 +634,7 @@ class Numbers:
         return int(data)
 
 
-def test_a_job_that_cannot_be_decoded_is_put_aside(path: Path) -> None:
+def test_a_job_that_cannot_be_decoded_is_dead_lettered(path: Path) -> None:
     with wal.Queue(path) as raw:
         raw.put(b"one")
     with wal.Queue(path, Numbers(), attempts=1) as queue:
@@ -672,7 +670,7 @@ def test_close_ends_the_waiting_of_other_threads(path: Path) -> None:
     threads = [threading.Thread(target=wait) for _ in range(3)]
     for thread in threads:
         thread.start()
-    while queue._taker is None or not queue._taker._is_watched:
+    while queue._session._dispatcher is None or not queue._session._dispatcher._is_watched:
         time.sleep(0.001)
     queue.close()
     for thread in threads:
@@ -837,7 +835,7 @@ def test_an_interrupt_at_any_place_costs_no_attempt(path: Path, effort: Callable
     def work(number: int) -> Interrupt:
         queue = wal.Queue(path / str(number), attempts=1)
         queue.put(b"job")
-        queue._open_taker()
+        queue._session.open_dispatcher()
         with suppress(KeyboardInterrupt), Interrupt(number) as interrupt, queue.take() as job:
             assert job == b"job"
         with suppress(wal.WALFailedError):  # a write was interrupted
@@ -856,7 +854,7 @@ def test_an_interrupt_at_any_place_loses_no_job(path: Path, effort: Callable[...
     def work(number: int) -> Interrupt:
         with suppress(wal.WALFailedError), wal.Queue(path / str(number)) as queue:  # a write may be interrupted
             queue.put(b"1", b"2")
-            queue._open_taker()
+            queue._session.open_dispatcher()
             with suppress(KeyboardInterrupt), Interrupt(number) as interrupt, queue.take():
                 pass
             jobs = []
@@ -960,13 +958,13 @@ taken.wait()
 def test_run_takes_over_when_another_process_ends(
     queue: wal.Queue[bytes], monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(queue_module, "STANDBY_S", 0.01)
+    monkeypatch.setattr("wal._queue.workers.STANDBY_S", 0.01)
     caplog.set_level("INFO", "wal")
     reading, writing = os.pipe()
     child = os.fork()
     if child == 0:
         with wal.Queue(queue.path) as other:
-            other._open_taker()
+            other._session.open_dispatcher()
             os.write(writing, b"!")
             time.sleep(30)
         os._exit(0)
@@ -988,8 +986,7 @@ def test_run_takes_over_when_another_process_ends(
     waits, *failures = [message.removeprefix(f"{queue.path}: ") for message in messages]
     assert re.match(rf"process {child} \(.*\) takes the jobs of this queue", waits)
     assert failures == [
-        f"job {index} has failed in attempt {attempt}, and is tried again in 0 seconds: ConnectionError('down')"
-        for attempt in (1, 2)
+        f"job {index} failed on attempt {attempt}, retrying in 0 seconds: ConnectionError('down')" for attempt in (1, 2)
     ]
 
 
@@ -1044,7 +1041,7 @@ def test_a_failed_job_can_be_moved_while_another_process_retries_it(
 
 
 def test_a_failed_job_is_retried_or_discarded_once(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The taker moves it before it notices that. In between, it may be killed."""
+    """The dispatcher moves it before it notices that. In between, it may be killed."""
     monkeypatch.setattr(wal.Queue, "_segment_bytes", 10_000)
 
     def recovered(what: str) -> list[bytes]:
@@ -1116,7 +1113,7 @@ def test_a_standby_ends_when_it_cannot_put_jobs_any_more(
     def fail_to_sync(_: int) -> None:
         raise OSError(errno.EIO, "the disk is broken")
 
-    monkeypatch.setattr(queue_module, "STANDBY_S", 0.01)
+    monkeypatch.setattr("wal._queue.workers.STANDBY_S", 0.01)
     queue.put(b"job")
     take(queue)  # from now on, only this queue takes jobs
     standby = wal.Queue(path)

@@ -117,7 +117,7 @@ with wal.Queue(sys.argv[1], attempts=3) as queue, ThreadPoolExecutor(4) as pool:
 def test_a_killed_owner_repeats_only_what_was_in_progress(
     place: str, request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:
-    """A job that kills each of them is put aside, and its attempts are counted from one owner to the next."""
+    """A job that kills each of them is dead-lettered, and its attempts are counted from one owner to the next."""
     url = f"file://{tmp_path}/jobs"
     if place == "postgres":
         server: Postgres = request.getfixturevalue("postgres")
@@ -310,7 +310,7 @@ def test_closing_ends_the_waiting_of_threads() -> None:
     queue = wal.Queue(MemoryStore())
     with ThreadPoolExecutor(3) as pool:
         waiting = [pool.submit(take, queue) for _ in range(3)]
-        while queue._taker is None or not queue._taker._is_watched:
+        while queue._session._dispatcher is None or not queue._session._dispatcher._is_watched:
             time.sleep(0.001)
         queue.close()
         assert [type(thread.exception()) for thread in waiting] == [wal.WALClosedError] * 3
@@ -331,7 +331,7 @@ def test_a_signal_handler_can_close_the_queue_in_the_middle_of_a_request() -> No
     ]
     for call in calls:
         queue = wal.Queue(store, attempts=1)
-        queue._open_taker()
+        queue._session.open_dispatcher()
         if call is calls[0]:
             queue.put(b"first")
         store.before = close  # type: ignore[method-assign]

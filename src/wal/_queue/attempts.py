@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-How often the jobs of a queue were started.
+Count the delivery attempts of each job.
 
-That must survive the end of the process, for which a job may be to blame, but not a power cut. So it is in a file of
-its own, which needs no sync. In a store, it is in the log.
+The counts must survive a crash of the process, which a job may have caused, but need not survive a power cut. A local
+queue therefore keeps them in an unsynced file. A remote queue keeps them in its log.
 """
 
 from __future__ import annotations
@@ -18,7 +18,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
 
-from .._disk.files import CREATE, File, FileSystem
+from .._disk.clock import monotonic
+from .._disk.files import CREATE, OPERATING_SYSTEM, READ, File, FileSystem
 from .._engine.owned_file import OwnedFile
 from .._engine.tail import check_place
 from .._errors import WALFailedError
@@ -77,7 +78,7 @@ class Job:
         offset: How many bytes of the log were read before it.
         size: The length of the record.
         data: The encoded job. It is empty while a long one waits for another attempt, and if it has failed too often.
-        has_failed: Whether it has.
+        is_dead_letter: Whether it has exhausted its attempts.
         attempts: How often it was started.
         state: One of the above.
         interrupted: How often that was interrupted, which does not count as an attempt.
@@ -91,7 +92,7 @@ class Job:
     offset: int
     size: int
     data: bytes
-    has_failed: bool
+    is_dead_letter: bool
     attempts: int = 0
     state: int = WAITING
     interrupted: int = 0
@@ -115,7 +116,7 @@ class AttemptsFile:
     How often jobs were started.
 
     Each job that was started and is not done has a slot: its index, what is recorded, and a checksum. Another job gets
-    the slot when it is done. The lock of this file makes its owner the taker.
+    the slot when it is done. The lock of this file makes its owner the dispatcher.
     """
 
     _SLOT = struct.Struct(f"<Q{_RECORDED.size}sI")
@@ -123,7 +124,7 @@ class AttemptsFile:
     def __init__(self, path: Path, fs: FileSystem) -> None:
         with suppress(FileExistsError):
             File(fs, path, CREATE).close()
-        reason = "{} takes the jobs of this queue. One process at a time can do that, and all can put jobs"
+        reason = "{} takes the jobs of this queue. Only one process can take jobs, but any can put them"
         self._file = OwnedFile(fs, path, reason)
         self._check_at = 0.0
         self._free: list[int] = []
@@ -162,9 +163,9 @@ class AttemptsFile:
                 self._free.append(self._slots)
                 self._slots += 1
             job.slot = self._free.pop()
-        if time.monotonic() > self._check_at:
+        if monotonic() > self._check_at:
             check_place(self._file.path, self._file)
-            self._check_at = time.monotonic() + CHECK_S
+            self._check_at = monotonic() + CHECK_S
         self.record(job.index, job.slot, job.recorded)
 
     def record(self, index: int, slot: int, recorded: Recorded) -> None:
@@ -172,7 +173,7 @@ class AttemptsFile:
         try:
             self._file.write(self._pack(index, recorded.encode()), slot * self._SLOT.size)
         except OSError as error:
-            reason = f"cannot record the attempts of a job ({error!r}). Close the queue, and open it again"
+            reason = f"cannot record the attempts of a job ({error!r}). Close and reopen the queue"
             raise WALFailedError(self._file.path, reason) from error
 
     def free(self, job: Job) -> None:
@@ -191,7 +192,8 @@ class AttemptsFile:
     @classmethod
     def look(cls, path: Path) -> dict[int, Recorded]:
         """Return what a file records of jobs, by index. Some jobs may be done."""
-        data = path.read_bytes()
+        with File(OPERATING_SYSTEM, path, READ) as file:
+            data = file.read(0, file.size())
         slots = cls._SLOT.iter_unpack(data[: len(data) // cls._SLOT.size * cls._SLOT.size])
         return {index: Recorded.decode(recorded) for index, recorded, _ in slots}
 
@@ -219,7 +221,7 @@ class AttemptRecords:
         return {index: (-1, recorded) for index, recorded in tried.items() if is_left(index)}
 
     def write(self, job: Job) -> None:
-        """Record the attempts of a job. See ``Taker.confirm``."""
+        """Record the attempts of a job. See ``Dispatcher.confirm``."""
         job.tried = self.record(job.index, job.slot, job.recorded)
 
     def record(self, index: int, _: int, recorded: Recorded) -> Pending:
@@ -232,3 +234,6 @@ class AttemptRecords:
     def close(self) -> None:
         """Take no more jobs."""
         self._process = 0
+
+
+Attempts = AttemptsFile | AttemptRecords

@@ -6,8 +6,8 @@ A queue is a log. Each of its values is a record, in little endian::
 
     kind          4 bytes: "job ", "done", or "fail"; in a store also "try ", see ``AttemptRecords``
     replaces      8 bytes: the index of an earlier record that does not count any more, or 0
-    name          8 bytes: the index of the record with which the job was put aside, if it was moved, retried, or
-                  discarded after that; otherwise 0
+    name          8 bytes: the index of the record with which the job was dead-lettered, if it was moved, retried
+                  or discarded after that; otherwise 0
     number        8 bytes: the index that ``put`` has returned for the job, if this is another record of it; otherwise 0
     error         2 bytes for its length, and then what the last attempt has raised, if the job has failed too often
     job           nothing if it is done
@@ -35,14 +35,14 @@ V = TypeVar("V")
 JOB, DONE, FAILED, TRIED = b"job ", b"done", b"fail", b"try "
 
 _HEAD = struct.Struct("<4sQQQH")
-_MOST_ERROR_BYTES = 1000
-MOST_EXTRA_BYTES = _HEAD.size + _MOST_ERROR_BYTES
+_MAX_ERROR_BYTES = 1000
+MAX_EXTRA_BYTES = _HEAD.size + _MAX_ERROR_BYTES
 """A record has at most this many bytes besides the job."""
 
 
 def pack(kind: bytes, replaces: int, job: bytes = b"", error: str = "", name: int = 0, number: int = 0) -> bytes:
     """Return a record."""
-    text = error.encode(errors="replace")[:_MOST_ERROR_BYTES]
+    text = error.encode(errors="replace")[:_MAX_ERROR_BYTES]
     return _HEAD.pack(kind, replaces, name, number, len(text)) + text + job
 
 
@@ -62,7 +62,7 @@ class Replaced:
     """
     Finds the records of a queue that do not count any more. Call ``add`` with all records, in order.
 
-    While the taker moves a job that has failed, another process may call ``retry`` or ``discard`` for it, or two may do
+    While compaction moves a dead letter, another process may call ``retry`` or ``discard`` for it, or two may do
     that at once. The first of these calls counts, even if it has replaced a record from before the move.
 
     Attributes:
@@ -103,8 +103,8 @@ class JobCounts(Replaced):
     Counts the jobs of a queue from its records, in order.
 
     Attributes:
-        left: The jobs that are neither done nor put aside.
-        failed: Those that were put aside, and what their last attempt has raised.
+        left: The jobs that are neither done nor dead-lettered.
+        failed: Those that were dead-lettered, and what their last attempt has raised.
     """
 
     def __init__(self) -> None:
@@ -128,7 +128,7 @@ class JobCounts(Replaced):
 
 
 def count_jobs(log: Iterable[tuple[int, bytes]]) -> int:
-    """Return how many jobs of a queue are neither done nor put aside, from its records with their indexes."""
+    """Return how many jobs of a queue are neither done nor dead-lettered, from its records with their indexes."""
     counts = JobCounts()
     for index, record in log:
         counts.add(index, record)
@@ -138,11 +138,11 @@ def count_jobs(log: Iterable[tuple[int, bytes]]) -> int:
 @dataclass(frozen=True, slots=True)
 class FailedJob(Generic[V]):
     """
-    A job that has failed too often.
+    A dead-lettered job, as returned by ``Queue.failed``.
 
     Attributes:
-        index: What ``put`` has returned for the job. Pass it to ``retry`` or ``discard``.
-        error: What the last attempt has raised.
+        index: The index that ``put`` returned. Pass it to ``retry`` or ``discard``.
+        error: The class and message of the last exception, truncated to 1,000 bytes.
         data: The encoded job.
     """
 
@@ -155,7 +155,7 @@ class FailedJob(Generic[V]):
 
     @property
     def job(self) -> V:
-        """The job, as it was put."""
+        """The decoded job."""
         job: Any = self.data if self._codec is None else self._codec.decode(self.data)
         return job  # type: ignore[no-any-return]
 

@@ -28,7 +28,7 @@ from wal._disk.files import OPERATING_SYSTEM, FileSystem
 from wal._engine.owned_file import OwnedFile
 from wal._log.log import Log, Pending
 from wal._queue.attempts import Job
-from wal._queue.dispatcher import Taker
+from wal._queue.dispatcher import Dispatcher
 
 pytestmark = [pytest.mark.proof, pytest.mark.skipif(bool(why_not()), reason=f"no disks to record: {why_not()}")]
 
@@ -239,7 +239,9 @@ def test_no_power_cut_loses_a_position_or_a_job(
     count(power_cuts=cut_power(recorder, ram, name, work(steps), runs=runs, cuts=cuts))
 
 
-def acknowledge_early(self: Taker, job: Job, finish: Callable[[Taker, Job], Pending] = Taker.finish) -> Any:
+def acknowledge_early(
+    self: Dispatcher, job: Job, finish: Callable[[Dispatcher, Job], Pending] = Dispatcher.finish
+) -> Any:
     """Finish a job, and do not wait until that is durable."""
     finish(self, job)
     return SimpleNamespace(wait=lambda: None)
@@ -249,7 +251,7 @@ def acknowledge_early(self: Taker, job: Job, finish: Callable[[Taker, Job], Pend
     "work, place, name, bug",
     [
         pytest.param(Consumers, OwnedFile, "sync", lambda _: None, id="a commit is not synced"),
-        pytest.param(Jobs, Taker, "finish", acknowledge_early, id="a job is finished before that is synced"),
+        pytest.param(Jobs, Dispatcher, "finish", acknowledge_early, id="a job is finished before that is synced"),
     ],
 )
 def test_a_planted_bug_is_found(
