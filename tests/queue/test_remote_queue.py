@@ -1,4 +1,4 @@
-"""``wal.Queue`` on stores: the same queue, with one process that puts and takes."""
+"""What is specific to a queue in a store: takeover, requests and unreliable networks."""
 
 from __future__ import annotations
 
@@ -6,15 +6,12 @@ import asyncio
 import itertools
 import os
 import signal
-import subprocess
-import sys
 import threading
 import time
 from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -23,7 +20,7 @@ import wal
 import wal.aio
 from storage.test_remote_storage import FailingStore
 from support.logs import HANG, refused_in_child
-from support.servers import Postgres
+from support.queues import fail, is_empty, take
 from support.tasks import run
 from support.unreliable import UnreliableStore
 from wal._log.remote import source as remote_log_module
@@ -32,54 +29,14 @@ from wal._remote import requests, values
 from wal.stores import MemoryStore, Store
 
 
-def take(queue: wal.Queue[bytes], timeout_s: float = HANG) -> bytes:
-    with queue.take(timeout_s) as job:
-        return job
-
-
-def fail(queue: wal.Queue[bytes], error: BaseException) -> bytes:
-    with suppress(type(error)), queue.take(HANG) as job:
-        raise error
-    return job
-
-
-def is_empty(queue: wal.Queue[bytes]) -> bool:
-    with suppress(TimeoutError):
-        take(queue, 0)
-        return False
-    return True
-
-
-def last_object(store: Store) -> int:
-    return max(store.series("log").numbers())
-
-
-def test_a_queue_works_as_in_a_directory(open_store: Callable[[], Store]) -> None:
-    with wal.Queue(open_store(), attempts=2, retry_delay_s=0) as queue:
-        queue.put(b"bad", b"good")
-        queue.put(b"last")
-        assert fail(queue, ValueError("no")) == b"bad"
-        assert len(queue) == 3
-    with wal.Queue(open_store(), attempts=2, retry_delay_s=0) as queue:
-        assert fail(queue, ValueError("no")) == b"bad"
-        assert [take(queue), take(queue)] == [b"good", b"last"]
-        assert is_empty(queue) and len(queue) == 0
-    with wal.Queue(open_store(), attempts=2, retry_delay_s=0) as queue:
-        [failed] = queue.failed()
-        assert (failed.job, failed.error) == (b"bad", "ValueError: no")
-        queue.retry(failed.index)
-        assert fail(queue, ValueError("again")) == b"bad"
-        assert take(queue) == b"bad"
-        assert is_empty(queue) and queue.failed() == []
-
-
-def test_whoever_opens_a_queue_takes_it_over(open_store: Callable[[], Store]) -> None:
-    with wal.Queue(open_store(), attempts=2, retry_delay_s=0) as first, ThreadPoolExecutor(1) as pool:
+@pytest.mark.parametrize("any_backend", ["directory", "etcd", "postgres", "s3"], indirect=True)
+def test_whoever_opens_a_queue_takes_it_over(any_backend) -> None:
+    with wal.Queue(any_backend(), attempts=2, retry_delay_s=0) as first, ThreadPoolExecutor(1) as pool:
         first.put(b"done", b"in progress", b"waits")
         assert take(first) == b"done"
         with pytest.raises(wal.FencedError), first.take() as job:
             assert job == b"in progress"
-            with wal.Queue(open_store(), attempts=2, retry_delay_s=0) as second:
+            with wal.Queue(any_backend(), attempts=2, retry_delay_s=0) as second:
                 with pytest.raises(wal.FencedError):
                     first.put(b"late")
                 assert fail(second, ValueError("no")) == b"in progress", "its last attempt, alone"
@@ -89,83 +46,14 @@ def test_whoever_opens_a_queue_takes_it_over(open_store: Callable[[], Store]) ->
                 assert [failed.error for failed in second.failed()] == ["ValueError: no"]
 
 
-# ---------------------------------------------------------------------------------------------------- killed owners
+class CountingSeries:
+    def __init__(self, series: Any, requests: Counter[str]) -> None:
+        self._series = series
+        self._requests = requests
 
-
-WORKER = """
-import os, sys, time, wal
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
-
-def work():
-    while len(queue):
-        with suppress(TimeoutError):
-            with queue.take(0.05) as job:
-                os.write(1, b"started %s\\n" % job)
-                time.sleep(0.002)
-                if job == b"poison":
-                    os.kill(os.getpid(), 9)
-            os.write(1, b"done %s\\n" % job)
-
-with wal.Queue(sys.argv[1], attempts=3) as queue, ThreadPoolExecutor(4) as pool:
-    for thread in [pool.submit(work) for _ in range(4)]:
-        thread.result()
-"""
-
-
-@pytest.mark.parametrize("place", ["directory", "postgres"])
-def test_a_killed_owner_repeats_only_what_was_in_progress(
-    place: str, request: pytest.FixtureRequest, tmp_path: Path
-) -> None:
-    """A job that kills each of them is dead-lettered, and its attempts are counted from one owner to the next."""
-    url = f"file://{tmp_path}/jobs"
-    if place == "postgres":
-        server: Postgres = request.getfixturevalue("postgres")
-        url = f"{server.url}?log=killed-owners"
-    jobs = [b"%d" % number for number in range(40)]
-    with wal.Queue(url) as queue:
-        queue.put(*jobs[:20], b"poison", *jobs[20:])
-    started: Counter[bytes] = Counter()
-    done: set[bytes] = set()
-    returncodes: list[int] = []
-    while returncodes[-1:] != [0]:
-        with subprocess.Popen([sys.executable, "-c", WORKER, url], stdout=subprocess.PIPE) as worker:
-            assert worker.stdout
-            for line in worker.stdout:
-                event, job = line.split()
-                if event == b"done":
-                    done.add(job)
-                else:
-                    assert job not in done, "it was done, and delivered again"
-                    started[job] += 1
-        returncodes.append(worker.returncode)
-    assert started.keys() == {*jobs, b"poison"}
-    assert returncodes == [-9] * started[b"poison"] + [0]
-    assert started[b"poison"] in (3, 4), "once more, if it was not alone the third time"
-    with wal.Queue(url, attempts=3, retry_delay_s=0) as queue:
-        assert is_empty(queue)
-        assert [failed.job for failed in queue.failed()] == [b"poison"]
-
-
-def test_attempts_are_remembered_when_a_job_is_moved(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(wal.Queue, "_segment_bytes", 200_000)
-    store = MemoryStore()
-    queue = wal.Queue(store, attempts=3, retry_delay_s=0)
-    queue.put(b"poison")
-    assert fail(queue, ValueError()) == b"poison"
-    with pytest.raises(wal.FencedError), queue.take() as job:  # as if the process died
-        assert job == b"poison"
-        for number in range(100):
-            queue.put(b"%d" % number)
-            assert take(queue) == b"%d" % number
-        assert len(list(store.series("log").numbers())) < 100, "finished jobs are deleted"
-        with wal.Queue(store, attempts=3, retry_delay_s=0) as successor:
-            assert fail(successor, ValueError("last")) == b"poison"
-            assert is_empty(successor) and [failed.error for failed in successor.failed()] == ["ValueError: last"]
-    queue.close()
-
-
-# ------------------------------------------------------------------------------------------------------ what it costs
+    def __getattr__(self, name: str) -> Any:
+        self._requests[name] += name != "max_bytes"
+        return getattr(self._series, name)
 
 
 class CountingStore(MemoryStore):
@@ -179,16 +67,6 @@ class CountingStore(MemoryStore):
         return CountingSeries(super().series(name), self.requests)
 
 
-class CountingSeries:
-    def __init__(self, series: Any, requests: Counter[str]) -> None:
-        self._series = series
-        self._requests = requests
-
-    def __getattr__(self, name: str) -> Any:
-        self._requests[name] += name != "max_bytes"
-        return getattr(self._series, name)
-
-
 def test_a_job_takes_three_saves_and_waiting_takes_no_request() -> None:
     store = CountingStore()
     with wal.Queue(store) as queue:
@@ -200,6 +78,10 @@ def test_a_job_takes_three_saves_and_waiting_takes_no_request() -> None:
             with pytest.raises(TimeoutError):
                 take(queue, 0.001)
         assert +store.requests == Counter(create=60)
+
+
+def last_object(store: Store) -> int:
+    return max(store.series("log").numbers())
 
 
 def test_threads_share_saves(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -254,9 +136,6 @@ def test_a_replaced_owner_that_waits_for_jobs_notices_it(monkeypatch: pytest.Mon
             queue.run(print)
 
 
-# --------------------------------------------------------------------------------------------------------- the rest
-
-
 def test_a_queue_longer_than_memory_is_read_from_the_store(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(values.writer, "RECENT_BYTES", 100_000)
     store = MemoryStore()
@@ -267,22 +146,6 @@ def test_a_queue_longer_than_memory_is_read_from_the_store(monkeypatch: pytest.M
             queue.put(b"%d" % (100 + number))
             assert take(queue, 0) == b"%d" % number
         assert [take(queue, 0) for _ in range(100)] == [b"%d" % number for number in range(100, 200)]
-
-
-def test_other_doors_do_not_open_a_queue() -> None:
-    queue, log = MemoryStore(), MemoryStore()
-    with wal.Queue(queue) as jobs, wal.open(log) as values:
-        calls: list[Callable[[], object]] = [
-            lambda: wal.open(queue),
-            lambda: wal.open(queue, "r"),
-            lambda: wal.consumer(queue, "reader"),
-            lambda: wal.Queue(log),
-        ]
-        for call in calls:
-            with pytest.raises(wal.WALExistsError, match=r"there is a log of wal\."):
-                call()
-        jobs.put(b"nobody has taken it over")
-        values.append(b"nor this")
 
 
 def test_a_job_that_is_too_long_for_the_store_is_refused() -> None:
@@ -304,16 +167,6 @@ def test_a_forked_child_cannot_use_the_queue() -> None:
         calls: list[Callable[[], object]] = [lambda: queue.put(b""), lambda: take(queue), lambda: len(queue)]
         assert refused_in_child(calls, queue.close)
         assert take(queue) == b"two"
-
-
-def test_closing_ends_the_waiting_of_threads() -> None:
-    queue = wal.Queue(MemoryStore())
-    with ThreadPoolExecutor(3) as pool:
-        waiting = [pool.submit(take, queue) for _ in range(3)]
-        while queue._session._dispatcher is None or not queue._session._dispatcher._is_watched:
-            time.sleep(0.001)
-        queue.close()
-        assert [type(thread.exception()) for thread in waiting] == [wal.WALClosedError] * 3
 
 
 def test_a_signal_handler_can_close_the_queue_in_the_middle_of_a_request() -> None:
@@ -369,9 +222,6 @@ def test_tasks_share_a_queue() -> None:
     run(main)
     with wal.Queue(store) as queue:
         assert [failed.job for failed in queue.failed()] == [b"7"]
-
-
-# ------------------------------------------------------------------------------------------- on an unreliable store
 
 
 class Chaos:

@@ -1,0 +1,89 @@
+"""Putting and taking jobs."""
+
+from __future__ import annotations
+
+import threading
+from collections import Counter
+from functools import partial
+
+import pytest
+
+import wal
+from support.queues import is_empty, take
+from wal._queue.dispatcher import Dispatcher
+
+
+def test_jobs_come_in_order_and_once(backend) -> None:
+    with wal.Queue(backend()) as queue:
+        queue.put(b"a")
+        queue.put(b"b", b"", b"c")
+        queue.put()
+        assert [take(queue), take(queue)] == [b"a", b"b"]
+    with wal.Queue(backend()) as queue:
+        assert [take(queue), take(queue)] == [b"", b"c"]
+        assert is_empty(queue)
+
+
+def test_take_waits_for_a_job_of_another_thread(queue: wal.Queue[bytes]) -> None:
+    putter = threading.Timer(0.05, queue.put, (b"late",))
+    putter.start()
+    assert take(queue) == b"late"
+    putter.join()
+
+
+def test_take_raises_timeout_error_if_nothing_comes(queue: wal.Queue[bytes]) -> None:
+    with pytest.raises(TimeoutError, match=r"no job became available within 0\.05 seconds"):
+        with queue.take(timeout_s=0.05):
+            pass
+
+
+def test_threads_share_the_jobs(queue: wal.Queue[bytes]) -> None:
+    done: Counter[bytes] = Counter()
+
+    def work() -> None:
+        while (job := take(queue)) != b"end":
+            done[job] += 1
+
+    threads = [threading.Thread(target=work) for _ in range(8)]
+    for thread in threads:
+        thread.start()
+    jobs = [b"%d" % number for number in range(300)]
+    for start in range(0, 300, 10):
+        queue.put(*jobs[start : start + 10])
+    queue.put(*[b"end"] * 8)
+    for thread in threads:
+        thread.join(30)
+    assert done == Counter(jobs)
+
+
+def test_a_rejected_job_changes_nothing(queue: wal.Queue[bytes]) -> None:
+    with pytest.raises(TypeError, match="a job must be bytes, not str"):
+        queue.put(b"a", "b")  # type: ignore[arg-type]
+    with pytest.raises(TypeError, match=r"write put\(\*jobs\)"):
+        queue.put([b"a", b"b"])  # type: ignore[arg-type]
+    with pytest.raises(wal.EntryTooLargeError):
+        queue.put(b"a", bytes(8_000_000))
+    assert is_empty(queue)
+
+
+def test_a_queue_does_not_open_as_a_log(backend):
+    with wal.Queue(backend()) as queue:
+        for opener in wal.open, partial(wal.open, mode="r"), partial(wal.consumer, name="shipper"):
+            with pytest.raises(wal.WALExistsError, match=r"wal\.Queue"):
+                opener(backend())
+        assert queue.put(b"not fenced") == range(1, 2)
+        assert not list(queue.path.glob("consumers/shipper*"))
+
+
+def test_a_log_does_not_open_as_a_queue(backend):
+    with wal.open(backend()) as log:
+        with pytest.raises(wal.WALExistsError, match=r"wal\.open"):
+            wal.Queue(backend())
+        assert log.append(b"not fenced") == 1
+
+
+def test_a_short_look_is_quick_although_many_jobs_have_failed(backend, monkeypatch: pytest.MonkeyPatch) -> None:
+    with wal.Queue(backend()) as queue:
+        assert is_empty(queue)
+        monkeypatch.setattr(Dispatcher, "_requeue_orphans", None)
+        assert is_empty(queue)
