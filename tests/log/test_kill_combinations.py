@@ -148,8 +148,8 @@ def test_no_kill_makes_a_consumer_skip_a_value(
 
 def put(path: Path, me: str, report: Report) -> None:
     rng = random.Random(me)
-    wal.Queue._fs = Mortal(rng, 0.002)
-    with wal.Queue(path) as queue:
+    fs = Mortal(rng, 0.002)
+    with wal.Queue(path, fs=fs) as queue:
         for number in range(1 << 60):
             jobs = [f"{me}.{number}.{place}" for place in range(rng.choice([1, 1, 5]))]
             queue.put(*(job.encode().ljust(100) for job in jobs))
@@ -174,8 +174,8 @@ def work(path: Path, me: str, report: Report) -> None:
                     report(f"worked {job}")
                 report(f"done {job}")
 
-    wal.Queue._fs = Mortal(random.Random(me), 0.002)
-    with wal.Queue(path, attempts=1 << 30, retry_delay_s=0) as queue:
+    fs = Mortal(random.Random(me), 0.002)
+    with wal.Queue(path, attempts=1 << 30, retry_delay_s=0, fs=fs) as queue:
         while True:
             try:
                 with queue.take() as data:

@@ -92,10 +92,9 @@ def test_no_crash_loses_a_job(effort: Callable[..., int], count: Callable[..., N
 
     def open_queue(disk: SimulatedDisk) -> wal.Queue[bytes]:
         class Queue(wal.Queue[bytes]):
-            _fs = disk
             _segment_bytes = 1000
 
-        return Queue(PATH)
+        return Queue(PATH, fs=disk)
 
     def check(disk: SimulatedDisk, first: int, last: int) -> None:
         left = set()

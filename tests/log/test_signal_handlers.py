@@ -23,8 +23,7 @@ from support.logs import comes_to_its_end
 from wal._backup.replica_writer import ReplicaWriter
 from wal._disk.files import OPERATING_SYSTEM, OperatingSystem, open_directory
 from wal._log.log import Log
-from wal._queue import queue as queue_module
-from wal._queue.dispatcher import Taker
+from wal._queue.dispatcher import Dispatcher
 
 
 @dataclass
@@ -60,7 +59,7 @@ class SignalDuringSync:
 def test_a_signal_handler_can_close_a_queue(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     queue = wal.Queue(path, attempts=1)
     queue.put(b"one")
-    queue._open_taker()
+    queue._session.open_dispatcher()
 
     def fail() -> None:
         with pytest.raises(ValueError, match="this job fails"), queue.take():
@@ -86,10 +85,10 @@ def test_a_signal_handler_ends_the_waiting_for_a_job(path: Path, monkeypatch: py
             pass
         errors.append(error.value)
 
-    taker = queue._open_taker()
-    monkeypatch.setattr(taker._watch, "wait", lambda _: queue.close())
+    dispatcher = queue._session.open_dispatcher()
+    monkeypatch.setattr(dispatcher._watch, "wait", lambda _: queue.close())
     assert comes_to_its_end(take) and errors
-    assert not taker.is_owner
+    assert not dispatcher.is_owner
 
 
 def test_a_signal_handler_cannot_take_a_job_while_its_thread_does(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -97,7 +96,7 @@ def test_a_signal_handler_cannot_take_a_job_while_its_thread_does(path: Path, mo
     errors: list[str] = []
     jobs: list[bytes] = []
 
-    class InterruptedTaker(Taker):
+    class InterruptedDispatcher(Dispatcher):
         def __init__(self, *arguments: Any) -> None:
             try:
                 take()
@@ -109,7 +108,7 @@ def test_a_signal_handler_cannot_take_a_job_while_its_thread_does(path: Path, mo
         with queue.take(timeout_s=0) as job:
             jobs.append(job)
 
-    monkeypatch.setattr(queue_module, "Taker", InterruptedTaker)
+    monkeypatch.setattr("wal._queue.session.Dispatcher", InterruptedDispatcher)
     queue = wal.Queue(path)
     queue.put(b"one", b"two")
     assert comes_to_its_end(take)

@@ -67,7 +67,7 @@ def test_a_failed_job_can_be_moved_while_another_process_retries_it(
                 queue.put(bytes(1000))
                 take(queue)
             assert queue.failed()[0]._record > failed._record
-            monkeypatch.setattr(other, "failed", lambda found=found: found)  # it has looked before the move
+            monkeypatch.setattr(other, "_find_failed", lambda _, found=found: found)  # it has looked before the move
             call(other, failed.index)
             if call is wal.Queue.retry:
                 assert take(queue) == b"bad"

@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import copy
+import pickle
 import threading
 from collections import Counter
+from datetime import timedelta
 from functools import partial
 
 import pytest
+from freezegun import freeze_time
 
 import wal
-from support.queues import is_empty, take
+from support.queues import fail, is_empty, take
 from wal._queue.dispatcher import Dispatcher
+from wal.testing import SimulatedDisk
 
 
 def test_jobs_come_in_order_and_once(backend) -> None:
@@ -87,3 +92,50 @@ def test_a_short_look_is_quick_although_many_jobs_have_failed(backend, monkeypat
         assert is_empty(queue)
         monkeypatch.setattr(Dispatcher, "_requeue_orphans", None)
         assert is_empty(queue)
+
+
+@pytest.mark.parametrize("value", [None, "3", -1, float("nan")])
+@pytest.mark.parametrize("option", ["attempts", "retry_delay_s"])
+def test_an_invalid_option_is_named_and_creates_nothing(path, option, value):
+    with pytest.raises((TypeError, ValueError), match=option):
+        wal.Queue(path, **{option: value})
+    assert not path.exists()
+
+
+def test_timedeltas_elapse_while_the_clock_is_frozen(backend):
+    with freeze_time("2026-01-01"), wal.Queue(backend(), retry_delay_s=timedelta(milliseconds=10)) as queue:
+        queue.put(b"job")
+        assert fail(queue, ValueError()) == take(queue) == b"job"
+        with pytest.raises(TimeoutError):
+            take(queue, timedelta(milliseconds=10))
+
+
+def test_a_refused_copy_leaves_the_queue_usable(queue):
+    for duplicate in copy.copy, copy.deepcopy, pickle.dumps:
+        queue.put(b"job")
+        with pytest.raises(TypeError, match="Queue"):
+            duplicate(queue)
+        assert take(queue) == b"job"
+
+
+def test_an_observer_sees_each_put(backend):
+    commits = []
+
+    class Commits(wal.Observer):
+        def committed(self, commit):
+            commits.append(commit)
+
+    with wal.Queue(backend(), observer=Commits()) as queue:
+        queue.put(b"a", b"b")
+        queue.put(b"c")
+        assert len(commits) == 2
+
+
+def test_a_queue_runs_on_a_simulated_disk():
+    disk = SimulatedDisk()
+    with wal.Queue(disk.top / "jobs", attempts=1, fs=disk) as queue:
+        queue.put(b"bad", b"good")
+        fail(queue, ValueError())
+    with wal.Queue(disk.top / "jobs", fs=disk) as queue:
+        assert (len(queue), queue.failed()[0].job, take(queue)) == (1, b"bad", b"good")
+    assert not queue.path.exists()

@@ -135,10 +135,10 @@ def test_fewer_attempts_than_before_do_not_put_a_job_aside(backend) -> None:
         assert [failed.error for failed in queue.failed()] == ["ConnectionError: down"]
 
 
-def test_retrying_jobs_that_were_put_together_reads_them_a_few_times(backend, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_retrying_jobs_that_were_put_together_reads_them_a_few_times(path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("wal._queue.schedule.MAX_CACHED_JOBS", 10)
     reads: list[int | None] = []
-    with wal.Queue(backend(), retry_delay_s=0, attempts=3) as queue:
+    with wal.Queue(path, retry_delay_s=0, attempts=3) as queue:
         jobs = [b"%d" % number for number in range(1000)]
         queue.put(*jobs)
         cursor = queue._log._cursor

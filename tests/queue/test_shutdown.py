@@ -238,8 +238,7 @@ def test_a_service_can_be_stopped(path: Path, signals: list[signal.Signals], sec
 def test_no_file_is_open_after_a_close(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A file system could not be unmounted for a while."""
     fs = FaultyFileSystem()
-    monkeypatch.setattr(wal.Queue, "_fs", fs)
-    with wal.Queue(path) as queue:
+    with wal.Queue(path, fs=fs) as queue:
         queue.put(b"a")
         queue.put(b"b")
         assert take(queue) == b"a"

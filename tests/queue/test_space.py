@@ -16,8 +16,7 @@ from support.volumes import Memory, why_not
 
 def test_a_full_disk_does_not_skip_a_job(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     disk = FaultyFileSystem()
-    monkeypatch.setattr(wal.Queue, "_fs", disk)
-    with wal.Queue(path, attempts=1) as queue:
+    with wal.Queue(path, attempts=1, fs=disk) as queue:
         queue.put(b"one", b"two")
         queue._session.open_dispatcher()
         for call in take, lambda queue: queue.run(print):
@@ -57,3 +56,21 @@ def test_an_outage_on_a_full_disk_leaves_room_to_finish_the_jobs(tmp_path: Path)
                     fail(queue, ConnectionError())
                 assert len(queue) + len(queue.failed()) >= waiting
             shutil.rmtree(queue.path)
+
+
+@pytest.mark.skipif(bool(why_not()), reason=f"needs to mount file systems: {why_not()}")
+@pytest.mark.parametrize(("volume_bytes", "job_bytes"), [(1 << 20, 4), (1 << 20, 5000), (4 << 20, 50_000)])
+def test_a_small_volume_can_be_filled_and_drained_repeatedly(tmp_path, volume_bytes, job_bytes):
+    with Memory(tmp_path / "disk", size=volume_bytes) as disk, wal.Queue(disk.path / "jobs", attempts=1) as queue:
+        queue.put(b"pins the first segment")
+        fail(queue, ValueError())
+        for _ in range(3):
+            count = 0
+            with pytest.raises(wal.LogFullError):
+                while True:
+                    count += len(queue.put(bytes(job_bytes)))
+            assert count * (job_bytes + 200) > volume_bytes / 3
+            for _ in range(count):
+                take(queue)
+            assert is_empty(queue)
+        assert len(queue.failed()) == 1

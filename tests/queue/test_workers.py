@@ -68,9 +68,8 @@ def test_run_refuses_an_async_function(queue: wal.Queue[bytes]) -> None:
 def test_run_goes_on_after_a_moment_without_file_descriptors(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("wal._queue.workers.STANDBY_S", 0.01)
     disk = FaultyFileSystem()
-    monkeypatch.setattr(wal.Queue, "_fs", disk)
     done: list[bytes] = []
-    with wal.Queue(path) as queue, logged() as messages:
+    with wal.Queue(path, fs=disk) as queue, logged() as messages:
         queue.put(b"a")
         queue._session.open_dispatcher()
         disk.fail("open", error=errno.EMFILE)

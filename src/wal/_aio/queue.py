@@ -14,8 +14,10 @@ from pathlib import Path
 from typing import Any, Generic, Self, TypeVar, overload
 
 from .._codec.codec import Codec
+from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._disk.ownership import Uncopyable
 from .._engine.calls import find_interrupt
+from .._engine.observer import Observer
 from .._errors import WALClosedError
 from .._queue import events
 from .._queue.attempts import Job
@@ -56,6 +58,8 @@ class Queue(Uncopyable, Generic[V]):
         *,
         attempts: int = ...,
         retry_delay_s: Duration = ...,
+        observer: Observer | None = ...,
+        fs: FileSystem = ...,
     ) -> None: ...
     @overload
     def __init__(
@@ -65,6 +69,8 @@ class Queue(Uncopyable, Generic[V]):
         *,
         attempts: int = ...,
         retry_delay_s: Duration = ...,
+        observer: Observer | None = ...,
+        fs: FileSystem = ...,
     ) -> None: ...
     def __init__(
         self,
@@ -73,10 +79,12 @@ class Queue(Uncopyable, Generic[V]):
         *,
         attempts: int = 10,
         retry_delay_s: Duration = 1.0,
+        observer: Observer | None = None,
+        fs: FileSystem = OPERATING_SYSTEM,
     ) -> None:
         self._path = path
         self._new_queue: Callable[[], Any] = partial(
-            SyncQueue, path, codec, attempts=attempts, retry_delay_s=retry_delay_s
+            SyncQueue, path, codec, attempts=attempts, retry_delay_s=retry_delay_s, observer=observer, fs=fs
         )
         self._opened: tuple[SyncQueue[V], Worker, Batcher[Append]] | None = None
         self._dispatcher: AsyncDispatcher | None = None

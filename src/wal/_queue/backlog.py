@@ -139,9 +139,10 @@ class Backlog:
         return unpack(records[job.index])[2]
 
     def prune(self) -> None:
-        """Free the memory held for records that have been read."""
+        """Free the memory held for records that are no longer needed."""
         self._skipped = {index for index in self._skipped if index >= self.next_index}
-        self._reloaded.clear()
+        needed = (records for records in self._reloaded if not self.jobs.keys().isdisjoint(records))
+        self._reloaded = deque(needed, RELOADED_BATCHES)
 
     def close(self) -> None:
         """Close the segment that the cursor has open."""

@@ -20,16 +20,12 @@ may do that at the same time: see ``Replaced``.
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import suppress
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any, Generic, TypeVar
 
 from .._codec.codec import Codec
-from .._errors import CompactedError
-from .._log.reader import LogReader
 
-T = TypeVar("T")
 V = TypeVar("V")
 
 JOB, DONE, FAILED, TRIED = b"job ", b"done", b"fail", b"try "
@@ -127,14 +123,6 @@ class JobCounts(Replaced):
         self.failed.pop(index, None)
 
 
-def count_jobs(log: Iterable[tuple[int, bytes]]) -> int:
-    """Return how many jobs of a queue are neither done nor dead-lettered, from its records with their indexes."""
-    counts = JobCounts()
-    for index, record in log:
-        counts.add(index, record)
-    return len(counts.left)
-
-
 @dataclass(frozen=True, slots=True)
 class FailedJob(Generic[V]):
     """
@@ -160,23 +148,39 @@ class FailedJob(Generic[V]):
         return job  # type: ignore[no-any-return]
 
 
-def read_jobs(log: LogReader[bytes], read: Callable[[Iterator[tuple[int, bytes]]], T]) -> T:
-    """Let ``read`` read a queue from its start, and again if the process that takes jobs gives back space meanwhile."""
-    while True:
-        first = log.first_index  # before the last one is known, or a job that is moved in between is missing
-        with suppress(CompactedError):
-            return read(log.read(first))
+class DeadLetters(Replaced, Generic[V]):
+    """Collects the dead-lettered jobs of a queue from its records, in order."""
+
+    def __init__(self, codec: Codec[V] | None) -> None:
+        super().__init__()
+        self._codec = codec
+        self._by_record: dict[int, FailedJob[V]] = {}
+        self._by_number: dict[int, FailedJob[V]] = {}
+
+    def add(self, index: int, record: bytes) -> None:
+        """Read the next record."""
+        super().add(index, record)
+        if record.startswith(FAILED) and index not in self.strays:
+            _, _, data, error, name, number = unpack(record)
+            job = FailedJob(number, error, data, self._codec, name or index, index)
+            self._by_record[index] = self._by_number[number] = job
+
+    def _replace(self, index: int) -> None:
+        if (job := self._by_record.pop(index, None)) and self._by_number.get(job.index) is job:
+            del self._by_number[job.index]
+
+    def get(self, number: int) -> FailedJob[V] | None:
+        """Return a job by the index that ``put`` returned."""
+        return self._by_number.get(number)
+
+    def jobs(self) -> list[FailedJob[V]]:
+        """Return all jobs, in the order in which they were dead-lettered."""
+        return sorted(self._by_number.values(), key=lambda job: job._name)
 
 
 def find_failed(codec: Codec[V] | None, log: Iterable[tuple[int, bytes]]) -> list[FailedJob[V]]:
-    """Return the jobs of a queue that have failed too often, from its records with their indexes."""
-    failed: dict[int, FailedJob[V]] = {}
-    found = Replaced()
+    """Return the dead-lettered jobs among ``(index, record)`` pairs."""
+    found = DeadLetters(codec)
     for index, record in log:
         found.add(index, record)
-        kind, _, data, error, name, number = unpack(record)
-        if kind == FAILED:
-            failed[name or index] = FailedJob(number, error, data, codec, name or index, index)
-        elif name:
-            failed.pop(name, None)
-    return [job for job in failed.values() if job._record not in found.replaced]
+    return found.jobs()

@@ -15,6 +15,7 @@ from .._codec.classes import check_not_a_class
 from .._codec.codec import Codec, check_codec
 from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._disk.ownership import Uncopyable
+from .._engine.observer import Observer
 from .._errors import EntryTooLargeError
 from .._log.log import Log
 from .._remote.store import Store
@@ -23,10 +24,11 @@ from .._segment.batch import QUEUE
 from .._times import Duration, timeout
 from .attempts import AttemptRecords, Attempts, AttemptsFile, Job
 from .dispatcher import Dispatcher
-from .jobs import DONE, JOB, MAX_EXTRA_BYTES, FailedJob, count_jobs, find_failed, pack, read_jobs
+from .jobs import DONE, JOB, MAX_EXTRA_BYTES, DeadLetters, FailedJob, pack
 from .retry import INTERRUPTS, RetryPolicy
 from .session import Session
-from .space import DiskReserve
+from .space import DiskReserve, queue_segment_bytes
+from .views import Depth, View
 from .workers import WorkerThreads, check_run
 
 V = TypeVar("V")
@@ -54,9 +56,10 @@ class Queue(Uncopyable, Generic[V]):
         codec: Encodes and decodes jobs. By default, jobs are ``bytes``.
         attempts: A job is dead-lettered after this many failed attempts. See ``failed``.
         retry_delay_s: The delay before the first retry. It doubles with each retry, but does not grow past 10 minutes.
+        observer: Receives the commits, failures and other events of the underlying log.
+        fs: The file system, such as a ``wal.testing.SimulatedDisk``. Directories only.
     """
 
-    _fs: FileSystem = OPERATING_SYSTEM
     _segment_bytes = QUEUE_SEGMENT_BYTES
 
     @overload
@@ -67,6 +70,8 @@ class Queue(Uncopyable, Generic[V]):
         *,
         attempts: int = ...,
         retry_delay_s: Duration = ...,
+        observer: Observer | None = ...,
+        fs: FileSystem = ...,
     ) -> None: ...
     @overload
     def __init__(
@@ -76,6 +81,8 @@ class Queue(Uncopyable, Generic[V]):
         *,
         attempts: int = ...,
         retry_delay_s: Duration = ...,
+        observer: Observer | None = ...,
+        fs: FileSystem = ...,
     ) -> None: ...
     def __init__(
         self,
@@ -84,22 +91,26 @@ class Queue(Uncopyable, Generic[V]):
         *,
         attempts: int = 10,
         retry_delay_s: Duration = 1.0,
+        observer: Observer | None = None,
+        fs: FileSystem = OPERATING_SYSTEM,
     ) -> None:
         check_codec(codec)
         policy = RetryPolicy.from_options(attempts, retry_delay_s)
-        place = locate(path)
-        self._log: Log[bytes]
-        open_attempts: Callable[[], Attempts]
-        if isinstance(place, Path):
-            self._log = Log(place, None, segment_bytes=self._segment_bytes, metadata=QUEUE, fs=self._fs)
-            open_attempts = partial(AttemptsFile, place / "attempts", self._fs)
-        else:
-            self._log = Log(place, None, metadata=QUEUE)
-            open_attempts = partial(AttemptRecords, self._log)
+        location, segment_bytes = locate(path), self._segment_bytes
+        if isinstance(location, Path):
+            segment_bytes = queue_segment_bytes(fs, location, segment_bytes)
+        self._log: Log[bytes] = Log(
+            location, None, observer=observer, segment_bytes=segment_bytes, metadata=QUEUE, fs=fs
+        )
+        open_attempts: Callable[[], Attempts] = partial(AttemptRecords, self._log)
+        if isinstance(location, Path):
+            open_attempts = partial(AttemptsFile, location / "attempts", fs)
         self.path = self._log.path
         self._codec = codec
         self._reserve = DiskReserve(self.path, self._log)
-        self._session = Session(self._log, open_attempts, policy, self._segment_bytes)
+        self._session = Session(self._log, open_attempts, policy, segment_bytes)
+        self._depth = View(self._log, Depth)
+        self._dead_letters: View[DeadLetters[V]] = View(self._log, partial(DeadLetters, codec))
 
     def put(self, *jobs: V) -> range:
         """
@@ -201,18 +212,18 @@ class Queue(Uncopyable, Generic[V]):
 
     def __len__(self) -> int:
         """
-        How many jobs wait or are in progress, without those that have failed too often.
+        Return the number of jobs that are waiting or in progress, excluding dead-lettered ones.
 
-        Any process can ask. This reads the whole log.
+        The first call scans the queue. Later calls read what has been added since.
         """
-        return read_jobs(self._log, count_jobs)
+        return self._depth.query(lambda depth: depth.count)
 
     def __bool__(self) -> bool:
         return True  # `if queue` should not read the log
 
     def failed(self) -> list[FailedJob[V]]:
         """Return the dead-lettered jobs. They are kept until some process calls ``retry`` or ``discard``."""
-        return read_jobs(self._log, partial(find_failed, self._codec))
+        return self._dead_letters.query(DeadLetters.jobs)
 
     def retry(self, *indexes: int) -> None:
         """
@@ -237,11 +248,11 @@ class Queue(Uncopyable, Generic[V]):
         self._session.calls.call(self._log.extend, records)
 
     def _find_failed(self, indexes: tuple[int, ...]) -> list[FailedJob[V]]:
-        failed = {job.index: job for job in self.failed()}
-        for index in indexes:
-            if index not in failed:
-                raise LookupError(f"{self.path}: there is no failed job {index}. See failed()")
-        return [failed[index] for index in dict.fromkeys(indexes)]
+        found = self._dead_letters.query(lambda jobs: {index: jobs.get(index) for index in indexes})
+        for index, job in found.items():
+            if job is None:
+                raise LookupError(f"{self.path}: there is no failed job {index!r:.80}. Pass an index from failed()")
+        return [job for job in found.values() if job]
 
     def close(self) -> None:
         """

@@ -9,10 +9,13 @@ volume could therefore never drain.
 from __future__ import annotations
 
 import math
+import os
 from collections.abc import Sized
 from pathlib import Path
 
+from .._disk.files import FileSystem
 from .._disk.system import disk_space
+from .._engine.sizing import fit_segment_bytes
 from .._errors import LogFullError
 
 RESERVE_BYTES = 50_000_000
@@ -24,6 +27,12 @@ DONE_BYTES = 100
 
 CHECK_BYTES = 1_000_000
 """``put`` checks the free space again after at most this many bytes."""
+
+
+def queue_segment_bytes(fs: FileSystem, path: Path, wanted: int) -> int:
+    """Scale the segments down on a small volume. Even an empty queue can hold about four until it is compacted."""
+    existing = next(filter(os.path.exists, (path, *path.parents)), path)
+    return fit_segment_bytes(fs, existing, 4 * wanted) // 4
 
 
 def free_bytes(path: Path) -> float:
@@ -45,11 +54,11 @@ class DiskReserve:
 
     def admit(self, records: list[bytes]) -> None:
         """Account for new records. Raise ``LogFullError`` if they would use up the reserve."""
-        size = sum(map(len, records))
+        size = sum(map(len, records)) + DONE_BYTES * len(records)
         self._allowance -= size
         if self._allowance < 0:
             spare = free_bytes(self._path) - size - DONE_BYTES * len(self._log)
             if spare < 0:
                 reason = "the disk is almost full, and the rest is reserved for finishing jobs. Free some space or wait"
                 raise LogFullError(self._path, reason)
-            self._allowance = CHECK_BYTES
+            self._allowance = min(CHECK_BYTES, spare / 8)  # other processes spend the same space

@@ -146,10 +146,9 @@ class Jobs(Work):
         """Open the queue with small segments."""
 
         class Queue(wal.Queue[bytes]):
-            _fs = fs
             _segment_bytes = SEGMENT_BYTES
 
-        return Queue(path, attempts=2, retry_delay_s=0)
+        return Queue(path, attempts=2, retry_delay_s=0, fs=fs)
 
     def live(self, path: Path, note: Note) -> None:
         """Put jobs, and take them."""
