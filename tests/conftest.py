@@ -14,6 +14,7 @@ import pytest
 from hypothesis import settings
 
 from support.backends import any_backend, backend, etcd, postgres, s3  # noqa: F401  # fixtures
+from support.formats import packed  # noqa: F401  # a fixture
 from wal._wal.records import DEFAULT_REGISTRY
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # as in a shell's background job, and inherited by children

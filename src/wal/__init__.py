@@ -55,6 +55,9 @@ from ._errors import (
     WALNotFoundError,
 )
 from ._segment.format import RecordType
+from ._segment.truncation import Truncation
+from ._wal.options import Options
+from ._wal.read_wal import LazyOpenedLog, OpenedLog, read_wal
 from ._wal.records import (
     CommitState,
     Entry,
@@ -69,7 +72,7 @@ from ._wal.records import (
 )
 from ._wal.replay import LogContents, LogRecord
 from ._wal.snapshots import Snapshotter
-from ._wal.wal import WAL, OpenedLog, read_wal
+from ._wal.wal import WAL
 
 __all__ = [
     "JSON",
@@ -92,6 +95,7 @@ __all__ = [
     "IndexOrderError",
     "JSONRecord",
     "Keep",
+    "LazyOpenedLog",
     "Log",
     "LogContents",
     "LogEntry",
@@ -102,6 +106,7 @@ __all__ = [
     "MemoryStorage",
     "Observer",
     "OpenedLog",
+    "Options",
     "Pending",
     "PendingSave",
     "Queue",
@@ -130,6 +135,7 @@ __all__ = [
     "StoreRefusedError",
     "StoreUnavailableError",
     "TornWriteError",
+    "Truncation",
     "UnavailableError",
     "WALClosedError",
     "WALError",

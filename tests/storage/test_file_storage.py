@@ -31,6 +31,7 @@ from storage.stores import (
     snapshot_file,
 )
 from support.damage import append, flip_bit, truncate, zero
+from support.formats import REPLACES_COMMITTED
 from support.logs import Disk, in_child, segments, tree, untouched
 from wal import CommitState, Entry, FileStorage, Recovered, Retention, SnapshotData, SnapshotMarker, Snapshotter
 from wal.testing import SimulatedDisk
@@ -484,6 +485,7 @@ def test_numbering_from_1_again_after_a_restart_is_rejected(path: Path) -> None:
     assert Held.of(reopened(path)) == Held(snapshot(5), 8, tuple(entries(6, 8)))
 
 
+@REPLACES_COMMITTED
 def test_a_storage_with_covered_entries_opens(path: Path) -> None:
     """Version 0.1 accepted them, and a ``WAL`` does. What comes after the snapshot counts."""
     grown(path, 7, 5)

@@ -110,7 +110,7 @@ def test_a_close_loses_no_acknowledged_save(memory: Path, effort: Effort) -> Non
             while len(numbered.acknowledged) < number:
                 os.sched_yield()
             log.close()
-            assert not log._directory.is_open
+            assert not log._backend._directory.is_open
 
         run_together(save, save, save, close, close)
         found = indexes(path)
@@ -148,7 +148,7 @@ def test_no_save_is_acknowledged_before_its_own_sync(path: Path, effort: Effort)
                 index = numbered.save()
                 assert fs.synced > 0
                 assert log.last_index >= index
-                assert log._readable_end[1] <= os.path.getsize(segments(path)[-1])
+                assert log._backend._readable_end[1] <= os.path.getsize(segments(path)[-1])
 
         run_together(*[save] * 8)
         acknowledged = len(numbered.acknowledged)

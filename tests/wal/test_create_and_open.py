@@ -140,7 +140,7 @@ def test_bad_options_are_rejected_before_anything_is_created(memory: Path) -> No
         ({"segment_bytes": "4096"}, TypeError),
         ({"max_record_bytes": 0}, ValueError),
         ({"max_record_bytes": 1 << 30}, ValueError),
-        ({"slow_sync_s": 1}, TypeError),
+        ({"no_such_option": 1}, TypeError),
         ({"observer": wal.Observer}, TypeError),
         ({"metadata": "node"}, wal.RecordTypeError),
         ({"metadata": bytes(10_000_001)}, wal.EntryTooLargeError),

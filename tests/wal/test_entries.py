@@ -20,7 +20,7 @@ from support.logs import HANG, SMALL, Child, HeldDisk, comes_to_its_end, segment
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, SnapshotMarker, WALReader
 from wal._disk.files import OperatingSystem
-from wal._wal.entries import STRETCH_BYTES
+from wal._segment.index import CHECKPOINT_BYTES
 
 LAST = 300
 
@@ -315,10 +315,10 @@ def test_one_entry_takes_one_short_read(path: Path) -> None:
         assert reader.entry(index) == entry(index, 10)
         assert "listdir" not in fs.trace
         assert fs.trace.count("open") <= 2
-        assert fs.bytes_read < 16 * STRETCH_BYTES
+        assert fs.bytes_read < 16 * CHECKPOINT_BYTES
     fs.bytes_read = 0
     assert len(reader.entries(1, 20_000, 500)) < 20
-    assert fs.bytes_read < 16 * STRETCH_BYTES
+    assert fs.bytes_read < 16 * CHECKPOINT_BYTES
 
 
 def test_the_index_grows_with_the_log_and_not_with_its_entries(path: Path) -> None:
@@ -331,8 +331,6 @@ def test_the_index_grows_with_the_log_and_not_with_its_entries(path: Path) -> No
                 log.save(None, [Entry(index + 100 - at // 50)])
     reader = WALReader(path)
     last = reader.last_index
-    assert reader._entries._progress
-    _, stretches = reader._entries._progress
-    found = {id(stretches.find(index)[0]) for index in range(1, last + 1)}
-    assert len(found) <= wal.verify(path).bytes // STRETCH_BYTES + 1
+    found = {reader._entries._replay.index.find(index) for index in range(1, last + 1)}
+    assert len(found) <= wal.verify(path).bytes // CHECKPOINT_BYTES + 1
     assert reader.entries(1, last + 1) == wal.WALReader(path).read_all().entries

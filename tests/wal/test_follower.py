@@ -411,5 +411,6 @@ def test_it_sleeps_while_nothing_changes(path: Path) -> None:
     create(path).close()
     fs = FaultyFileSystem()
     with WALReader(path, fs=fs).follow(timeout_s=0.3) as follower:
+        fs.trace.clear()
         list(follower)
     assert fs.trace.count("open") <= 3

@@ -513,7 +513,7 @@ def test_segments_can_be_purged_while_they_are_read(path: Path) -> None:
         fs = Purged(path / f"{number} markers", 3, number)
         assert wal.valid_snapshots(path / f"{number} markers", fs=fs) == [SnapshotMarker(7), SnapshotMarker(9)]
     create_segments(path / "iterated", 5)
-    fs = Purged(path / "iterated", 3, 2)
+    fs = Purged(path / "iterated", 3, 3)  # the head of the newest segment is read first
     with pytest.raises(wal.WALNotFoundError, match="purged") as caught:
         list(wal.WALReader(path / "iterated", fs=fs))
     assert caught.value.path == fs.doomed[1]

@@ -18,6 +18,7 @@ import pytest
 from google_crc32c import extend
 
 import wal
+from support.formats import REPLACES_COMMITTED
 from support.frames import CRC, ENTRY, METADATA, SNAPSHOT, STATE, frames, types
 from support.logs import SMALL, Disk, in_child, indexes, read, segments, untouched
 from wal import CommitState, Entry, SnapshotMarker
@@ -314,7 +315,7 @@ def test_a_save_has_a_greatest_length(log: wal.WAL, monkeypatch: pytest.MonkeyPa
             index += 1
             yield Entry(index, bytes(1000))
 
-    with pytest.raises(wal.EntryTooLargeError, match="a save can have 100,000 bytes") as caught:
+    with pytest.raises(wal.EntryTooLargeError, match="a save is limited to 100,000 bytes") as caught:
         log.save_entry(endless())
     assert caught.value.limit == 100_000
 
@@ -463,6 +464,7 @@ def test_without_sync_a_killed_process_loses_nothing(path: Path) -> None:
 # -------------------------------------------------------------------------------------------------- the object
 
 
+@REPLACES_COMMITTED
 def test_a_log_describes_itself(path: Path, fs: Disk) -> None:
     with wal.WAL.create(path, b"node", fs=fs) as log:
         assert (log.path, log.metadata, log.state) == (path, b"node", CommitState(0))

@@ -74,7 +74,7 @@ def test_a_signal_handler_can_close_the_log_in_the_middle_of_a_call(
 ) -> None:
     for log in at_each_place(memory, call, wal.WAL.close):
         assert log.closed
-        assert not log._settings.fs.open_descriptors  # type: ignore[attr-defined]
+        assert not log._backend.settings.fs.open_descriptors  # type: ignore[attr-defined]
         opened = reopened(log.path)
         assert opened.wal.last_index == log.last_index
         assert opened.wal.repaired is None
@@ -144,11 +144,11 @@ def test_after_an_interrupt_a_log_knows_what_it_has_or_has_stopped(memory: Path,
                 continued += 1
             except wal.WALFailedError as error:
                 assert error.__cause__ is not None
-                assert "may be in it or not" in str(error)
+                assert "may or may not be in it" in str(error)
                 stopped += 1
             # The traceback is alive here, as it is at the end of a ``with`` block: nothing that it refers to is freed.
             assert comes_to_its_end(log.close), f"close() hangs after an interrupt at {interrupt.places[-1]}"
-            assert not log._settings.fs.open_descriptors  # type: ignore[attr-defined]
+            assert not log._backend.settings.fs.open_descriptors  # type: ignore[attr-defined]
             found = [entry.index for entry in reopened(log.path).entries]
             assert found in ([1], [1, 2, 3]) if stopped and found[-1:] != [last + 1] else list(range(1, last + 2))
         else:

@@ -122,7 +122,7 @@ def test_a_snapshot_of_committed_entries_keeps_the_others(path: Path) -> None:
         log.save_snap(SnapshotMarker(3), CommitState(5))
         assert log.state == CommitState(5)
         assert log.last_index == 6
-        with pytest.raises(wal.IndexOrderError, match="commits entries up to 5, and the snapshot covers 6"):
+        with pytest.raises(wal.IndexOrderError, match="commits entries up to 5, but the snapshot covers 6"):
             log.save_snap(SnapshotMarker(6), CommitState(5))
     assert [entry.index for entry in read(path, SnapshotMarker(3)).entries] == [4, 5, 6]
     assert check_each_snapshot(path) == [0, 3]

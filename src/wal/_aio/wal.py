@@ -10,11 +10,13 @@ from typing import Any, Generic, NamedTuple, NoReturn, Self, Unpack
 
 from .._deprecation import legacy
 from .._wal.follower import Follower
+from .._wal.options import Options
+from .._wal.read_wal import OpenedLog
+from .._wal.read_wal import read_wal as _read_wal
 from .._wal.reader import WALReader
 from .._wal.records import EntryT, HardState, NewEntryT, RecordRegistry, Snapshot
 from .._wal.replay import LogRecord
-from .._wal.wal import WAL, OpenedLog, Options
-from .._wal.wal import read_wal as _read_wal
+from .._wal.wal import WAL
 from .follower import AsyncFollower
 from .tasks import Changes, GroupSaves, Opening, Worker, wait_for
 

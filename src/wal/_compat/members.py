@@ -15,11 +15,11 @@ from . import snapshots
 def _reader(log: Any) -> Any:
     if log.closed:
         raise wal.WALClosedError(f"{log.path} is closed")
-    return wal.WALReader(log.path, log._opened_at, registry=log.registry, fs=log._settings.fs)
+    return wal.WALReader(log.path, log._backend.opened_at, registry=log.registry, fs=log._backend.settings.fs)
 
 
 def _has_state(log: Any) -> bool:
-    return wal.inspect(log.path, fs=log._settings.fs).state is not None
+    return wal.inspect(log.path, fs=log._backend.settings.fs).state is not None
 
 
 def _stop(follower: Any) -> None:

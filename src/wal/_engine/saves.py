@@ -66,7 +66,7 @@ class SaveReader:
         self.fs = fs
         self.directory = directory
         self.names = names
-        self._limit = limit
+        self.limit = limit
         self._enter(0, start or Position(0, None if names[0].sequence else 0))
 
     def _enter(self, place: int, start: Position) -> None:
@@ -90,7 +90,7 @@ class SaveReader:
         return self._read(Decoder.blocks)
 
     def _read(self, decode: Callable[[Decoder], Iterator[_T]]) -> Iterator[_T]:
-        limit = self._limit() if self._limit else None
+        limit = self.limit() if self.limit else None
         was_listed = False
         while True:
             segment = self.segment

@@ -152,7 +152,8 @@ def read_into(block: Block, read: Read, size: int, length: int) -> int:
     chunk = read(at, min(length, size - at))
     if count := _decode_chunk(chunk, block):
         return count
-    frame = parse_frame(chunk[:FRAME_START_BYTES], 0, at)
+    start = chunk[:FRAME_START_BYTES] if length >= FRAME_START_BYTES else read(at, FRAME_START_BYTES)
+    frame = parse_frame(start, 0, at)
     if frame and at + len(chunk) < frame.end <= size:
         return _decode_chunk(read(at, frame.end - at), block)
     return 0

@@ -16,9 +16,14 @@ from collections.abc import Sequence
 from itertools import repeat
 from struct import Struct
 
+from .format import Records, RecordType
 from .protobuf import VARINT_DIGITS, data_field, varint
-from .values import count_values, pack_lengths, unpack_values
+from .values import LENGTH_BYTES, count_values, pack_lengths, split_values, unpack_values
 
+BATCH_BYTES = 1 << 20
+"""A larger save is split, because looking up one entry reads and verifies its whole batch."""
+
+_BATCH = RecordType.BATCH.value
 _BATCH_HEADER = Struct("<QQ")
 
 _SHORT_INDEXES = [b"\x08" + varint(index) for index in range(128)]
@@ -47,6 +52,17 @@ def decode_plain(first: int, records: list[bytes]) -> list[bytes] | None:
 def encode_batch(first: int, values: Sequence[bytes], plain: bool) -> bytes:
     """Return the data of a ``BATCH`` record with at least one entry."""
     return b"".join([_BATCH_HEADER.pack(first, plain), pack_lengths(values), *values])
+
+
+def encode_batches(first: int, values: Sequence[bytes], size: int, plain: bool) -> Records:
+    """Return the ``BATCH`` records for the entries of a save, whose values add up to ``size`` bytes."""
+    if size + LENGTH_BYTES * len(values) <= BATCH_BYTES:
+        return [(_BATCH, encode_batch(first, values, plain))]
+    records: Records = []
+    for part in split_values(values, BATCH_BYTES):
+        records.append((_BATCH, encode_batch(first, part, plain)))
+        first += len(part)
+    return records
 
 
 def batch_range(data: bytes) -> range:

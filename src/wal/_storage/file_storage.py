@@ -35,11 +35,14 @@ from .._errors import (
     WALExistsError,
     WALNotFoundError,
 )
-from .._wal.opening import Opened, Settings, create_log, open_log
+from .._wal.local import LocalBackend
+from .._wal.opening import Opened, create_log, open_log
+from .._wal.options import Options, Settings
 from .._wal.records import DEFAULT_REGISTRY, EntryT, HardState, RecordRegistry, Snapshot, SnapshotMarker
-from .._wal.replay import LogContents, Replay
+from .._wal.replay import Replay
+from .._wal.runs import EntryList
 from .._wal.snapshots import SnapshotData, Snapshotter, marker_of
-from .._wal.wal import WAL, Options
+from .._wal.wal import WAL
 from .layout import find_layout
 from .marshal import StorageMarshaller
 from .protocol import Recovered, Retention
@@ -72,25 +75,28 @@ def open_file_storage(
         storage: FileStorage[EntryT] = FileStorage(opened, snapshotter, retention)
         return storage, Recovered(None, storage.metadata, storage.state, [], None, ())
 
-    def recover(opened: Opened, contents: LogContents[EntryT]) -> tuple[FileStorage[EntryT], Recovered[EntryT]]:
+    def recover(opened: Opened, entries: list[EntryT]) -> tuple[FileStorage[EntryT], Recovered[EntryT]]:
         snapshotter.remove_temporary_files()
         known = {marker.index for marker in opened.snapshots}
         snapshot = _newest_snapshot(directory, snapshotter, known)
         start = snapshot.index if snapshot else 0
         if start != newest:  # the newest file is damaged, or its marker is missing
-            contents = Replay(settings.fs, directory, start, marshaller.registry).contents()
+            entries = Replay(settings.fs, directory, start, marshaller.registry).contents().entries
         # A marker that is not committed covers nothing. A crash of etcd can leave one.
         opened = opened._replace(state=opened.state._replace(last_snapshot=max(known)))
         storage: FileStorage[EntryT] = FileStorage(opened, snapshotter, retention)
-        metadata, state, entries, _ = contents
+        metadata, state = storage.metadata, storage.state
         return storage, Recovered(snapshot, metadata, state, entries, opened.repaired, snapshotter.skipped)
 
     if not exists(directory, fs=settings.fs):
         _check_that_it_is_new(directory, snapshotter)
-        with suppress(WALExistsError):  # another process was faster, and has closed it again
-            return create_log(directory, metadata, settings, marshaller, new)
+        # Another process may have been faster, and have closed it again.
+        with suppress(WALExistsError), create_log(directory, metadata, settings, marshaller) as opened:
+            return new(opened)
     newest = max(snapshotter.indexes(), default=0)
-    return open_log(directory, None, settings, marshaller, recover, after=newest)
+    collected = EntryList(after=newest)
+    with open_log(directory, None, settings, marshaller, collected) as opened:
+        return recover(opened, collected.after(opened.covered))
 
 
 def _check_that_it_is_new(path: Path, snapshotter: Snapshotter) -> None:
@@ -132,7 +138,8 @@ class FileStorage(WAL[EntryT]):
     _marshaller: StorageMarshaller
 
     def __init__(self, opened: Opened, snapshotter: Snapshotter, retention: Retention | None) -> None:
-        super().__init__(opened)
+        super().__init__(LocalBackend(opened))
+        self._settings = opened.settings
         self.snapshotter = snapshotter
         self._retention = retention
         self._known = {marker.index for marker in opened.snapshots}  # the snapshots at which the log can be opened

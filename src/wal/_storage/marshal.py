@@ -9,20 +9,20 @@ covers would be lost, and if the state committed less, the snapshot itself would
 from __future__ import annotations
 
 from .._errors import IndexOrderError
-from .._segment.format import Payload
-from .._wal.marshal import LogState, Marshaller
+from .._segment.format import Payload, Records
+from .._wal.marshal import Marshaller
 from .._wal.records import HardState, Snapshot
+from .._wal.state import LogState
 
 
 class StorageMarshaller(Marshaller):
     """Turns the records of callers into bytes, and refuses what a storage cannot keep."""
 
-    def advance(self, before: LogState, records: list[Payload], last: int, state_data: bytes | None) -> LogState:
+    def advance(self, before: LogState, records: Records, indexes: range, state_data: bytes | None) -> LogState:
         """Add the state to a save's records. Return the state of the log after the save."""
-        count, covered = len(records), before.last_snapshot
-        after = super().advance(before, records, last, state_data)
-        first = last - count + 1
-        if count and first <= covered:
+        first, covered = indexes.start, before.last_snapshot
+        after = super().advance(before, records, indexes, state_data)
+        if indexes and first <= covered:
             reason = (
                 f"entry {first} was not saved, since snapshot {covered} covers it: it would be lost when the storage is"
                 f" opened again. Continue with index {before.last_index + 1}"
@@ -34,7 +34,7 @@ class StorageMarshaller(Marshaller):
         return after
 
     def advance_to_snapshot(
-        self, before: LogState, records: list[Payload], marker: Payload, index: int, state_data: bytes | None
+        self, before: LogState, records: Records, marker: Payload, index: int, state_data: bytes | None
     ) -> LogState:
         """Add the records of a snapshot, and perhaps a state. Return the state of the log after them."""
         after = super().advance_to_snapshot(before, records, marker, index, state_data)
@@ -45,5 +45,5 @@ class StorageMarshaller(Marshaller):
 
     def check_snapshot(self, before: LogState, marker: Snapshot, state: HardState | None) -> None:
         """Raise what saving a snapshot would raise now."""
-        state_data = None if state is None else self.marshal(state, self.registry.state)
+        state_data = None if state is None else self.marshal_state(state)
         self.advance_to_snapshot(before, [], self.marshal_snapshot(marker), marker.index, state_data)

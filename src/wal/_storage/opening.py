@@ -13,8 +13,8 @@ from .._engine import directory
 from .._remote.log import LogObjects
 from .._remote.store import Store
 from .._remote.urls import locate, open_store, resolve
+from .._wal.options import Options
 from .._wal.records import NewEntryT, RecordRegistry
-from .._wal.wal import Options
 from .file_storage import DEFAULT_RETENTION, FileStorage, open_file_storage
 from .protocol import Recovered, Retention
 from .remote.reader import RemoteReader

@@ -2,7 +2,7 @@
 """
 Following a log: its records, and then each new one as it is written.
 
-A look at the log resumes where the last complete save ended. So half a save is not seen yet, a torn write that the next
+Each read resumes where the last complete save ended. So half a save is not seen yet, a torn write that the next
 writer truncates never is, and nothing is returned twice, whatever happens to the writer.
 """
 
@@ -15,24 +15,17 @@ from pathlib import Path
 from typing import Generic, Self
 
 from .._deprecation import legacy
+from .._disk.clock import monotonic
 from .._disk.files import FileSystem
 from .._disk.ownership import Uncopyable
-from .._disk.watch import Watch
+from .._disk.watch import PAUSE_S, RECHECK_S, Watch
 from .._engine.directory import exists, segments_after
 from .._engine.saves import SaveReader
 from .._errors import CompactedError, SnapshotNotFoundError, WALNotFoundError
 from .._segment.format import RecordType
+from .._times import Duration, timeout
 from .records import EntryT, RecordRegistry
 from .replay import LogRecord, Replay
-
-PAUSE_S = 0.001
-"""The shortest time between two looks, so that a busy writer costs one look for many saves."""
-
-RECHECK_S = 1.0
-"""After this time without a change, look anyway: the disk may be that of another machine."""
-
-POLL_S = 0.01
-"""How often to look where the system does not report changes."""
 
 CHECK_SHARE = 100
 """Checking for damage may read the rest of a segment. It takes no more than one part in 100 of a follower's time."""
@@ -45,16 +38,15 @@ class Follower(Uncopyable, Generic[EntryT]):
     """
     An iterator over the records of a log that waits for new ones. ``WALReader.follow`` returns it.
 
-    You get every record of every complete save once, in the order of writing, across new segments, purges, and restarts
-    of the writer. If entries are replaced that you got before, you get all the new ones. While nothing is written, it
-    sleeps.
+    It yields every record of every complete save exactly once, in the order of writing, across rotations, purges, and
+    restarts of the writer. To mirror the log, let each entry replace all earlier ones from its index on, and drop the
+    entries outside the bounds of a ``TRUNCATE`` record. ``truncate_after(i)`` usually arrives as entry i, saved again.
 
-    **A record may come a moment before the writer has synced it.** It survives the end of the writer's process, but a
-    power cut can still remove it, and the next writer then writes something else in its place. Nothing on disk tells
-    whether the last saves are synced, until more is written or the log is closed.
+    **A record may arrive just before the writer has synced it.** It survives a crash of the writer's process, but a
+    power failure can still remove it, and the next writer then reuses its index.
 
-    Use it as a context manager, or call ``close``. One thread iterates; any thread, and a signal handler, may close it,
-    which ends the iteration. With a timeout, you can iterate again after it.
+    Use it as a context manager, or call ``close``. One thread iterates; any thread or signal handler may close it,
+    which ends the iteration. After a timeout, you can iterate again.
     """
 
     def __init__(
@@ -64,13 +56,13 @@ class Follower(Uncopyable, Generic[EntryT]):
         start: int | None,
         index: int | None,
         registry: RecordRegistry[EntryT] | None,
-        timeout_s: float | None,
+        timeout_s: Duration | None,
     ) -> None:
         if index is not None and index < 1:
             raise ValueError(f"index must be at least 1, not {index}")
         self.path = path
         self._fs = fs
-        self._timeout_s = timeout_s
+        self._timeout_s = timeout("timeout_s", timeout_s)
         self._skip_to = index
         if index is None:
             self._replay = Replay(fs, path, start, registry)
@@ -80,11 +72,14 @@ class Follower(Uncopyable, Generic[EntryT]):
             except SnapshotNotFoundError:
                 raise CompactedError(index, f"{path}: entry {index} was purged") from None
             self._replay = Replay(fs, path, index - 1, registry, reader=reader)
+        truncated = self._replay.skip_truncated()
+        if index is not None and index <= truncated:
+            raise CompactedError(index, f"{path}: entry {index} was truncated; the first one is {truncated + 1}")
         self._reading = self._replay.read()
         self._batch: Iterator[LogRecord] = iter(())
         self._failure: Exception | None = None
-        self._last_look = time.monotonic()
-        self._next_check = self._last_look + RECHECK_S
+        self._last_read = monotonic()
+        self._next_check = self._last_read + RECHECK_S
         self._is_closed = False
         self._watch = Watch(path)
 
@@ -96,13 +91,13 @@ class Follower(Uncopyable, Generic[EntryT]):
         Wait for the next record.
 
         Raises:
-            StopIteration: The follower is closed, or nothing came in time.
+            StopIteration: The follower is closed, or the timeout has expired.
             CompactedError: The next record was purged before it was read. Start again at a later entry.
             CorruptionError: The log is damaged.
             RecordDecodeError: The registry is not the one that the log was written with.
             WALNotFoundError: The log was removed.
         """
-        start = time.monotonic()
+        start = monotonic()
         while not self._is_closed:
             record = next(self._batch, None)
             if record is not None:
@@ -110,13 +105,13 @@ class Follower(Uncopyable, Generic[EntryT]):
             batch = self.poll()
             self._batch = iter(batch)
             if not batch:
-                left = RECHECK_S if self._watch.is_notified else POLL_S
+                left = RECHECK_S
                 if self._timeout_s is not None:
-                    left = min(left, start + self._timeout_s - time.monotonic())
+                    left = min(left, start + self._timeout_s - monotonic())
                     if left <= 0:
                         break
                 if self._watch.wait(left):
-                    time.sleep(max(0.0, self._last_look + PAUSE_S - time.monotonic()))
+                    time.sleep(max(0.0, self._last_read + PAUSE_S - monotonic()))
         raise StopIteration
 
     def poll(self) -> list[LogRecord]:
@@ -127,12 +122,12 @@ class Follower(Uncopyable, Generic[EntryT]):
             raise self._failure
         records: list[LogRecord] = []
         self._watch.wait(0)  # forget the changes so far
-        self._last_look = time.monotonic()
+        self._last_read = monotonic()
         try:
             self._read(records)
             if records:
-                self._next_check = max(self._next_check, self._last_look + RECHECK_S)
-            elif self._last_look >= self._next_check:
+                self._next_check = max(self._next_check, self._last_read + RECHECK_S)
+            elif self._last_read >= self._next_check:
                 self._check()
         except Exception as error:
             self._failure = self._explain(error)
@@ -153,15 +148,15 @@ class Follower(Uncopyable, Generic[EntryT]):
                     continue
                 self._skip_to = None
             records.append(record)
-            if len(records) == BATCH_RECORDS or record.offset - records[0].offset > BATCH_BYTES:
+            if len(records) == BATCH_RECORDS or not 0 <= record.offset - records[0].offset <= BATCH_BYTES:
                 return
         self._reading = self._replay.read()
 
     def _check(self) -> None:
-        """Nothing comes. See whether that is because of damage."""
+        """Find out whether the log is idle or damaged."""
         self._replay.reader.check_end()
-        now = time.monotonic()
-        self._next_check = now + max(RECHECK_S, (now - self._last_look) * CHECK_SHARE)
+        now = monotonic()
+        self._next_check = now + max(RECHECK_S, (now - self._last_read) * CHECK_SHARE)
 
     def _explain(self, error: Exception) -> Exception:
         if isinstance(error, WALNotFoundError) and exists(self.path, fs=self._fs):
@@ -170,7 +165,7 @@ class Follower(Uncopyable, Generic[EntryT]):
         return error
 
     def close(self) -> None:
-        """End the iteration, also in another thread, and free everything. A second call does nothing."""
+        """End the iteration, also in another thread, and release all resources. Idempotent."""
         self._is_closed = True
         self._watch.close()
         with suppress(ValueError):  # another thread is reading, and closes the file when it is done

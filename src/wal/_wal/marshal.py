@@ -1,163 +1,221 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-Saves, checked and turned into records.
+Validating a save and turning it into records.
 
-A save is checked completely before it is put in the queue. So a rejected save changes nothing.
+This has two steps. ``marshal_save`` runs the application's code, and needs no lock. ``advance`` runs in the order of
+the saves, and checks each against the state that the previous one leaves. A save that fails either changes nothing.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any, NamedTuple
+from functools import partial
+from itertools import chain, islice
+from typing import Any
 
 from .._errors import EntryTooLargeError, IndexOrderError, RecordTypeError
-from .._segment.format import Payload, RecordType
-from .records import CommitState, Entry, HardState, Record, RecordRegistry, Snapshot, SnapshotMarker
+from .._segment.entries import encode_batches, encode_plain
+from .._segment.format import Payload, Records, RecordType
+from .._segment.protobuf import data_field, varint
+from .options import MAX_RECORD_BYTES
+from .records import CommitState, Entry, HardState, RecordCodec, RecordRegistry, Snapshot, SnapshotMarker
 from .restart import must_restart
+from .round_trip import check_round_trip
+from .state import MAX_INDEX, LogState
 
-MAX_RECORD_BYTES = 10_000_000
 MAX_SAVE_BYTES = 256_000_000
-"""The most data in a save. It is in memory three times while it is written: as objects, as records, and as frames."""
+MAX_SAVE_ENTRIES = 10_000_000
+"""The limits of a save, which is held in memory as a whole when it is written and when it is read."""
 
-MAX_INDEX = 2**64 - 2
+_MAX_PLAIN_OVERHEAD = 17  # the index and the length of a plain entry, with their tags
 
 _ENTRY, _STATE, _SNAPSHOT = RecordType.ENTRY.value, RecordType.STATE.value, RecordType.SNAPSHOT.value
 
-
-class LogState(NamedTuple):
-    """
-    What a log holds after a save, as far as later saves depend on it.
-
-    Attributes:
-        last_entry: The index of the last entry.
-        last_snapshot: The greatest index of a snapshot marker.
-        state_data: The last hard state, if there is one.
-        restarted_at: The snapshot that has started the log again since it was opened, or 0 (see ``restart``).
-    """
-
-    last_entry: int = 0
-    last_snapshot: int = 0
-    state_data: bytes | None = None
-    restarted_at: int = 0
-
-    @property
-    def last_index(self) -> int:
-        """The index of the last entry or of the newest snapshot, whichever is greater."""
-        return max(self.last_entry, self.last_snapshot)
-
-    def check_first(self, index: int) -> None:
-        """Raise ``IndexOrderError`` if an entry with this index would leave a gap."""
-        if not 0 < index <= self.last_index + 1:
-            reason = f"entry {index} must have an index from 1 to {self.last_index + 1}"
-            raise IndexOrderError(index, self.last_index + 1, reason)
+_make_state = partial(tuple.__new__, LogState)  # the constructor of a named tuple is a Python function
 
 
 class Marshaller:
-    """Turns the records of callers into bytes, and refuses what a log cannot keep."""
+    """
+    Turns the application's records into bytes, and rejects what a log cannot store.
 
-    def __init__(self, registry: RecordRegistry[Any], max_record_bytes: int = MAX_RECORD_BYTES) -> None:
+    Attributes:
+        packed: Whether entries become ``BATCH`` records. Opening the log sets it.
+    """
+
+    def __init__(self, registry: RecordRegistry[Any, Any], max_record_bytes: int = MAX_RECORD_BYTES) -> None:
         if not 0 < max_record_bytes <= MAX_SAVE_BYTES:
             raise ValueError(f"max_record_bytes must be from 1 to {MAX_SAVE_BYTES:,}")
         self.registry = registry
         self.max_record_bytes = max_record_bytes
-        self._empty_state = registry.state.empty().marshal()
+        self.packed = False
+        self._plain_class = Entry if registry.entry is Entry else None
+        self._max_plain_bytes = max_record_bytes - _MAX_PLAIN_OVERHEAD
+        self._empty_state = registry.state_codec.marshal(registry.state_codec.empty())
+
+    # ------------------------------------------------------------------------------------- objects to bytes
 
     def marshal_save(
         self, state: HardState | None, entries: Iterable[Any] | None
-    ) -> tuple[list[Payload], int, int, bytes | None]:
-        """Return the records of the entries, the size and the last index of these, and the state's bytes."""
-        records: list[Payload] = []
-        index, size, cls, limit = 0, 0, self.registry.entry, self.max_record_bytes
-        for entry in entries or ():
-            if not isinstance(entry, cls):
-                raise RecordTypeError(f"{entry!r:.80} is not of the registered class {cls.__name__}")
-            previous, index = index, entry.index
-            if type(index) is not int:
-                raise RecordTypeError(f"the index of {entry!r:.80} is not an int")
-            if index != previous + 1 and (records or not 0 < index <= MAX_INDEX):
-                reason = f"the index of an entry must be from 1 to {MAX_INDEX}, not {index}"
-                if records:
-                    reason = f"entry {index} cannot follow entry {previous}"
-                raise IndexOrderError(index, previous + 1, reason)
-            data = entry.marshal() if type(entry) is Entry else self.marshal(entry, cls)
-            size += len(data)
-            if len(data) > limit or size > MAX_SAVE_BYTES:
-                self._check_size(len(data), size)
-            records.append((_ENTRY, data))
-        return records, size, index, None if state is None else self.marshal(state, self.registry.state)
+    ) -> tuple[Records, int, range, bytes | None]:
+        """
+        Return the records of the entries, their size, their indexes, and the marshalled state.
 
-    def advance(self, before: LogState, records: list[Payload], last: int, state_data: bytes | None) -> LogState:
-        """Add the state to a save's records if it must be written. Return the state of the log after the save."""
-        last_entry, last_snapshot, old_state, restarted_at = before
-        if records:
-            if last - len(records) != last_entry:  # it replaces entries, or follows a snapshot
-                before.check_first(last - len(records) + 1)
-            last_entry = last
-        if state_data is not None:
-            # As in etcd, a state is repeated only next to entries.
-            unchanged = self._empty_state if old_state is None else old_state
-            if state_data != unchanged or (records and old_state is not None):
-                records.append((_STATE, state_data))
-                old_state = state_data
-        return LogState(last_entry, last_snapshot, old_state, restarted_at)
+        Plain entries (see ``_segment.entries``) need no ``marshal`` call, so the loop only collects their data. It
+        hands over to ``_marshal_entries`` at the first entry that is not plain, or that may be invalid.
+        """
+        remaining = islice(entries or (), MAX_SAVE_ENTRIES + 1)
+        values: list[bytes] = []
+        plain, plain_class, safe_size, size, last = True, self._plain_class, self._max_plain_bytes, 0, 0
+        for entry in remaining:
+            if type(entry) is plain_class and entry.type == 0:
+                index, data = entry.index, entry.data
+                if type(index) is int and type(data) is bytes and (index == last + 1 or index > last == 0):
+                    size += len(data)
+                    if size <= safe_size or (len(data) <= safe_size and size <= MAX_SAVE_BYTES):
+                        values.append(data)
+                        last = index
+                        continue
+            plain, values = False, encode_plain(last + 1 - len(values), values)
+            size, last = self._marshal_entries(chain([entry], remaining), values, last)
+            break
+
+        count = len(values)
+        if count > MAX_SAVE_ENTRIES:
+            reason = f"a save is limited to {MAX_SAVE_ENTRIES:,} entries; split it"
+            raise EntryTooLargeError(count, MAX_SAVE_ENTRIES, reason)
+        if last > MAX_INDEX:
+            raise _index_out_of_range(last)
+        first = last + 1 - count
+        records: Records
+        if not count:
+            records = []
+        elif self.packed:
+            records = encode_batches(first, values, size, plain)
+        elif count > 1:
+            records = [(_ENTRY, encode_plain(first, values) if plain else values)]
+        else:
+            records = [(_ENTRY, b"\x08" + varint(first) + data_field(size) + data if plain else values[0])]
+        return records, size, range(first, last + 1), None if state is None else self.marshal_state(state)
+
+    def _marshal_entries(self, entries: Iterable[Any], values: list[bytes], last: int) -> tuple[int, int]:
+        """Append marshalled entries to ``values``, which end at index ``last``. Return the new size and last index."""
+        codec, limit, size = self.registry.entry_codec, self.max_record_bytes, sum(map(len, values))
+        marshal, unmarshal = codec.marshal, codec.unmarshal
+        cls, is_trusted, is_equal = None, False, True
+        for entry in entries:
+            if type(entry) is not cls:
+                _check_class(entry, codec)
+                cls = type(entry)
+                is_trusted = codec.checks_round_trip or cls is Entry
+            index = entry.index
+            if type(index) is not int or index != last + 1:
+                _check_first_index(entry, last)
+            data = marshal(entry)
+            if type(data) is not bytes or len(data) > limit:
+                data = self.check_bytes(f"the result of {type(entry).__name__}.marshal", data)
+            if not is_trusted:
+                if is_equal:  # the usual outcome of check_round_trip, inlined for as long as it applies
+                    try:
+                        decoded = unmarshal(data)
+                        is_equal = type(decoded) is cls and decoded.index == index and (decoded == entry) is True
+                    except Exception:
+                        is_equal = False
+                if not is_equal:
+                    check_round_trip(entry, data, codec, "index")
+            size += len(data)
+            if size > MAX_SAVE_BYTES:
+                reason = f"a save is limited to {MAX_SAVE_BYTES:,} bytes; split it"
+                raise EntryTooLargeError(size, MAX_SAVE_BYTES, reason)
+            values.append(data)
+            last = index
+        return size, last
+
+    def marshal_state(self, state: HardState) -> bytes:
+        """Return a marshalled hard state."""
+        return self._marshal(state, self.registry.state_codec, "committed")
 
     def marshal_snapshot(self, snapshot: Snapshot) -> Payload:
         """Return the record of a snapshot marker."""
-        data = self.marshal(snapshot, self.registry.snapshot)
+        data = self._marshal(snapshot, self.registry.snapshot_codec, "index")
         if type(snapshot.index) is not int or not 0 <= snapshot.index <= MAX_INDEX:
             reason = f"{snapshot!r:.80} must have an index from 0 to {MAX_INDEX}"
             raise IndexOrderError(snapshot.index, MAX_INDEX, reason)
         return _SNAPSHOT, data
 
-    def advance_to_snapshot(
-        self, before: LogState, records: list[Payload], marker: Payload, index: int, state_data: bytes | None
-    ) -> LogState:
-        """Add the records of a snapshot, and perhaps a state. Return the state of the log after them."""
-        after = self.advance(before, records, 0, state_data)
-        records.append(marker)
-        if must_restart(index, self.committed(before), has_state=state_data is not None):
-            if index > self.committed(after):
-                reason = f"the state commits entries up to {self.committed(after)}, and the snapshot covers {index}"
-                raise IndexOrderError(index, self.committed(after), reason)
-            return after._replace(last_entry=index, last_snapshot=index, restarted_at=index)
-        return after._replace(last_snapshot=max(before.last_snapshot, index))
-
-    def committed(self, state: LogState) -> int:
-        """Return up to which index entries are committed."""
-        return 0 if state.state_data is None else self.registry.state.unmarshal(state.state_data).committed
-
-    def marshal(self, record: Record, cls: type[Record]) -> bytes:
-        """Return the bytes of a record, which is read back as this class."""
-        if not isinstance(record, cls):
-            raise RecordTypeError(f"{record!r:.80} is not of the registered class {cls.__name__}")
-        data = self.check_bytes(type(record).__name__, record.marshal())
-        if type(record) not in (Entry, CommitState, SnapshotMarker):
-            _check_that_it_comes_back(record, data, cls)
+    def _marshal(self, record: Any, codec: RecordCodec, key: str) -> bytes:
+        if type(record) not in codec.classes:
+            _check_class(record, codec)
+        data = codec.marshal(record)
+        if type(data) is not bytes or len(data) > self.max_record_bytes:
+            data = self.check_bytes(f"the result of {type(record).__name__}.marshal", data)
+        if not codec.checks_round_trip and type(record) not in (CommitState, SnapshotMarker):
+            check_round_trip(record, data, codec, key)
         return data
 
     def check_bytes(self, name: str, data: Any) -> bytes:
-        """Return bytes that are not too long."""
+        """Return a bytes-like object as ``bytes``, if it fits in a record."""
         if not isinstance(data, (bytes, bytearray, memoryview)):
             raise RecordTypeError(f"{name} must be bytes, not {type(data).__name__}")
-        self._check_size(len(data))
+        if (size := memoryview(data).nbytes) > self.max_record_bytes:
+            raise EntryTooLargeError(size, self.max_record_bytes)
         return bytes(data)
 
-    def _check_size(self, record: int, save: int = 0) -> None:
-        if record > self.max_record_bytes:
-            raise EntryTooLargeError(record, self.max_record_bytes)
-        if save > MAX_SAVE_BYTES:
-            reason = f"a save can have {MAX_SAVE_BYTES:,} bytes; split it"
-            raise EntryTooLargeError(save, MAX_SAVE_BYTES, reason)
+    # ---------------------------------------------------------------------------- from one state to the next
+
+    def advance(self, before: LogState, records: Records, indexes: range, state_data: bytes | None) -> LogState:
+        """Add the hard state to a save's records if it must be written. Return the state of the log after the save."""
+        last_entry, last_snapshot, old_state, restarted_at, first_entry, marker, generation = before
+        if indexes:
+            if indexes.start != last_entry + 1:  # the save replaces entries, or follows a snapshot
+                before.check_first(indexes.start)
+                generation += 1
+            last_entry = indexes.stop - 1
+        if state_data is not None:
+            # As in etcd, an unchanged state is repeated only next to entries.
+            unchanged = self._empty_state if old_state is None else old_state
+            if state_data != unchanged or (indexes and old_state is not None):
+                records.append((_STATE, state_data))
+                old_state = state_data
+        return _make_state((last_entry, last_snapshot, old_state, restarted_at, first_entry, marker, generation))
+
+    def advance_to_snapshot(
+        self, before: LogState, records: Records, marker: Payload, index: int, state_data: bytes | None
+    ) -> LogState:
+        """Add the records of a snapshot and of an optional hard state. Return the state of the log after them."""
+        after = self.advance(before, records, range(0), state_data)
+        records.append(marker)
+        if must_restart(index, self.committed(before), has_state=state_data is not None):
+            if index > self.committed(after):
+                reason = f"the state commits entries up to {self.committed(after)}, but the snapshot covers {index}"
+                raise IndexOrderError(index, self.committed(after), reason)
+            first_entry = index + 1 if before.first_entry else 0
+            return LogState(index, index, after.state_data, index, first_entry, marker[1], before.generation + 1)
+        return after._replace(last_snapshot=index, marker=marker[1]) if index >= before.last_snapshot else after
+
+    def committed(self, state: LogState) -> int:
+        """Return the index of the last committed entry."""
+        if state.state_data is None:
+            return 0
+        return getattr(self.registry.state_codec.unmarshal(state.state_data), "committed", 0)
 
 
-def _check_that_it_comes_back(record: Any, data: bytes, cls: type[Record]) -> None:
-    """Raise ``RecordTypeError`` if a reader could not return the record. Otherwise nobody would notice until then."""
-    key = "committed" if isinstance(record, HardState) else "index"
-    try:
-        again: Any = cls.unmarshal(data)
-        is_same = again.marshal() == data and getattr(again, key) == getattr(record, key)
-    except Exception as error:
-        reason = f"{record!r:.80} was not saved: {cls.__name__}.unmarshal cannot read what marshal returns ({error!r})"
-        raise RecordTypeError(reason) from error
-    if not is_same:
-        raise RecordTypeError(f"{record!r:.80} was not saved: it would be read back as {again!r:.80}")
+def _check_class(record: object, codec: RecordCodec) -> None:
+    if not isinstance(record, codec.classes):
+        raise RecordTypeError(
+            f"{record!r:.80} is not of the registered class {codec.name}. Pass your classes in a RecordRegistry"
+        )
+
+
+def _check_first_index(entry: Any, previous: int) -> None:
+    """Validate an index that does not follow the previous one, which is 0 at the start of a save."""
+    index = entry.index
+    if type(index) is not int:
+        raise RecordTypeError(f"the index of {entry!r:.80} is not an int")
+    if previous:
+        raise IndexOrderError(index, previous + 1, f"entry {index} cannot follow entry {previous}")
+    if not 0 < index <= MAX_INDEX:
+        raise _index_out_of_range(index)
+
+
+def _index_out_of_range(index: int) -> IndexOrderError:
+    return IndexOrderError(index, 1, f"the index of an entry must be from 1 to {MAX_INDEX}, not {index}")

@@ -1,115 +1,79 @@
 # SPDX-License-Identifier: Apache-2.0
-"""
-Creating a log, and opening one for appending after whatever happened to it.
-
-Both pass an ``Opened``, which is all that a ``WAL`` needs, to the callback ``make``. So a half-open ``WAL`` never
-exists. If ``make`` raises or is interrupted, the log is closed again.
-"""
+"""Creating a log, and recovering one for appending."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from contextlib import suppress
-from dataclasses import dataclass, fields
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple, Self
 
-from .._disk.files import (
-    OPERATING_SYSTEM,
-    FileSystem,
-    make_directories,
-    remove_directories,
-    sync_parent,
-)
-from .._engine.directory import LogDirectory, SegmentName, list_segments, segments_after
-from .._engine.observer import Observer
+from .._disk.files import make_directories, remove_directories, sync_parent
+from .._engine.directory import LogDirectory, SegmentName, list_segments
+from .._engine.kinds import check_not_shared
 from .._engine.repair import RepairReport, truncate_tail
-from .._engine.saves import SaveReader, read_head
-from .._errors import CorruptionError, RecordTypeError, WALExistsError, WALLockedError
+from .._engine.saves import SaveReader
+from .._errors import RecordTypeError, WALExistsError, WALLockedError
 from .._locations import check_not_a_store
-from .._options import flag
-from .._segment.batch import MAKERS
-from .._segment.encoder import SegmentWriter, encode, rewrite_unsynced
-from .._segment.format import Payload, RecordType
-from .marshal import MAX_RECORD_BYTES, LogState, Marshaller
+from .._segment.encoder import Encoder, rewrite_unsynced
+from .head import extensions, segments_from
+from .marshal import Marshaller
+from .options import Settings
 from .records import Snapshot
-from .replay import LogContents, Replay
-
-SEGMENT_BYTES = 64_000_000
-MIN_SEGMENT_BYTES = 4096
-
-_T = TypeVar("_T")
-
-_CRC, _METADATA = RecordType.CRC.value, RecordType.METADATA.value
-
-
-@dataclass(frozen=True, slots=True)
-class Settings:
-    """The values of ``Options``, checked."""
-
-    segment_bytes: int = SEGMENT_BYTES
-    max_record_bytes: int = MAX_RECORD_BYTES
-    sync: bool = True
-    save_marks: bool = True
-    observer: Observer | None = None
-    fs: FileSystem = OPERATING_SYSTEM
-
-    def __post_init__(self) -> None:
-        for option in fields(self):
-            value, default = getattr(self, option.name), option.default
-            if isinstance(default, bool):
-                value = flag(option.name, value, default=default)
-            object.__setattr__(self, option.name, default if value is None else value)
-        if self.segment_bytes < MIN_SEGMENT_BYTES:
-            raise ValueError(f"segment_bytes must be at least {MIN_SEGMENT_BYTES}")
-        if not isinstance(self.observer, Observer | None):
-            raise TypeError(f"{self.observer!r} is not an Observer")
+from .replay import Replay
+from .runs import EntryList
+from .state import LogState
 
 
 class Opened(NamedTuple):
     """
-    A log that is locked and ready for appending.
+    A log that is locked and ready for appending. Build its ``WAL`` in a ``with`` block, which closes it on an error.
 
     Attributes:
         settings: The options.
         marshaller: Turns records into bytes.
         directory: Its directory, with the locks.
-        writer: Appends to the last segment.
+        encoder: Appends to the last segment.
         state: What the log holds.
-        metadata: The bytes given to ``WAL.create``.
+        metadata: The bytes that it was created with.
         snapshots: The markers of the snapshots at which it can be opened.
-        repaired: What was truncated, or ``None``.
-        full_at: The length at which the last segment is full. 0 if it has no save marks, as one from a Go program: a
-            torn write after them would look like damage, so the log continues in a new segment.
+        full_at: The size at which the last segment is full. 0 if it has no save marks, like one from a Go program: a
+            torn write after such records would look like damage, so the log continues in a new segment.
+        repaired: What recovery removed, or ``None``.
+        start: The snapshot at which it was opened.
+        covered: The index after which the recovered entries start.
+        replay: The scan that recovered it.
     """
 
     settings: Settings
     marshaller: Marshaller
     directory: LogDirectory
-    writer: SegmentWriter
+    encoder: Encoder
     state: LogState
     metadata: bytes
     snapshots: list[Any]
-    repaired: RepairReport | None
     full_at: int
+    repaired: RepairReport | None = None
     start: Snapshot | None = None
-    """The snapshot at which the log was opened."""
+    covered: int = 0
+    replay: Replay[Any] | None = None
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
+        if error_type:
+            self.directory.close()
 
 
-def create_log(
-    path: Path, metadata: bytes, settings: Settings, marshaller: Marshaller, make: Callable[[Opened], _T]
-) -> _T:
-    """
-    Create a log, and return what ``make`` makes of it. See ``WAL.create``.
-
-    When this returns, the log is durable. If this raises, nothing has changed.
-    """
+def create_log(path: Path, metadata: bytes, settings: Settings, marshaller: Marshaller) -> Opened:
+    """Create a log, durably. If this raises, nothing has changed. See ``WAL.create``."""
     metadata = marshaller.check_bytes("metadata", metadata)
-    nothing = marshaller.registry.snapshot.empty()
-    if nothing.index != 0:
-        raise RecordTypeError(f"{nothing!r:.80} is not the marker of a snapshot that covers nothing")
-    marker = marshaller.marshal_snapshot(nothing)
-    fs = settings.fs
+    empty = marshaller.registry.snapshot_codec.empty()
+    if empty.index != 0:
+        raise RecordTypeError(f"the empty snapshot marker must have index 0, but it is {empty!r:.80}")
+    marker = marshaller.marshal_snapshot(empty)
+    marshaller.packed = settings.packed
+    fs, state = settings.fs, LogState(marker=marker[1])
+    head, marked = [marker, *extensions(state, packed=settings.packed)], settings.save_marks or settings.packed
     check_not_a_store(path)
     made = make_directories(fs, path)
     try:
@@ -124,9 +88,8 @@ def create_log(
             raise WALExistsError(path, "there is a log already. Open it with WAL.open or read_wal")
         directory.remove_temporary_files()
         sync_parent(fs, path)
-        writer = create_segment(directory, SegmentName(0, 0), 0, metadata, [marker], marked=settings.save_marks)
-        full_at = settings.segment_bytes
-        return make(Opened(settings, marshaller, directory, writer, LogState(), metadata, [nothing], None, full_at))
+        encoder = directory.start_segment(SegmentName(0, 0), 0, metadata, head, marked=marked)
+        return Opened(settings, marshaller, directory, encoder, state, metadata, [empty], settings.segment_bytes)
     except BaseException:
         remove_directories(fs, made)
         directory.close()
@@ -134,76 +97,51 @@ def create_log(
 
 
 def open_log(
-    path: Path,
-    snapshot: Snapshot | None,
-    settings: Settings,
-    marshaller: Marshaller,
-    make: Callable[[Opened, LogContents[Any]], _T],
-    *,
-    after: int = 0,
-) -> _T:
+    path: Path, snapshot: Snapshot | None, settings: Settings, marshaller: Marshaller, entries: EntryList | None = None
+) -> Opened:
     """
-    Open a log for appending, and return what ``make`` makes of it. See ``WAL.open``.
-
-    When this returns, everything in the log is durable.
+    Lock and recover a log. On return, everything in it is durable. See ``WAL.open``.
 
     Args:
         path: The directory of the log.
-        snapshot: Start at this snapshot; by default at the oldest one in the log.
+        snapshot: Where to start; by default, as early as possible.
         settings: The options.
         marshaller: Turns records into bytes.
-        make: Is called with the log and what it holds.
-        after: Leave out entries up to this index. This saves their memory.
+        entries: Collects the entries, if the caller wants them as objects.
     """
     fs, start = settings.fs, snapshot.index if snapshot else None
-    _check_kind(fs, path)
+    check_not_shared(fs, path)
     directory = LogDirectory(fs, path)
     try:
-        names = segments_after(fs, path, start)
+        names = segments_from(fs, path, start)
         directory.open_segments(names)  # from now on, none of them can be purged
         directory.remove_temporary_files()
         directory.sync()
+
         replay = Replay(fs, path, start, marshaller.registry, reader=SaveReader(fs, path, names))
-        contents = replay.contents(after=after)
-        segment, file = replay.reader.segment, directory.newest[1]
-        repaired = None
-        if contents.tail:
-            repaired = truncate_tail(file, segment.end.offset, contents.tail.reason)
-        rewrite_unsynced(file, segment)
-        writer = SegmentWriter(file, segment.end.offset, segment.end.crc or 0, marked=settings.save_marks)
-        state = LogState(replay.last_entry, replay.last_snapshot, replay.state_data)
-        snapshots = replay.valid_snapshots(replay.snapshots)
-        full_at = settings.segment_bytes if segment.marked or not settings.save_marks else 0
-        opened = Opened(
-            settings, marshaller, directory, writer, state, contents.metadata, snapshots, repaired, full_at, snapshot
+        replay.scan_to_end(entries)
+        covered = replay.find_start()
+
+        decoder, (_, file) = replay.reader.segment, directory.newest
+        repaired = truncate_tail(file, decoder.end.offset, replay.tail.reason) if replay.tail else None
+        rewrite_unsynced(file, decoder)
+
+        marshaller.packed = replay.packed
+        marked = settings.save_marks or bool(extensions(replay.log_state, packed=replay.packed))
+        return Opened(
+            settings,
+            marshaller,
+            directory,
+            Encoder(file, decoder.end.offset, decoder.end.crc or 0, marked=marked),
+            replay.log_state,
+            replay.metadata or b"",
+            replay.valid_snapshots(),
+            full_at=settings.segment_bytes if decoder.marked or not marked else 0,
+            repaired=repaired,
+            start=snapshot,
+            covered=covered,
+            replay=replay,
         )
-        return make(opened, contents)
     except BaseException:
         directory.close()
         raise
-
-
-def _check_kind(fs: FileSystem, path: Path) -> None:
-    """Raise an error if ``wal.open`` has made this log: other processes may append to it."""
-    with suppress(FileNotFoundError, CorruptionError):  # which are reported later
-        names = list_segments(fs, path)
-        if names and (maker := MAKERS.get(read_head(fs, path, names[-1])[1].data)):
-            raise WALExistsError(path, f"{maker} has made this log. Open it with {maker}, or use WALReader")
-
-
-def create_segment(
-    directory: LogDirectory, name: SegmentName, crc: int, metadata: bytes, records: list[Payload], *, marked: bool
-) -> SegmentWriter:
-    """
-    Create a segment, and return its writer. When this returns, its head is durable.
-
-    Args:
-        directory: The directory of the log.
-        name: The name of the segment.
-        crc: The CRC of everything before it.
-        metadata: The metadata of the log.
-        records: What else belongs in the head.
-        marked: Whether to write save marks.
-    """
-    head, crc = encode([[(_CRC, b""), (_METADATA, metadata), *records]], crc, synced=True, marked=marked)
-    return SegmentWriter(directory.create_segment(name, head), len(head), crc, marked=marked)

@@ -8,23 +8,26 @@ from collections.abc import Iterator
 from typing import Any, Generic
 
 from .._deprecation import legacy
-from .._disk.files import OPERATING_SYSTEM, FileSystem, real_path
-from .._engine.directory import segments_after
+from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._engine.saves import retry_if_purged
 from .._errors import TornWriteError
-from .._segment.format import RecordType
+from .._locations import local_path
+from .._times import Duration
 from .entries import EntryReader
 from .follower import Follower
-from .records import EntryT, RecordRegistry, Snapshot
+from .head import segments_from
+from .records import EntryT, RecordRegistry, Snapshot, StateT
 from .replay import LogContents, LogRecord, Replay
 
 
 @legacy
-class WALReader(Generic[EntryT]):
+class WALReader(Generic[EntryT, StateT]):
     """
-    Reads a log. Iterate over it, as often as you like, to get each record as it was written, oldest first.
+    Reads a log without locking or changing it, even while it is being written.
 
-    An entry replaces all earlier ones from its index on, and ``read_all`` leaves those out.
+    ``read_all`` and ``entries`` return the current contents. Iterating, which can be repeated, yields the history
+    instead: a ``LogRecord`` for each record in the order of writing. There, an entry replaces all earlier ones from its
+    index on, and a ``TRUNCATE`` record drops those outside its bounds.
 
     Args:
         path: The directory of the log.
@@ -33,8 +36,9 @@ class WALReader(Generic[EntryT]):
         registry: The record classes.
         fs: The file system.
 
-    After reading, ``tail`` is the torn write at the end of the log, or ``None``. Next to a live writer that may be a
-    save that is just being written.
+    Attributes:
+        tail: After reading, the torn write at the end of the log, or ``None``. With a live writer, it may be a save in
+            progress.
 
     Raises:
         WALNotFoundError: There is no log.
@@ -46,16 +50,16 @@ class WALReader(Generic[EntryT]):
         path: str | os.PathLike[str],
         snapshot: Snapshot | None = None,
         *,
-        registry: RecordRegistry[EntryT] | None = None,
+        registry: RecordRegistry[EntryT, StateT] | None = None,
         fs: FileSystem = OPERATING_SYSTEM,
     ) -> None:
-        self.path = real_path(path)
+        self.path = local_path(path)
         self.tail: TornWriteError | None = None
         self._fs = fs
         self._start = snapshot.index if snapshot else None
         self._registry = registry
         self._entries = EntryReader(fs, self.path, self._start, registry)
-        segments_after(fs, self.path, self._start)
+        segments_from(fs, self.path, self._start)
 
     def __iter__(self) -> Iterator[LogRecord]:
         self.tail = None
@@ -63,14 +67,14 @@ class WALReader(Generic[EntryT]):
         yield from replay
         self.tail = replay.tail
 
-    def read_all(self) -> LogContents[EntryT]:
-        """Return everything the log holds. A ``CorruptionError`` has the entries before the damage."""
+    def read_all(self) -> LogContents[EntryT, StateT]:
+        """Return the contents of the log. A ``CorruptionError`` carries the entries before the damage."""
         self.tail = None
         contents = retry_if_purged(lambda: Replay(self._fs, self.path, self._start, self._registry).contents())
         self.tail = contents.tail
         return contents
 
-    def follow(self, index: int | None = None, timeout_s: float | None = None) -> Follower[EntryT]:
+    def follow(self, index: int | None = None, timeout_s: Duration | None = None) -> Follower[EntryT]:
         """
         Return an iterator over the records of the log that waits for new ones. See ``Follower``.
 
@@ -80,12 +84,12 @@ class WALReader(Generic[EntryT]):
         ['METADATA', 'SNAPSHOT', 'ENTRY']
 
         Args:
-            index: Start with this entry, which may still have to be written. By default, start where iterating over
+            index: Start with this entry, which need not exist yet. By default, start where iterating over
                 the reader does.
             timeout_s: End the iteration after this many seconds without a new record. By default, wait forever.
 
         Raises:
-            CompactedError: Entry ``index`` was purged.
+            CompactedError: Entry ``index`` was purged or truncated.
             WALNotFoundError: There is no log.
         """
         return Follower(self._fs, self.path, self._start, index, self._registry, timeout_s)
@@ -94,7 +98,7 @@ class WALReader(Generic[EntryT]):
 
     @property
     def first_index(self) -> int:
-        """The index of the first entry that is there, or of the next one if there is none."""
+        """The index of the first entry, or of the next one if there is none."""
         return self._entries.first_index
 
     @property
@@ -104,24 +108,13 @@ class WALReader(Generic[EntryT]):
 
     def entry(self, index: int) -> EntryT:
         """Return one entry. See ``entries`` for the errors."""
-        return self._entries.entry(index)
+        return self.entries(index, index + 1)[0]
 
     def entries(self, lo: int, hi: int, max_size: int | None = None) -> list[EntryT]:
         """
-        Return the entries from ``lo`` up to, but not including, ``hi``.
+        Read the entries from ``lo`` up to, but not including, ``hi``. See ``WAL.entries`` for arguments and errors.
 
-        The first call reads the log to learn where its entries are, and later calls read what was written since. Any
-        thread may call this.
-
-        Args:
-            lo: At least ``first_index``.
-            hi: At most ``last_index + 1``.
-            max_size: Stop before the entries' ``size()`` adds up to more bytes than this, but return at least one.
-
-        Raises:
-            CompactedError: Entry ``lo`` was purged.
-            UnavailableError: Entry ``hi - 1`` has not been written yet.
-            CorruptionError: The log is damaged.
+        The first call scans the log to index it; later calls scan only what was written since. Thread-safe.
         """
         return self._entries.entries(lo, hi, max_size)
 
@@ -136,9 +129,10 @@ def valid_snapshots(
     fs: FileSystem = OPERATING_SYSTEM,
 ) -> list[Any]:
     """
-    Return the snapshots at which the log can be opened, in the order in which they were saved.
+    Return the markers of the snapshots at which the log can be opened, in the order in which they were saved.
 
-    They cover only committed entries, and the log has all entries after them.
+    They cover only committed entries, and the log has all entries after them. The exception is the newest snapshot,
+    which stays valid if ``truncate_before`` or ``reset`` drops entries after it.
 
     Raises:
         CorruptionError: The log is damaged.
@@ -146,7 +140,8 @@ def valid_snapshots(
     """
 
     def markers() -> list[Any]:
-        replay = Replay(fs, real_path(path), None, registry)
-        return replay.valid_snapshots([record.value for record in replay if record.type is RecordType.SNAPSHOT])
+        replay = Replay(fs, local_path(path), None, registry)
+        replay.scan_to_end()
+        return replay.valid_snapshots()
 
     return retry_if_purged(markers)

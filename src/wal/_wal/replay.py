@@ -3,10 +3,12 @@
 Replay: what the records of a log mean, in the order in which they were written.
 
 * Every segment starts with the same metadata.
-* The last hard state counts.
-* An entry with index i replaces all earlier entries from i on. It follows the entry or the snapshot before it.
-* Reading from a snapshot returns the entries after it. The log must have its marker.
-* A snapshot from another node starts the log again: nothing before it counts (see ``restart``).
+* The last hard state wins.
+* An entry with index i replaces all earlier entries from i on. It follows the previous entry or a snapshot.
+* Reading from a snapshot returns the entries after it. The log must contain its marker.
+* A snapshot from another node restarts the log: nothing before it counts (see ``restart``).
+* A truncation drops the entries outside its bounds. The newest snapshot remains valid, but an older one only if no
+  entry after it was dropped.
 """
 
 from __future__ import annotations
@@ -17,24 +19,31 @@ from typing import Any, Generic, NamedTuple
 
 from .._deprecation import legacy
 from .._disk.files import FileSystem
-from .._engine.directory import first_needed, segments_after
+from .._engine.kinds import metadata_differs
 from .._engine.saves import SaveReader
-from .._errors import CorruptionError, RecordDecodeError, SnapshotNotFoundError, TornWriteError
-from .._segment.decoder import Frame
+from .._errors import CorruptionError, SnapshotNotFoundError, TornWriteError
 from .._segment.format import RecordType
-from .records import DEFAULT_REGISTRY, EntryT, HardState, RecordRegistry
+from .._segment.truncation import Truncation, decode_truncation
+from .head import read_first_entry, segments_from
+from .index import EntryIndex
+from .records import DEFAULT_REGISTRY, EntryT, RecordRegistry, StateT
 from .restart import has_restarted
+from .runs import EntryList, decode_frame, split_block, unmarshal_record
+from .state import LogState
 
-_ENTRY, _CRC, _SNAPSHOT = RecordType.ENTRY, RecordType.CRC, RecordType.SNAPSHOT
-
-
-def metadata_differs(path: Path, offset: int, metadata: bytes) -> CorruptionError:
-    """Return the error for a segment that has other metadata than the one before."""
-    return CorruptionError(path, offset, f"the segment is from another log, with the metadata {metadata!r:.40}")
+_ENTRY, _BATCH = RecordType.ENTRY, RecordType.BATCH
 
 
 class LogRecord(NamedTuple):
-    """A record: METADATA as bytes, or an ENTRY, STATE, or SNAPSHOT as an object, and where it is on disk."""
+    """
+    A record, and where it is on disk.
+
+    Attributes:
+        type: ``METADATA``, ``ENTRY``, ``STATE``, ``SNAPSHOT``, or ``TRUNCATE``.
+        value: Bytes for the metadata, a ``Truncation`` for ``TRUNCATE``, and otherwise one of the registered classes.
+        path: The segment.
+        offset: The offset of its frame. In a packed log, the entries of a save share a frame.
+    """
 
     type: RecordType
     value: Any
@@ -43,36 +52,35 @@ class LogRecord(NamedTuple):
 
 
 @legacy
-class LogContents(NamedTuple, Generic[EntryT]):
+class LogContents(NamedTuple, Generic[EntryT, StateT]):
     """
-    What a log holds.
+    The contents of a log.
 
     Attributes:
-        metadata: The bytes given to ``WAL.create``.
+        metadata: The bytes that the log was created with.
         state: The last hard state, or the registered class's ``empty()``.
         entries: The entries after the snapshot at which reading started.
         tail: The torn write at the end, if there is one.
     """
 
     metadata: bytes
-    state: HardState
+    state: StateT
     entries: list[EntryT]
     tail: TornWriteError | None
 
 
 class Replay(Generic[EntryT]):
     """
-    Reads the records of a log. Iterate over it, or call ``contents``, once.
+    One pass over a log: either record by record, with ``read``, or run by run, with ``scan``.
+
+    The attributes describe what has been read so far.
 
     Args:
         fs: The file system.
         path: The directory of the log.
-        start: Leave out entries up to this one, which is 0 or has a snapshot marker. ``None``: read everything.
+        start: The snapshot to start from. ``None`` reads everything.
         registry: The record classes.
-        reader: Reads the saves; by default all that are needed to read from ``start`` on.
-
-    The attributes tell what was read so far. ``restarted`` says whether the last snapshot has started the log again, so
-    that all entries before it are to be forgotten.
+        reader: Reads the saves; by default, those that are needed from ``start`` on.
     """
 
     def __init__(
@@ -80,179 +88,245 @@ class Replay(Generic[EntryT]):
         fs: FileSystem,
         path: Path,
         start: int | None,
-        registry: RecordRegistry[EntryT] | None = None,
+        registry: RecordRegistry[EntryT, Any] | None = None,
         *,
         reader: SaveReader | None = None,
     ) -> None:
-        self.reader = reader or SaveReader(fs, path, segments_after(fs, path, start))
-        self.registry: RecordRegistry[Any] = registry or DEFAULT_REGISTRY
+        self.reader = reader or SaveReader(fs, path, segments_from(fs, path, start))
+        self.registry: RecordRegistry[Any, Any] = registry or DEFAULT_REGISTRY
         self.metadata: bytes | None = None
         self.state_data: bytes | None = None
+        self.first_entry = 0
         self.last_entry = self.last_snapshot = max(self.reader.name.first_index - 1, 0)
         self.tail: TornWriteError | None = None
-        self.snapshots: list[Any] = []  # what ``contents`` has found
-        self.restarted = False
+        self.packed = False  # only ``scan`` maintains this and the next two
+        self.index = EntryIndex(self.last_entry)
+        self.snapshots: list[Any] = []
+        self._entries: EntryList | None = None
         self._start = start
-        self._skipped = start or 0  # entries up to this one are left out
-        self._missing = 0  # the last entry that the log does not have; a snapshot covers it
+        self._skipped = start or 0  # ``read`` omits entries up to this one
+        self._missing = 0  # the last entry that the log lacks because a snapshot covers it
         self._found_start = False
         self._oldest_snapshot: int | None = None
-        self._last_entry_in_head = self.last_entry  # the last entry before the current segment
+        self._newest_marker = -1, b""
+        self._is_in_head = True
+
+    # ------------------------------------------------------------------------------------- record by record
 
     def __iter__(self) -> Iterator[LogRecord]:
         """Yield all records of the log."""
+        self.skip_truncated()
         yield from self.read()
         self.tail = self.reader.check_end()
         if self._start is not None:
-            self._find_start()
+            self.find_start()
+
+    def skip_truncated(self) -> int:
+        """Make ``read`` omit the prefix that has been truncated by now, and return its last index."""
+        last = read_first_entry(self.reader.fs, self.reader.directory, self.reader.names[-1]) - 1
+        self._skipped = max(self._skipped, last)
+        return last
 
     def read(self) -> Generator[LogRecord]:
         """
-        Yield the records that are there now. Call this again to get those that were written since.
+        Yield the records written since the last call.
 
-        Entries up to the start are left out. But if they replace entries after the start, they are yielded, too.
+        Entries up to the start are omitted, unless they replace entries after it.
         """
-        for frame, value in self._read():
-            yield LogRecord(frame.type, value, self.reader.path, frame.offset)
+        codec = self.registry.entry_codec
+        for block in self.reader.blocks():
+            path = self.reader.path
+            for number, type in enumerate(block.types):
+                offset = block.offsets[number]
+                if type in (_ENTRY, _BATCH):
+                    for entry in decode_frame(block, number, path, codec):
+                        self._add_entries(entry.index, entry.index, offset)
+                        if entry.index > self._skipped:
+                            yield LogRecord(_ENTRY, entry, path, offset)
+                elif (value := self._apply(type, block.data[number], offset)) is not None:
+                    yield LogRecord(RecordType(type), value, path, offset)
+            self.snapshots.clear()  # a follower may run forever
 
-    def _read(self) -> Iterator[tuple[Frame, Any]]:
-        unmarshal = self.registry.entry.unmarshal
-        for save in self.reader:
-            for frame in save:
-                type = frame.type
-                if type is _ENTRY:
-                    try:
-                        entry = unmarshal(frame.data)
-                    except Exception as error:
-                        raise self._refused(self.registry.entry, frame, error) from error
-                    index = entry.index
-                    if index != self.last_entry + 1:
-                        self._jump_to(index, frame)
-                    self.last_entry = index
-                    if index > self._skipped:
-                        yield frame, entry
-                elif type is not _CRC:
-                    yield frame, self._read_other(frame)
+    # ------------------------------------------------------------------------------------------- run by run
 
-    def _jump_to(self, index: int, frame: Frame) -> None:
-        """Take note of an entry that does not follow the last one, or raise ``CorruptionError``."""
-        if not 0 < index <= max(self.last_entry, self.last_snapshot, self._skipped) + 1:
-            reason = f"entry {index} follows index {self.last_index}: the entries between are missing"
-            raise CorruptionError(self.reader.path, frame.offset, reason)
-        if index > self.last_entry + 1:
-            self._missing = index - 1
-            self._oldest_snapshot = self.last_snapshot
-        elif index <= self._skipped < self.last_entry:
-            self._skipped = index - 1
+    def scan(self) -> None:
+        """Apply and index the saves written since the last call."""
+        reader, codec = self.reader, self.registry.entry_codec
+        for block in reader.blocks():
+            self.packed = self.packed or _BATCH in block.types
+            for part in split_block(block, reader.path, codec, lambda: self.last_snapshot):
+                if isinstance(part, int):
+                    self._apply(block.types[part], block.data[part], block.offsets[part])
+                    continue
+                if self.packed and self._is_in_head:  # or a wrong registry would go unnoticed
+                    part.decode(codec, part.first, part.first + 1)
+                self._add_entries(part.first, part.stop - 1, block.offsets[part.numbers[0]])
+                self.index.add(part, reader.name.sequence)
+                if self._entries:
+                    self._entries.add(part, codec)
 
-    def _read_other(self, frame: Frame) -> Any:
-        if frame.type is RecordType.METADATA:
-            if self.metadata not in (None, frame.data):
-                raise metadata_differs(self.reader.path, frame.offset, frame.data)
-            self.metadata = frame.data
-            self._last_entry_in_head = self.last_entry
-            return frame.data
-        if frame.type is RecordType.STATE:
-            state = self._unmarshal(self.registry.state, frame)
-            self.state_data = frame.data
+    def scan_to_end(self, entries: EntryList | None = None) -> None:
+        """
+        Scan the whole log and check how it ends. Entries become objects only if there is a list to collect them.
+
+        Raises:
+            CorruptionError: The log is damaged. The entries collected so far are in ``error.entries``.
+        """
+        self._entries = entries
+        try:
+            self.scan()
+            self.tail = self.reader.check_end()
+        except CorruptionError as error:
+            error.entries = entries.after(0) if entries else []
+            raise
+        finally:
+            self._entries = None
+
+    def contents(self) -> LogContents[EntryT, Any]:
+        """Read the whole log, and return its contents. See ``scan_to_end`` and ``find_start`` for the errors."""
+        entries = EntryList(after=self._start or 0)
+        self.scan_to_end(entries)
+        return LogContents(self.metadata or b"", self.state, entries.after(self.find_start()), self.tail)
+
+    # -------------------------------------------------------------------------------------------- the rules
+
+    def _add_entries(self, first: int, last: int, offset: int) -> None:
+        if first != self.last_entry + 1 or last >> 64:
+            if not 0 < first <= max(self.last_index, self._start or 0) + 1 or first < self.first_entry or last >> 64:
+                reason = f"entry {first} follows index {self.last_index}: the entries between are missing"
+                raise CorruptionError(self.reader.path, offset, reason)
+            if first > self.last_entry:
+                self._missing = first - 1
+                self._oldest_snapshot = self.last_snapshot
+            elif first <= self._skipped < self.last_entry:
+                self._skipped = first - 1
+        self.last_entry, self._is_in_head = last, False
+
+    def _apply(self, type: int, data: bytes, offset: int) -> Any:
+        """Apply a record other than an entry. Return its value, or ``None`` if readers have no use for it."""
+        path = self.reader.path
+        if type == RecordType.STATE:
+            state = unmarshal_record(self.registry.state_codec, data, path, offset)
+            self.state_data = data
             return state
-        snapshot = self._unmarshal(self.registry.snapshot, frame)
-        self._add_snapshot(snapshot.index)
-        return snapshot
+        if type == RecordType.SNAPSHOT:
+            return self._apply_snapshot(data, offset)
+        if type == RecordType.TRUNCATE:
+            return self._apply_truncation(data, offset)
+        if type == RecordType.METADATA:
+            if self.metadata not in (None, data):
+                raise metadata_differs(path, offset, data)
+            self.metadata, self._is_in_head = data, True
+            return data
+        return None
 
-    def _add_snapshot(self, index: int) -> None:
-        is_in_head = self.last_entry == self._last_entry_in_head
-        self.restarted = has_restarted(self.reader.name, index, self.state.committed, is_in_head=is_in_head)
-        if self.restarted:
-            self.last_entry = self.last_snapshot = self._missing = index
-            self._oldest_snapshot = None
+    def _apply_snapshot(self, data: bytes, offset: int) -> Any:
+        marker = unmarshal_record(self.registry.snapshot_codec, data, self.reader.path, offset)
+        if has_restarted(self.reader.name, marker.index, self._committed, is_in_head=self._is_in_head):
+            self._keep(marker.index + 1, marker.index)
+            self.first_entry = marker.index + 1 if self.first_entry else 0
+            self.last_snapshot = self._missing = marker.index
+            self._oldest_snapshot, self._newest_marker = None, (-1, b"")
+        self._add_marker(marker, data)
+        return marker
+
+    def _apply_truncation(self, data: bytes, offset: int) -> Truncation | None:
+        try:
+            truncation, marker_data = decode_truncation(data)
+        except ValueError as error:
+            raise CorruptionError(self.reader.path, offset, str(error)) from None
+        first, last = truncation
+        if first <= last > self.last_entry:
+            reason = f"the log was truncated after entry {last}, but the entries after {self.last_entry} are missing"
+            raise CorruptionError(self.reader.path, offset, reason)
+        marker = unmarshal_record(self.registry.snapshot_codec, marker_data, self.reader.path, offset)
+        is_new = truncation != (self.first_entry, self.last_entry)  # every head repeats the bounds
+        self._keep(first, last)
+        self.first_entry, self.last_snapshot, self._is_in_head = first, marker.index, False
+        if marker.index > self._newest_marker[0]:
+            self._add_marker(marker, marker_data)
+        return truncation if is_new else None
+
+    def _keep(self, first: int, last: int) -> None:
+        """Drop the entries outside a range."""
+        if last < self._skipped < self.last_entry:
+            self._skipped = last
+        self.last_entry = last
+        self.index.truncate(first, last)
+        if self._entries:
+            self._entries.truncate(first, last)
+
+    def _add_marker(self, marker: Any, data: bytes) -> None:
+        index = marker.index
+        self.snapshots.append(marker)
         self.last_snapshot = max(self.last_snapshot, index)
+        if index >= self._newest_marker[0]:
+            self._newest_marker = index, data
         self._found_start = self._found_start or index == self._start
         if self._has_all_after(index) and (self._oldest_snapshot is None or index < self._oldest_snapshot):
             self._oldest_snapshot = index
 
-    def _unmarshal(self, cls: type[Any], frame: Frame) -> Any:
-        try:
-            return cls.unmarshal(frame.data)
-        except Exception as error:
-            raise self._refused(cls, frame, error) from error
+    # ------------------------------------------------------------------------------------------ the results
 
-    def _refused(self, cls: type[Any], frame: Frame, error: Exception) -> RecordDecodeError:
-        reason = f"{cls.__qualname__}.unmarshal refused {len(frame.data):,} intact bytes: {error}"
-        return RecordDecodeError(self.reader.path, frame.offset, reason)
-
-    def contents(self, *, after: int = 0) -> LogContents[EntryT]:
+    def find_start(self) -> int:
         """
-        Read the whole log, and return the entries after the start. ``None`` stands for the oldest snapshot in the log.
-
-        Args:
-            after: Leave out entries up to this one, too. This saves their memory.
+        Return the index after which the recovered entries start. By default, that is as early as possible.
 
         Raises:
-            CorruptionError: The log is damaged. The entries before the damage are in ``error.entries``.
-            SnapshotNotFoundError: The log does not have this snapshot, or not all entries after it.
+            SnapshotNotFoundError: The log lacks the snapshot, or some of the entries after it.
         """
-        entries: list[Any] = []
-        first = (self._start or self.last_entry) + 1  # the index of the first of them
-        try:
-            for frame, value in self._read():
-                type = frame.type
-                if type is _ENTRY:
-                    if value.index <= after:
-                        entries.clear()  # it replaces them
-                        continue
-                    place = value.index - first
-                    if place != len(entries):
-                        if not 0 <= place < len(entries):
-                            first, place = value.index, 0
-                        del entries[place:]
-                    entries.append(value)
-                elif type is _SNAPSHOT:
-                    self.snapshots.append(value)
-                    if self.restarted:
-                        entries, first = [], value.index + 1
-            self.tail = self.reader.check_end()
-        except CorruptionError as error:
-            error.entries = entries
-            raise
-        del entries[: max(self._find_start() + 1 - first, 0)]
-        return LogContents(self.metadata or b"", self.state, entries, self.tail)
-
-    def _find_start(self) -> int:
-        if self._start is None and self._oldest_snapshot is not None:
-            return self._oldest_snapshot
-        if self._start is not None and self._found_start and self._has_all_after(self._start):
-            return self._start
+        truncated = self.first_entry - 1
+        if self._start is None:
+            if self._has_all_after(truncated):
+                return truncated
+            if self._oldest_snapshot is not None:
+                return max(self._oldest_snapshot, truncated)
+        elif self._found_start and self._is_readable_from(self._start):
+            return max(self._start, truncated)
         index = self._start or 0
         raise SnapshotNotFoundError(
             index,
-            f"{self.reader.directory} cannot be read from snapshot {index} on: the log has no such snapshot, or not all"
-            " entries after it. valid_snapshots() lists those at which it can be opened",
+            f"{self.reader.directory} cannot be read from snapshot {index} on: the log has no such snapshot, or lacks"
+            " entries after it. valid_snapshots() lists the snapshots at which it can be opened",
         )
 
     def can_start_at(self, index: int) -> bool:
-        """Return whether the log, which was read, can be opened at a snapshot that it has."""
-        is_committed = self.state_data is None or index <= self.state.committed
-        return is_committed and self._has_all_after(index)
+        """Return whether the log can be opened at one of its snapshots."""
+        return (self.state_data is None or index <= self._committed) and self._is_readable_from(index)
 
-    def valid_snapshots(self, found: list[Any]) -> list[Any]:
-        """Return those snapshots at which the log, which was read, can be opened."""
-        valid = [marker for marker in found if self.can_start_at(marker.index)]
+    def valid_snapshots(self) -> list[Any]:
+        """Return the markers of the snapshots at which the scanned log can be opened."""
+        valid = [marker for marker in self.snapshots if self.can_start_at(marker.index)]
         newest = max((marker.index for marker in valid), default=0)
         if newest > self.last_entry:  # it covers entries that are not in the log
             valid = [marker for marker in valid if marker.index == newest]
         return valid
 
+    def _is_readable_from(self, index: int) -> bool:
+        if index < self.first_entry - 1:
+            return index == self.last_snapshot and self._has_all_after(self.first_entry - 1)
+        return self._has_all_after(index)
+
     def _has_all_after(self, index: int) -> bool:
-        return index >= self._missing and first_needed(self.reader.names, index) is not None
+        return index >= self._missing and any(name.first_index <= index for name in self.reader.names)
 
     @property
-    def state(self) -> HardState:
+    def state(self) -> Any:
         """The last hard state."""
-        cls = self.registry.state
-        return cls.empty() if self.state_data is None else cls.unmarshal(self.state_data)
+        codec = self.registry.state_codec
+        return codec.empty() if self.state_data is None else codec.unmarshal(self.state_data)
+
+    @property
+    def _committed(self) -> int:
+        return getattr(self.state, "committed", 0)
 
     @property
     def last_index(self) -> int:
         """The index of the last entry or of the newest snapshot, whichever is greater."""
         return max(self.last_entry, self.last_snapshot)
+
+    @property
+    def log_state(self) -> LogState:
+        """The state from which a writer continues."""
+        marker = self._newest_marker[1]
+        return LogState(self.last_entry, self.last_snapshot, self.state_data, 0, self.first_entry, marker)

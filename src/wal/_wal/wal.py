@@ -1,66 +1,44 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-The writer of a log.
+``WAL``: a log with a single writer.
 
-A save is checked and turned into records first; if that fails, nothing has changed (see ``marshal``). Then it is put in
-a queue, and written and synced together with the saves that come at the same time (see ``commit``). If a write or a
-sync fails, memory and disk may disagree: the log stops, and never tries to sync again.
+A save is validated and turned into records (``marshal``), joins any concurrent saves (``_engine.commit``), and is
+written and synced by the backend (``local``).
 """
 
 from __future__ import annotations
 
-import logging
 import os
-import time
 import warnings
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from contextlib import suppress
-from functools import partial
-from typing import Any, Generic, NamedTuple, NoReturn, Self, TypedDict, Unpack
+from typing import Any, Generic, Self, Unpack
 
 from .._deprecation import legacy
-from .._disk.files import FileSystem, real_path
-from .._engine.commit import GroupCommit, PendingSave
-from .._engine.directory import SegmentName
-from .._engine.observer import SLOW_SYNC_S, Commit, Observer, Rotation, notify, report_commit, report_failure
-from .._engine.tail import LiveNumbers
-from .._errors import WALFailedError
-from .._segment.format import Payload, RecordType
-from .entries import EntryReader
-from .marshal import MAX_INDEX, LogState, Marshaller
-from .opening import Opened, Settings, create_log, create_segment, open_log
-from .records import DEFAULT_REGISTRY, EntryT, HardState, NewEntryT, RecordRegistry, Snapshot
-from .replay import LogContents
-
-_STATE = RecordType.STATE.value
-
-_logger = logging.getLogger("wal")
-
-
-class Options(TypedDict, total=False):
-    """The options of ``WAL.create``, ``WAL.open``, and ``read_wal``."""
-
-    segment_bytes: int
-    """Start a new segment once this one reaches this many bytes; at least 4096."""
-    max_record_bytes: int
-    """The longest record to accept, up to 256 MB. Readers written in Go accept up to 10 MiB."""
-    sync: bool
-    """``False`` skips the sync of each save. Saves then survive the end of the process, but not a power cut."""
-    save_marks: bool
-    """``False`` writes the same bytes as etcd, for programs that read them more strictly than etcd does."""
-    observer: Observer | None
-    """Is notified of what the log does."""
-    fs: FileSystem
-    """The file system."""
+from .._disk.ownership import Uncopyable
+from .._engine.commit import PendingSave
+from .._locations import local_path
+from .._options import integer
+from .._segment.format import Records
+from .backend import Backend
+from .local import LocalBackend
+from .marshal import Marshaller
+from .opening import create_log, open_log
+from .options import Options, Settings
+from .records import DEFAULT_REGISTRY, EntryT, NewEntryT, NewStateT, RecordRegistry, Snapshot, StateT
+from .round_trip import warn_caller
+from .snapshots import SnapshotData, marker_of
+from .state import LogState
+from .truncation import Bounds, keep_from, keep_nothing, keep_through, truncate
 
 
 @legacy
-class WAL(Generic[EntryT]):
+class WAL(Uncopyable, Generic[EntryT, StateT]):
     """
     A write-ahead log, open for appending.
 
-    Use ``WAL.create``, ``WAL.open``, or ``wal.read_wal`` to get one. It is thread-safe, and a context manager that
-    closes itself. A forked child cannot use the log of its parent.
+    Get one from ``read_wal``, ``WAL.create``, or ``WAL.open``. It is thread-safe, and closes itself as a context
+    manager. A forked child cannot use its parent's log.
 
     >>> with WAL.create("example") as log:
     ...     log.save(CommitState(1), [Entry(1, b"one"), Entry(2, b"two")])
@@ -70,35 +48,26 @@ class WAL(Generic[EntryT]):
     Attributes:
         path: The directory of the log.
         registry: The record classes.
-        metadata: The bytes given to ``WAL.create``.
-        repaired: What was truncated when the log was opened, or ``None``.
+        metadata: The bytes that the log was created with.
+        packed: Whether the log is in the packed format.
+        repaired: The torn write that was removed when the log was opened, or ``None``.
     """
 
     _process = 0  # until the log is ready
 
-    def __init__(self, opened: Opened) -> None:
-        if not isinstance(opened, Opened):
+    def __init__(self, opened: Backend) -> None:
+        if not hasattr(opened, "commits"):
             raise TypeError("use WAL.create, WAL.open, or wal.read_wal")
-        self.path = opened.directory.path
-        self.registry: RecordRegistry[EntryT] = opened.marshaller.registry
+        self.path = opened.path
+        self.registry: RecordRegistry[EntryT, StateT] = opened.marshaller.registry
         self.metadata = opened.metadata
+        self.packed = opened.packed
         self.repaired = opened.repaired
+        self._backend = opened
         self._marshaller = opened.marshaller
-        self._settings = settings = opened.settings
-        self._directory = opened.directory
-        self._writer = opened.writer
-        self._full_at = opened.full_at
-        self._opened_at = opened.start
-        self._commits = GroupCommit(self.path, opened.state, self._write_group, self._stop_error)
-        self._readable_end = self._directory.newest[0].sequence, self._writer.offset  # ``entries`` reads up to here
-        self._entries = EntryReader(settings.fs, self.path, None, self.registry, limit=lambda: self._readable_end)
-        segment, _ = self._directory.newest
-        self._live_numbers = LiveNumbers(settings.fs, self.path, segment, self._writer.offset, opened.state.last_index)
+        self._commits = opened.commits
+        opened.owner = self  # pending saves and lazy entries keep the log from being collected and closed
         self._process = os.getpid()
-        if self.repaired and settings.observer:
-            notify(settings.observer.repaired, self.repaired)
-
-    # --------------------------------------------------------------------------------------- create and open
 
     @classmethod
     def create(
@@ -106,24 +75,29 @@ class WAL(Generic[EntryT]):
         path: str | os.PathLike[str],
         metadata: bytes = b"",
         *,
-        registry: RecordRegistry[NewEntryT] | None = None,
+        registry: RecordRegistry[NewEntryT, NewStateT] | None = None,
         **options: Unpack[Options],
-    ) -> WAL[NewEntryT]:
+    ) -> WAL[NewEntryT, NewStateT]:
         """
-        Create a log. When this returns, it is durable. If this raises, nothing has changed.
+        Create a log, durably. If this raises, nothing has changed.
 
         Args:
-            path: A directory without a log. It is created if it does not exist.
+            path: A directory without a log. It is created if necessary.
             metadata: Bytes that every reader gets, such as the name of a node.
             registry: The record classes.
-            options: See ``Options``.
+            options: ``sync=True``, ``packed=False``, ``segment_bytes=64_000_000``, ``max_record_bytes=10_000_000``,
+                ``save_marks=True``, ``observer``, and ``fs``. See ``wal.Options``.
 
         Raises:
-            WALExistsError: There is a log already. ``WAL.open`` and ``read_wal`` open it.
-            WALLockedError: Another writer is creating one there.
+            WALExistsError: The directory already has a log. Use ``read_wal(path, create=True)`` to create or open one.
+            WALLockedError: Another writer is using the directory.
         """
-        settings, marshaller = _prepare(registry, options)
-        return create_log(real_path(path), metadata, settings, marshaller, WAL)
+        opened = create_log(local_path(path), metadata, *configure(registry, options))
+        try:
+            return WAL(LocalBackend(opened))
+        except BaseException:
+            opened.directory.close()
+            raise
 
     @classmethod
     def open(
@@ -131,203 +105,160 @@ class WAL(Generic[EntryT]):
         path: str | os.PathLike[str],
         snapshot: Snapshot | None = None,
         *,
-        registry: RecordRegistry[NewEntryT] | None = None,
+        registry: RecordRegistry[NewEntryT, NewStateT] | None = None,
         **options: Unpack[Options],
-    ) -> WAL[NewEntryT]:
+    ) -> WAL[NewEntryT, NewStateT]:
         """
-        Open a log for appending, after whatever happened to it.
+        Open a log for appending, recovering it if necessary.
 
-        A torn write at the end is truncated, and kept in a file with the extension ``.broken``. When this returns,
-        everything in the log is durable. ``read_wal`` does the same and returns what the log holds.
+        Like ``read_wal``, this verifies every checksum, and raises the same errors. It does not load the entries.
 
         Args:
             path: The directory of the log.
-            snapshot: Start at this snapshot; by default at the oldest one in the log.
+            snapshot: Read only from this snapshot on.
             registry: The record classes.
-            options: See ``Options``.
-
-        Raises:
-            CorruptionError: The log is damaged, and not just by a torn write. Nothing has changed.
-            WALNotFoundError: There is no log.
-            WALExistsError: ``wal.open`` has made this log.
-            WALLockedError: Another writer has the log open.
-            SnapshotNotFoundError: The log does not have this snapshot.
+            options: ``sync=True``, ``segment_bytes=64_000_000``, ``max_record_bytes=10_000_000``, ``save_marks=True``,
+                ``observer``, and ``fs``. See ``wal.Options``.
         """
-        settings, marshaller = _prepare(registry, options)
-        return open_log(real_path(path), snapshot, settings, marshaller, lambda opened, _: WAL(opened), after=MAX_INDEX)
+        opened = open_log(local_path(path), snapshot, *configure(registry, options))
+        try:
+            return WAL(LocalBackend(opened))
+        except BaseException:
+            opened.directory.close()
+            raise
 
-    # ------------------------------------------------------------------------------------------------- save
+    # ------------------------------------------------------------------------------------------------ saving
 
-    def save(self, state: HardState | None, entries: Iterable[EntryT] | None) -> None:
+    def save(self, state: StateT | None, entries: Iterable[EntryT] | None) -> None:
         """
-        Append entries and the hard state, all or nothing. When this returns, they are durable.
+        Append entries and the hard state atomically. They are durable on return.
 
         Args:
-            state: The new hard state; ``None`` keeps the last one.
-            entries: Entries with consecutive indexes, the first between 1 and ``last_index + 1``. An entry replaces all
-                earlier ones from its index on. 256 MB at most.
+            state: The new hard state, or ``None`` to keep the last one.
+            entries: Entries with consecutive indexes, usually from ``last_index + 1``. A lower first index replaces all
+                entries from there on. A save is limited to 256 MB and 10 million entries.
 
         Raises:
-            IndexOrderError, EntryTooLargeError, RecordTypeError: An argument is wrong. Nothing has changed.
+            IndexOrderError, EntryTooLargeError, RecordTypeError: An argument is invalid. Nothing has changed.
             WALClosedError: The log is closed.
-            WALFailedError: This save or an earlier one failed. The log has stopped.
-            KeyboardInterrupt: The save was interrupted. It may be in the log or not.
-        """
-        self.submit(state, entries).wait()
+            WALFailedError: This save or an earlier one failed, and the log has stopped. Open it again.
+            KeyboardInterrupt: The save was interrupted, and may or may not be in the log.
 
-    def submit(self, state: HardState | None, entries: Iterable[EntryT] | None) -> PendingSave:
+        Warns:
+            RuntimeWarning: The save replaces committed entries, or a record will be read back as its parent class.
         """
-        Start a save, and return without waiting for the disk. Call ``wait()`` on the result to complete it.
+        marshaller, commits = self._marshaller, self._commits
+        records, size, indexes, state_data = marshaller.marshal_save(state, entries)
+        if indexes and indexes.start <= commits.submitted_state.last_entry:
+            self._warn_if_committed(indexes, state_data)
+        commits.commit(records, size, self._backend.sync, marshaller.advance, records, indexes, state_data)
 
-        Saves take effect in the order in which they were submitted.
+    def submit(self, state: StateT | None, entries: Iterable[EntryT] | None) -> PendingSave:
         """
-        records, size, last, state_data = self._marshaller.marshal_save(state, entries)
-        return self._commits.submit(
-            records, size, self._settings.sync, self._marshaller.advance, records, last, state_data
-        )
+        Validate and queue a save without waiting for the disk. Call ``wait()`` on the result to complete it.
+
+        Saves take effect in the order of submission. Those that are queued together share one write and one sync.
+        """
+        marshaller, commits = self._marshaller, self._commits
+        records, size, indexes, state_data = marshaller.marshal_save(state, entries)
+        if indexes and indexes.start <= commits.submitted_state.last_entry:
+            self._warn_if_committed(indexes, state_data)
+        return commits.submit(records, size, self._backend.sync, marshaller.advance, records, indexes, state_data)
+
+    def _warn_if_committed(self, indexes: range, state_data: bytes | None) -> None:
+        before = self._commits.submitted_state
+        if indexes.start <= self._marshaller.committed(before):
+            self._commits.call(self._commits.check_open)  # a save that will be rejected needs no warning
+            self._marshaller.advance(before, [], indexes, state_data)
+            warn_caller("this save replaces committed entries. To append, start at last_index + 1")
 
     def save_entry(self, entries: Iterable[EntryT]) -> None:
         """Append entries: ``save(None, entries)``."""
         self.save(None, entries)
 
-    def save_state(self, state: HardState) -> None:
+    def save_state(self, state: StateT) -> None:  # type: ignore[misc]  # StateT is covariant
         """Append the hard state: ``save(state, None)``."""
         self.save(state, None)
 
-    def save_snap(self, snapshot: Snapshot, state: HardState | None = None) -> None:
+    def save_snap(
+        self, snapshot: Snapshot | SnapshotData, state: StateT | None = None, *, marker: Snapshot | None = None
+    ) -> None:
         """
-        Append the marker of a snapshot, at which the log can be opened later. When this returns, it is durable.
+        Record a snapshot, at which the log can be opened later. It is durable on return.
 
         Args:
-            snapshot: The marker. The snapshot itself must be durable before.
-            state: Save this hard state, too, all or nothing. Pass it with a snapshot that came from another node and
-                covers entries that were not committed here. The log then starts again at the snapshot: the entries that
-                it had before are replaced, also those with a greater index.
+            snapshot: The marker of a snapshot that you have already stored durably. Or a ``SnapshotData``, which is
+                first written to the log's directory, where ``Snapshotter`` and ``open_storage`` find it.
+            state: A hard state to save atomically with the marker. Pass it with a snapshot from another node that
+                covers entries not yet committed here. The log then restarts at the snapshot: all its entries are
+                dropped, even those with a greater index.
+            marker: The marker for a ``SnapshotData``, if the registered class needs more than an index.
 
         Raises:
-            IndexOrderError: The snapshot came from another node, and the state does not commit all that it covers.
+            IndexOrderError: The snapshot would restart the log, but the state does not commit all that it covers.
         """
-        marker = self._marshaller.marshal_snapshot(snapshot)
-        state_data = None if state is None else self._marshaller.marshal(state, self.registry.state)
-        records: list[Payload] = []
-        self._commits.submit(
-            records,
-            len(marker[1]) + len(state_data or b""),
-            self._settings.sync,
-            self._marshaller.advance_to_snapshot,
-            records,
-            marker,
-            snapshot.index,
-            state_data,
-            alone=state is not None,  # it may start the log again, in a new segment
-        ).wait()
-
-    # --------------------------------------------------------------------------------- write, as the leader
-
-    def _write_group(self, group: list[PendingSave]) -> Callable[[], None] | None:
-        """Write and sync saves. Return what to call when they are done."""
-        observer, saves = self._settings.observer, [save.records for save in group if save.records]
-        try:
-            if saves or not self._writer.synced:
-                self._directory.check_newest(self._writer.offset)
-            rotation = self._rotate_if_due(group[-1].state, saves)
-            writer = self._writer
-            started, offset = time.perf_counter() if observer else 0.0, writer.offset
-            if saves:
-                writer.write(saves)
-            written = synced = time.perf_counter()
-            if not writer.synced and (self._settings.sync or any(save.sync for save in group)):
-                writer.sync()
-                synced = time.perf_counter()
-            self._readable_end = self._readable_end[0], writer.offset
-            if saves:
-                self._live_numbers.commit(writer.offset, group[-1].state.last_index, synced - written)
-        except BaseException as error:
-            self._live_numbers.fail()
-            report_failure(self.path, observer, error)
-            raise
-        if observer is None and synced - written <= SLOW_SYNC_S:
-            return None
-        sizes = [len(save.records) for save in group if save.records]
-        commit = Commit(len(sizes), sum(sizes), writer.offset - offset, written - started, synced - written)
-        return partial(self._report, rotation, commit)
-
-    def _rotate_if_due(self, after: LogState, saves: list[list[Payload]]) -> Rotation | None:
-        """Start a new segment if the last one is full, or if a snapshot from another node starts the log again."""
-        before: LogState = self._commits.state
-        if after.restarted_at != before.restarted_at:
-            rotation = self._rotate(after.restarted_at, saves.pop())  # this save is a group by itself
-            self._directory.unlock_before(after.restarted_at)
-            return rotation
-        if saves and self._writer.offset >= self._full_at and before.last_index <= MAX_INDEX:
-            return self._rotate(before.last_index + 1, [(_STATE, before.state_data)] if before.state_data else [])
-        return None
-
-    def _rotate(self, first_index: int, records: list[Payload]) -> Rotation:
-        """Start a new segment, with these records in its head. Everything in the old one is durable before."""
-        started, old, fs = time.perf_counter(), self._writer, self._settings.fs
-        fs.truncate(old.file.fd, old.offset)
-        fs.fsync(old.file.fd)
-        name = SegmentName(self._directory.newest[0].sequence + 1, first_index)
-        marked = self._settings.save_marks
-        self._writer = create_segment(self._directory, name, old.crc, self.metadata, records, marked=marked)
-        self._full_at = self._settings.segment_bytes
-        self._readable_end = name.sequence, self._writer.offset
-        self._live_numbers.rotate(name)
-        return Rotation(self._writer.file.path, old.offset, time.perf_counter() - started)
-
-    def _report(self, rotation: Rotation | None, commit: Commit) -> None:
-        observer = self._settings.observer
-        if observer and rotation:
-            notify(observer.rotated, rotation)
-        report_commit(self.path, observer, commit)
-
-    # ------------------------------------------------------------------------------------------ sync, close
+        marshaller, commits = self._marshaller, self._commits
+        record = marshaller.marshal_snapshot(marker_of(self.registry, snapshot, marker))
+        state_data = None if state is None else marshaller.marshal_state(state)
+        advance, arguments = marshaller.advance_to_snapshot, (record, snapshot.index, state_data)
+        if isinstance(snapshot, SnapshotData):
+            commits.call(commits.check_open)
+            advance(commits.submitted_state, [], *arguments)  # a rejected snapshot must leave no file
+            commits.call(self._backend.store_snapshot, snapshot)
+        records: Records = []
+        size, may_restart = len(record[1]) + len(state_data or b""), state is not None
+        commits.submit(records, size, self._backend.sync, advance, records, *arguments, alone=may_restart).wait()
 
     def sync(self) -> None:
-        """Make every save durable. This matters only with ``sync=False``."""
+        """Make every save so far durable. This is needed only with ``sync=False`` or after ``submit``."""
         self._commits.submit([], 0, True, lambda state: state).wait()
 
-    def release(self, snapshot: Snapshot) -> None:
-        """Unlock the segments that are not needed to read from this snapshot on, so that they can be purged."""
-        self._commits.between_groups(lambda: self._directory.unlock_before(snapshot.index))
+    # -------------------------------------------------------------------------------------- dropping entries
 
-    def close(self) -> None:
+    def truncate_after(self, index: int) -> None:
         """
-        Sync, unlock, and close the log. A second call does nothing.
+        Drop the entries after ``index``, which becomes ``last_index``. ``first_index - 1`` empties the log.
 
-        When this returns, every save is durable, and the log says on disk where it ends, so that later damage is not
-        mistaken for a torn write. If this raises, the log is closed anyway.
-
-        A signal handler can call this at any time. If it has interrupted another call of the log in the same thread,
-        this returns immediately, and the log is closed when that call is done.
+        Every truncation is atomic, is durable on return even with ``sync=False``, and leaves the hard state unchanged.
+        Go can still read the log if entry ``index`` exists and no snapshot covers it.
 
         Raises:
-            WALFailedError: The last saves could not be synced.
+            CompactedError: The index is below ``first_index - 1`` or the newest snapshot. Nothing has changed.
+            UnavailableError: The index is above ``last_index``. Nothing has changed.
         """
-        if os.getpid() != self._process:
-            self._commits.closed = True
-            self._live_numbers.close()
-            self._directory.close(unlock=False)
-        else:
-            self._commits.close(self._close_directory)
+        self._truncate(keep_through, integer("index", index))
 
-    def _close_directory(self) -> None:
-        try:
-            if self._directory.is_open and self._commits.failure is None:
-                self._writer.write_footer()
-        except OSError as error:  # only damage to the last saves would be taken for a torn write
-            extra = {"wal_event": "no_footer", "wal_path": str(self.path), "wal_error": repr(error)}
-            _logger.warning("%s: closed, but the footer could not be written: %s", self.path, error, extra=extra)
-        finally:
-            self._live_numbers.close()
-            self._directory.close()
+    def truncate_before(self, index: int) -> None:
+        """
+        Drop the entries before ``index``, which becomes ``first_index``. ``last_index + 1`` empties the log.
 
-    def _stop_error(self, failure: BaseException) -> WALFailedError:
-        reason = f"the log has stopped after a failure ({failure!r}). The last saves may be in it or not. Open it again"
-        return WALFailedError(self.path, reason)
+        No snapshot is required. Segments that are no longer needed are deleted, except for the newest two. Go cannot
+        read the log afterwards; if it must, use ``release`` and ``wal.purge`` instead.
 
-    # ------------------------------------------------------------------------------------- entries by index
+        Raises:
+            CompactedError: The index is below ``first_index``. Nothing has changed.
+            UnavailableError: The index is above ``last_index + 1``. Nothing has changed.
+        """
+        self._truncate(keep_from, integer("index", index))
+
+    def reset(self, next_index: int) -> None:
+        """
+        Drop all entries, and continue at ``next_index``. Go cannot read the log afterwards.
+
+        Raises:
+            CompactedError: The index is below ``first_index``, or a snapshot covers it. Nothing has changed.
+            IndexOrderError: The index is above 2**64 - 2. Nothing has changed.
+        """
+        self._truncate(keep_nothing, integer("next_index", next_index))
+
+    def _truncate(self, bounds: Bounds, index: int) -> None:
+        truncate(self._backend, bounds, index)
+
+    def release(self, snapshot: Snapshot | SnapshotData) -> None:
+        """Unlock the segments that are not needed from this snapshot on. This deletes nothing; ``wal.purge`` does."""
+        self._backend.release(snapshot.index)
+
+    # ----------------------------------------------------------------------------------------------- reading
 
     def entry(self, index: int) -> EntryT:
         """Return one entry. See ``entries`` for the errors."""
@@ -335,49 +266,58 @@ class WAL(Generic[EntryT]):
 
     def entries(self, lo: int, hi: int, max_size: int | None = None) -> list[EntryT]:
         """
-        Return the entries from ``lo`` up to, but not including, ``hi``. They are durable.
-
-        The first call reads the log to learn where its entries are.
+        Read the entries from ``lo`` up to, but not including, ``hi``. Only completed saves are visible.
 
         Args:
             lo: At least ``first_index``.
             hi: At most ``last_index + 1``.
-            max_size: Stop before the entries' ``size()`` adds up to more bytes than this, but return at least one.
+            max_size: A limit on the total ``size()`` of the entries, in bytes. The first entry is always returned.
 
         Raises:
-            CompactedError: Entry ``lo`` was purged.
-            UnavailableError: Entry ``hi - 1`` has not been written yet.
+            CompactedError: Entry ``lo`` was purged or truncated.
+            UnavailableError: Entry ``hi - 1`` is past the end of the log.
             CorruptionError: The log is damaged.
         """
-        return self._commits.call(self._entries.entries, lo, hi, max_size)
+        return self._commits.call(self._backend.entries, lo, hi, max_size)
 
     @property
     def first_index(self) -> int:
-        """The index of the first entry that is there, or of the next one if there is none."""
-        return self._commits.call(lambda: self._entries.first_index)
-
-    # -------------------------------------------------------------------------------------------- properties
-
-    @property
-    def state(self) -> Any:
-        """The last hard state that was written."""
-        data = self._commits.state.state_data
-        return self.registry.state.empty() if data is None else self.registry.state.unmarshal(data)
+        """The index of the first entry, or of the next one if there is none."""
+        return self._commits.call(self._backend.first_index)
 
     @property
     def last_index(self) -> int:
-        """The index of the last entry or of the newest snapshot, whichever is greater."""
+        """The index of the last entry or of the newest snapshot, whichever is greater. Appending continues after it."""
         state: LogState = self._commits.state
         return state.last_index
+
+    @property
+    def state(self) -> StateT:
+        """The last hard state that was saved, or the registered class's ``empty()``."""
+        data, codec = self._commits.state.state_data, self.registry.state_codec
+        state: StateT = codec.empty() if data is None else codec.unmarshal(data)
+        return state
+
+    # ----------------------------------------------------------------------------------------------- closing
+
+    def close(self) -> None:
+        """
+        Sync, unlock, and close the log. Idempotent. If this raises, the log is closed anyway.
+
+        A closed log records where it ends, so that later damage is not mistaken for a torn write.
+
+        This is safe in a signal handler. If the handler has interrupted another call of this log, it returns
+        immediately, and the log closes when that call is done.
+
+        Raises:
+            WALFailedError: The last saves could not be synced.
+        """
+        self._backend.close()
 
     @property
     def closed(self) -> bool:
         """Whether the log is closed."""
         return self._commits.closed
-
-    def __repr__(self) -> str:
-        status = "closed" if self.closed else "failed" if self._commits.failure else "open"
-        return f"<{type(self).__name__} {str(self.path)!r} {status}>"
 
     def __enter__(self) -> Self:
         return self
@@ -388,41 +328,15 @@ class WAL(Generic[EntryT]):
     def __del__(self) -> None:
         if os.getpid() == self._process and not self.closed:
             with suppress(Exception):
-                self._directory.close()
+                self._backend.abandon()
             warnings.warn(f"{self!r} was not closed", ResourceWarning, stacklevel=2)
 
-    def __reduce__(self) -> NoReturn:
-        raise TypeError("an open log cannot be pickled or copied; pass its path or its URL")
+    def __repr__(self) -> str:
+        status = "closed" if self.closed else "failed" if self._commits.failure else "open"
+        return f"<{type(self).__name__} {str(self.path)!r} {status}>"
 
 
-@legacy
-class OpenedLog(NamedTuple, Generic[EntryT]):
-    """A log that is ready for appending, and what it holds."""
-
-    wal: WAL[EntryT]
-    metadata: bytes
-    state: Any
-    entries: list[EntryT]
-
-
-@legacy
-def read_wal(
-    path: str | os.PathLike[str],
-    snapshot: Snapshot | None = None,
-    *,
-    registry: RecordRegistry[EntryT] | None = None,
-    **options: Unpack[Options],
-) -> OpenedLog[EntryT]:
-    """Open a log and return it with its metadata, its last hard state, and its entries. See ``WAL.open``."""
-    settings, marshaller = _prepare(registry, options)
-
-    def make(opened: Opened, contents: LogContents[EntryT]) -> OpenedLog[EntryT]:
-        return OpenedLog(WAL(opened), contents.metadata, contents.state, contents.entries)
-
-    return open_log(real_path(path), snapshot, settings, marshaller, make)
-
-
-def _prepare(registry: RecordRegistry[Any] | None, options: Options) -> tuple[Settings, Marshaller]:
-    """Check the options, before anything is created or opened."""
+def configure(registry: RecordRegistry[Any, Any] | None, options: Options) -> tuple[Settings, Marshaller]:
+    """Validate the options and the registry, before anything is created or opened."""
     settings = Settings(**options)
     return settings, Marshaller((registry or DEFAULT_REGISTRY).copy(), settings.max_record_bytes)

@@ -24,10 +24,11 @@ from ..._errors import (
 )
 from ..._remote.store import Store
 from ..._remote.values import Extent, ValueWriter
-from ..._segment.format import RecordType
-from ..._wal.marshal import MAX_RECORD_BYTES, LogState
+from ..._segment.format import RecordType, flatten
+from ..._wal.options import MAX_RECORD_BYTES
 from ..._wal.records import DEFAULT_REGISTRY, EntryT, HardState, NewEntryT, RecordRegistry, Snapshot
 from ..._wal.snapshots import SnapshotData, marker_of
+from ..._wal.state import LogState
 from ..._wal.wal import WAL
 from ..marshal import StorageMarshaller
 from ..protocol import Recovered, Retention, limited
@@ -113,14 +114,20 @@ class RemoteStorage(WAL[EntryT]):
         )
         self._process = os.getpid()
 
+    def save(self, state: HardState | None, entries: Iterable[EntryT] | None) -> None:
+        """Append entries and the hard state atomically. See ``WAL.save``."""
+        self.submit(state, entries).wait()
+
     def submit(self, state: HardState | None, entries: Iterable[EntryT] | None) -> PendingSave:
         """Start a save, and return without waiting for the store. See ``WAL.submit``."""
-        records, size, last, state_data = self._marshaller.marshal_save(state, entries)
+        runs, _, indexes, state_data = self._marshaller.marshal_save(state, entries)
+        records = flatten(runs)
+        size = sum(len(data) for _, data in records)
         size += RECORD_BYTES * (len(records) + 1) + len(state_data or b"")
         if size > self._most_bytes:
             reason = f"a save of {size:,} bytes exceeds the {self._most_bytes:,} that the store accepts; split it"
             raise EntryTooLargeError(size, self._most_bytes, reason)
-        return self._commits.submit(records, size, True, self._marshaller.advance, records, last, state_data)
+        return self._commits.submit(records, size, True, self._marshaller.advance, records, indexes, state_data)
 
     def _write_group(self, group: list[PendingSave]) -> Callable[[], None] | None:
         """Create an object with these saves. Return what to call when they are done."""
@@ -165,7 +172,7 @@ class RemoteStorage(WAL[EntryT]):
         marker, index = marker_of(self.registry, snapshot, marker), snapshot.index
         snapshot = snapshot if isinstance(snapshot, SnapshotData) else SnapshotData(index)
         record = self._marshaller.marshal_snapshot(marker)
-        state_data = None if state is None else self._marshaller.marshal(state, self.registry.state)
+        state_data = None if state is None else self._marshaller.marshal_state(state)
         with self._snapshot_lock:
             last = self._commits.saves[-1].state
             self._marshaller.advance_to_snapshot(last, [], record, index, state_data)  # raises if it is refused

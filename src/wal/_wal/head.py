@@ -1,0 +1,53 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+The head of a ``WAL`` segment: what a reader that starts there must know about the segments before it::
+
+    CRC  METADATA  [STATE]  [SNAPSHOT]  [TRUNCATE]  [BATCH]
+
+A truncated log repeats its bounds in every head, and a packed log has an empty ``BATCH`` there. Neither record type
+ever appears in a segment whose head lacks it. So a reader that does not know them rejects the head, instead of taking
+such a record for a torn write and removing it.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+
+from .._disk.files import FileSystem
+from .._engine.directory import SegmentName, first_needed, segments_after
+from .._engine.saves import SaveReader, read_head
+from .._errors import CorruptionError, SnapshotNotFoundError
+from .._segment.format import Payload, RecordType
+from .._segment.truncation import decode_truncation
+from .state import LogState
+
+_MAX_RECORDS = 6
+
+
+def extensions(state: LogState, *, packed: bool) -> list[Payload]:
+    """Return the records of a head that etcd's format lacks."""
+    records = [state.truncation_record()] if state.first_entry else []
+    return [*records, (RecordType.BATCH, b"")] if packed else records
+
+
+def read_first_entry(fs: FileSystem, path: Path, newest: SegmentName) -> int:
+    """Return ``LogState.first_entry``. This reads only the newest segment, and only its head if the answer is 0."""
+    first = 0
+    with suppress(CorruptionError, FileNotFoundError, ValueError):  # replay reports these when it gets there
+        if any(frame.type is RecordType.TRUNCATE for frame in read_head(fs, path, newest, _MAX_RECORDS)):
+            for block in SaveReader(fs, path, [newest]).blocks():
+                if (number := block.types.rfind(RecordType.TRUNCATE)) >= 0:
+                    first = decode_truncation(block.data[number])[0].first_index
+    return first
+
+
+def segments_from(fs: FileSystem, path: Path, start: int | None) -> list[SegmentName]:
+    """Like ``segments_after``, except that entries which were dropped by truncation do not count as missing."""
+    try:
+        return segments_after(fs, path, start)
+    except SnapshotNotFoundError:
+        names = segments_after(fs, path, None)
+        if first_needed(names, read_first_entry(fs, path, names[-1]) - 1) is None:
+            raise
+        return names

@@ -1,0 +1,232 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+The backend of a ``WAL`` in a directory: appends saves to the newest segment, and rotates segments.
+
+If a write or a sync fails, memory and disk may disagree. The log then stops, and never retries the sync.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import time
+from functools import partial
+from typing import Any
+
+from .._disk.files import is_from_handler
+from .._disk.threads import Lock
+from .._engine.commit import GroupCommit, PendingSave, Report
+from .._engine.creation import seal
+from .._engine.directory import SegmentName, first_needed, list_segments
+from .._engine.observer import SLOW_SYNC_S, Commit, Rotation, notify, report_commit, report_failure
+from .._engine.removal import remove_before
+from .._engine.sizing import fit_segment_bytes
+from .._engine.tail import LiveNumbers
+from .._errors import WALClosedError, WALFailedError
+from .._segment.entries import batch_range, encode_batch
+from .._segment.format import Payload, Records, RecordType, flatten
+from .entries import EntryReader
+from .head import extensions
+from .lazy import LazyEntries
+from .opening import Opened
+from .snapshots import SnapshotData, Snapshotter
+from .state import MAX_INDEX, LogState
+
+_KEPT_SEGMENTS = 2
+"""Truncation keeps this many segments. It may have started the newest, while followers are still in the one before."""
+
+_logger = logging.getLogger("wal")
+
+
+class LocalBackend:
+    """Implements ``Backend``, and takes ownership of an opened directory."""
+
+    owner: object
+
+    def __init__(self, opened: Opened) -> None:
+        self.path = opened.directory.path
+        self.metadata = opened.metadata
+        self.repaired = opened.repaired
+        self.marshaller = opened.marshaller
+        self.settings = settings = opened.settings
+        self.sync = settings.sync
+        self.packed = opened.marshaller.packed
+        self.opened_at = opened.start
+        self.commits = GroupCommit(self.path, opened.state, self._write_group, self._stop_error, write_one=self._write)
+        self._directory = opened.directory
+        self._encoder = opened.encoder
+        self._full_at = fit_segment_bytes(settings.fs, self.path, opened.full_at)
+        self._snapshot_lock = Lock()
+        self._process = os.getpid()
+        segment, _ = self._directory.newest
+        self._readable_end = segment.sequence, self._encoder.offset
+        reader = partial(EntryReader, settings.fs, self.path, registry=self.marshaller.registry, limit=self._limit)
+        self._recovered = reader(opened.start.index if opened.start else None, replay=opened.replay)
+        self._entries = reader() if opened.start else self._recovered  # lookups also reach behind the snapshot
+        self._live = LiveNumbers(settings.fs, self.path, segment, self._encoder.offset, opened.state.last_index)
+        if self.repaired and settings.observer:
+            notify(settings.observer.repaired, self.repaired)
+
+    # ---------------------------------------------------------------- writing, by one thread at a time
+
+    def _write(
+        self, records: Records, size: int, after: LogState, group: list[PendingSave] | None = None
+    ) -> tuple[LogState, Report]:
+        """Write and sync one save, or a whole ``group``. Return the state, and what to call when the saves are done."""
+        saves, sync, rotation = [records] if records else [], self.sync, None
+        if group:
+            saves = [save.records for save in group if save.records]
+            sync = sync or any(save.sync for save in group)
+        encoder, observer = self._encoder, self.settings.observer
+        if not saves and (encoder.synced or not sync):
+            return after, None
+        try:
+            self._directory.check_newest(encoder.offset)
+            unwritten = saves
+            if group and group[0].alone and (rotation := self._rotate_with(after, saves)):
+                unwritten = []
+            elif saves and encoder.offset >= self._full_at:
+                rotation = self._rotate_full_segment()
+            encoder = self._encoder
+            started, offset = time.perf_counter() if observer else 0.0, encoder.offset
+            encoder.write(unwritten)
+            written = synced = time.perf_counter()
+            if sync:
+                encoder.sync()
+                synced = time.perf_counter()
+            self._readable_end = self._readable_end[0], encoder.offset
+            if saves:
+                self._live.commit(encoder.offset, max(after.last_entry, after.last_snapshot), synced - written)
+        except BaseException as error:
+            self._live.fail()
+            report_failure(self.path, observer, error)
+            raise
+        if observer is None and synced - written <= SLOW_SYNC_S:
+            return after, None
+        count = sum(map(_count_records, saves))
+        commit = Commit(len(saves), count, encoder.offset - offset, written - (started or written), synced - written)
+        return after, partial(self._report, rotation, commit)
+
+    def _write_group(self, group: list[PendingSave]) -> Report:
+        return self._write([], 0, group[-1].state, group)[1]
+
+    def _rotate_full_segment(self) -> Rotation | None:
+        before: LogState = self.commits.state
+        return self._rotate(before.last_index + 1, before) if before.last_index <= MAX_INDEX else None
+
+    def _rotate_with(self, after: LogState, saves: list[Records]) -> Rotation | None:
+        """If a snapshot or a truncation belongs in the head of a new segment, write it there."""
+        before: LogState = self.commits.state
+        if after.generation == before.generation:
+            return None
+        type, _ = saves[0][-1]
+        if type == RecordType.SNAPSHOT:  # it restarts the log
+            rotation = self._rotate(after.restarted_at, after, (type, after.marker))
+            self._directory.unlock_before(after.restarted_at)
+            return rotation
+        if type == RecordType.TRUNCATE:
+            # An empty log needs no earlier segment. As after a restart, the name says so, and they can be removed.
+            is_empty = after.first_entry > after.last_index
+            if not before.first_entry or (is_empty and self._directory.newest[0].first_index > after.last_index):
+                return self._rotate(after.last_index if is_empty else after.last_index + 1, after)
+        return None
+
+    def _rotate(self, first_index: int, state: LogState, *markers: Payload) -> Rotation:
+        """Make the newest segment durable, and start one whose head records this state."""
+        started, old = time.perf_counter(), self._encoder
+        seal(old)
+        name = SegmentName(self._directory.newest[0].sequence + 1, first_index)
+        head: list[Payload] = [(RecordType.STATE, state.state_data)] if state.state_data else []
+        extra = extensions(state, packed=self.packed)
+        marked = self.settings.save_marks or bool(extra)
+        self._encoder = self._directory.start_segment(
+            name, old.crc, self.metadata, [*head, *markers, *extra], marked=marked
+        )
+        self._full_at = fit_segment_bytes(self.settings.fs, self.path, self.settings.segment_bytes)
+        self._readable_end = name.sequence, self._encoder.offset
+        self._live.rotate(name)
+        return Rotation(self._encoder.file.path, old.offset, time.perf_counter() - started)
+
+    def _report(self, rotation: Rotation | None, commit: Commit) -> None:
+        observer = self.settings.observer
+        if observer and rotation:
+            notify(observer.rotated, rotation)
+        report_commit(self.path, observer, commit)
+
+    def store_snapshot(self, snapshot: SnapshotData) -> None:
+        with self._snapshot_lock:
+            Snapshotter(self.path, observer=self.settings.observer, fs=self.settings.fs).save(snapshot)
+
+    def _stop_error(self, failure: BaseException) -> WALFailedError:
+        reason = f"the log has stopped after a failure ({failure!r}). The last saves may or may not be in it"
+        return WALFailedError(self.path, f"{reason}. Open it again")
+
+    # ----------------------------------------------------------------------------------------------- reading
+
+    def _limit(self) -> tuple[int, int]:
+        return self._readable_end
+
+    def first_index(self) -> int:
+        return self._entries.first_index
+
+    def entries(self, lo: int, hi: int, max_size: int | None) -> list[Any]:
+        return self._entries.entries(lo, hi, max_size)
+
+    def lazy_entries(self, start: int) -> LazyEntries[Any]:
+        """Return the recovered entries after index ``start``."""
+        call, indexes = self.commits.call, range(start + 1, self.commits.state.last_entry + 1)
+        return LazyEntries(partial(call, self._recovered.entries), indexes, partial(call, self._recovered.page))
+
+    def rewrite(self, index: int) -> Records:
+        data = self._entries.marshalled(index)
+        return [(RecordType.BATCH, encode_batch(index, [data], False)) if self.packed else (RecordType.ENTRY, data)]
+
+    # --------------------------------------------------------------------------------- releasing resources
+
+    def release(self, index: int) -> None:
+        self.commits.between_groups(partial(self._directory.unlock_before, index))
+
+    def reclaim(self, first_index: int) -> None:
+        fs, removed = self.settings.fs, []
+        try:
+            names = list_segments(fs, self.path)
+            if (count := min(first_needed(names, first_index - 1) or 0, len(names) - _KEPT_SEGMENTS)) > 0:
+                self.release(first_index - 1)
+                removed = remove_before(fs, self.path, names[count])
+        except WALClosedError:
+            pass  # by another thread or a signal handler
+        except OSError as error:  # the truncation stands, and the next one tries again
+            if is_from_handler(error):
+                raise
+            self._warn("not_reclaimed", "truncated, but old segments could not be removed", error)
+        if removed and self.settings.observer:
+            notify(self.settings.observer.purged, removed)
+
+    def close(self) -> None:
+        if os.getpid() == self._process:
+            self.commits.close(self._close_files)
+        else:  # a forked child must not unlock what its parent holds
+            self.commits.closed = True
+            self._live.close()
+            self._directory.close(unlock=False)
+
+    def _close_files(self) -> None:
+        try:
+            if self._directory.is_open and self.commits.failure is None:
+                self._encoder.write_footer()
+        except OSError as error:  # at worst, damage to the last saves will be taken for a torn write
+            self._warn("no_footer", "closed, but the footer could not be written", error)
+        finally:
+            self.abandon()
+
+    def abandon(self) -> None:
+        self._live.close()
+        self._directory.close()
+
+    def _warn(self, event: str, message: str, error: OSError) -> None:
+        extra = {"wal_event": event, "wal_path": str(self.path), "wal_error": repr(error)}
+        _logger.warning("%s: %s: %s", self.path, message, error, extra=extra)
+
+
+def _count_records(records: Records) -> int:
+    return sum(len(batch_range(data)) if type == RecordType.BATCH else 1 for type, data in flatten(records))

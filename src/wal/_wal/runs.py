@@ -1,0 +1,231 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+Runs: entries with consecutive indexes, as found in a block of frames.
+
+Recovery and lookups work on runs, in both formats. A run knows its indexes without decoding its entries, so they become
+objects only if a caller asks for them.
+"""
+
+from __future__ import annotations
+
+import re
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from itertools import compress
+from pathlib import Path
+from typing import Any
+
+from .._errors import CorruptionError, RecordDecodeError
+from .._segment.decoder import Block
+from .._segment.entries import batch_range, decode_batch, decode_plain, encode_plain
+from .._segment.format import RecordType
+from .records import Entry, RecordCodec
+
+_ENTRY, _STATE, _BATCH = RecordType.ENTRY, RecordType.STATE, RecordType.BATCH
+
+_SECTIONS = re.compile(b"%c[%c%c]*|%c[%c%c]*|." % (_ENTRY, _ENTRY, _STATE, _BATCH, _BATCH, _STATE), re.DOTALL)
+
+
+@dataclass(slots=True)
+class EntryRun:
+    """
+    Entries with consecutive indexes.
+
+    Attributes:
+        path: Their segment.
+        block: The block that holds them.
+        numbers: The numbers of their frames in the block.
+        starts: The index of the first entry in each of these frames.
+        stop: The index after the last entry.
+    """
+
+    path: Path
+    block: Block
+    numbers: Sequence[int]
+    starts: Sequence[int]
+    stop: int
+
+    @property
+    def first(self) -> int:
+        """The index of the first entry."""
+        return self.starts[0]
+
+    def offset(self, index: int) -> int:
+        """Return the offset of the frame that holds an entry."""
+        return self.block.offsets[self.numbers[bisect_right(self.starts, index) - 1]]
+
+    def marshalled(self, index: int) -> bytes:
+        """Return an entry as ``marshal`` returned it."""
+        values, plain = self._values(index, index + 1)
+        return (encode_plain(index, values) if plain else values)[0]
+
+    def decode(self, codec: RecordCodec, lo: int, hi: int) -> list[Any]:
+        """Return the entries from ``lo`` up to, but not including, ``hi``. The run must contain them."""
+        values, plain = self._values(lo, hi)
+        if codec.classes[0] is Entry and (data := values if plain else decode_plain(lo, values)):
+            return _make_entries(lo, data)
+        records = encode_plain(lo, values) if plain else values
+        entries: list[Any] = []
+        unmarshal = codec.unmarshal
+        for index, record in enumerate(records, lo):
+            try:
+                entry = unmarshal(record)
+            except Exception as error:
+                raise decode_error(codec, record, self.path, self.offset(index), error) from error
+            if entry.index != index:
+                raise CorruptionError(self.path, self.offset(index), f"found entry {entry.index} in place of {index}")
+            entries.append(entry)
+        return entries
+
+    def _values(self, lo: int, hi: int) -> tuple[list[bytes], bool]:
+        """Return the bytes of some entries, and whether they are the data of plain entries rather than records."""
+        start, stop = bisect_right(self.starts, lo) - 1, bisect_left(self.starts, hi)
+        frames = map(self.block.data.__getitem__, self.numbers[start:stop])
+        if self.block.types[self.numbers[0]] == _ENTRY:
+            return list(frames), False
+        batches = list(map(decode_batch, frames))
+        all_plain = all(plain for _, _, plain in batches)
+        joined: list[bytes] = []
+        for first, values, plain in batches:
+            joined += values if plain == all_plain else encode_plain(first, values)
+        del joined[hi - self.starts[start] :], joined[: lo - self.starts[start]]
+        return joined, all_plain
+
+
+def _make_entries(first: int, values: list[bytes]) -> list[Entry]:
+    return list(map(Entry, range(first, first + len(values)), values))
+
+
+def split_block(
+    block: Block, path: Path, codec: RecordCodec, last_snapshot: Callable[[], int]
+) -> Iterator[EntryRun | int]:
+    """
+    Yield the runs in a block, and the numbers of its other frames. Superseded hard states may be skipped.
+
+    Args:
+        block: The block.
+        path: Its segment, for errors.
+        codec: Decodes entries.
+        last_snapshot: Returns the index of the newest snapshot so far.
+    """
+    types = block.types
+    for section in _SECTIONS.finditer(types):
+        start, stop = section.span()
+        if types[start] not in (_ENTRY, _BATCH):
+            yield start
+            continue
+        numbers: Sequence[int] = range(start, stop)
+        last_state = types.rfind(_STATE, start, stop)
+        if last_state >= 0:
+            numbers = list(compress(numbers, map(types[start].__eq__, section[0])))
+        if types[start] == _ENTRY:
+            yield from _entry_runs(block, numbers, path, codec, last_snapshot())
+        else:
+            yield from _batch_runs(block, numbers, path)
+        if last_state >= 0:
+            yield last_state
+
+
+def _entry_runs(
+    block: Block, numbers: Sequence[int], path: Path, codec: RecordCodec, last_snapshot: int
+) -> Iterator[EntryRun]:
+    # Indexes skip ahead only to the end of a snapshot. Past it, they either grow by one or go back. So if the last one
+    # is where counting puts it, all of them are.
+    first = _index(block, numbers[0], path, codec)
+    stop = first + len(numbers)
+    if len(numbers) == 1 or (first > last_snapshot and _has_index(block.data[numbers[-1]], codec, stop - 1)):
+        yield EntryRun(path, block, numbers, range(first, stop), stop)
+        return
+    start, stop = 0, first
+    for count, number in enumerate(numbers):
+        if (index := _index(block, number, path, codec)) != stop:
+            yield EntryRun(path, block, numbers[start:count], range(first, stop), stop)
+            start, first = count, index
+        stop = index + 1
+    yield EntryRun(path, block, numbers[start:], range(first, stop), stop)
+
+
+def _index(block: Block, number: int, path: Path, codec: RecordCodec) -> int:
+    index: int = unmarshal_record(codec, block.data[number], path, block.offsets[number]).index
+    return index
+
+
+def _has_index(data: bytes, codec: RecordCodec, index: int) -> bool:
+    try:
+        return bool(codec.unmarshal(data).index == index)
+    except Exception:
+        return False  # the caller finds the first entry that fails
+
+
+def _batch_runs(block: Block, numbers: Sequence[int], path: Path) -> Iterator[EntryRun]:
+    members: list[int] = []
+    starts: list[int] = []
+    stop = 0
+    for number in numbers:
+        try:
+            indexes = batch_range(block.data[number])
+        except ValueError as error:
+            raise CorruptionError(path, block.offsets[number], str(error)) from None
+        if indexes:
+            if members and indexes.start != stop:
+                yield EntryRun(path, block, members, starts, stop)
+                members, starts = [], []
+            members.append(number)
+            starts.append(indexes.start)
+            stop = indexes.stop
+    if members:
+        yield EntryRun(path, block, members, starts, stop)
+
+
+def decode_frame(block: Block, number: int, path: Path, codec: RecordCodec) -> list[Any]:
+    """Return the entries in one ``ENTRY`` or ``BATCH`` frame."""
+    if block.types[number] == _ENTRY:
+        return [unmarshal_record(codec, block.data[number], path, block.offsets[number])]
+    run = next(_batch_runs(block, [number], path), None)
+    return run.decode(codec, run.first, run.stop) if run else []
+
+
+def unmarshal_record(codec: RecordCodec, data: bytes, path: Path, offset: int) -> Any:
+    """Decode a record, or raise ``RecordDecodeError``."""
+    try:
+        return codec.unmarshal(data)
+    except Exception as error:
+        raise decode_error(codec, data, path, offset, error) from error
+
+
+def decode_error(codec: RecordCodec, data: bytes, path: Path, offset: int, error: Exception) -> RecordDecodeError:
+    """Return the error for an intact record that the registered class cannot decode."""
+    return RecordDecodeError(path, offset, f"{codec.name}.unmarshal refused {len(data):,} intact bytes: {error}")
+
+
+class EntryList:
+    """
+    Collects the entries of a replay as objects.
+
+    Args:
+        after: Entries up to this index are not decoded.
+    """
+
+    def __init__(self, *, after: int = 0) -> None:
+        self._skipped = after
+        self._first = 0
+        self._entries: list[Any] = []
+
+    def add(self, run: EntryRun, codec: RecordCodec) -> None:
+        """Add a run, which replaces all entries from its first index on."""
+        first = max(run.first, self._skipped + 1)
+        if not self._first <= first <= self._first + len(self._entries):
+            self._first = first
+        self._entries[first - self._first :] = run.decode(codec, first, run.stop) if first < run.stop else ()
+
+    def truncate(self, first: int, last: int) -> None:
+        """Drop the entries outside a range."""
+        del self._entries[max(last + 1 - self._first, 0) :]
+        self.after(first - 1)
+
+    def after(self, index: int) -> list[Any]:
+        """Drop the entries up to an index, and return the rest."""
+        del self._entries[: max(index + 1 - self._first, 0)]
+        self._first = max(self._first, index + 1)
+        return self._entries

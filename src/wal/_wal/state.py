@@ -1,0 +1,50 @@
+# SPDX-License-Identifier: Apache-2.0
+"""What a writer must know about its log to validate the next save."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from .._errors import IndexOrderError
+from .._segment.format import Payload, RecordType
+from .._segment.truncation import Truncation, encode_truncation
+
+MAX_INDEX = 2**64 - 2
+
+
+class LogState(NamedTuple):
+    """
+    The state of a log after a save.
+
+    Attributes:
+        last_entry: The index of the last entry.
+        last_snapshot: The greatest index of a snapshot marker.
+        state_data: The last hard state, if there is one.
+        restarted_at: The snapshot that has restarted the log since it was opened, or 0 (see ``restart``).
+        first_entry: The first index that truncation has left, or 0 if the log has no ``TRUNCATE`` record.
+        marker: The marshalled marker of ``last_snapshot``.
+        generation: Counts the saves that replaced or dropped entries.
+    """
+
+    last_entry: int = 0
+    last_snapshot: int = 0
+    state_data: bytes | None = None
+    restarted_at: int = 0
+    first_entry: int = 0
+    marker: bytes = b""
+    generation: int = 0
+
+    @property
+    def last_index(self) -> int:
+        """The index of the last entry or of the newest snapshot, whichever is greater."""
+        return max(self.last_entry, self.last_snapshot)
+
+    def check_first(self, index: int) -> None:
+        """Raise ``IndexOrderError`` if a save that starts at this index would leave a gap."""
+        lowest, highest = self.first_entry or 1, self.last_index + 1
+        if not lowest <= index <= highest:
+            raise IndexOrderError(index, highest, f"entry {index} must have an index from {lowest} to {highest}")
+
+    def truncation_record(self) -> Payload:
+        """Return the record that states the bounds of a truncated log."""
+        return RecordType.TRUNCATE, encode_truncation(Truncation(self.first_entry, self.last_entry), self.marker)

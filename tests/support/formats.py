@@ -1,0 +1,22 @@
+"""Running a test in etcd's format and in the packed one."""
+
+from functools import partialmethod
+
+import pytest
+
+from wal._wal.options import Settings
+
+BOTH_FORMATS = pytest.mark.usefixtures("packed")
+
+ETCD_FORMAT = pytest.mark.parametrize("packed", [False], ids=["etcd"], indirect=True)
+"""Exempts one test of a module from ``BOTH_FORMATS``, because its subject is etcd's bytes."""
+
+REPLACES_COMMITTED = pytest.mark.filterwarnings("ignore:this save replaces committed entries")
+
+
+@pytest.fixture(params=[False, True], ids=["etcd", "packed"])
+def packed(request, monkeypatch):
+    """Sets the default of ``packed=`` in this process and its forks, and returns it."""
+    if request.param:
+        monkeypatch.setattr(Settings, "__init__", partialmethod(Settings.__init__, packed=True))
+    return request.param
