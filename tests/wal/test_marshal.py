@@ -1,0 +1,98 @@
+"""What a save checks about its records, and what it warns about."""
+
+import os
+from dataclasses import dataclass
+from itertools import count
+
+import pytest
+
+import wal
+from support.formats import BOTH_FORMATS
+from support.logs import read
+from wal import CommitState, Entry, RecordRegistry
+from wal._wal import marshal
+
+pytestmark = BOTH_FORMATS
+
+
+@dataclass
+class Sealed(wal.LogEntry):
+    """Its bytes start with a nonce."""
+
+    index: int
+    text: str
+
+    def marshal(self):
+        return os.urandom(12) + self.index.to_bytes(8) + self.text[:5].encode()
+
+    @classmethod
+    def unmarshal(cls, data):
+        return cls(int.from_bytes(data[12:20]), data[20:].decode())
+
+
+class WithoutEquality(Sealed):
+    __eq__, __hash__ = object.__eq__, object.__hash__
+
+
+class WithAmbiguousEquality(Sealed):
+    __hash__ = None
+
+    def __eq__(self, other):
+        raise ValueError("the truth value of an array is ambiguous")
+
+
+@pytest.mark.parametrize("cls", [Sealed, WithoutEquality, WithAmbiguousEquality])
+def test_bytes_may_differ_each_time(path, cls):
+    with wal.WAL.create(path, registry=RecordRegistry(entry=cls)) as log:
+        log.save(None, [cls(1, "a"), cls(2, "b"), cls(3, "c")])
+        log.truncate_after(2)
+    assert [entry.text for entry in read(path, registry=log.registry).entries] == ["a", "b"]
+
+
+def test_random_bytes_do_not_excuse_a_lossy_marshal(path):
+    with wal.WAL.create(path, registry=RecordRegistry(entry=Sealed)) as log:
+        with pytest.raises(wal.RecordTypeError, match="would be read back as"):
+            log.save(None, [Sealed(1, "short"), Sealed(2, "too long")])
+        assert log.last_index == 0
+
+
+def test_a_subclass_that_comes_back_as_its_parent_is_saved_with_a_warning(path):
+    class Delete(Sealed):
+        pass
+
+    with wal.WAL.create(path, registry=RecordRegistry(entry=Sealed)) as log:
+        with pytest.warns(RuntimeWarning, match="Delete will be read back as Sealed") as caught:
+            log.save_entry([Delete(1, "a")])
+        assert (caught[0].filename, log.entry(1)) == (__file__, Sealed(1, "a"))
+
+
+@pytest.mark.parametrize("method", ["save", "submit"])
+def test_replacing_committed_entries_works_with_a_warning(path, method):
+    with wal.WAL.create(path) as log:
+        log.save(CommitState(2), [Entry(1), Entry(2), Entry(3)])
+        log.save(None, [Entry(3, b"not committed")])
+        with pytest.warns(RuntimeWarning, match="replaces committed entries") as caught:
+            getattr(log, method)(None, [Entry(2, b"new")])
+    assert (caught[0].filename, read(path).entries) == (__file__, [Entry(1), Entry(2, b"new")])
+
+
+@pytest.mark.parametrize("type", [0, 1])
+def test_an_endless_source_of_empty_entries_is_stopped(path, type, monkeypatch):
+    monkeypatch.setattr(marshal, "MAX_SAVE_ENTRIES", 100)
+    indexes = count(1)
+    with wal.WAL.create(path) as log:
+        with pytest.raises(wal.EntryTooLargeError, match="limited to 100 entries"):
+            log.save(None, (Entry(index, b"", type) for index in indexes))
+        assert (next(indexes), log.last_index) == (102, 0)
+        log.save(None, map(Entry, range(1, 101)))
+
+
+def test_a_reused_buffer_is_saved_as_it_was(path):
+    def source(buffer):
+        yield Entry(1, b"\1")
+        for buffer[0] in 2, 3:
+            yield Entry(buffer[0], buffer)
+
+    with wal.WAL.create(path) as log:
+        log.save(None, source(bytearray(1)))
+    assert [entry.data for entry in read(path).entries] == [b"\1", b"\2", b"\3"]

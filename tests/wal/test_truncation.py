@@ -1,0 +1,220 @@
+"""``truncate_after``, ``truncate_before``, and ``reset``, as the writer, readers, and followers see them."""
+
+import random
+import threading
+
+import pytest
+
+import wal
+from support.formats import BOTH_FORMATS
+from support.logs import SMALL, Disk, read, segments, untouched
+from support.unsynced import UNSYNCED
+from wal import CommitState, Entry, RecordType, SnapshotMarker, Truncation, WALReader
+from wal.testing import SimulatedDisk
+
+pytestmark = BOTH_FORMATS
+
+
+def entries(first, last, size=10):
+    return [Entry(index, bytes(size)) for index in range(first, last + 1)]
+
+
+@pytest.fixture
+def log(path):
+    with wal.WAL.create(path, segment_bytes=SMALL, fs=UNSYNCED) as log:
+        log.save(None, entries(1, 10))
+        yield log
+
+
+def mirror(items, records):
+    """Apply records to a list, as the documentation of ``Follower`` says."""
+    for type, value, _, _ in records:
+        if type is RecordType.ENTRY:
+            items[:] = [*(item for item in items if item.index < value.index), value]
+        elif type is RecordType.TRUNCATE:
+            items[:] = [item for item in items if value.first_index <= item.index <= value.last_index]
+    return items
+
+
+class Model:
+    """A list that goes through the same random steps as a log."""
+
+    def __init__(self, rng):
+        self.rng, self.items, self.first, self.last, self.snapshot = rng, [], 1, 0, 0
+
+    def pick(self, lowest, highest):
+        return self.rng.choice([lowest, highest, *(self.rng.randint(lowest, highest) for _ in range(3))])
+
+    def step(self, log):
+        rng, lowest, new = self.rng, max(self.first, self.snapshot + 1), []
+        action = rng.choice(["append"] * 5 + ["replace", "after", "after", "before", "before", "reset", "snapshot"])
+        if action in ("append", "replace"):
+            self.last = self.last if action == "append" else self.pick(lowest - 1, self.last)
+            size, type = rng.choice([0, 20, 200, 3000]), rng.choice([0, 0, 0, 7])
+            indexes = range(self.last + 1, self.last + rng.randint(2, 12))
+            new = [Entry(index, rng.randbytes(rng.randint(0, size)), rng.choice([0, type])) for index in indexes]
+            log.save(None, new)
+        elif action == "after":
+            self.last = self.pick(lowest - 1, self.last)
+            log.truncate_after(self.last)
+        elif action == "before":
+            self.first = self.pick(self.first, self.last + 1)
+            log.truncate_before(self.first)
+        elif action == "reset":
+            self.first = self.pick(lowest, self.last + rng.choice([1, 200]))
+            self.last = self.first - 1
+            log.reset(self.first)
+        else:
+            self.snapshot = self.pick(self.snapshot, self.last)
+            log.save_snap(SnapshotMarker(self.snapshot))
+        self.items = [item for item in self.items if self.first <= item.index <= self.last] + new
+        self.last += len(new)
+
+    def check(self, source):
+        assert (source.first_index, source.last_index) == (self.first, self.last)
+        assert source.entries(self.first, self.last + 1) == self.items
+        lo, hi = sorted(self.pick(0, len(self.items)) for _ in range(2))
+        assert source.entries(self.first + lo, self.first + hi) == self.items[lo:hi]
+        with pytest.raises(wal.CompactedError):
+            source.entry(self.first - 1)
+        with pytest.raises(wal.UnavailableError):
+            source.entry(self.last + 1)
+
+
+@pytest.mark.proof
+def test_a_log_behaves_like_a_list(memory, effort):
+    for seed in range(effort(quick=4, full=200, deep=5000)):
+        rng, path, followed = random.Random(seed), memory / "log", []
+        options = {"segment_bytes": (SMALL, 60_000)[seed % 2], "save_marks": seed % 3 > 0, "fs": UNSYNCED}
+        model, log, reader = Model(rng), wal.WAL.create(path, **options), WALReader(path)
+        try:
+            with reader.follow(timeout_s=0) as follower:
+                for _ in range(100):
+                    model.step(log)
+                    model.check(rng.choice([log, reader]))
+                    assert mirror(followed, follower) == model.items, seed
+                    if rng.random() < 0.15:
+                        assert reader.read_all().entries == mirror([], reader) == model.items, seed
+                        log.close()
+                        valid = wal.valid_snapshots(path)
+                        assert SnapshotMarker(model.snapshot) in valid, seed
+                        start = rng.choice([None, *valid])
+                        log, _, _, found = wal.read_wal(path, start, lazy=rng.random() < 0.5, **options)
+                        assert found == [item for item in model.items if not start or item.index > start.index], seed
+        finally:
+            log.close()
+        wal.verify(path)
+        for file in path.iterdir():
+            file.unlink()
+
+
+@pytest.mark.parametrize(
+    ("method", "index", "error"),
+    [
+        ("truncate_after", 11, wal.UnavailableError),
+        ("truncate_after", 1, wal.CompactedError),
+        ("truncate_after", 4, wal.CompactedError),
+        ("truncate_after", "7", TypeError),
+        ("truncate_before", 12, wal.UnavailableError),
+        ("truncate_before", 2, wal.CompactedError),
+        ("truncate_before", None, TypeError),
+        ("reset", -1, wal.CompactedError),
+        ("reset", 5, wal.CompactedError),
+        ("reset", 2**64 - 1, wal.IndexOrderError),
+        ("save_entry", [Entry(2)], wal.IndexOrderError),
+    ],
+)
+def test_an_index_out_of_range_changes_nothing(log, method, index, error):
+    log.truncate_before(3)
+    log.save_snap(SnapshotMarker(5))
+    before = untouched(log.path)
+    with pytest.raises(error):
+        getattr(log, method)(index)
+    assert untouched(log.path) == before
+    assert log.entries(log.first_index, log.last_index + 1) == entries(3, 10)
+
+
+def test_dropping_nothing_writes_nothing(log):
+    before = untouched(log.path)
+    log.truncate_before(1)
+    log.truncate_after(10)
+    assert untouched(log.path) == before
+
+
+@pytest.mark.parametrize(
+    ("method", "kept"), [("truncate_after", (2, 4)), ("truncate_before", (4, 9)), ("reset", (4, 3))]
+)
+def test_a_truncation_follows_submitted_saves_and_is_durable_without_sync(method, kept):
+    disk = SimulatedDisk()
+    with wal.WAL.create(disk.top / "log", sync=False, fs=disk) as log:
+        log.reset(2)
+        log.submit(CommitState(3), entries(2, 9))
+        getattr(log, method)(4)
+        found = WALReader(log.path, fs=SimulatedDisk(disk.synced_files())).read_all()
+    assert (found.state, found.entries) == (CommitState(3), entries(*kept))
+
+
+@pytest.mark.parametrize("drop", [lambda log: log.truncate_before(log.last_index), lambda log: log.reset(1)])
+def test_space_is_reclaimed(log, drop):
+    for _ in range(3):
+        for _ in range(20):
+            log.save(None, [Entry(log.last_index + 1, bytes(SMALL))])
+        drop(log)
+        assert len(segments(log.path)) <= 3
+
+
+def test_a_segment_that_cannot_be_removed_does_not_fail_the_truncation(path, caplog):
+    with wal.WAL.create(path, segment_bytes=SMALL, fs=(fs := Disk())) as log:
+        for entry in entries(1, 6, SMALL):
+            log.save(None, [entry])
+        fs.fail("unlink")
+        log.truncate_before(7)
+        assert (log.first_index, len(segments(path))) == (7, 7)
+        assert "could not be removed" in caplog.text
+        log.truncate_before(7)
+        assert len(segments(path)) == 2
+
+
+def test_an_older_snapshot_is_invalid_once_entries_after_it_are_gone(log):
+    log.save_snap(SnapshotMarker(2))
+    log.save_snap(SnapshotMarker(4))
+    log.truncate_before(8)
+    assert wal.valid_snapshots(log.path) == [SnapshotMarker(4)]
+    assert read(log.path, SnapshotMarker(4)).entries == entries(8, 10)
+    with pytest.raises(wal.SnapshotNotFoundError):
+        read(log.path, SnapshotMarker(2))
+
+
+def test_a_new_follower_does_not_get_truncated_entries(log):
+    log.truncate_before(9)
+    with pytest.raises(wal.CompactedError):
+        WALReader(log.path).follow(8)
+    with WALReader(log.path).follow(timeout_s=0) as follower:
+        values = [record.value for record in follower if record.type in (RecordType.ENTRY, RecordType.TRUNCATE)]
+    assert values == [*entries(9, 10), Truncation(9, 10)]
+
+
+def test_the_front_can_be_truncated_while_another_thread_appends(log):
+    writer = threading.Thread(target=lambda: [log.save(None, [entry]) for entry in entries(11, 300, 300)])
+    writer.start()
+    first = 1
+    while writer.is_alive():
+        log.truncate_before(first := log.last_index)
+    writer.join()
+    assert [entry.index for entry in read(log.path).entries] == list(range(first, 301))
+
+
+def test_a_truncation_does_not_bring_back_an_entry_that_was_replaced_meanwhile(log, monkeypatch):
+    rewrite = log._backend.rewrite
+
+    def rewrite_and_lose_the_race(index):
+        records = rewrite(index)
+        monkeypatch.setattr(log._backend, "rewrite", rewrite)
+        other = threading.Thread(target=log.save_entry, args=[entries(4, 8, 1)])
+        other.start()
+        other.join()
+        return records
+
+    monkeypatch.setattr(log._backend, "rewrite", rewrite_and_lose_the_race)
+    log.truncate_after(5)
+    assert read(log.path).entries == entries(1, 3) + entries(4, 5, 1)
