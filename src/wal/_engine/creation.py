@@ -20,8 +20,12 @@ _TEMPORARY = ".tmp"
 def create_temporary(fs: FileSystem, directory: Path, name: str, previous: File | None) -> File:
     """Create the file for a new segment, with the permissions of the previous one."""
     file = File(fs, directory / f"{name}{_TEMPORARY}", CREATE)
-    if previous:
-        file.inherit_permissions(previous.path)
+    try:
+        if previous:
+            file.inherit_permissions(previous.path)
+    except BaseException:
+        file.close()
+        raise
     return file
 
 
