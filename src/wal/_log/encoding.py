@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from operator import countOf
 from typing import Any, Generic, NoReturn, TypeVar
 
 from .._codec.classes import check_not_a_class
@@ -52,7 +53,7 @@ class ValueEncoder(Generic[V]):
         """Return the encoded values and their size. An iterable is consumed only until it exceeds a limit."""
         if self._codec is None and isinstance(values, (list, tuple)) and len(values) <= MAX_SAVE_VALUES:
             data: list[Any] = list(values)
-            if {*map(type, data)} == {bytes} and (size := save_size(data)) <= self.max_value_bytes:
+            if countOf(map(type, data), bytes) == len(data) and (size := save_size(data)) <= self.max_value_bytes:
                 return data, size  # the usual case, checked without a Python loop
         if isinstance(values, (bytes, str)):
             raise TypeError(f"{values!r:.80} is one value. Call append(), or pass a list of values")

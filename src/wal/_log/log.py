@@ -129,7 +129,12 @@ class Log(Uncopyable, LogReader[V]):
         data = self._encoder.encode(value)
         if expected_index is not None:
             return self._submit([data], expected_index).wait().start
-        return self._commit([data], len(data) + LENGTH_BYTES).start
+        current_process()  # first, since a forked child replaces _commits
+        size = len(data) + LENGTH_BYTES
+        if self._capacity is not None:
+            self._capacity.admit(size)
+        indexes: range = self._commits.commit([data], size, True, None)
+        return indexes.start
 
     def extend(self, values: Iterable[V], *, expected_index: int | None = None) -> range:
         """

@@ -95,7 +95,8 @@ class LocalBackend:
     def after_commit(self) -> None:
         if self._writer is None:
             return
-        events, self._writer.events = self._writer.events, []
+        events = self._writer.events.copy()
+        self._writer.events.clear()
         if self._observer:
             for event in events:
                 notify(self._observer.rotated if isinstance(event, Rotation) else self._observer.repaired, event)

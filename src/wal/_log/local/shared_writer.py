@@ -59,7 +59,6 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 from time import perf_counter
-from typing import NamedTuple
 
 from ..._disk import processes
 from ..._disk.clock import monotonic
@@ -77,8 +76,6 @@ from ..._engine.kinds import check_appendable
 from ..._engine.kinds import is_shared as is_shared
 from ..._engine.kinds import read_metadata as read_metadata
 from ..._engine.kinds import value_before as value_before
-from ..._engine.observer import Rotation
-from ..._engine.repair import RepairReport
 from ..._engine.sizing import max_file_bytes
 from ..._engine.tail import (
     CONSUMERS,
@@ -127,13 +124,8 @@ _ENTRY = RecordType.ENTRY.value
 _logger = logging.getLogger("wal")
 
 
-class Written(NamedTuple):
-    """A commit: the index of its first value, its length in the segment, and how long the write and the sync took."""
-
-    first: int
-    bytes: int
-    write_s: float
-    sync_s: float
+Written = tuple[int, int, float, float]
+"""A commit: the index of its first value, its length in the segment, and how long the write and the sync took."""
 
 
 class SharedWriter:
@@ -150,6 +142,9 @@ class SharedWriter:
         owned: Keep all other writers out, until ``close``.
         metadata: Says who makes this log, as in ``MAKERS``.
         timeout_s: How long to wait for a process that has the lock.
+
+    Attributes:
+        events: New segments and repairs. Clear the list after you have reported them.
 
     Raises:
         WALExistsError: There is a log that somebody else has made.
@@ -184,21 +179,13 @@ class SharedWriter:
             try:
                 metadata = check_appendable(fs, path, metadata)
                 self._active = ActiveSegment(self._directory, metadata, segment_bytes, owned=owned)
+                self.events = self._active.events
                 self._join()
             finally:
                 self._unlock()
         except BaseException:
             self.abandon()
             raise
-
-    @property
-    def events(self) -> list[Rotation | RepairReport]:
-        """New segments and repairs."""
-        return self._active.events
-
-    @events.setter
-    def events(self, events: list[Rotation | RepairReport]) -> None:
-        self._active.events = events
 
     @property
     def last_value(self) -> int:
@@ -272,7 +259,7 @@ class SharedWriter:
             if expected_index is not None and expected_index != first:
                 reason = f"{self.path}: expected_index is {expected_index}, but the next index is {first}"
                 raise Rejected(IndexOrderError(expected_index, first, reason))
-            written = self._write(values, size, time_ns or time.time_ns()) if values else Written(first, 0, 0.0, 0.0)
+            written = self._write(values, size, time_ns or time.time_ns()) if values else (first, 0, 0.0, 0.0)
             if not self._owned:
                 fs.unlock_directory(self._directory.fd)
         except BaseException:
@@ -319,7 +306,7 @@ class SharedWriter:
             raise
         if synced - written > LONG_SYNC_S:
             self._free_until = monotonic() + FREE_PART * (synced - written)
-        return Written(first, encoder.offset - start, written - started, synced - written)
+        return first, encoder.offset - start, written - started, synced - written
 
     def _catch_up(self) -> None:
         """Move to the end of the log, whatever other processes have done."""
