@@ -1,12 +1,9 @@
 """
-A key-value store that survives ``kill -9``.
+A key-value store that survives ``kill -9``, built on its own three record classes.
 
-``KeyValueStore`` is a dictionary, and a log to which each change is appended first. Run this file to see it tested: a
-child process writes to a store until it is killed, again and again. Every write that it has acknowledged must be there
-afterwards.
+Run this file to test it: a child process writes until it is killed, several times over, and each recovery must return
+every write that was acknowledged.
 """
-
-from __future__ import annotations
 
 import json
 import random
@@ -14,53 +11,101 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Mapping
+from contextlib import closing
+from dataclasses import dataclass
 from itertools import count
 from pathlib import Path
-from typing import Self
 
 import wal
 
+SNAPSHOT_INTERVAL = 500  # entries
+
+
+@dataclass
+class Put(wal.JSONRecord, wal.LogEntry):
+    """An entry: one change."""
+
+    index: int
+    key: str
+    value: str
+
+
+@dataclass
+class Progress(wal.JSONRecord, wal.HardState):
+    """The hard state: saved atomically with the entries. Recovery returns the last one."""
+
+    committed: int = 0
+    transactions: int = 0
+
+
+@dataclass
+class Checkpoint(wal.JSONRecord, wal.Snapshot):
+    """A snapshot marker: replay can start after this index."""
+
+    index: int = 0
+
+
+REGISTRY = wal.RecordRegistry(entry=Put, state=Progress, snapshot=Checkpoint)
+
 
 class KeyValueStore:
-    """A dictionary in a directory. When ``put`` returns, the values survive a crash."""
+    """A dictionary whose changes are logged before they are applied."""
 
     def __init__(self, path: Path) -> None:
-        self.log = wal.open(path)
+        """Load the newest snapshot, and replay the entries after it."""
+        markers = wal.valid_snapshots(path, registry=REGISTRY) if wal.exists(path) else [Checkpoint()]
+        self.checkpoint: Checkpoint = markers[-1]
+        self.snapshots = wal.Snapshotter(path)
         self.values: dict[str, str] = {}
-        for _, data in self.log:
-            self.values.update(json.loads(data))
+        if self.checkpoint.index:
+            self.values = json.loads(self.snapshots.read(self.checkpoint.index).data)
+        self.log, _, self.progress, entries = wal.read_wal(
+            path, self.checkpoint, registry=REGISTRY, create=True, segment_bytes=1_000_000
+        )
+        self.values.update((entry.key, entry.value) for entry in entries)
 
-    def put(self, values: Mapping[str, str]) -> None:
-        """Set some keys: all of them, or none if the process dies before this returns."""
-        self.log.append(json.dumps(values).encode())
+    def put(self, values: dict[str, str]) -> None:
+        """Set several keys in one atomic, durable transaction."""
+        entries = [Put(index, *item) for index, item in enumerate(values.items(), self.log.last_index + 1)]
+        progress = Progress(self.log.last_index + len(entries), self.progress.transactions + 1)
+        self.log.save(progress, entries)
+        self.progress = progress
         self.values.update(values)
+        if progress.committed - self.checkpoint.index >= SNAPSHOT_INTERVAL:
+            self.compact()
 
-    def __enter__(self) -> Self:
-        return self
+    def compact(self) -> None:
+        """Save a snapshot, then its marker, and only then delete what they make obsolete."""
+        self.checkpoint = Checkpoint(self.log.last_index)
+        self.snapshots.save(wal.SnapshotData(self.checkpoint.index, json.dumps(self.values).encode()))
+        self.log.save_snap(self.checkpoint)
+        self.log.release(self.checkpoint)
+        wal.purge(self.log.path, self.checkpoint, registry=REGISTRY)
+        self.snapshots.remove_before(self.checkpoint.index)
+        self.snapshots.remove_temporary_files()
 
-    def __exit__(self, *_: object) -> None:
+    def close(self) -> None:
         self.log.close()
 
 
 # ------------------------------------------------------------------------------------------------ the test
 
 
-def batch(number: int) -> dict[str, str]:
-    """Return what write ``number`` sets: ten keys, and 50 kB of values."""
-    return {f"{number}.{key}": f"{number} " * 1000 for key in range(10)}
+def transaction(number: int) -> dict[str, str]:
+    """Return ten keys with their values. The first is unique to this transaction; the others are overwritten."""
+    return {f"order {number}": "paid"} | {f"key {key}": f"{number} " * 200 for key in range(9)}
 
 
 def write_until_killed(path: Path) -> None:
-    """Write forever, and acknowledge each write with a line."""
-    with KeyValueStore(path) as store:
-        for number in count(len(store.values) // 10 + 1):
-            store.put(batch(number))
-            print(number, flush=True)
+    """Write forever, and acknowledge each transaction on standard output."""
+    store = KeyValueStore(path)
+    for number in count(store.progress.transactions + 1):
+        store.put(transaction(number))
+        print(number, flush=True)
 
 
 def write_and_kill(path: Path) -> int:
-    """Kill a child process at some moment while it writes. Return the last write that it has acknowledged."""
+    """Kill a writing process at a random moment. Return the last transaction that it acknowledged."""
     with subprocess.Popen([sys.executable, __file__, path], stdout=subprocess.PIPE, text=True) as child:
         assert child.stdout
         acknowledged = int(child.stdout.readline())
@@ -70,17 +115,19 @@ def write_and_kill(path: Path) -> int:
 
 
 def main(kills: int = 5) -> None:
-    """Write, kill, and check, again and again."""
     with tempfile.TemporaryDirectory() as directory:
         for _ in range(kills):
             acknowledged = write_and_kill(Path(directory))
-            with KeyValueStore(Path(directory)) as store:
-                found = len(store.values) // 10
-                expected = {key: value for number in range(found) for key, value in batch(number + 1).items()}
-                print(f"kill -9 after {acknowledged:4} acknowledged writes: {found:4} are there")
+            with closing(KeyValueStore(Path(directory))) as store:
+                found, covered = store.progress.transactions, store.checkpoint.index
+                print(
+                    f"kill -9 after {acknowledged:4} acknowledged transactions: recovered {found:4},"
+                    f" from snapshot {covered} and {store.log.last_index - covered} entries"
+                )
+                expected = {key: value for number in range(found) for key, value in transaction(number + 1).items()}
                 if not acknowledged <= found <= acknowledged + 1 or store.values != expected:
-                    sys.exit("FAILED: the store does not have what it has acknowledged")
-    print("Nothing that was acknowledged is lost, and no write is there in part.")
+                    sys.exit("FAILED: the store differs from what it acknowledged")
+    print("Every acknowledged transaction survived, and none was applied in part.")
 
 
 if __name__ == "__main__":

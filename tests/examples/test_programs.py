@@ -1,4 +1,4 @@
-"""Programs in ``examples/`` that test themselves. See also ``test_recipes.py`` and ``remote/test_anywhere.py``."""
+"""Programs in ``examples/`` that test themselves."""
 
 from __future__ import annotations
 
@@ -6,12 +6,13 @@ import re
 import shutil
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
 
 import kvstore
 import pytest
 
-EXAMPLES = Path(__file__).parents[1] / "examples"
+EXAMPLES = Path(__file__).parents[2] / "examples"
 
 
 @pytest.mark.parametrize(
@@ -34,9 +35,12 @@ def test_a_program_runs(program: str, messages: str, tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_killed_key_value_store_has_every_acknowledged_write(path: Path) -> None:
-    for _ in range(2):
-        acknowledged = kvstore.write_and_kill(path)
-        with kvstore.KeyValueStore(path) as store:
-            assert len(store.values) // 10 in (acknowledged, acknowledged + 1)
-            assert store.values["1.0"] == kvstore.batch(1)["1.0"]
+def test_the_key_value_store_recovers_from_a_snapshot_after_purging(path):
+    with closing(kvstore.KeyValueStore(path)) as store:
+        for number in range(1, 421):
+            store.put(kvstore.transaction(number))
+    with closing(kvstore.KeyValueStore(path)) as recovered:
+        assert recovered.values == store.values
+        assert recovered.progress == kvstore.Progress(committed=4200, transactions=420)
+        assert recovered.snapshots.indexes() == [4000]
+    assert not list(path.glob("0000000000000000-*.wal"))
