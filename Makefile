@@ -35,7 +35,7 @@ check: $(VENV)/.dev  ## Check format, style and types only.
 proof: $(VENV)/.dev  ## Run the long tests in full: crashes, power cuts, kills, fuzzing, Go and etcd. Takes hours. OPTIONS='--effort quick'
 	$(BIN)/pytest --effort full -m proof --numprocesses auto --dist worksteal --timeout 0 $(OPTIONS)
 
-bench: $(VENV)/.bench  ## Compare speed with the bare disk, sqlite3, etcd's log in Go, and persist-queue. OPTIONS=--help
+bench: $(VENV)/.bench  ## Compare speed with etcd's log in Go, sqlite3, LMDB, RocksDB and the bare disk. OPTIONS=--help
 	@$(BIN)/python tests/benchmarks/bench.py $(OPTIONS)
 
 bench-stores: $(VENV)/.dev  ## Measure logs in S3, etcd, PostgreSQL, and a directory, with servers on this machine.
@@ -44,14 +44,11 @@ bench-stores: $(VENV)/.dev  ## Measure logs in S3, etcd, PostgreSQL, and a direc
 docs: $(VENV)/.docs  ## Build the documentation site in site/. Every warning is an error.
 	$(BIN)/sphinx-build --fail-on-warning --keep-going --fresh-env --quiet docs site
 
-package: $(VENV)/.dev  ## Build the wheel and the source distribution, and try the wheel in an environment of its own.
-	rm -rf dist .venv-package
+package: $(VENV)/.dev  ## Build the wheel and the source distribution, and run the README's example outside the checkout.
+	rm -rf dist
 	$(BIN)/python -m build --no-isolation --outdir dist
 	$(BIN)/twine check --strict dist/*
-	$(PYTHON) -m venv .venv-package
-	.venv-package/bin/pip install --quiet --constraint constraints.txt dist/*.whl
-	cd dist && ../.venv-package/bin/python ../examples/kvstore.py
-	rm -rf .venv-package
+	$(BIN)/python .ci/check_package.py
 
 format: $(VENV)/.dev  ## Format the code, and fix what the linter can fix.
 	$(BIN)/ruff format
@@ -92,10 +89,13 @@ $(VENV)/.made:
 # constraints to an isolated build. setuptools builds crcmod, which has no wheel.
 $(VENV)/.installed: pyproject.toml constraints.txt $(VENV)/.made
 	@$(INSTALL) pip hatchling hatch-fancy-pypi-readme editables setuptools
-	@$(INSTALL) --no-build-isolation --editable .
+	@$(INSTALL) --no-build-isolation --editable '.[json]'
 	@touch $@
 
 # The same with the tools to develop it, to compare it with other libraries, or to build its documentation.
 $(VENV)/.dev $(VENV)/.bench $(VENV)/.docs: $(VENV)/.%: $(VENV)/.installed
-	@$(INSTALL) --group $*
+	@$(INSTALL) --group $* $(DRIVERS)
 	@touch $@
+
+# The drivers for etcd and PostgreSQL have no wheels for free-threaded Python, so their tests are skipped there.
+DRIVERS = $(shell $(BIN)/python -c "import sys; print('' if 't' in sys.abiflags else '--group drivers')")

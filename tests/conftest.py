@@ -38,6 +38,13 @@ def pytest_configure(config: pytest.Config) -> None:
     settings.load_profile("wal")
 
 
+def pytest_itemcollected(item):
+    parameters = item.callspec.params.values() if hasattr(item, "callspec") else ()
+    fixtures = {*item.fixturenames, *(value for value in parameters if isinstance(value, str))}
+    if fixtures & {"azure", "cluster", "etcd", "pgbouncer", "postgres", "s3"}:
+        item.add_marker("server")
+
+
 @pytest.fixture
 def effort(request: pytest.FixtureRequest) -> Callable[..., int]:
     """``effort(quick=…, full=…, deep=…)`` returns the number for the option ``--effort``."""
