@@ -232,7 +232,7 @@ class Postgres(Server):
 class S3(Server):
     """A SeaweedFS server, which speaks the protocol of S3, with one bucket."""
 
-    _program = shutil.which("weed", path=os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]]))
+    _program = shutil.which("weed")
     missing = what_is_missing(_program, "micromamba install -c conda-forge seaweedfs", "obstore")
 
     def __init__(self, directory: Path, *, volume_bytes: int = 64_000_000) -> None:
@@ -244,13 +244,15 @@ class S3(Server):
         credentials = [{"accessKey": "key", "secretKey": "secret"}]
         users = {"identities": [{"name": "test", "credentials": credentials, "actions": ["Admin", "Read", "Write"]}]}
         Path(directory, "users.json").write_text(json.dumps(users))
+        usage = subprocess.run([self._program, "server", "-h"], capture_output=True, text=True).stderr
+        disabled = "-s3.port.iceberg=0", "-s3.port.lance=0", "-master.telemetry=false"
         super().__init__(
             directory / "log",
             [
                 *(self._program, "server", f"-dir={directory}", f"-ip={HOST}", "-filer", "-s3"),
                 *(f"-s3.config={directory}/users.json", "-volume.max=20"),
                 f"-master.volumeSizeLimitMB={volume_bytes // 1_000_000}",
-                *("-s3.port.iceberg=0", "-s3.port.lance=0"),
+                *(flag for flag in disabled if flag.partition("=")[0] in usage),  # these depend on the version
                 *(f"-{part}.port={port}" for part, port in zip(parts, ports, strict=False)),
                 *(f"-{part}.port.grpc={port}" for part, port in zip(parts, ports[4:], strict=True)),
             ],
@@ -269,7 +271,7 @@ class S3(Server):
 
     def _has_bucket(self) -> bool:
         with suppress(wal.StoreUnavailableError, wal.StoreRefusedError):
-            self.store("probe").series("log").create(1, b"")  # this creates the bucket, too
+            self.store("probe").series("log").create(1, b"probe")  # creates the bucket and its first volume
             return True
         return False
 
