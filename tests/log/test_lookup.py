@@ -7,7 +7,7 @@ import pytest
 
 import wal
 from support.unsynced import UNSYNCED, Unsynced
-from wal._log.local.cursor import Places
+from wal._log.local.cursor import LocalValues
 from wal._segment.batch import pack, unpack_run
 
 
@@ -38,14 +38,14 @@ def get(values, index):
 def test_the_newest_value_does_not_cost_a_segment(path):
     fill(path, (b"%1000d" % index for index in range(1, 2001)))
     fs = Counting()
-    assert int(get(Places(fs, path), 2000)) == 2000
+    assert int(get(LocalValues(fs, path), 2000)) == 2000
     assert fs.bytes_read < 100_000
 
 
 def test_warm_lookups_stay_cheap_with_many_segments(path):
     fill(path, (b"%4000d" % index for index in range(1, 2001)), segment_bytes=200_000)
     fs = Counting()
-    values = Places(fs, path)
+    values = LocalValues(fs, path)
     assert values.cursor(1).skip_to_end() == 2000
     fs.bytes_read = fs.listings = 0
     for index in random.Random(1).sample(range(1, 2001), 100):
@@ -60,13 +60,13 @@ def test_frames_inside_a_value_are_not_mistaken_for_the_log(path):
     expected = [bytes(number % 8) + frames for number in range(200)]
     fill(path / "outer", expected)
     for index in range(170, 201):
-        assert get(Places(UNSYNCED, path / "outer"), index) == expected[index - 1]
+        assert get(LocalValues(UNSYNCED, path / "outer"), index) == expected[index - 1]
 
 
 @pytest.mark.parametrize("seed", range(3))
 def test_lookups_agree_with_a_list(path, seed, monkeypatch):
     rng, expected, times = random.Random(seed), [], []
-    warm = Places(UNSYNCED, path)
+    warm = LocalValues(UNSYNCED, path)
     with wal.Log(path, None, fs=UNSYNCED, segment_bytes=400_000) as log:
         for now in range(10, 3000, 10):
             monkeypatch.setattr(time, "time_ns", lambda now=now: now)
@@ -75,7 +75,7 @@ def test_lookups_agree_with_a_list(path, seed, monkeypatch):
             expected += batch
             times += [now] * len(batch)
             index = rng.choice([rng.randint(1, len(expected)), max(len(expected) - rng.randrange(9), 1)])
-            assert get(rng.choice([warm, Places(UNSYNCED, path)]), index) == expected[index - 1]
+            assert get(rng.choice([warm, LocalValues(UNSYNCED, path)]), index) == expected[index - 1]
         for moment in 0, 10, 2990, 2991, *rng.sample(range(3000), 8):
             assert warm.index_at(moment) == 1 + sum(each < moment for each in times)
 

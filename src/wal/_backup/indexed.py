@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Protocol
 
 from .._disk.files import OPERATING_SYSTEM
-from .._engine.tail import retention_lock
+from .._engine.locks import retention_lock
 from .._log.local.retention import trim
 from .._log.local.shared_writer import SharedWriter
 from .._log.log import SEGMENT_BYTES

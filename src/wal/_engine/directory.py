@@ -30,11 +30,10 @@ from pathlib import Path
 from typing import NamedTuple
 
 from .._disk.clock import monotonic
-from .._disk.files import CREATE, OPERATING_SYSTEM, READ_WRITE, File, FileSystem, open_directory
+from .._disk.files import OPERATING_SYSTEM, READ_WRITE, File, FileSystem, open_directory
 from .._disk.forks import call_in_child
 from .._disk.probe import acquire, is_locked
-from .._disk.processes import locking_pid as locking_pid
-from .._disk.processes import process_name
+from .._disk.processes import locking_pid, process_name
 from .._errors import (
     CorruptionError,
     SnapshotNotFoundError,
@@ -85,15 +84,15 @@ def list_unfinished(fs: FileSystem, path: Path) -> list[str]:
 
 def first_needed(names: Sequence[SegmentName], index: int) -> int | None:
     """
-    Return the place of the first segment that is needed to read everything after entry ``index``.
+    Return the list position of the first segment that is needed to read everything after entry ``index``.
 
     A segment that was started when the log ended at this entry or before has all of them, with the segments after it.
     Of those, return the last one. (The indexes in the names can also descend, since entries can be replaced.)
 
     Returns:
-        The place, or ``None`` if the log starts later.
+        The position, or ``None`` if the log starts later.
     """
-    return max((place for place, name in enumerate(names) if name.first_index <= index), default=None)
+    return max((position for position, name in enumerate(names) if name.first_index <= index), default=None)
 
 
 def segments_after(fs: FileSystem, path: Path, index: int | None) -> list[SegmentName]:
@@ -111,13 +110,13 @@ def segments_after(fs: FileSystem, path: Path, index: int | None) -> list[Segmen
             raise WALNotFoundError(path, "there is no log in this directory")
         names = list_segments(fs, path)
         if index is not None:
-            place = first_needed(names, index)
-            if place is None:
+            position = first_needed(names, index)
+            if position is None:
                 raise SnapshotNotFoundError(
                     index,
                     f"{path}: entries after {index} were purged. Open the log at a snapshot from valid_snapshots()",
                 )
-            names = names[place:]
+            names = names[position:]
         gaps = [(before, after) for before, after in pairwise(names) if after.sequence != before.sequence + 1]
         if not gaps:
             return names
@@ -254,39 +253,6 @@ class LogDirectory:
         if len(self.segments) > 1 + NEWEST_LOCKED:
             _unlock_and_close(self.segments.pop(1)[1], self.fs.unlock)
         return encoder
-
-    def create_segment(self, name: SegmentName, head: bytes) -> File:
-        """
-        Create a segment that starts with these bytes, and return its file. When this returns, it is durable.
-
-        Raises:
-            WALExistsError: It would be the first segment, and there is another one.
-        """
-        if name.sequence >> 64:
-            raise OSError(errno.EOVERFLOW, "the number of the last segment is already the greatest one", str(self.path))
-        path = self.path / str(name)
-        temporary = path.with_name(f"{name}.tmp")
-        file = File(self.fs, temporary, CREATE)
-        try:
-            self._lock(file, self.fs.lock, self.fs.unlock)
-            if name.sequence == 0 and list_segments(self.fs, self.path):
-                raise WALExistsError(self.path, "another process has just created a log here")
-            file.write(head, 0)
-            self.fs.fsync(file.fd)
-            self.fs.rename(temporary, path)
-            self.sync()
-        except WALLockedError:
-            raise  # the temporary file belongs to another process now
-        except BaseException:
-            with suppress(OSError), ExitStack() as undo:
-                undo.callback(_unlock_and_close, file, self.fs.unlock)
-                self.fs.unlink(path if file.fd >= 0 and self.fs.is_at(file.fd, path) else temporary)
-            raise
-        file.path = path
-        self.segments.append((name, file))
-        if len(self.segments) > 1 + NEWEST_LOCKED:
-            _unlock_and_close(self.segments.pop(1)[1], self.fs.unlock)
-        return file
 
     def check_newest(self, end: int) -> None:
         """

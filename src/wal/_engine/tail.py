@@ -9,25 +9,20 @@ and nothing is lost with it: the log itself says where it ends.
 from __future__ import annotations
 
 import errno
-import logging
 import os
 import struct
-import threading
 import time
 import zlib
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 from typing import NamedTuple
 
 from .._disk import probe, processes
-from .._disk.clock import monotonic
-from .._disk.files import CREATE, OPERATING_SYSTEM, READ, READ_WRITE, File, FileSystem, open_directory
-from .._errors import CorruptionError, WALFailedError, WALLockedError
+from .._disk.files import OPERATING_SYSTEM, READ, READ_WRITE, File, FileSystem
+from .._errors import CorruptionError, WALFailedError
 from .._segment.decoder import Position
-from .directory import SegmentName, has_exclusive_writer, list_segments, lock_holder, locking_process
-from .directory import check_place as check_place
+from .directory import SegmentName, list_segments
 from .saves import SaveReader
 
 TAIL = "tail"
@@ -42,20 +37,10 @@ UNSYNCED = 2
 OWNED = 4
 """The writer keeps the lock until it closes the log."""
 FULL = 8
-"""The last append found the log at its limit. This is only for people."""
-
-LOCK_TIMEOUT_S = 30.0
-"""How long to wait for another process before giving up. It has the lock for one commit, so it must be stopped."""
-LOCK_WARNING_S = 10.0
-"""How often to log who has the lock."""
-LOOK_S = 1.0
-"""How often to look whether another process owns the log. At first, it may be about to close it."""
-MOST_POLL_S = 0.001
-"""How often to try to lock a log, after the first moments. This is the same for all who wait, so each gets its turn."""
+"""The last append found the log at its limit. Only monitoring uses this."""
 
 LATENCIES = 24
 
-_logger = logging.getLogger("wal")
 
 FIELDS = struct.Struct(f"<8s11Q{8 * LATENCIES}s")
 NUMBER = struct.Struct("<Q")
@@ -117,16 +102,13 @@ def decode_tail(data: bytes) -> Tail | None:
     return Tail._make(fields) if magic == MAGIC else None
 
 
-def published(path: Path, *, fs: FileSystem = OPERATING_SYSTEM, name: str = TAIL) -> Tail | None:
+def published(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> Tail | None:
     """
     Return the end up to which a log may be read, or ``None`` if every complete save in it may be.
 
     A power cut or a copy can leave any earlier tail behind. So the tail counts only while a writer is alive, or if the
     segments agree with it.
     """
-    if name == LIVE:
-        tail = read_tail(path / LIVE, fs)
-        return tail if tail and (_is_from_this_boot(tail) or has_exclusive_writer(fs, path)) else None
     tail, is_current = check_tail(fs, path)
     return tail if is_current else None
 
@@ -152,7 +134,8 @@ def has_shared_writer(fs: FileSystem, path: Path) -> bool:
         return False
 
 
-def _is_from_this_boot(tail: Tail) -> bool:
+def is_from_this_boot(tail: Tail) -> bool:
+    """Return whether a tail was certainly published since the last boot."""
     return tail.boot == processes.boot_id() != 0
 
 
@@ -162,7 +145,7 @@ def _is_current(fs: FileSystem, path: Path, tail: Tail) -> bool:
     with suppress(FileNotFoundError), File(fs, path / str(name), READ) as file:
         around = file.read(max(tail.end - 8, 0), 16)
     is_at_end = around[8:] == bytes(8)
-    if _is_from_this_boot(tail) or (tail.flags & FAILED and tail.boot == processes.boot_id()):
+    if is_from_this_boot(tail) or (tail.flags & FAILED and tail.boot == processes.boot_id()):
         return is_at_end or not _was_continued(fs, path, name, Position(tail.end, tail.crc))
     return is_at_end and any(around) and not tail.flags & UNSYNCED
 
@@ -199,53 +182,6 @@ def read_tail(path: Path, fs: FileSystem = OPERATING_SYSTEM) -> Tail | None:
     except FileNotFoundError:
         pass
     return None
-
-
-class TailFile:
-    """
-    The open tail file of a writer. Call its methods only while you have the commit lock.
-
-    It also shows which writers are alive: each has a shared lock on it.
-    """
-
-    def __init__(self, fs: FileSystem, path: Path) -> None:
-        self._fs = fs
-        self._path = path / TAIL
-        self.file = self._open()
-
-    def _open(self) -> File:
-        try:
-            return File(self._fs, self._path, READ_WRITE)
-        except FileNotFoundError:
-            return File(self._fs, self._path, CREATE)
-
-    def was_deleted(self) -> bool:
-        """Return whether the file is not at its path any more."""
-        return not self._fs.is_at(self.file.fd, self._path)
-
-    def reopen(self) -> None:
-        """Open the file by its path again, since someone may have deleted it."""
-        old, self.file = self.file, self._open()
-        old.close()
-        self.join()
-
-    def join(self) -> None:
-        """Show that this writer is alive."""
-        probe.acquire(self._fs.lock_shared, self.file.fd)
-
-    def leave(self) -> None:
-        """Undo ``join``."""
-        self._fs.unlock(self.file.fd)
-
-    def read(self) -> bytes:
-        """Return the content of the file."""
-        return self._fs.pread(self.file.fd, TAIL_BYTES, 0)
-
-    def close(self, *, unlock: bool = True) -> None:
-        """Leave. A forked child closes without unlocking."""
-        if unlock and self.file.fd >= 0:
-            self._fs.unlock(self.file.fd)
-        self.file.close()
 
 
 class LiveNumbers:
@@ -316,57 +252,3 @@ def check_failure(path: Path, tail: Tail | None) -> None:
     if tail is not None and tail.flags & FAILED:
         reason = f"process {tail.process} could not write or sync. Close the log, and open it again"
         raise WALFailedError(path, reason)
-
-
-def wait_for_lock(directory: File, timeout_s: float = LOCK_TIMEOUT_S) -> None:
-    """
-    Lock a directory, and wait for other processes if necessary.
-
-    Raises:
-        WALLockedError: A process has kept the lock for ``timeout_s`` seconds, or it owns the log.
-    """
-    fs, fd, start = directory.fs, directory.fd, 0.0
-    warning: threading.Thread | None = None
-    while True:
-        try:
-            return fs.relock_directory(fd)
-        except BlockingIOError:
-            if not start:
-                start = monotonic()
-                next_look, next_warning = start + LOOK_S, start + LOCK_WARNING_S
-        now = monotonic()
-        if now > next_look:
-            next_look = now + LOOK_S
-            if now > start + timeout_s or _is_owned(directory):
-                raise WALLockedError(directory.path, f"the log is locked by {lock_holder(directory.path)}")
-        if now > next_warning and not (warning and warning.is_alive()):
-            next_warning = now + LOCK_WARNING_S
-            extra = {"wal_event": "waits_for_lock", "wal_path": str(directory.path), "wal_seconds": now - start}
-            message = "%s: has waited %.0f seconds for %s, which has locked the log"
-            arguments = message, directory.path, now - start, locking_process(directory.path)
-            # In a thread, since a logging handler may wait for this one: see ``log_afterwards``.
-            warning = threading.Thread(target=_logger.warning, args=arguments, kwargs={"extra": extra}, daemon=True)
-            with suppress(RuntimeError):  # there are too many threads, or the program ends
-                warning.start()
-        # The system could wake us when the lock is free, but then we could not look at anything else meanwhile.
-        time.sleep(0.0001 if now < start + 0.01 else MOST_POLL_S)
-
-
-def _is_owned(directory: File) -> bool:
-    tail = read_tail(directory.path / TAIL, directory.fs)
-    return tail is not None and bool(tail.flags & OWNED) and has_shared_writer(directory.fs, directory.path)
-
-
-@contextmanager
-def retention_lock(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> Iterator[None]:
-    """Keep others from registering consumers and from removing segments."""
-    directory = path / CONSUMERS
-    if not fs.is_directory(directory):
-        with suppress(FileExistsError):
-            fs.mkdir(directory)
-    with open_directory(fs, directory) as file:
-        wait_for_lock(file)
-        try:
-            yield
-        finally:
-            fs.unlock_directory(file.fd)

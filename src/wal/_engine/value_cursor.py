@@ -19,7 +19,7 @@ class ValueCursor:
     Attributes:
         next_index: The index of the value to return next. If values are lost at the end of a salvaged log, ``read``
             moves it past them.
-        recheck_s: After this time, ``read`` again, even if ``wait`` has not noticed anything new.
+        recheck_s: After this time, ``read`` again, even if no change was reported.
     """
 
     recheck_s = 1.0
@@ -78,14 +78,6 @@ class ValueCursor:
 
     def _read_save(self) -> bool:
         """Read the next save, and return whether there is one. Add those of its values that are wanted."""
-        raise NotImplementedError
-
-    def wait(self, timeout_s: float) -> bool:
-        """Wait until there may be something new, and return whether that happened within ``timeout_s`` seconds."""
-        raise NotImplementedError
-
-    def wake(self) -> None:
-        """End the waiting of another thread, or of the one that a signal handler has interrupted."""
         raise NotImplementedError
 
     def close(self) -> None:

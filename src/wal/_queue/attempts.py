@@ -20,8 +20,8 @@ from typing import NamedTuple
 
 from .._disk.clock import monotonic
 from .._disk.files import CREATE, OPERATING_SYSTEM, READ, File, FileSystem
+from .._engine.directory import check_place
 from .._engine.owned_file import OwnedFile
-from .._engine.tail import check_place
 from .._errors import WALFailedError
 from .._log.log import Log, Pending
 from .jobs import TRIED, pack

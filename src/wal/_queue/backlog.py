@@ -6,8 +6,8 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 
+from .._engine.value_cursor import ValueCursor
 from .._errors import CompactedError, CorruptionError, WALNotFoundError
-from .._log.local.cursor import ValueCursor
 from .._log.log import Log
 from .attempts import Job
 from .jobs import DONE, FAILED, JOB, TRIED, pack, unpack

@@ -18,7 +18,7 @@ from support.frames import frames
 from support.logs import comes_to_its_end, segments
 from support.value_logs import small, values
 from wal._disk.files import OPERATING_SYSTEM, OperatingSystem, open_directory
-from wal._engine import observer, tail
+from wal._engine import locks, observer
 from wal._engine.tail import published
 from wal._log import log as log_module
 from wal._log.local import shared_writer
@@ -132,8 +132,8 @@ def test_a_stopped_process_makes_others_wait(
     path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     """They continue when it does, or when it is killed. A logging handler may wait for them, too."""
-    monkeypatch.setattr(tail, "LOCK_WARNING_S", 0.1)
-    monkeypatch.setattr(tail, "LOOK_S", 0.01)
+    monkeypatch.setattr(locks, "LOCK_WARNING_S", 0.1)
+    monkeypatch.setattr(locks, "OWNER_CHECK_S", 0.01)
     ended: list[bool] = []
 
     class Warned(logging.Handler):

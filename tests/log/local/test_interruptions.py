@@ -17,8 +17,8 @@ from support.logs import comes_to_its_end, logged
 from support.value_logs import small, values
 from wal._disk import processes
 from wal._disk.files import OperatingSystem
-from wal._engine import tail
 from wal._engine.tail import published
+from wal._log.local.tail_file import TailFile
 from wal._log.log import Log
 
 
@@ -49,7 +49,7 @@ def test_a_signal_handler_can_read_while_the_log_is_read(path: Path) -> None:
 
     def interrupt(frame: FrameType, event: str, _: object) -> Any:
         nonlocal interruptions
-        if frame.f_code.co_qualname.startswith("Places.") and event == "line":
+        if frame.f_code.co_qualname.startswith(("LocalValues.", "Locator.")) and event == "line":
             sys.settrace(None)
             assert log[20] == b"20"
             sys.settrace(interrupt)
@@ -130,16 +130,16 @@ def test_opening_syncs_what_others_have_not(path: Path) -> None:
 
 
 def test_an_interrupted_close_leaves_no_lock(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    close = tail.TailFile.close
+    close = TailFile.close
 
-    def interrupt(file: tail.TailFile, *, unlock: bool = True) -> None:
+    def interrupt(file: TailFile, *, unlock: bool = True) -> None:
         if unlock:
             raise KeyboardInterrupt
         close(file, unlock=False)
 
     log = wal.open(path)
     with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt) as interrupted:
-        patch.setattr(tail.TailFile, "close", interrupt)
+        patch.setattr(TailFile, "close", interrupt)
         log.close()
     with wal.open(path) as log:
         assert log.append(b"one") == 1

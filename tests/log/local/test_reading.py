@@ -15,7 +15,7 @@ from support.faults import FaultyFileSystem
 from support.logs import HANG, Child, comes_to_its_end
 from support.value_logs import small, values
 from wal._disk import watch
-from wal._log.local.cursor import Places
+from wal._log.local.cursor import LocalValues
 
 
 def test_a_log_is_read_without_a_lock_or_a_change(path: Path) -> None:
@@ -139,7 +139,7 @@ def test_a_copy_is_read_quickly(path: Path) -> None:
             log.append(bytes(100))
     (path / "tail").unlink()
     disk = FaultyFileSystem()
-    reader: wal.LogReader[bytes] = wal.LogReader(path, None, Places(disk, path))
+    reader: wal.LogReader[bytes] = wal.LogReader(path, None, LocalValues(disk, path))
     assert reader[-1] == bytes(100)
     del disk.trace[:]
     assert reader[5] == bytes(100) and len(reader) == 1000

@@ -19,10 +19,11 @@ from ..._disk.processes import locking_pid
 from ..._disk.system import disk_space
 from ..._engine.directory import SegmentName, list_segments
 from ..._engine.kinds import read_metadata
+from ..._engine.live import read_live
 from ..._engine.locks import has_writer, is_held
-from ..._engine.tail import CONSUMERS, FAILED, FULL, LIVE, OWNED, Tail, published
+from ..._engine.tail import CONSUMERS, FAILED, FULL, OWNED, Tail, published
 from ..._errors import CompactedError, CorruptionError, WALError, WALNotFoundError
-from ..._log.local.cursor import Places, read_last_index
+from ..._log.local.cursor import LocalValues, read_last_index
 from ..._log.local.position import committed_positions, position_files
 from ..._segment.batch import QUEUE
 from .job_meter import JobMeter
@@ -50,11 +51,11 @@ class Meter:
         self._end: tuple[int | None, CorruptionError | None] = None, None
         self._is_queue: bool | None = None
         self._jobs: JobMeter | None = None
-        self._places = Places(_FS, path)  # so that only the first look reads up to where a consumer is
+        self._places = LocalValues(_FS, path)  # so that only the first look reads up to where a consumer is
 
     def look(self) -> None:
         """Look once more."""
-        tail = published(self.path) or published(self.path, name=LIVE)
+        tail = published(self.path) or read_live(self.path)
         names, sizes = list_segments(_FS, self.path), {}
         for name in names:
             with suppress(FileNotFoundError):

@@ -26,7 +26,6 @@ from ..._engine.tail import (
     OWNED,
     UNSYNCED,
     Tail,
-    TailFile,
     check_failure,
     decode_tail,
     encode_tail,
@@ -35,6 +34,7 @@ from ..._errors import WALFailedError
 from ..._segment.encoder import Encoder
 from ..._segment.format import Payload, RecordType
 from ..._segment.protobuf import varint
+from .tail_file import TailFile
 
 ZEROS = bytes(8)
 """What follows the last save of a segment that can be continued."""

@@ -13,9 +13,9 @@ from ..._disk.clock import monotonic
 from ..._disk.files import FileSystem, is_out_of_files
 from ..._disk.forks import call_in_child
 from ..._engine.commit import GroupCommit
+from ..._engine.locks import LOCK_POLL_S, retention_lock
 from ..._engine.observer import Observer, Rotation, log_afterwards, notify
 from ..._engine.removal import first_uncopied
-from ..._engine.tail import MOST_POLL_S, retention_lock
 from ..._errors import WALError, WALFailedError
 from ..capacity import FRAMING_BYTES, KEEP_ALL, describe_slowest, removal_errors_logged
 from ..encoding import LENGTH_BYTES
@@ -121,7 +121,7 @@ class LocalBackend:
         def remove_all() -> None:
             commits.check_open()
             while self._remove(lambda: before):
-                time.sleep(3 * MOST_POLL_S)  # lets a waiting process take the lock
+                time.sleep(3 * LOCK_POLL_S)  # lets a waiting process take the lock
 
         commits.call(log_afterwards, remove_all)  # first, or a full disk has no space for a new segment
         if before > self.source.last_index:

@@ -14,13 +14,12 @@ from pathlib import Path
 from typing import Self
 
 from ..._disk.files import OPERATING_SYSTEM, File, FileSystem, open_directory
-from ..._disk.watch import Watch
 from ..._engine.directory import SegmentName, segments_after
 from ..._engine.ending import classify_end
 from ..._engine.kinds import value_before
 from ..._engine.saves import SaveReader, retry_if_purged
 from ..._engine.tail import TAIL, Tail, check_tail, published, read_tail
-from ..._engine.value_cursor import ValueCursor as ValueCursor
+from ..._engine.value_cursor import ValueCursor
 from ..._errors import CompactedError, CorruptionError, TornWriteError, WALNotFoundError
 from ..._segment.advice import salvage_advice
 from ..._segment.batch import read_header, unpack_run
@@ -30,7 +29,7 @@ from ..._segment.protobuf import read_varint
 from .locator import Locator
 
 
-class Places:
+class LocalValues:
     """
     The values of the log in a directory. Its cursors share one ``Locator``.
 
@@ -114,7 +113,7 @@ class Cursor(ValueCursor):
     """
 
     def __init__(
-        self, path: Path, next_index: int, *, values: Places | None = None, fs: FileSystem = OPERATING_SYSTEM
+        self, path: Path, next_index: int, *, values: LocalValues | None = None, fs: FileSystem = OPERATING_SYSTEM
     ) -> None:
         super().__init__(next_index)
         self.path = path
@@ -126,7 +125,6 @@ class Cursor(ValueCursor):
         self._blocks: Iterator[Block] | None = None
         self._tail: Tail | None = None
         self._is_limited = False
-        self._watch: Watch | None = None
         self._trimmed: Path | None = None
 
     def skip_to_end(self) -> int:
@@ -202,22 +200,9 @@ class Cursor(ValueCursor):
         if damage and not isinstance(damage, TornWriteError):
             raise damage
 
-    def wait(self, timeout_s: float) -> bool:
-        """Wait until there may be something new, and return whether that happened within ``timeout_s`` seconds."""
-        if self._watch is None:
-            self._watch = Watch(self.path)
-            return True  # something may have come before
-        return self._watch.wait(timeout_s)
-
-    def wake(self) -> None:
-        if self._watch is not None:  # otherwise ``wait`` returns at once
-            self._watch.notify()
-
     def close(self) -> None:
         """Free everything."""
         self._blocks = self._reader = None
-        if self._watch is not None:
-            self._watch.close()
 
 
 def first_index(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> int:

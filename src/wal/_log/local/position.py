@@ -15,8 +15,10 @@ from pathlib import Path
 
 from ..._disk.files import CREATE, OPERATING_SYSTEM, READ, File, FileSystem, make_directories, sync_directory
 from ..._disk.names import from_file_name, to_file_name
+from ..._engine.directory import check_place
+from ..._engine.locks import retention_lock
 from ..._engine.owned_file import OwnedFile
-from ..._engine.tail import CONSUMERS, check_place, retention_lock
+from ..._engine.tail import CONSUMERS
 from ..._errors import CorruptionError
 from ..checkpoint import CHECKPOINT_BYTES, NAME, Checkpoint, Start
 

@@ -71,24 +71,11 @@ from ..._disk.files import (
 )
 from ..._disk.forks import call_in_child
 from ..._engine.commit import Rejected
-from ..._engine.directory import CHECK_S, list_segments
-from ..._engine.kinds import check_appendable
-from ..._engine.kinds import is_shared as is_shared
-from ..._engine.kinds import read_metadata as read_metadata
-from ..._engine.kinds import value_before as value_before
+from ..._engine.directory import CHECK_S, check_place, list_segments
+from ..._engine.kinds import check_appendable, value_before
+from ..._engine.locks import LOCK_TIMEOUT_S, wait_for_lock
 from ..._engine.sizing import max_file_bytes
-from ..._engine.tail import (
-    CONSUMERS,
-    FAILED,
-    FULL,
-    LOCK_TIMEOUT_S,
-    OWNED,
-    TAIL_BYTES,
-    check_place,
-    decode_tail,
-    has_shared_writer,
-    wait_for_lock,
-)
+from ..._engine.tail import CONSUMERS, FAILED, FULL, OWNED, TAIL_BYTES, decode_tail, has_shared_writer
 from ..._errors import (
     CorruptionError,
     EntryTooLargeError,

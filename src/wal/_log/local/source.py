@@ -8,14 +8,14 @@ from pathlib import Path
 from ..._disk.files import FileSystem
 from ..._disk.watch import RECHECK_S, Watch
 from ..._engine.directory import exists
+from ..._engine.kinds import read_metadata
 from ..._engine.tail import published
 from ..._errors import WALExistsError
 from ..._segment.batch import QUEUE
-from .cursor import Places
-from .shared_writer import read_metadata
+from .cursor import LocalValues
 
 
-class LocalSource(Places):
+class LocalSource(LocalValues):
     """The ``Source`` for a directory."""
 
     is_polled = False
