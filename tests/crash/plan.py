@@ -1,8 +1,8 @@
 """
 What the crash tests write to a log, and what must be there afterwards.
 
-A plan is an endless list of steps: saves, some of which replace entries, and snapshots, some of which come from other
-nodes. It follows from a seed alone, so the writer and the checker need not talk to each other. The only question is:
+A plan is an endless list of steps: saves, some of which replace entries; snapshots, some of which come from other
+nodes; and truncations. It follows from a seed alone, so the writer and the checker need not talk. The only question is:
 how many steps does the log hold? All that were acknowledged must be there, then perhaps some that were under way, each
 as a whole.
 
@@ -41,29 +41,47 @@ class Snap(NamedTuple):
     state: CommitState | None = None
 
 
-Step = Save | Snap
+class Cut(NamedTuple):
+    """A step that calls ``truncate_after``, ``truncate_before``, or ``reset``."""
+
+    method: str
+    argument: int
+
+
+Step = Save | Snap | Cut
 
 
 class Contents(NamedTuple):
-    """What a log holds if it is opened at its newest snapshot: the entries after it, the state, and its index."""
+    """What a log holds if it is opened at its newest snapshot."""
 
     entries: tuple[Entry, ...] = ()
     state: CommitState = CommitState()
     snapshot: int = 0
+    base: int = 0
+    """The index before the entries: that of the snapshot, unless later entries were truncated."""
 
     @property
     def last_index(self) -> int:
         """The index of the last entry."""
-        return self.snapshot + len(self.entries)
+        return self.base + len(self.entries)
+
+    def _keep(self, first: int, last: int) -> Contents:
+        kept = tuple(entry for entry in self.entries if first <= entry.index <= last)
+        return self._replace(entries=kept, base=max(self.base, first - 1))
 
     def after(self, step: Step) -> Contents:
         """Return the contents after one more step."""
-        if isinstance(step, Snap):
-            if step.state:
-                return Contents((), step.state, step.marker.index)
-            return self._replace(entries=self.entries[step.marker.index - self.snapshot :], snapshot=step.marker.index)
-        kept = self.entries[: step.entries[0].index - 1 - self.snapshot]
-        return Contents((*kept, *step.entries), step.state or self.state, self.snapshot)
+        match step:
+            case Snap(marker, None):
+                return self._keep(marker.index + 1, self.last_index)._replace(snapshot=marker.index)
+            case Snap(marker, state):
+                return Contents((), state, marker.index, marker.index)
+            case Cut("truncate_after", index):
+                return self._keep(0, index)
+            case Cut(method, index):
+                return self._keep(index, 0 if method == "reset" else self.last_index)
+        kept = self._keep(0, step.entries[0].index - 1).entries
+        return self._replace(entries=(*kept, *step.entries), state=step.state or self.state)
 
 
 class Plan:
@@ -122,9 +140,13 @@ class Plan:
         if rng.random() < 0.05:
             index = rng.randint(committed + 1, before.last_index + 20)
             return Snap(SnapshotMarker(index), CommitState(index))
-        first = before.last_index + 1
+        first, lowest = before.last_index + 1, max(committed, before.base) + 1
+        if number > 5 and number % 4 == self.seed % 4 and rng.random() < 0.7:
+            after = Cut("truncate_after", rng.randint(lowest, first) - 1)
+            front = Cut("truncate_before", rng.randint(before.base + 1, first))
+            return rng.choice([after, front, Cut("reset", rng.choice([lowest, first + 9]))])
         if rng.random() < 0.1:
-            first = rng.randint(committed + 1, first)  # replace entries that are not committed
+            first = rng.randint(lowest, first)  # replace entries that are not committed
         new = []
         for index in range(first, first + rng.randint(1, self.most_entries)):
             unit, size = b"%d.%d.%d.%d;" % (self.seed, writer, number, index), rng.choice(self.sizes)
@@ -152,7 +174,7 @@ class Plan:
 
 
 def _summary(contents: Contents) -> str:
-    return f"snapshot {contents.snapshot}, {len(contents.entries)} entries after it, and {contents.state}"
+    return f"snapshot {contents.snapshot}, {len(contents.entries)} entries after {contents.base}, {contents.state}"
 
 
 def fs_of(options: dict[str, Any]) -> dict[str, Any]:
@@ -180,12 +202,13 @@ def recover(path: Path, plan: Plan, **options: Any) -> tuple[wal.WAL[Any], Conte
         assert (recovered.metadata, recovered.skipped) == (METADATA, ())
         index = recovered.snapshot.index if recovered.snapshot else 0
         assert recovered.snapshot in (None, snapshot_data(index))
-        return storage, Contents(tuple(recovered.entries), recovered.state, index)
+        base = storage.last_index - len(recovered.entries)
+        return storage, Contents(tuple(recovered.entries), recovered.state, index, base)
     newest = newest_snapshot(path, **fs_of(options))
     log, metadata, state, entries = wal.read_wal(path, newest, **options)
     assert metadata == METADATA
     assert isinstance(state, CommitState)
-    return log, Contents(tuple(entries), state, newest.index)
+    return log, Contents(tuple(entries), state, newest.index, log.last_index - len(entries))
 
 
 def recovered_steps(path: Path, plan: Plan, promised: Mapping[str, int]) -> int:
@@ -234,13 +257,18 @@ def write(path: Path, plan: Plan, number: int, steps: int, report: Report, *, sy
             while isinstance(group[-1], Save) and len(group) < 4 and rng.random() < 0.15:
                 group.append(plan.step(number + len(group) + 1))
             report("begun", number + len(group))
-            for step in [log.submit(step.state, step.entries) for step in group if isinstance(step, Save)]:
-                step.wait()
+            saves = [step for step in group if isinstance(step, Save)]
+            for step in saves[:-1]:
+                log.submit(step.state, step.entries)
+            if saves:
+                log.save(saves[-1].state, saves[-1].entries)  # this completes the others, too
+            if is_cut := isinstance(cut := group[-1], Cut):
+                getattr(log, cut.method)(cut.argument)
             if isinstance(snap := group[-1], Snap):
                 data: Any = snapshot_data(snap.marker.index) if plan.is_for_storage else snap.marker
                 log.save_snap(data, snap.state)
             number += len(group)
-            reached(number, synced=sync)
+            reached(number, synced=sync or is_cut)
             action = rng.random()
             if action < 0.05:
                 log.sync()

@@ -13,9 +13,10 @@ import pytest
 
 import wal
 from crash.plan import NO_LOG, SMALL, Plan, recovered_steps, write
+from support.formats import BOTH_FORMATS
 from support.logs import Disk
 
-pytestmark = pytest.mark.proof
+pytestmark = [BOTH_FORMATS, pytest.mark.proof]
 
 Effort = Callable[..., int]
 Arm = Callable[[Disk], object]

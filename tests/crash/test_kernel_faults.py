@@ -21,7 +21,10 @@ import pytest
 
 import wal
 from crash.plan import NO_LOG, SMALL, Plan, recovered_steps, write
+from support.formats import BOTH_FORMATS
 from support.logs import fork
+
+pytestmark = BOTH_FORMATS
 
 CALLS = ["openat", "pwrite64", "fdatasync", "fsync", "ftruncate", "/rename", "/unlink", "fcntl", "flock", "close"]
 """In the words of strace: a slash starts a pattern, since the C library chooses between several calls."""

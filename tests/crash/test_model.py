@@ -20,8 +20,11 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, ru
 import wal
 from crash.crashes import PATH
 from crash.plan import METADATA
+from support.formats import BOTH_FORMATS
 from wal import CommitState, Entry, SnapshotMarker
 from wal.testing import Crash, SimulatedDisk
+
+pytestmark = BOTH_FORMATS
 
 sizes = st.lists(st.sampled_from([0, 7, 600, 1600, 4000]), max_size=4)
 choices = st.integers(0, 1000)

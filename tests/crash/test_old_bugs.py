@@ -14,9 +14,12 @@ import pytest
 
 import wal
 from crash.plan import SMALL
+from support.formats import BOTH_FORMATS
 from support.frames import ENTRY, frames
 from support.logs import Child, Disk
 from wal import CommitState, Entry
+
+pytestmark = BOTH_FORMATS
 
 
 @pytest.mark.parametrize("call", ["lock", "lock_directory"])

@@ -29,7 +29,7 @@ from wal._engine.directory import LogDirectory, first_needed, list_segments
 from wal._segment import decoder as reader
 from wal._segment import encoder as segment
 from wal._segment import ending
-from wal._segment.encoder import SegmentWriter
+from wal._segment.encoder import Encoder
 from wal._storage import purge
 from wal._wal import opening
 from wal.testing import SimulatedDisk
@@ -94,20 +94,20 @@ def one_writer(path: Path) -> None:
 
 # --------------------------------------------------------------------------------------------------- the bugs
 
-sync, encode = SegmentWriter.sync, segment.encode
+sync, encode = Encoder.sync, segment.encode
 
 
 def nothing(*_: Any, **__: Any) -> None:
     """Do nothing."""
 
 
-def footer_before_sync(self: SegmentWriter) -> None:
+def footer_before_sync(self: Encoder) -> None:
     if not self.synced:
         self.file.write(*ending.footer(self.offset, self.crc))
     sync(self)
 
 
-def retry_sync(self: SegmentWriter) -> None:
+def retry_sync(self: Encoder) -> None:
     try:
         sync(self)
     except OSError:
@@ -155,7 +155,7 @@ BUGS: dict[str, tuple[Proof, object, str, Any]] = {
         "encode",
         lambda saves, crc, **options: encode(saves, crc, **{**options, "synced": True}),
     ),
-    "the footer is written before the last sync": (crashes, SegmentWriter, "sync", footer_before_sync),
+    "the footer is written before the last sync": (crashes, Encoder, "sync", footer_before_sync),
     "the directory is not synced": (crashes, LogDirectory, "sync", nothing),
     "a new segment and a full one are not synced": (crashes, SimulatedDisk, "fsync", sync_only_directories),
     "what is read at opening is not made durable": (crashes, opening, "rewrite_unsynced", nothing),
@@ -169,9 +169,9 @@ BUGS: dict[str, tuple[Proof, object, str, Any]] = {
         "rewrite_unsynced",
         lambda file, _: file.sync(),
     ),
-    "a failed sync is tried again": (failed_sync, SegmentWriter, "sync", retry_sync),
+    "a failed sync is tried again": (failed_sync, Encoder, "sync", retry_sync),
     "the checksum is ignored": (damage, reader, "extend", lambda crc, _: RightCRC(crc)),
-    "a log that is closed gets no footer": (damage, SegmentWriter, "write_footer", nothing),
+    "a log that is closed gets no footer": (damage, Encoder, "write_footer", nothing),
     "no save says that it was written after a sync": (
         damage,
         segment,

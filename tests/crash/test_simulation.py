@@ -11,9 +11,10 @@ import pytest
 import wal
 from crash.crashes import PATH, Watch, check
 from crash.plan import SMALL, Plan, recover, write
+from support.formats import BOTH_FORMATS
 from wal.testing import SimulatedDisk
 
-pytestmark = pytest.mark.proof
+pytestmark = [BOTH_FORMATS, pytest.mark.proof]
 
 Effort = Callable[..., int]
 Count = Callable[..., None]

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import logging
 import re
+import struct
 import tracemalloc
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -26,6 +27,8 @@ from hypothesis import strategies as st
 import wal
 from support import frames
 from wal import CommitState, Entry, SnapshotMarker
+from wal._segment.entries import encode_batch
+from wal._segment.truncation import encode_truncation
 from wal.testing import SimulatedDisk
 
 pytestmark = pytest.mark.proof
@@ -36,11 +39,19 @@ Files = dict[str, bytes]
 # ------------------------------------------------------------------------------------------- what logs are made of
 
 indexes = st.integers(0, 9) | st.sampled_from([2**64 - 3, 2**64 - 2, 2**64 - 1])
+numbers = st.integers(0, 3) | st.just(2**32 - 1)
+values = st.lists(st.binary(max_size=3) | st.builds(Entry, indexes).map(Entry.marshal), min_size=1, max_size=3)
+batches = st.builds(encode_batch, indexes, values, st.booleans()) | st.builds(
+    struct.Struct("<QQII4s").pack, indexes, numbers, numbers, numbers, st.binary(max_size=4)
+)
+markers = st.builds(SnapshotMarker, indexes).map(SnapshotMarker.marshal)
 records = (
     st.tuples(st.just(frames.ENTRY), st.builds(Entry, indexes, st.binary(max_size=20)).map(Entry.marshal))
     | st.tuples(st.just(frames.STATE), st.builds(CommitState, indexes).map(CommitState.marshal))
-    | st.tuples(st.just(frames.SNAPSHOT), st.builds(SnapshotMarker, indexes).map(SnapshotMarker.marshal))
-    | st.tuples(st.integers(0, 7), st.binary(max_size=20))
+    | st.tuples(st.just(frames.SNAPSHOT), markers)
+    | st.tuples(st.just(frames.BATCH), batches)
+    | st.tuples(st.just(frames.TRUNCATE), st.builds(encode_truncation, st.tuples(indexes, indexes), markers))
+    | st.tuples(st.integers(0, 8), st.binary(max_size=20))
 )
 groups = st.lists(st.lists(st.lists(records, min_size=1, max_size=3), max_size=3), max_size=4)
 """Saves that were synced together: ``frames.segment`` has the same form."""
@@ -129,6 +140,8 @@ def check_log(files: Files) -> None:
     else:
         with log, suppress(wal.WALFailedError):  # segments can run out of numbers
             assert tuple(opened) == found
+            if entries := opened[2]:
+                assert log.entries(entries[0].index, entries[-1].index + 1) == entries
             for index in range(log.last_index + 1, min(log.last_index + 4, 2**64 - 1)):
                 log.save(None, [Entry(index, bytes(3000))])
                 opened[2].append(Entry(index, bytes(3000)))

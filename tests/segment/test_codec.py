@@ -9,16 +9,16 @@ from pathlib import Path
 
 from support import frames
 from support.frames import CRC, ENTRY, METADATA, SNAPSHOT, STATE, Save
-from wal._segment.decoder import CHUNK_BYTES, START, Position, SegmentReader, parse_frame
+from wal._segment.decoder import CHUNK_BYTES, START, Decoder, Position, parse_frame
 from wal._segment.encoder import encode
 from wal._segment.format import RecordType
 
 DATA = Path(__file__).parents[1] / "data"
 
 
-def read(data: bytes, start: Position = START) -> tuple[list[Save], SegmentReader]:
+def read(data: bytes, start: Position = START) -> tuple[list[Save], Decoder]:
     """Return the saves of a segment, and their reader."""
-    reader = SegmentReader(lambda at, length: data[at : at + max(length, 0)], len(data), start)
+    reader = Decoder(lambda at, length: data[at : at + max(length, 0)], len(data), start)
     return [[(frame.type, frame.data) for frame in save] for save in reader], reader
 
 
@@ -68,7 +68,7 @@ def test_reading_can_resume_at_the_end_of_any_save() -> None:
     groups = random_groups(random.Random(1))
     data = frames.segment(*groups)
     saves = [save for saves in groups for save in saves]
-    reader = SegmentReader(lambda at, length: data[at : at + length], len(data))
+    reader = Decoder(lambda at, length: data[at : at + length], len(data))
     for number, _ in enumerate(reader, 1):
         assert read(data, reader.end)[0] == saves[number:]
 

@@ -15,9 +15,12 @@ from typing import Any, NamedTuple
 
 import wal
 from support.damage import SECTOR, flipped, noise
+from support.formats import BOTH_FORMATS
 from support.frames import CRC, ENTRY, FIRST_HEAD, METADATA, SNAPSHOT, STATE, frames, segment
 from support.images import HERE, Files, read
 from wal import CommitState, Entry, SnapshotMarker
+
+pytestmark = BOTH_FORMATS
 
 SAVES: list[list[Entry | CommitState | SnapshotMarker]] = [
     [Entry(1, b"one")],

@@ -10,7 +10,7 @@ from support.damage import PAGE, SECTOR, flipped, noise
 from support.frames import CRC, ENTRY, FIRST_HEAD, METADATA, SNAPSHOT, STATE, Save, frame, frames, segment
 from wal import TornWriteError
 from wal._segment.decoder import FIRST_HEAD as FIRST_HEAD_TYPES
-from wal._segment.decoder import SegmentReader
+from wal._segment.decoder import Decoder
 from wal._segment.ending import classify, footer
 
 ONE: Save = [(ENTRY, b"one " * 20)]
@@ -21,7 +21,7 @@ ROOM = 2 * PAGE
 
 def ending(data: bytes, *, is_last: bool = True) -> str:
     """Return how a segment ends, with the number of its complete saves after the head."""
-    reader = SegmentReader(lambda at, length: data[at : at + max(length, 0)], len(data), head=FIRST_HEAD_TYPES)
+    reader = Decoder(lambda at, length: data[at : at + max(length, 0)], len(data), head=FIRST_HEAD_TYPES)
     saves = len(list(reader)) - 1
     error = classify(reader, Path("segment"), is_last=is_last)
     if error is None:

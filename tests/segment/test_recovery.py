@@ -10,10 +10,13 @@ import pytest
 
 import wal
 from support.damage import noise
+from support.formats import BOTH_FORMATS
 from support.frames import frames
 from support.images import HERE, load, read, store
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry
+
+pytestmark = BOTH_FORMATS
 
 
 def test_a_torn_save_is_truncated_and_the_log_continues(memory: Path) -> None:

@@ -13,8 +13,8 @@ from support.unsynced import Unsynced
 from wal import CommitState, CorruptionError, Entry
 from wal._disk.files import CREATE, READ_WRITE, File
 from wal._disk.simulated import SimulatedDisk
-from wal._segment.decoder import SegmentReader
-from wal._segment.encoder import MOST_ZEROS_AHEAD, ZEROS_AHEAD, SegmentWriter, rewrite_unsynced
+from wal._segment.decoder import Decoder
+from wal._segment.encoder import MOST_ZEROS_AHEAD, ZEROS_AHEAD, Encoder, rewrite_unsynced
 
 
 class Writes(Unsynced):
@@ -35,7 +35,7 @@ def save(size: int) -> list[Save]:
 def test_the_file_grows_only_once_for_many_small_saves(tmp_path: Path) -> None:
     fs = Writes()
     with File(fs, tmp_path / "segment", CREATE) as file:
-        writer = SegmentWriter(file, 0, 0)
+        writer = Encoder(file, 0, 0)
         sizes = set()
         for _ in range(3000):
             writer.write(save(100))
@@ -48,7 +48,7 @@ def test_the_file_grows_only_once_for_many_small_saves(tmp_path: Path) -> None:
 def test_zeros_do_not_multiply_the_work_of_a_large_save(tmp_path: Path) -> None:
     fs = Writes()
     with File(fs, tmp_path / "segment", CREATE) as file:
-        writer = SegmentWriter(file, 0, 0)
+        writer = Encoder(file, 0, 0)
         writer.write(save(MOST_ZEROS_AHEAD))
         assert sum(len(data) for _, data in fs.writes) == writer.offset + 8
 
@@ -59,10 +59,10 @@ def test_a_closed_log_keeps_no_trace_of_its_footer_after_the_next_save(tmp_path:
         path = tmp_path / str(size)
         path.write_bytes(head + bytes(8192))
         with File(Unsynced(), path, READ_WRITE) as file:
-            writer = SegmentWriter(file, len(head), frames(head)[-1].crc)
+            writer = Encoder(file, len(head), frames(head)[-1].crc)
             writer.write_footer()
             assert b"wal ends" in path.read_bytes()
-            SegmentWriter(file, writer.offset, writer.crc).write(save(size))
+            Encoder(file, writer.offset, writer.crc).write(save(size))
             assert b"wal ends" not in path.read_bytes()
 
 
@@ -95,7 +95,7 @@ def test_a_log_whose_last_bytes_vanish_from_the_cache_is_not_opened(tmp_path: Pa
     path = tmp_path / "segment"
     path.write_bytes(data)
     with File(Unsynced(), path, READ_WRITE) as file:
-        reader = SegmentReader(file.read, file.size())
+        reader = Decoder(file.read, file.size())
         assert len(list(reader)) == 3
         path.write_bytes(data[:last] + bytes(len(data) - last))  # as it is on disk
         with pytest.raises(CorruptionError, match="open it again"):

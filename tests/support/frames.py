@@ -109,3 +109,11 @@ def parse_message(data: bytes) -> dict[int, Any]:
 def types(segment: Path | bytes) -> list[int]:
     """Return the record types of a segment's frames."""
     return [frame.type for frame in frames(segment)]
+
+
+def record_types(segment: Path | bytes) -> list[int]:
+    """Like ``types``, but with an ``ENTRY`` for each entry in a batch."""
+    found = []
+    for frame in frames(segment):
+        found += [ENTRY] * int.from_bytes(frame.data[16:20], "little") if frame.type == BATCH else [frame.type]
+    return found

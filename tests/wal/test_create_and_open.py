@@ -18,10 +18,13 @@ import pytest
 
 import wal
 from support.damage import overwrite
+from support.formats import BOTH_FORMATS
 from support.frames import FIRST_HEAD, SNAPSHOT, frames, segment, varint
 from support.logs import SMALL, Disk, Interrupt, in_child, indexes, read, segments, tree, untouched
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, SnapshotMarker
+
+pytestmark = BOTH_FORMATS
 
 FIRST = "0000000000000000-0000000000000000.wal"
 

@@ -16,11 +16,14 @@ from hypothesis import strategies as st
 import wal
 from support.damage import flip_bit, overwrite
 from support.faults import FaultyFileSystem
+from support.formats import BOTH_FORMATS, REPLACES_COMMITTED
 from support.logs import HANG, SMALL, Child, HeldDisk, comes_to_its_end, segments
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, SnapshotMarker, WALReader
 from wal._disk.files import OperatingSystem
 from wal._segment.index import CHECKPOINT_BYTES
+
+pytestmark = BOTH_FORMATS
 
 LAST = 300
 
@@ -102,8 +105,9 @@ Step = st.tuples(
 )
 
 
-@settings(max_examples=50)
+@settings(max_examples=25, derandomize=True)
 @given(steps=st.lists(Step, max_size=30))
+@REPLACES_COMMITTED
 def test_a_reader_agrees_with_a_list_whatever_is_saved(
     steps: list[tuple[str, int]], tmp_path_factory: pytest.TempPathFactory
 ) -> None:
@@ -294,7 +298,7 @@ def test_a_damaged_log_is_not_mistaken_for_a_short_one(path: Path) -> None:
 
 
 def test_one_entry_takes_one_short_read(path: Path) -> None:
-    """Also in a save of 20,000 entries, which takes much longer than a stretch."""
+    """Also in a save of 20,000 entries, which spans many checkpoints."""
 
     class Counting(FaultyFileSystem):
         bytes_read = 0

@@ -13,10 +13,13 @@ import pytest
 
 import wal
 from support.damage import overwrite
+from support.formats import BOTH_FORMATS
 from support.frames import frames
 from support.logs import SMALL, Disk, indexes, read, segments
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, SnapshotMarker
+
+pytestmark = BOTH_FORMATS
 
 WRITES = {"pwrite", "truncate", "fsync", "fdatasync", "rename"}
 """What a stopped log must not call any more."""

@@ -17,11 +17,14 @@ import wal
 from support import frames
 from support.damage import flip_bit, overwrite, truncate
 from support.faults import FaultyFileSystem
+from support.formats import BOTH_FORMATS
 from support.logs import HANG, SMALL, Child, open_descriptors, segments
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, LogRecord, RecordType, SnapshotMarker, WALReader
 from wal._disk import watch
 from wal._wal import follower as module
+
+pytestmark = BOTH_FORMATS
 
 
 @pytest.fixture(params=[True, False], ids=["notified", "polling"])

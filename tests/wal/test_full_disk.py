@@ -11,13 +11,14 @@ import pytest
 
 import wal
 from support.damage import overwrite
+from support.formats import BOTH_FORMATS
 from support.frames import frames
 from support.logs import SMALL, read, segments, tree, untouched
 from support.volumes import KIB, Ext4, Memory, Volume, why_not
 from wal import CommitState, Entry
 from wal._log.log import Log
 
-pytestmark = pytest.mark.skipif(bool(why_not()), reason=f"needs to mount file systems: {why_not()}")
+pytestmark = [BOTH_FORMATS, pytest.mark.skipif(bool(why_not()), reason=f"needs to mount file systems: {why_not()}")]
 
 Effort = Callable[..., int]
 

@@ -5,8 +5,11 @@ import os
 import pytest
 
 import wal
+from support.formats import BOTH_FORMATS
 from wal import Entry
 from wal.testing import SimulatedDisk
+
+pytestmark = BOTH_FORMATS
 
 OPENERS = [wal.WAL.create, lambda path, **options: wal.open_storage(path, **options)[0]]
 

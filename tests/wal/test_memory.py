@@ -11,9 +11,12 @@ from pathlib import Path
 import wal
 from support import frames
 from support.damage import overwrite, remove_footer, truncate
+from support.formats import BOTH_FORMATS
 from support.logs import segments
 from support.unsynced import UNSYNCED
 from wal import Entry
+
+pytestmark = BOTH_FORMATS
 
 MEBIBYTE = 1 << 20
 

@@ -17,9 +17,12 @@ import wal
 from support import frames
 from support.damage import append, remove_footer, truncate, zero
 from support.faults import FaultyFileSystem
+from support.formats import BOTH_FORMATS
 from support.logs import SMALL, segments, untouched
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, RecordType, SnapshotMarker
+
+pytestmark = BOTH_FORMATS
 
 ENTRY, METADATA, SNAPSHOT, STATE = RecordType.ENTRY, RecordType.METADATA, RecordType.SNAPSHOT, RecordType.STATE
 
@@ -79,7 +82,7 @@ def forged_entry(index: int) -> tuple[int, bytes]:
 # --------------------------------------------------------------------------------------------- what it returns
 
 
-def test_records_come_in_the_order_of_writing(path: Path) -> None:
+def test_records_come_in_the_order_of_writing(path: Path, packed: bool) -> None:
     with create(path) as log:
         log.save(CommitState(2), numbered(1, 2))
         log.save_snap(SnapshotMarker(2))
@@ -100,7 +103,14 @@ def test_records_come_in_the_order_of_writing(path: Path) -> None:
         (STATE, CommitState(2)),
         (STATE, CommitState(3)),
     ]
-    on_disk = [(file, frame.offset) for file in segments(path) for frame in frames.frames(file) if frame.type != 4]
+    on_disk = [
+        (file, frame.offset)
+        for file in segments(path)
+        for frame in frames.frames(file)
+        if frame.data or frame.type == SNAPSHOT
+    ]
+    if packed:
+        on_disk.insert(2, on_disk[2])  # the first two entries share a frame
     assert [(record.path, record.offset) for record in records] == on_disk
 
 
@@ -271,7 +281,7 @@ def test_the_tail_is_the_torn_write_at_the_end(path: Path) -> None:
         log.save(CommitState(5), numbered(4, 6))
     (segment,) = segments(path)
     end = frames.frames(segment)[-1].end
-    whole = frames.frames(segment)[5].end
+    whole = [frame.end for frame in frames.frames(segment) if frame.ends_save][1]
     remove_footer(segment)
     zero(segment, end - 16, end)
     reader = wal.WALReader(path)

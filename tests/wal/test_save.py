@@ -18,11 +18,13 @@ import pytest
 from google_crc32c import extend
 
 import wal
-from support.formats import REPLACES_COMMITTED
-from support.frames import CRC, ENTRY, METADATA, SNAPSHOT, STATE, frames, types
+from support.formats import BOTH_FORMATS, ETCD_FORMAT, REPLACES_COMMITTED
+from support.frames import CRC, ENTRY, METADATA, SNAPSHOT, STATE, frames, record_types, types
 from support.logs import SMALL, Disk, in_child, indexes, read, segments, untouched
 from wal import CommitState, Entry, SnapshotMarker
 from wal._wal import marshal
+
+pytestmark = BOTH_FORMATS
 
 
 @pytest.fixture
@@ -67,7 +69,7 @@ def test_a_save_is_one_write_and_one_sync(
     log: wal.WAL, fs: Disk, save: Callable[[wal.WAL], None], expected: list[int]
 ) -> None:
     save(log)
-    assert types(segments(log.path)[0])[3:] == expected
+    assert record_types(segments(log.path)[0])[3:] == expected
     assert fs.io == ["pwrite", "fdatasync"]
 
 
@@ -346,9 +348,9 @@ def test_a_full_segment_is_followed_by_another_one(log: wal.WAL) -> None:
     log.save_state(CommitState(51))
 
     first, second, third = segments(log.path)
-    assert types(first) == [CRC, METADATA, SNAPSHOT, *[ENTRY] * 50, STATE]
-    assert types(second) == [CRC, METADATA, STATE, ENTRY]
-    assert types(third) == [CRC, METADATA, STATE, STATE]
+    assert record_types(first) == [CRC, METADATA, SNAPSHOT, *[ENTRY] * 50, STATE]
+    assert record_types(second) == [CRC, METADATA, STATE, ENTRY]
+    assert record_types(third) == [CRC, METADATA, STATE, STATE]
     assert [first.stat().st_size, second.stat().st_size] == [frames(first)[-1].end, frames(second)[-1].end]
     assert [frame.data for frame in frames(third)[1:3]] == [b"node", CommitState(50).marshal()]
 
@@ -398,22 +400,24 @@ def test_the_checksum_covers_all_segments(memory: Path) -> None:
 # ------------------------------------------------------------------------------------------------- save marks
 
 
-def test_a_save_says_whether_everything_before_it_was_synced(path: Path) -> None:
+def test_a_save_says_whether_everything_before_it_was_synced(path: Path, packed: bool) -> None:
     with wal.WAL.create(path, sync=False, fs=Disk()) as log:
         log.save_entry(entries(1, 1))
         log.save_entry(entries(2, 2))
         log.sync()
         log.save(CommitState(5), entries(4, 2))
         log.save_snap(SnapshotMarker(5))
-    marks = [(frame.synced_before, frame.ends_save) for frame in frames(segments(path)[0])[3:]]
+    marks = [(frame.synced_before, frame.ends_save) for frame in frames(segments(path)[0])[3 + packed :]]
+    second_entry = [] if packed else [(False, False)]
     assert marks == [
         *[(True, True)],
-        *[(False, False), (False, True)],
-        *[(True, False), (False, False), (False, True)],
+        *[*second_entry, (False, True)],
+        *[(True, False), *second_entry, (False, True)],
         *[(False, True)],
     ]
 
 
+@ETCD_FORMAT
 def test_a_log_can_have_saves_with_and_without_marks(path: Path) -> None:
     """The option belongs to the writer."""
     wal.WAL.create(path, save_marks=False, fs=Disk()).close()

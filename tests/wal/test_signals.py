@@ -15,10 +15,13 @@ import pytest
 
 import wal
 from support.damage import overwrite
+from support.formats import BOTH_FORMATS
 from support.frames import frames
 from support.logs import SMALL, Disk, Interrupt, comes_to_its_end, indexes, segments
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, SnapshotMarker
+
+pytestmark = BOTH_FORMATS
 
 CALLS: dict[str, Callable[[wal.WAL], object]] = {
     "save": lambda log: log.save(CommitState(2), [Entry(2, b"b"), Entry(3, b"c")]),

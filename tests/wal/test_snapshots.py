@@ -9,9 +9,12 @@ from pathlib import Path
 import pytest
 
 import wal
+from support.formats import BOTH_FORMATS
 from support.logs import SMALL, Disk, read, segments, tree
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, SnapshotMarker
+
+pytestmark = BOTH_FORMATS
 
 
 @pytest.fixture

@@ -20,7 +20,7 @@ from .format import Records, RecordType
 from .protobuf import VARINT_DIGITS, data_field, varint
 from .values import LENGTH_BYTES, count_values, pack_lengths, split_values, unpack_values
 
-BATCH_BYTES = 1 << 20
+BATCH_BYTES = 192 << 10
 """A larger save is split, because looking up one entry reads and verifies its whole batch."""
 
 _BATCH = RecordType.BATCH.value

@@ -20,9 +20,11 @@ from .._engine.creation import seal
 from .._engine.directory import SegmentName, first_needed, list_segments
 from .._engine.observer import SLOW_SYNC_S, Commit, Rotation, notify, report_commit, report_failure
 from .._engine.removal import remove_before
-from .._engine.sizing import fit_segment_bytes
+from .._engine.sizing import fit_segment_bytes, max_file_bytes
 from .._engine.tail import LiveNumbers
 from .._errors import WALClosedError, WALFailedError
+from .._segment.encoder import MOST_ZEROS_AHEAD
+from .._segment.ending import PAGE_BYTES
 from .._segment.entries import batch_range, encode_batch
 from .._segment.format import Payload, Records, RecordType, flatten
 from .entries import EntryReader
@@ -56,6 +58,9 @@ class LocalBackend:
         self._directory = opened.directory
         self._encoder = opened.encoder
         self._full_at = fit_segment_bytes(settings.fs, self.path, opened.full_at)
+        # Under a file-size limit, a segment is full at half of it. The rest must hold one more write, and its zeros.
+        self._large_write = max_file_bytes(settings.fs) // 8
+        self._max_zeros = min(max(self._large_write, 2 * PAGE_BYTES), MOST_ZEROS_AHEAD)
         self._snapshot_lock = Lock()
         self._process = os.getpid()
         segment, _ = self._directory.newest
@@ -85,11 +90,11 @@ class LocalBackend:
             unwritten = saves
             if group and group[0].alone and (rotation := self._rotate_with(after, saves)):
                 unwritten = []
-            elif saves and encoder.offset >= self._full_at:
+            elif saves and (encoder.offset >= self._full_at or size > self._large_write):
                 rotation = self._rotate_full_segment()
             encoder = self._encoder
             started, offset = time.perf_counter() if observer else 0.0, encoder.offset
-            encoder.write(unwritten)
+            encoder.write(unwritten, self._max_zeros)
             written = synced = time.perf_counter()
             if sync:
                 encoder.sync()
@@ -108,7 +113,7 @@ class LocalBackend:
         return after, partial(self._report, rotation, commit)
 
     def _write_group(self, group: list[PendingSave]) -> Report:
-        return self._write([], 0, group[-1].state, group)[1]
+        return self._write([], sum([save.size for save in group]), group[-1].state, group)[1]
 
     def _rotate_full_segment(self) -> Rotation | None:
         before: LogState = self.commits.state

@@ -12,6 +12,7 @@ import wal
 from crash.plan import NO_LOG, SMALL, Plan, recovered_steps, write
 from crash.powercut.cuts import Note, Work, cut_power
 from crash.powercut.disks import CANNOT_DELETE, TYPES, loop_device, make_image, mounted, recorded, run, why_not
+from support.formats import BOTH_FORMATS
 from wal import Entry
 from wal._disk.files import OperatingSystem
 from wal._log.log import Log
@@ -24,10 +25,10 @@ SIZES = 0, 50, 50, 700, 3000, 12_000, 60_000
 class Steps(Work):
     """A ``WAL`` to which the steps of a plan are written."""
 
-    def __init__(self, steps: int) -> None:
+    def __init__(self, steps: int, seed: int = 7) -> None:
         super().__init__()
         self.steps = steps
-        self.plan = Plan(7, sizes=SIZES)
+        self.plan = Plan(seed, sizes=SIZES)
         self.begun["step"] = self.done["step"] = NO_LOG
 
     def live(self, path: Path, note: Note) -> None:
@@ -64,11 +65,11 @@ class Steps(Work):
 
 @pytest.mark.parametrize("name", TYPES)
 def test_no_power_cut_loses_an_acknowledged_save(
-    name: str, recorder: Path, ram: Path, effort: Callable[..., int], count: Callable[..., None]
+    name: str, packed: bool, recorder: Path, ram: Path, effort: Callable[..., int], count: Callable[..., None]
 ) -> None:
     """After any power cut, all acknowledged saves are there, even if recoveries were cut before."""
-    work = Steps(effort(quick=30, full=150, deep=150))
-    runs, cuts = effort(quick=2, full=10, deep=200), effort(quick=30, full=400, deep=400)
+    work = Steps(effort(quick=30, full=150, deep=150), seed=6 + (list(TYPES).index(name) + packed) % 2)
+    runs, cuts = effort(quick=2, full=10, deep=200), effort(quick=15, full=400, deep=400)
     count(power_cuts=cut_power(recorder, ram, name, work, runs=runs, cuts=cuts))
 
 
@@ -80,6 +81,7 @@ def test_a_missing_sync_is_found(recorder: Path, ram: Path, monkeypatch: pytest.
 
 
 @pytest.mark.parametrize("name", ["ext4", "xfs", "btrfs"])
+@BOTH_FORMATS
 def test_nothing_acknowledged_after_a_failed_sync_is_lost(name: str, recorder: Path, ram: Path) -> None:
     """
     A sync fails, the log is opened again, later saves are acknowledged, and the power is cut.
