@@ -180,12 +180,17 @@ def delete(path: Path) -> None:
         os.unlink(_name(path))
 
 
+def _refuse_file(directory: Path) -> None:
+    """Raise ``NotADirectoryError`` for a file. Windows reports that as a missing path or an invalid name."""
+    if os.path.isfile(_name(directory)):
+        raise NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR), str(directory)) from None
+
+
 def mkdir(path: Path) -> None:
     try:
         os.mkdir(_name(path))
     except FileNotFoundError:
-        if os.path.isfile(_name(path.parent)):  # ERROR_PATH_NOT_FOUND stands for both
-            raise NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR), str(path)) from None
+        _refuse_file(path.parent)
         raise
 
 
@@ -194,7 +199,11 @@ def rmdir(path: Path) -> None:
 
 
 def listdir(path: Path) -> list[str]:
-    return os.listdir(_name(path))
+    try:
+        return os.listdir(_name(path))
+    except OSError:
+        _refuse_file(path)
+        raise
 
 
 def is_directory(path: Path) -> bool:

@@ -105,14 +105,20 @@ class Windows(NativeFileSystem):
         return fd
 
     def close(self, fd: int) -> None:
-        state = _state(fd)
+        if fd not in _descriptors:
+            raise OSError(errno.EBADF, os.strerror(errno.EBADF))
+        state = _descriptors[fd]  # no call before ``try``: Ctrl-C in it would leak the descriptor
         try:
-            _close_lock_file(state)
-            for byte in list(state.locks):  # rule 5
+            _unlock_lock_file(state)  # rule 5
+            for byte in list(state.locks):
                 _unlock(fd, byte)
         finally:
             del _descriptors[fd]
-            win32.close(fd)
+            try:
+                win32.close(fd)
+            finally:
+                if state.lock_file >= 0:
+                    win32.close(state.lock_file)
 
     def is_at(self, fd: int, path: Path) -> bool:
         try:
@@ -148,7 +154,7 @@ class Windows(NativeFileSystem):
         elif state.is_writable:
             win32.flush(fd)
         else:
-            _flush_and_close(_create_file(state.path, GENERIC_WRITE, 0))
+            _flush_path(state.path, [GENERIC_WRITE], 0)
 
     fdatasync = fsync
 
@@ -236,7 +242,11 @@ def _retry(call: Callable[[], _T], transient: Container[int] = (SHARING_VIOLATIO
 
 
 def _create_file(path: Path, access: int, flags: int, *, deletable: bool = True) -> int:
-    return _retry(lambda: int(win32.create_file(path, access, flags, deletable=deletable)))
+    def create() -> int:
+        fd: int = win32.create_file(path, access, flags, deletable=deletable)
+        return fd
+
+    return _retry(create)
 
 
 def _write_at_start(fd: int, data: bytes | memoryview) -> int:
@@ -250,7 +260,14 @@ def _write_at_start(fd: int, data: bytes | memoryview) -> int:
             _lock(fd, _ETCD_BYTE, exclusive=False)
 
 
-def _flush_and_close(fd: int) -> None:
+def _flush_path(path: Path, rights: list[int], flags: int) -> None:
+    """Flush through a new handle, with the first of these access rights that is granted (rule 7)."""
+    try:
+        fd = _create_file(path, rights[0], flags)
+    except PermissionError:
+        if not rights[1:]:
+            raise
+        return _flush_path(path, rights[1:], flags)
     try:
         win32.flush(fd)
     finally:
@@ -259,11 +276,7 @@ def _flush_and_close(fd: int) -> None:
 
 def _flush_directory(fd: int, path: Path) -> None:
     try:
-        writable = _create_file(path, FILE_ADD_FILE, DIRECTORY)
-    except PermissionError:  # users may only create directories in the root of the system drive
-        writable = _create_file(path, FILE_ADD_SUBDIRECTORY, DIRECTORY)
-    try:
-        _flush_and_close(writable)
+        _flush_path(path, [FILE_ADD_FILE, FILE_ADD_SUBDIRECTORY], DIRECTORY)  # in ``C:\``, users only have the second
     except OSError as error:
         if getattr(error, "winerror", 0) not in _UNSUPPORTED:
             raise
@@ -329,15 +342,6 @@ def _unlock_lock_file(state: _Descriptor) -> None:
             state.used_portalocker = False
 
 
-def _close_lock_file(state: _Descriptor) -> None:
-    try:
-        _unlock_lock_file(state)
-    finally:
-        lock_file, state.lock_file = state.lock_file, -1
-        if lock_file >= 0:
-            win32.close(lock_file)
-
-
 def _is_hidden(name: str) -> bool:
     return name == LOCK_FILE or name.startswith(DELETED)
 
@@ -354,7 +358,9 @@ def _remove_directory(path: Path) -> None:
     if all(map(_is_hidden, names)):
         for state in _descriptors.copy().values():
             if state.path == path and state.locking_thread == get_ident():
-                _close_lock_file(state)
+                _unlock_lock_file(state)
+                lock_file, state.lock_file = state.lock_file, -1
+                win32.close(lock_file)
         _delete_hidden(path, names)
     _retry(lambda: win32.rmdir(path))
 

@@ -91,8 +91,9 @@ def create_log(path: Path, metadata: bytes, settings: Settings, marshaller: Mars
         encoder = directory.start_segment(SegmentName(0, 0), 0, metadata, head, marked=marked)
         return Opened(settings, marshaller, directory, encoder, state, metadata, [empty], settings.segment_bytes)
     except BaseException:
-        remove_directories(fs, made)
+        remove_directories(fs, made[-1:])  # while it is locked
         directory.close()
+        remove_directories(fs, made[:-1])  # on Windows, its name can remain until it is closed
         raise
 
 
