@@ -179,6 +179,7 @@ asyncio.run(main())
 """
 
 
+@pytest.mark.posix("sending signals")
 def test_ctrl_c_closes_the_log_and_keeps_what_was_acknowledged(path: Path) -> None:
     with subprocess.Popen(
         [sys.executable, "-c", INTERRUPTED, path], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True

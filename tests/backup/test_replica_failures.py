@@ -314,8 +314,9 @@ def commands() -> Iterator[list[subprocess.Popen[str]]]:
         command.communicate()
 
 
+@pytest.mark.posix("sending signals")
 def test_a_killed_command_continues_where_it_was(tmp_path: Path, commands: list[subprocess.Popen[str]]) -> None:
-    path, url = tmp_path / "events", f"file://{tmp_path}/copy"
+    path, url = tmp_path / "events", f"{tmp_path.as_uri()}/copy"
     program = [sys.executable, "-m", "wal", "replicate", str(path), url, "--interval", "0.01"]
     with open_log(path) as log:
         log.append(b"first")

@@ -217,6 +217,7 @@ def test_a_bug_has_its_own_exit_code(log: Path, monkeypatch: pytest.MonkeyPatch)
     assert "ZeroDivisionError" in output
 
 
+@pytest.mark.posix("sending signals")
 def test_follow_shows_records_as_they_are_written(log: Path) -> None:
     with wal.WAL.open(log) as writer:
         for options, first in (["--last", "1"], 7), ([], 8):

@@ -68,6 +68,7 @@ log.append(b"two")
 """
 
 
+@pytest.mark.posix("sending signals")
 def test_a_process_that_keeps_the_lock_is_named(tmp_path: Path, start: Start) -> None:
     process = start(HANGING)
     output = ls(tmp_path)
@@ -111,6 +112,7 @@ time.sleep(600)
 """
 
 
+@pytest.mark.posix("sending signals")
 def test_a_failed_write_is_reported_until_the_program_is_restarted(tmp_path: Path, start: Start) -> None:
     process = start(FAILED)
     assert "!! A write or sync failed" in ls(tmp_path)
@@ -272,6 +274,7 @@ time.sleep(600)
 
 
 @pytest.mark.parametrize("program", [HANGING, CONSUMER])
+@pytest.mark.posix("sending signals")
 def test_a_log_that_is_in_use_is_not_salvaged(tmp_path: Path, start: Start, program: str) -> None:
     """What the program appends or commits meanwhile would be missing in the new log."""
     path, new = tmp_path / "log", tmp_path / "new"
@@ -299,6 +302,7 @@ if __name__ == "__main__":
 
 
 @pytest.mark.parametrize("method", ["spawn", "forkserver"])
+@pytest.mark.posix("process groups")
 def test_a_worker_process_has_the_name_of_its_program(tmp_path: Path, method: str) -> None:
     program = tmp_path / "shop.py"
     program.write_text(WORKERS)

@@ -237,7 +237,7 @@ def test_a_consumer_gets_past_a_value_that_is_lost_at_the_end(tmp_path: Path, po
         consumer.commit()
     salvage(path, b"value 3")
     if is_stored:
-        place = f"file://{tmp_path}/store"
+        place = f"{tmp_path.as_uri()}/store"
         assert run("copy", tmp_path / "new", place)[0] == Exit.OK
     with wal.consumer(place, "shipper") as consumer:
         assert consumer.poll(timeout_s=0) == []

@@ -19,7 +19,7 @@ from wal._cli.reading.remote import RemoteRows
 @pytest.fixture
 def log(tmp_path: Path) -> Iterator[wal.Log[bytes]]:
     """A log in a store, whose owner has it open, and that nobody else has changed in the end."""
-    url = f"file://{tmp_path}/orders"
+    url = f"{tmp_path.as_uri()}/orders"
     with wal.open(url) as log:
         log.extend([b"one", b"two"])
         log.append(b"three")
@@ -33,7 +33,7 @@ def log(tmp_path: Path) -> Iterator[wal.Log[bytes]]:
 
 
 def test_ls_shows_a_log_in_a_store(log: wal.Log[bytes], tmp_path: Path) -> None:
-    url = f"file://{tmp_path}/orders"
+    url = f"{tmp_path.as_uri()}/orders"
     code, output = run("ls", url)
     assert code == Exit.OK
     assert f"log of wal.open, first index 1, last opened by process {os.getpid()} on " in output
@@ -46,7 +46,7 @@ def test_ls_shows_a_log_in_a_store(log: wal.Log[bytes], tmp_path: Path) -> None:
 
 
 def test_values_in_a_store_are_shown(log: wal.Log[bytes], tmp_path: Path) -> None:
-    url = f"file://{tmp_path}/orders"
+    url = f"{tmp_path.as_uri()}/orders"
     for options, expected in (
         ([], ["one", "two", "three"]),
         (["--last", "2"], ["two", "three"]),
@@ -57,7 +57,7 @@ def test_values_in_a_store_are_shown(log: wal.Log[bytes], tmp_path: Path) -> Non
 
 
 def test_a_storage_can_be_verified_while_its_owner_releases_snapshots(tmp_path: Path) -> None:
-    url = f"file://{tmp_path}/storage"
+    url = f"{tmp_path.as_uri()}/storage"
     storage, _ = wal.open_storage(url, retention=wal.Retention(snapshots=1))
     with storage:
         for index in range(1, 11):
@@ -74,9 +74,9 @@ def test_a_storage_can_be_verified_while_its_owner_releases_snapshots(tmp_path: 
 
 
 def test_follow_shows_new_values_in_a_store(tmp_path: Path) -> None:
-    with wal.open(f"file://{tmp_path}/orders") as log:
+    with wal.open(f"{tmp_path.as_uri()}/orders") as log:
         log.extend([b"one", b"two"])
-        rows = RemoteRows(f"file://{tmp_path}/orders").follow(1)
+        rows = RemoteRows(f"{tmp_path.as_uri()}/orders").follow(1)
         assert [row.data for row in next(rows)] == [b"two"]
         assert next(rows) == []
         log.append(b"three")
@@ -84,7 +84,7 @@ def test_follow_shows_new_values_in_a_store(tmp_path: Path) -> None:
 
 
 def test_a_log_in_a_store_is_copied_to_a_directory(tmp_path: Path) -> None:
-    url = f"file://{tmp_path}/orders"
+    url = f"{tmp_path.as_uri()}/orders"
     with wal.open(url) as stored:
         for value in (b"one", b"two", b"three"):
             stored.append(value)
@@ -96,7 +96,7 @@ def test_a_log_in_a_store_is_copied_to_a_directory(tmp_path: Path) -> None:
 
 
 def test_failed_jobs_of_a_queue_in_a_store(tmp_path: Path) -> None:
-    url = f"file://{tmp_path}/jobs"
+    url = f"{tmp_path.as_uri()}/jobs"
     with wal.Queue(url, attempts=1) as queue:
         queue.put(b"job 1", b"job 2")
         with pytest.raises(ValueError), queue.take():
@@ -117,7 +117,7 @@ def test_a_state_machine_in_a_store_is_copied_with_its_snapshot(tmp_path: Path) 
     def apply(state: list[int], event: bytes) -> None:
         state[0] += len(event)
 
-    url = f"file://{tmp_path}/bank"
+    url = f"{tmp_path.as_uri()}/bank"
     with wal.StateMachine(url, apply, [0], snapshot_every=10) as bank:
         for _ in range(25):
             bank.update(b"event")
@@ -131,7 +131,7 @@ def test_a_state_machine_in_a_store_is_copied_with_its_snapshot(tmp_path: Path) 
 
 
 def test_a_storage_in_a_store(tmp_path: Path) -> None:
-    url = f"file://{tmp_path}/node"
+    url = f"{tmp_path.as_uri()}/node"
     storage, _ = wal.open_storage(url)
     with storage:
         storage.save(wal.CommitState(1), [wal.Entry(1, b"one"), wal.Entry(2, b"two")])
@@ -146,7 +146,7 @@ def test_a_storage_in_a_store(tmp_path: Path) -> None:
 
 
 def test_verify_finds_damage_in_a_copy(tmp_path: Path) -> None:
-    url = f"file://{tmp_path}/copy"
+    url = f"{tmp_path.as_uri()}/copy"
     with wal.open(tmp_path / "log") as log, wal.Replicator(tmp_path / "log", url):
         log.append(b"value")
     assert "copy of a directory" in run("ls", url)[1]

@@ -184,21 +184,21 @@ def test_an_exception_from_a_signal_handler_is_not_an_error_of_the_class() -> No
 
         def __post_init__(self) -> None:
             if self.is_slow:
-                signal.raise_signal(signal.SIGUSR1)
+                signal.raise_signal(signal.SIGTERM)
 
     def stop(*_: object) -> None:
         raise TimeoutError("too slow")
 
     codec, slow = wal.JSON(Slow), Slow()
     slow.is_slow = True
-    before = signal.signal(signal.SIGUSR1, stop)
+    before = signal.signal(signal.SIGTERM, stop)
     try:
         with pytest.raises(TimeoutError, match="too slow"):
             codec.encode(slow)
         with pytest.raises(TimeoutError, match="too slow"):
             codec.decode(b'{"Slow":{"is_slow":true}}')
     finally:
-        signal.signal(signal.SIGUSR1, before)
+        signal.signal(signal.SIGTERM, before)
 
 
 def test_values_of_several_classes_come_back_from_one_log(path: Path) -> None:

@@ -104,8 +104,8 @@ def check(plan: Plan, disk: SimulatedDisk, first: int, last: int) -> None:
 
 def _check_backup(before: Files, after: Files, report: wal.RepairReport) -> None:
     assert report.backup is not None
-    segment = before[str(report.path.relative_to(SimulatedDisk.top))]
-    backup = after[str(report.backup.relative_to(SimulatedDisk.top))]
+    segment = before[report.path.relative_to(SimulatedDisk.top).as_posix()]
+    backup = after[report.backup.relative_to(SimulatedDisk.top).as_posix()]
     assert segment is not None
     assert backup is not None
     assert segment[report.offset :].rstrip(b"\0") == backup.rstrip(b"\0"), "the backup lacks what was cut off"

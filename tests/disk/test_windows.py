@@ -3,6 +3,7 @@
 import gc
 import logging
 import os
+from contextlib import suppress
 from functools import partial
 
 import pytest
@@ -10,6 +11,7 @@ import pytest
 import wal
 from crash.crashes import PATH, Watch, check
 from crash.plan import SMALL, Plan, write
+from support.logs import Interrupt, open_descriptors
 from support.ntfs import NTFS, ModelledWindows, refusal
 from wal._disk import windows
 from wal._disk.files import CREATE, OPERATING_SYSTEM, READ, READ_WRITE, File, open_directory, sync_directory
@@ -161,3 +163,34 @@ def test_a_power_cut_on_windows_loses_nothing_and_the_log_opens_on_posix(ntfs, e
             watch.look()
         assert not watch.failure, f"seed {seed}"
         count(crashes_of_simulated_windows=watch.crashes)
+
+
+@pytest.mark.windows("handles")
+def test_an_interrupt_leaks_no_handle(tmp_path):
+    def use():
+        with open_directory(OPERATING_SYSTEM, tmp_path) as directory:
+            OPERATING_SYSTEM.lock_directory(directory.fd)
+            OPERATING_SYSTEM.fsync(directory.fd)
+            assert OPERATING_SYSTEM.is_at(directory.fd, tmp_path)
+
+    use()
+    with Interrupt(0) as rehearsal:
+        use()
+    before = set(open_descriptors())
+    # On every platform, an interrupt before the first line of ``close`` leaks the descriptor.
+    code = windows.Windows.close.__code__
+    for number, place in enumerate(rehearsal.places, 1):
+        if place != f"call {code.co_filename}:{code.co_firstlineno}":
+            with suppress(KeyboardInterrupt), Interrupt(number):
+                use()
+            assert set(open_descriptors()) <= before, place
+            (tmp_path / ".lock").unlink(missing_ok=True)  # fails if a handle without a descriptor is left
+
+
+@pytest.mark.windows("MAX_PATH")
+def test_paths_can_be_long_and_not_ascii(tmp_path):
+    path = tmp_path.joinpath(*["журнал" * 10] * 5)
+    with wal.open(path) as log:
+        log.append(b"value")
+    with wal.consumer(path, "reader") as consumer:
+        assert consumer.poll() == [(1, b"value")]

@@ -133,22 +133,22 @@ def test_a_time_limit_ends_a_poll_that_decodes_values(backend) -> None:
     class SlowNumbers(Numbers):
         def decode(self, data: bytes) -> int:
             if data == b"2":
-                signal.raise_signal(signal.SIGUSR1)
+                signal.raise_signal(signal.SIGTERM)
             return super().decode(data)
 
     def limit(*_: object) -> None:
         raise TimeoutError
 
     fill(backend(), 3)
-    before = signal.signal(signal.SIGUSR1, limit)
+    before = signal.signal(signal.SIGTERM, limit)
     try:
         with wal.consumer(backend(), "shipper", codec=SlowNumbers()) as numbers:
             with pytest.raises(TimeoutError):
                 numbers.poll()
-            signal.signal(signal.SIGUSR1, signal.SIG_IGN)
+            signal.signal(signal.SIGTERM, signal.SIG_IGN)
             assert numbers.poll() == [(1, 1), (2, 2), (3, 3)]
     finally:
-        signal.signal(signal.SIGUSR1, before)
+        signal.signal(signal.SIGTERM, before)
 
 
 def test_close_ends_a_poll_in_another_thread(backend) -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import signal
 import threading
+import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
@@ -49,7 +50,7 @@ class SignalDuringSync:
             monkeypatch.setattr(os, "fdatasync", real)
             self.other.start()
             while not log._commits._asleep:
-                os.sched_yield()
+                time.sleep(0)
             close()
             real(fd)
 
@@ -200,11 +201,11 @@ def test_an_earlier_exception_of_a_signal_handler_is_no_answer(path: Path) -> No
         raise TimeoutError("too long")
 
     log = wal.open(path, codec=wal.JSON(Stopped))
-    signal.signal(signal.SIGUSR1, stop)
+    signal.signal(signal.SIGTERM, stop)
     try:
-        signal.raise_signal(signal.SIGUSR1)
+        signal.raise_signal(signal.SIGTERM)
     except TimeoutError:
         with pytest.raises(wal.RecordTypeError), log:
             log.append(Stopped(1.5))  # type: ignore[arg-type]
     finally:
-        signal.signal(signal.SIGUSR1, signal.SIG_DFL)
+        signal.signal(signal.SIGTERM, signal.SIG_DFL)

@@ -17,6 +17,7 @@ from support.queues import take
 from wal._queue.attempts import CHECK_S
 
 
+@pytest.mark.posix("fork")
 def test_every_process_can_put_and_one_takes(local_queue: wal.Queue[bytes]) -> None:
     local_queue.put(b"1")
     assert take(local_queue) == b"1"
@@ -38,6 +39,7 @@ def test_every_process_can_put_and_one_takes(local_queue: wal.Queue[bytes]) -> N
     assert [take(local_queue), take(local_queue)] == [b"2", b"3"]
 
 
+@pytest.mark.posix("fork")
 def test_a_child_forked_while_a_thread_opens_the_queue_can_take_a_job(local_queue: wal.Queue[bytes]) -> None:
     outcomes: list[str] = []
     local_queue.put(b"job")
@@ -46,6 +48,7 @@ def test_a_child_forked_while_a_thread_opens_the_queue_can_take_a_job(local_queu
     assert outcomes == ["b'job'"]
 
 
+@pytest.mark.posix("fork")
 def test_a_forked_child_cannot_finish_the_job_of_its_parent(queue: wal.Queue[bytes]) -> None:
     queue.put(b"job")
     block = queue.take()

@@ -16,6 +16,7 @@ from support.queues import is_empty, take
 from support.servers import Postgres
 
 
+@pytest.mark.posix("fork")
 def test_a_crash_counts_as_an_attempt(path: Path) -> None:
     with wal.Queue(path) as queue:
         queue.put(b"segfault", b"good")

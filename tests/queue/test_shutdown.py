@@ -84,7 +84,7 @@ def test_close_does_not_wait_in_a_signal_handler(backend) -> None:
         done.append(go_on.wait(10))
 
     def stop(*_: object) -> None:
-        signal.signal(signal.SIGUSR1, before)
+        signal.signal(signal.SIGTERM, before)
         queue.close()
 
     with wal.Queue(backend()) as queue:
@@ -92,8 +92,8 @@ def test_close_does_not_wait_in_a_signal_handler(backend) -> None:
         running = threading.Thread(target=queue.run, args=[work])
         running.start()
         started.wait()
-        before = signal.signal(signal.SIGUSR1, stop)
-        signal.raise_signal(signal.SIGUSR1)
+        before = signal.signal(signal.SIGTERM, stop)
+        signal.raise_signal(signal.SIGTERM)
         go_on.set()
     assert done == [True]
     running.join()

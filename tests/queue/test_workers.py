@@ -116,6 +116,7 @@ def test_a_handler_that_returns_a_coroutine_does_no_job(backend) -> None:
         assert ["wal.aio.Queue" in failed.error for failed in queue.failed()] == [True]
 
 
+@pytest.mark.posix("fork")
 def test_a_child_that_a_handler_forks_can_exit(path: Path) -> None:
     script = """
 import os, sys, wal
@@ -176,6 +177,7 @@ taken.wait()
     subprocess.run([sys.executable, "-c", program, path], check=True, timeout=60)
 
 
+@pytest.mark.posix("fork")
 def test_run_takes_over_when_another_process_ends(
     local_queue: wal.Queue[bytes], monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -21,6 +21,7 @@ from wal.stores import PostgresStore
 psycopg = pytest.importorskip("psycopg")
 
 
+@pytest.mark.posix("sending signals")
 def test_a_server_that_hangs_is_not_waited_for(postgres: Postgres) -> None:
     store = postgres.store("hanging", timeout_s=0.5)
     with wal.open(store) as log:

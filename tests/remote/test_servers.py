@@ -16,6 +16,7 @@ import pytest
 
 from remote.work import Work
 from support.servers import Etcd
+from wal._disk.system import is_root
 
 
 @pytest.mark.proof
@@ -66,7 +67,7 @@ def test_a_minority_acknowledges_nothing(
     own_network = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
     if not rounds:
         pytest.skip("this takes long; run it with --effort full")
-    if Etcd.missing or os.geteuid() != 0 or not shutil.which("ip") or not shutil.which("unshare"):
+    if Etcd.missing or not is_root() or not shutil.which("ip") or not shutil.which("unshare"):
         pytest.skip("this needs etcd, root, ip, and unshare (on Debian: etcd-server, iproute2, util-linux)")
     if subprocess.run([*own_network, "ip", "link", "add", "probe", "type", "veth"], check=False).returncode:
         pytest.skip("this kernel has no network namespaces")

@@ -14,7 +14,7 @@ from wal.stores import MemoryStore, PostgresStore
 
 def test_a_url_opens_the_storage(tmp_path: Path, etcd: Etcd, postgres: Postgres) -> None:
     urls = [
-        f"file://{tmp_path}/with%20a%20space",
+        f"{tmp_path.as_uri()}/with%20a%20space",
         f"etcd://{','.join(etcd.endpoints)}/by-url",
         f"{postgres.url}?log=by-url&application_name=test",
     ]

@@ -7,7 +7,7 @@ from pathlib import Path
 import wal
 from wal._disk.files import OperatingSystem
 
-HERE = Path("/log")
+HERE = Path("/log").absolute()
 """The directory in which every such log seems to be."""
 
 Files = dict[str, bytes]

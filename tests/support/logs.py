@@ -109,6 +109,14 @@ def files_in(directory: Path) -> list[Path]:
     return sorted(directory / name for name in OperatingSystem().listdir(directory))
 
 
+def alias(path: Path) -> Path:
+    """Return another name for a directory: a symlink, or on Windows, where those need a privilege, another case."""
+    if os.name == "nt":
+        return path.with_name(path.name.upper())
+    (link := path.with_name("link")).symlink_to(path)
+    return link
+
+
 def open_descriptors() -> list[int]:
     """Return the descriptors that this process has open."""
     found = []

@@ -21,6 +21,7 @@ from wal._disk.files import OperatingSystem
 from wal._disk.forks import call_in_child
 
 
+@pytest.mark.posix("fork")
 def test_a_forked_child_appends_to_the_log_of_its_parent(path: Path) -> None:
     """While threads of the parent append, too."""
     stop = threading.Event()
@@ -50,6 +51,7 @@ def test_a_forked_child_appends_to_the_log_of_its_parent(path: Path) -> None:
         assert values(log).count(b"child") == 200
 
 
+@pytest.mark.posix("fork")
 def test_a_fork_that_python_does_not_know_of_mixes_nothing(path: Path) -> None:
     """uWSGI does that, with its default settings. Parent and child would have the same lock."""
     with wal.open(path) as log, wal.Queue(path / "queue") as queue, wal.consumer(path, "reader") as reader:
@@ -78,6 +80,7 @@ def test_a_fork_that_python_does_not_know_of_mixes_nothing(path: Path) -> None:
         assert len(queue) == 301
 
 
+@pytest.mark.posix("fork")
 def test_threads_of_a_child_can_append_at_once_after_such_a_fork(path: Path) -> None:
     class Other:
         """Another owner, for which the child has more to do."""
@@ -95,6 +98,7 @@ def test_threads_of_a_child_can_append_at_once_after_such_a_fork(path: Path) -> 
         assert os.waitpid(child, 0)[1] == 0
 
 
+@pytest.mark.posix("fork")
 def test_what_a_child_opens_after_such_a_fork_stays_open(path: Path) -> None:
     with wal.open(path) as log:
         log.append(b"parent")
@@ -111,6 +115,7 @@ def test_what_a_child_opens_after_such_a_fork_stays_open(path: Path) -> None:
 
 
 @pytest.mark.parametrize("is_opening", [False, True])
+@pytest.mark.posix("fork")
 def test_a_dead_parent_does_not_keep_its_lock(path: Path, is_opening: bool) -> None:
     """Although its idle child has inherited all descriptors, maybe while another thread was opening the log."""
     read, write = os.pipe()

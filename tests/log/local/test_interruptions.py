@@ -28,15 +28,15 @@ def test_a_signal_handler_can_close_the_log(path: Path) -> None:
 
     class Interrupted(OperatingSystem):
         def fdatasync(self, fd: int) -> None:
-            signal.raise_signal(signal.SIGUSR1)
+            signal.raise_signal(signal.SIGTERM)
             super().fdatasync(fd)
 
     log = Log(path, None, fs=Interrupted())
-    before = signal.signal(signal.SIGUSR1, lambda *_: log.close())
+    before = signal.signal(signal.SIGTERM, lambda *_: log.close())
     try:
         assert log.append(b"interrupted") == 1
     finally:
-        signal.signal(signal.SIGUSR1, before)
+        signal.signal(signal.SIGTERM, before)
     with pytest.raises(wal.WALClosedError):
         log.append(b"late")
     with wal.open(path) as log:

@@ -55,6 +55,7 @@ def test_any_value_is_found_in_many_segments(path: Path) -> None:
             assert [index for index, _ in reader.read(500)] == [*range(500, 2001)]
 
 
+@pytest.mark.posix("fork")
 def test_a_follower_gets_new_values_from_another_process(path: Path) -> None:
     with small(path) as log:
         log.extend([b"1", b"2"])

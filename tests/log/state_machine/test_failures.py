@@ -38,7 +38,7 @@ def time_limit(*_: object) -> None:
 
 
 def time_limit_once(*_: object) -> None:
-    signal.signal(signal.SIGUSR1, signal.SIG_DFL)
+    signal.signal(signal.SIGTERM, signal.SIG_DFL)
     raise TimeLimit
 
 
@@ -84,7 +84,7 @@ def test_an_exception_in_the_middle_of_a_change_leaves_the_state_equal_to_the_lo
             if is_interrupted and interrupt in (recurse, exhaust):
                 interrupt()
             elif is_interrupted:
-                signal.raise_signal(signal.SIGUSR1)
+                signal.raise_signal(signal.SIGTERM)
         except Exception as error:
             if is_caught:
                 raise ValueError("this event is wrong") from error
@@ -92,7 +92,7 @@ def test_an_exception_in_the_middle_of_a_change_leaves_the_state_equal_to_the_lo
         balances[payer] -= 100
 
     initial = {"ada": 100, "bob": 0}
-    before = signal.signal(signal.SIGUSR1, interrupt)
+    before = signal.signal(signal.SIGTERM, interrupt)
     try:
         with wal.StateMachine(path, pay, initial) as bank:
             for event in b"bob ada", b"ada bob interrupted", b"bob ada":
@@ -101,7 +101,7 @@ def test_an_exception_in_the_middle_of_a_change_leaves_the_state_equal_to_the_lo
             assert bank.state == initial
             assert bank.update(b"ada bob") == 1
     finally:
-        signal.signal(signal.SIGUSR1, before)
+        signal.signal(signal.SIGTERM, before)
     with wal.StateMachine(path, pay, initial) as bank:
         assert bank.state == {"ada": 0, "bob": 100}
 
@@ -109,10 +109,10 @@ def test_an_exception_in_the_middle_of_a_change_leaves_the_state_equal_to_the_lo
 @pytest.mark.parametrize("step", ["encode", "save"])
 def test_a_time_limit_during_a_snapshot_ends_the_update(path: Path, monkeypatch: pytest.MonkeyPatch, step: str) -> None:
     def interrupted(*_: object) -> bool:
-        signal.raise_signal(signal.SIGUSR1)
+        signal.raise_signal(signal.SIGTERM)
         return True
 
-    before = signal.signal(signal.SIGUSR1, time_limit)
+    before = signal.signal(signal.SIGTERM, time_limit)
     try:
         with wal.StateMachine(path, count, 0, snapshot_every=1) as counter:
             if step == "save":
@@ -125,7 +125,7 @@ def test_a_time_limit_during_a_snapshot_ends_the_update(path: Path, monkeypatch:
             monkeypatch.undo()
             assert counter.update(b"1") == 2
     finally:
-        signal.signal(signal.SIGUSR1, before)
+        signal.signal(signal.SIGTERM, before)
 
 
 def test_a_time_limit_while_the_snapshot_is_read_is_not_an_error_of_its_class(path: Path) -> None:
@@ -134,15 +134,15 @@ def test_a_time_limit_while_the_snapshot_is_read_is_not_an_error_of_its_class(pa
             return b"%d" % value
 
         def decode(self, data: bytes) -> int:
-            signal.raise_signal(signal.SIGUSR1)
+            signal.raise_signal(signal.SIGTERM)
             return int(data)
 
-    before = signal.signal(signal.SIGUSR1, time_limit)
+    before = signal.signal(signal.SIGTERM, time_limit)
     try:
         with pytest.raises(TimeLimit):
             wal.StateMachine(path, count, 0, state_codec=Slow())
     finally:
-        signal.signal(signal.SIGUSR1, before)
+        signal.signal(signal.SIGTERM, before)
 
 
 def test_a_second_process_learns_who_has_the_state_machine(path: Path) -> None:
@@ -259,6 +259,7 @@ def serve(path: Path, pipe: int, first: int) -> None:
 
 
 @pytest.mark.proof
+@pytest.mark.posix("fork")
 def test_no_kill_loses_an_event_or_applies_it_twice(
     memory: Path, small_segments: None, effort: Callable[..., int], count: Callable[..., None]
 ) -> None:
