@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import sys
 import threading
+import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
@@ -111,7 +112,7 @@ def test_a_close_loses_no_acknowledged_save(memory: Path, effort: Effort) -> Non
 
         def close(numbered: Numbered = numbered, log: wal.WAL = log, number: int = number) -> None:
             while len(numbered.acknowledged) < number:
-                os.sched_yield()
+                time.sleep(0)
             log.close()
             assert not log._backend._directory.is_open
 
@@ -136,7 +137,7 @@ def test_no_save_is_acknowledged_before_its_own_sync(path: Path, effort: Effort)
 
         def fdatasync(self, fd: int) -> None:
             written = self.written
-            os.sched_yield()
+            time.sleep(0)
             if self.failing:
                 raise OSError(5, "the disk has failed")
             self.synced = written
@@ -247,6 +248,7 @@ def test_the_lock_is_never_dropped_in_a_rotation(path: Path, effort: Effort) -> 
     os.close(reading)
 
 
+@pytest.mark.posix("fork")
 def test_children_forked_while_threads_save_do_no_harm(path: Path, effort: Effort) -> None:
     """Wherever the threads of the parent are, a child neither hangs, nor writes, nor unlocks."""
     done = threading.Event()

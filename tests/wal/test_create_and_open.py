@@ -158,6 +158,7 @@ def test_bad_options_are_rejected_before_anything_is_created(memory: Path) -> No
     assert tree(memory) == {}
 
 
+@pytest.mark.posix("file modes")
 def test_new_files_are_private(memory: Path) -> None:
     before = os.umask(0)
     try:

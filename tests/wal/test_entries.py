@@ -187,6 +187,7 @@ def test_threads_read_while_another_saves(path: Path) -> None:
         assert wrong == []
 
 
+@pytest.mark.posix("fork")
 def test_a_child_forked_while_a_thread_reads_can_read(path: Path) -> None:
     is_reading, go_on = threading.Event(), threading.Event()
     outcomes: list[str] = []

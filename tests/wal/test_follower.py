@@ -210,6 +210,7 @@ def test_it_continues_after_restarts_of_the_writer(path: Path) -> None:
         assert following.close() == list(WALReader(path))
 
 
+@pytest.mark.posix("fork")
 def test_it_continues_after_writers_are_killed(path: Path) -> None:
     create(path).close()
     numbers = random.Random(3)
@@ -352,6 +353,7 @@ def test_closing_at_any_moment_ends_the_iteration(path: Path) -> None:
     assert number > 10
 
 
+@pytest.mark.posix("pthread_kill")
 def test_a_signal_handler_can_close_it(path: Path) -> None:
     create(path).close()
     with WALReader(path).follow() as follower:

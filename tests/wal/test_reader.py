@@ -18,7 +18,7 @@ from support import frames
 from support.damage import append, remove_footer, truncate, zero
 from support.faults import FaultyFileSystem
 from support.formats import BOTH_FORMATS
-from support.logs import SMALL, segments, untouched
+from support.logs import SMALL, alias, segments, untouched
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, RecordType, SnapshotMarker
 
@@ -139,9 +139,8 @@ def test_an_abandoned_iteration_leaves_no_file_open(path: Path) -> None:
 
 def test_any_path_works_also_after_chdir(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     entries = create_segments(path, 2)
-    path.with_name("link").symlink_to(path)
     monkeypatch.chdir(path.parent)
-    readers = [wal.WALReader(name) for name in ("wal", Path("wal"), "link")]
+    readers = [wal.WALReader(name) for name in ("wal", Path("wal"), alias(path).name)]
     monkeypatch.chdir("/")
     for reader in readers:
         assert (reader.path, reader.read_all().entries) == (path, entries)
@@ -614,6 +613,7 @@ def test_a_segment_without_a_head_is_damage(path: Path) -> None:
         assert (type(error), error.path, error.offset) == (wal.CorruptionError, segment, 0)
 
 
+@pytest.mark.posix("FIFOs")
 def test_what_is_no_file_does_not_hang(path: Path) -> None:
     for make in (Path.mkdir, os.mkfifo):
         create_segments(path / make.__name__, 2)
@@ -629,11 +629,11 @@ def test_other_files_are_ignored(path: Path) -> None:
     for name in [
         "1-2.wal",
         "000000000000000A-000000000000000B.wal",
-        "0000000000000000-0000000000000000.WAL",
+        "0000000000000009-0000000000000009.WAL",
         "0000000000000000-0000000000000000.wal.broken",
         "0000000000000009-0000000000000009.wal.tmp",
         " 0000000000000009-0000000000000009.wal",
-        "0000000000000009-0000000000000009.wal\n",
+        *(["0000000000000009-0000000000000009.wal\n"] if os.name == "posix" else []),
         "٠٠٠٠٠٠٠٠٠٠٠٠٠٠٠٩-٠٠٠٠٠٠٠٠٠٠٠٠٠٠٠٩.wal",
         ".wal",
     ]:

@@ -20,7 +20,7 @@ from google_crc32c import extend
 import wal
 from support.formats import BOTH_FORMATS, ETCD_FORMAT, REPLACES_COMMITTED
 from support.frames import CRC, ENTRY, METADATA, SNAPSHOT, STATE, frames, record_types, types
-from support.logs import SMALL, Disk, in_child, indexes, read, segments, untouched
+from support.logs import SMALL, Disk, files_in, in_child, indexes, read, segments, untouched
 from wal import CommitState, Entry, SnapshotMarker
 from wal._wal import marshal
 
@@ -169,7 +169,7 @@ def test_the_greatest_indexes_fit_into_the_name_of_a_segment(path: Path, marker:
                 break
         log.save_state(CommitState(7))
     assert [entry.index for entry in read(path, SnapshotMarker(marker)).entries] == taken
-    assert all(len(file.name) == 37 for file in path.iterdir())
+    assert all(len(file.name) == 37 for file in files_in(path))
 
 
 # --------------------------------------------------------------------------------------------- rejected saves
@@ -451,6 +451,7 @@ def test_sync_false_only_skips_the_sync_of_saves(path: Path, fs: Disk) -> None:
     assert fs.io[0] == "fdatasync"
 
 
+@pytest.mark.posix("sending signals")
 def test_without_sync_a_killed_process_loses_nothing(path: Path) -> None:
     def save_and_die() -> None:
         log = wal.WAL.create(path, segment_bytes=SMALL, sync=False)
