@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 import wal
-from storage.test_remote_storage import FailingStore
 from support.commands import run
+from support.failing_store import FailingStore
 from wal._backup import upload
 from wal._backup.upload import copy_to_store
 from wal._cli.exits import Exit

@@ -18,7 +18,7 @@ import pytest
 
 import wal
 import wal.aio
-from storage.test_remote_storage import FailingStore
+from support.failing_store import FailingStore
 from support.logs import HANG, refused_in_child
 from support.queues import fail, is_empty, take
 from support.tasks import run

@@ -3,12 +3,25 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import wal
 from support.logs import segments
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, FileStorage, Recovered, SnapshotData
+
+
+class Held(NamedTuple):
+    """What an application gets from a storage that it opens."""
+
+    snapshot: SnapshotData | None = None
+    committed: int = 0
+    entries: tuple[Entry, ...] = ()
+
+    @classmethod
+    def of(cls, recovered: Recovered) -> Held:
+        assert recovered.metadata == b"node"
+        return cls(recovered.snapshot, recovered.state.committed, tuple(recovered.entries))
 
 
 def entry(index: int) -> Entry:

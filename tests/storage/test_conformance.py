@@ -65,6 +65,15 @@ class TestFileStorage(StorageConformance):
         return SnapshotData(index, b"state at %d" % index)
 
 
+class TestPackedFileStorageWithMarkers(TestFileStorage):
+    options: ClassVar = {"packed": True, "lazy": True}
+    snapshot = SnapshotMarker
+
+
+class TestWALWithSnapshotData(TestWAL):
+    snapshot = SnapshotData
+
+
 class TestFileStorageThatKeepsEverything(TestFileStorage):
     options: ClassVar[dict[str, Any]] = {"retention": None}
 

@@ -19,10 +19,13 @@ from crash.crashes import Watch
 from storage.stores import entries, entry, first_indexes, grown, reopened, snapshot, snapshot_file
 from storage.test_release import locked
 from support.damage import flip_bit, truncate
+from support.formats import BOTH_FORMATS
 from support.logs import Child, Disk, segments, tree
 from support.unsynced import UNSYNCED, Unsynced
 from wal import SnapshotMarker
 from wal.testing import SimulatedDisk
+
+pytestmark = BOTH_FORMATS
 
 MARKERS = (3, 5, 6, 12, 20, 28)
 """The snapshots of the log that is purged here. Its segments have five of its 28 entries each."""

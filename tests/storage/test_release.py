@@ -28,11 +28,14 @@ from storage.stores import (
     snapshot_indexes,
 )
 from support.damage import truncate
+from support.formats import BOTH_FORMATS
 from support.logs import Disk, segments, tree
 from support.unsynced import Unsynced
 from wal import CommitState, Entry, FileStorage, Retention, SnapshotData, SnapshotMarker
 from wal._disk.files import OPERATING_SYSTEM, File
 from wal.testing import SimulatedDisk
+
+pytestmark = BOTH_FORMATS
 
 SNAPSHOTS = (7, 17, 27, 37)
 

@@ -2,26 +2,20 @@
 
 from __future__ import annotations
 
-import itertools
-import json
 import os
-import pickle
 import signal
-import threading
 import time
-from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
-from pathlib import Path
+from collections.abc import Iterator
 from typing import Any
 
 import pytest
 
 import wal
-from support.logs import refused_in_child
+from support.failing_store import FailingStore
+from support.formats import REPLACES_COMMITTED
 from wal import CommitState, Entry, SnapshotData
-from wal._remote.log import LogObject, LogObjects, create_claim
-from wal.stores import DirectoryStore, MemoryStore
+from wal._remote.log import LogObjects, create_claim
+from wal.stores import MemoryStore
 
 
 def entries(first: int, last: int, data: bytes = b"") -> list[Entry]:
@@ -31,44 +25,6 @@ def entries(first: int, last: int, data: bytes = b"") -> list[Entry]:
 def kept(store: Any) -> list[Entry]:
     """Return what a reader finds."""
     return wal.open_reader(store).read_all().entries
-
-
-class FailingSeries:
-    """Passes requests on, after ``before(request, number)``, which may raise."""
-
-    def __init__(self, series: Any, store: FailingStore) -> None:
-        self._series = series
-        self._store = store
-        self.max_bytes = store.max_bytes
-        self.poll_s = 0.01
-
-    def __getattr__(self, request: str) -> Any:
-        def call(number: Any = 1, *arguments: Any) -> Any:
-            self._store.before(request, number)
-            answer = getattr(self._series, request)(number, *arguments)
-            return self._store.after(request, answer)
-
-        return call
-
-
-class FailingStore(MemoryStore):
-    """A store in memory that counts its requests and can fail."""
-
-    max_bytes = 1 << 20
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.requests = 0
-        self.timeout_s = 0.0
-
-    def series(self, name: str) -> Any:
-        return FailingSeries(super().series(name), self)
-
-    def before(self, request: str, number: int) -> None:
-        self.requests += 1
-
-    def after(self, request: str, answer: Any) -> Any:
-        return answer
 
 
 # ---------------------------------------------------------------------------------------------------- saves
@@ -99,27 +55,6 @@ def test_a_group_of_saves_fits_into_an_object() -> None:
     assert len(kept(store)) == 101
 
 
-def test_many_threads_save_at_once() -> None:
-    store, lock, indexes = MemoryStore(), threading.Lock(), itertools.count(1)
-    with wal.open_storage(store)[0] as storage, ThreadPoolExecutor(8) as pool:
-
-        def save(_: int) -> None:
-            with lock:
-                pending = storage.submit(None, [Entry(next(indexes))])
-            pending.wait()
-
-        list(pool.map(save, range(400)))
-    assert kept(store) == [Entry(index) for index in range(1, 401)]
-
-
-def test_close_completes_pending_saves() -> None:
-    store = MemoryStore()
-    storage = wal.open_storage(store)[0]
-    storage.submit(None, entries(1, 3))
-    storage.close()
-    assert kept(store) == entries(1, 3)
-
-
 def test_a_signal_handler_can_close_the_storage() -> None:
     store = MemoryStore()
     storage = wal.open_storage(store)[0]
@@ -133,47 +68,6 @@ def test_a_signal_handler_can_close_the_storage() -> None:
     finally:
         signal.signal(signal.SIGUSR1, previous)
     assert len(kept(store)) >= 10
-
-
-def test_a_forked_child_cannot_use_the_storage() -> None:
-    with wal.open_storage(MemoryStore())[0] as storage:
-        storage.save_entry(entries(1, 1))
-        calls: list[Callable[[], object]] = [
-            lambda: storage.save_entry(entries(2, 2)),
-            lambda: storage.save_snap(SnapshotData(1)),
-            lambda: storage.release(SnapshotData(1)),
-            lambda: storage.entry(1),
-        ]
-        assert refused_in_child(calls, storage.close)
-        storage.save_entry(entries(2, 2))
-
-
-def test_a_storage_cannot_be_pickled() -> None:
-    with wal.open_storage(MemoryStore())[0] as storage, pytest.raises(TypeError, match="URL"):
-        pickle.dumps(storage)
-
-
-@dataclass(frozen=True)
-class Deposit(wal.LogEntry):
-    index: int
-    cents: int
-
-    def marshal(self) -> bytes:
-        return json.dumps([self.index, self.cents]).encode()
-
-    @classmethod
-    def unmarshal(cls, data: bytes) -> Deposit:
-        return cls(*json.loads(data))
-
-
-def test_records_of_other_classes_come_back() -> None:
-    store, registry = MemoryStore(), wal.RecordRegistry(entry=Deposit)
-    with wal.open_storage(store, registry=registry)[0] as storage:
-        storage.save_entry([Deposit(1, 100)])
-        assert storage.entry(1) == Deposit(1, 100)
-    assert wal.open_reader(store, registry=registry).read_all().entries == [Deposit(1, 100)]
-    with pytest.raises(wal.RecordDecodeError):
-        wal.open_reader(store).read_all()
 
 
 def test_an_observer_is_notified_of_each_object() -> None:
@@ -202,6 +96,7 @@ def test_an_observer_is_notified_of_each_object() -> None:
 # ------------------------------------------------------------------------------------------ entries by index
 
 
+@REPLACES_COMMITTED
 def test_entries_are_found_by_index() -> None:
     store = MemoryStore()
     storage = wal.open_storage(store)[0]
@@ -292,37 +187,6 @@ def test_a_damaged_snapshot_is_skipped() -> None:
     chunks.delete(list(chunks.numbers()))
     with pytest.raises(wal.CorruptionError, match="snapshot 9 is missing"):
         wal.open_storage(store)
-
-
-def test_a_snapshot_from_another_node_replaces_the_log() -> None:
-    store = MemoryStore()
-    with wal.open_storage(store)[0] as storage:
-        storage.save(CommitState(2), entries(1, 20, b"old"))
-        storage.save_snap(SnapshotData(2, b"old"))
-        storage.save_snap(SnapshotData(10, b"new"), state=CommitState(10))
-        assert (storage.first_index, storage.last_index) == (11, 10)
-        storage.save_entry(entries(11, 12, b"new"))
-        assert storage.entries(11, 13) == entries(11, 12, b"new")
-    recovered = wal.open_reader(store).read_all()
-    assert recovered.snapshot == SnapshotData(10, b"new")
-    assert (recovered.state, recovered.entries) == (CommitState(10), entries(11, 12, b"new"))
-    store.series("snapshots").delete([max(store.series("snapshots").numbers())])
-    with pytest.raises(wal.CorruptionError):  # the older snapshot would need the entries that were replaced
-        wal.open_storage(store)
-
-
-def test_snapshots_are_checked() -> None:
-    with wal.open_storage(MemoryStore())[0] as storage:
-        storage.save(CommitState(3), entries(1, 5))
-        with pytest.raises(wal.IndexOrderError, match="committed up to 3"):
-            storage.save_snap(SnapshotData(4))
-        storage.save_snap(SnapshotData(3))
-        with pytest.raises(wal.IndexOrderError, match="has snapshot 3"):
-            storage.save_snap(SnapshotData(3))
-        with pytest.raises(wal.RecordTypeError):
-            storage.save_snap(Entry(4))
-        with pytest.raises(wal.RecordTypeError):
-            storage.save_snap(SnapshotData(4), marker=wal.SnapshotMarker(5))
 
 
 # ------------------------------------------------------------------------------------------------ ownership
@@ -491,87 +355,3 @@ def test_one_lost_request_or_answer_does_no_harm(monkeypatch: pytest.MonkeyPatch
 
             setattr(life.store, "before" if lost == "request" else "after", lose)
             life.run()
-
-
-# --------------------------------------------------------------------------------------------------- damage
-
-
-def damaged_store(directory: Path) -> Path:
-    """Create a storage with two owners, saves, and a snapshot. Return the directory of its log."""
-    for first in (1, 11):
-        with wal.open_storage(DirectoryStore(directory), b"node")[0] as storage:
-            for index in range(first, first + 10):
-                storage.save(CommitState(index), entries(index, index))
-            if first == 1:
-                storage.save_snap(SnapshotData(5, b"state"))
-    return directory / "log"
-
-
-def test_every_damaged_byte_is_noticed(memory: Path, effort: Callable[..., int]) -> None:
-    log = damaged_store(memory)
-    recovered = wal.open_reader(DirectoryStore(memory)).read_all()
-    assert recovered.entries == entries(6, 20)
-    for file in sorted(log.iterdir()):
-        content = file.read_bytes()
-        places = range(0, len(content), effort(quick=7, full=1, deep=1))
-        flipped = [
-            content[:place] + bytes([content[place] ^ 1 << place % 8]) + content[place + 1 :] for place in places
-        ]
-        for damaged in [b"", bytes(4), bytes(len(content)), content[:-1], *flipped]:
-            file.write_bytes(damaged)
-            try:
-                assert wal.open_reader(DirectoryStore(memory)).read_all() == recovered
-            except wal.CorruptionError as error:
-                assert error.path.name == str(int(file.name))
-        file.write_bytes(content)
-
-
-def test_every_missing_object_is_noticed(memory: Path) -> None:
-    log = damaged_store(memory)
-    recovered = wal.open_reader(DirectoryStore(memory)).read_all()
-    *files, last = sorted(log.iterdir())  # nobody can notice that the last one is missing
-    for file in files:
-        content = file.read_bytes()
-        file.unlink()
-        try:
-            assert wal.open_reader(DirectoryStore(memory)).read_all() == recovered
-        except wal.CorruptionError as error:
-            assert error.path.name == str(int(file.name))
-        file.write_bytes(content)
-    last.unlink()
-    assert wal.open_reader(DirectoryStore(memory)).read_all().entries == entries(6, 19)
-
-
-def test_a_store_from_an_old_backup_is_noticed() -> None:
-    store = MemoryStore()
-    wal.open_storage(store)[0].close()
-    with wal.open_storage(store)[0] as storage:
-        storage.save_entry(entries(1, 5))
-    wal.open_storage(store)[0].close()
-    log = store.series("log")
-    log.delete([number for number in log.numbers() if number > 2])
-    with pytest.raises(wal.CorruptionError, match="old backup"):
-        wal.open_storage(store)
-
-
-def test_an_owner_notices_that_its_saves_are_gone(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("wal._remote.log.OWNER_CHECK_S", 0.0)
-    store = MemoryStore()
-    with wal.open_storage(store)[0] as storage:
-        storage.save_entry(entries(1, 1))
-        store.series("log").delete([2])
-        for _ in range(2):
-            with pytest.raises(wal.WALFailedError, match="old backup"):
-                storage.save_entry(entries(2, 2))
-
-
-def test_a_log_of_another_kind_is_left_alone() -> None:
-    store = MemoryStore()
-    log = store.series("log")
-    wal.open_storage(store)[0].close()
-    first = log.read(1)
-    assert first is not None
-    log.delete([1])
-    log.create(1, LogObject(1, "owner", "values", "somebody").encode())
-    with pytest.raises(wal.WALExistsError, match="values"):
-        wal.open_storage(store)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Self, assert_type
+from typing import Self, assert_type
 
 import wal
 
@@ -30,12 +30,12 @@ PUTS = wal.RecordRegistry(entry=Put)
 
 
 def registries() -> None:
-    assert_type(PUTS, wal.RecordRegistry[Put])
-    assert_type(PUTS.copy(), wal.RecordRegistry[Put])
+    assert_type(PUTS, wal.RecordRegistry[Put, wal.CommitState])
+    assert_type(PUTS.copy(), wal.RecordRegistry[Put, wal.CommitState])
     assert_type(PUTS.entry, type[Put])
-    assert_type(wal.RecordRegistry(), wal.RecordRegistry[wal.Entry])
-    assert_type(wal.RecordRegistry(state=wal.etcd.HardState), wal.RecordRegistry[wal.Entry])
-    assert_type(wal.etcd.registry(), wal.RecordRegistry[wal.etcd.Entry])
+    assert_type(wal.RecordRegistry(), wal.RecordRegistry[wal.Entry, wal.CommitState])
+    assert_type(wal.RecordRegistry(state=wal.etcd.HardState), wal.RecordRegistry[wal.Entry, wal.etcd.HardState])
+    assert_type(wal.etcd.registry(), wal.RecordRegistry[wal.etcd.Entry, wal.etcd.HardState])
     assert_type(PUTS.register(wal.RecordType.ENTRY, Put), type[Put])
 
     @wal.register_record(wal.RecordType.STATE)
@@ -48,29 +48,29 @@ def registries() -> None:
 def logs(path: Path) -> None:
     """Without a registry, a log has entries of the class ``wal.Entry``."""
     with wal.WAL.create(path) as log:
-        assert_type(log, wal.WAL[wal.Entry])
+        assert_type(log, wal.WAL[wal.Entry, wal.CommitState])
         log.save(wal.CommitState(1), [wal.Entry(1, b"one")])
         assert_type(log.submit(None, (wal.Entry(index) for index in (2, 3))), wal.PendingSave)
         assert_type(log.entry(1).data, bytes)
-    assert_type(wal.WAL.open(path), wal.WAL[wal.Entry])
+    assert_type(wal.WAL.open(path), wal.WAL[wal.Entry, wal.CommitState])
     log, metadata, state, entries = wal.read_wal(path)
-    assert_type(log, wal.WAL[wal.Entry])
+    assert_type(log, wal.WAL[wal.Entry, wal.CommitState])
     assert_type(metadata, bytes)
-    assert_type(state, Any)
+    assert_type(state, wal.CommitState)
     assert_type(entries, list[wal.Entry])
 
-    assert_type(wal.WAL.create(path, registry=PUTS), wal.WAL[Put])
-    assert_type(wal.WAL.open(path, registry=PUTS), wal.WAL[Put])
+    assert_type(wal.WAL.create(path, registry=PUTS), wal.WAL[Put, wal.CommitState])
+    assert_type(wal.WAL.open(path, registry=PUTS), wal.WAL[Put, wal.CommitState])
     opened = wal.read_wal(path, wal.SnapshotMarker(4), registry=PUTS, segment_bytes=4096)
-    assert_type(opened, wal.OpenedLog[Put])
+    assert_type(opened, wal.OpenedLog[Put, wal.CommitState])
     assert_type(opened.entries, list[Put])
     assert_type(opened.wal.entries(1, 3), list[Put])
 
 
 def readers(path: Path) -> None:
     reader = wal.WALReader(path, registry=PUTS)
-    assert_type(reader, wal.WALReader[Put])
-    assert_type(reader.read_all(), wal.LogContents[Put])
+    assert_type(reader, wal.WALReader[Put, wal.CommitState])
+    assert_type(reader.read_all(), wal.LogContents[Put, wal.CommitState])
     assert_type(reader.entry(1), Put)
     with reader.follow() as records:
         assert_type(records, wal.Follower[Put])
@@ -82,27 +82,27 @@ def readers(path: Path) -> None:
 def storages(path: Path) -> None:
     storage, recovered = wal.open_storage(path, registry=PUTS)
     with storage:
-        assert_type(storage, wal.FileStorage[Put])
-        assert_type(recovered, wal.Recovered[Put])
+        assert_type(storage, wal.FileStorage[Put, wal.CommitState])
+        assert_type(recovered, wal.Recovered[Put, wal.CommitState])
         assert_type(storage.entry(1), Put)
         storage.save(wal.CommitState(1), [Put(1, "a")])
         storage.save_snap(wal.SnapshotData(1))
     assert_type(wal.open_storage(path)[1].entries, list[wal.Entry])
     remote, recovered = wal.open_storage(wal.stores.MemoryStore(), registry=PUTS)
-    assert_type(remote, wal.RemoteStorage[Put])
-    assert_type(recovered, wal.Recovered[Put])
-    assert_type(wal.MemoryStorage(registry=PUTS), wal.MemoryStorage[Put])
+    assert_type(remote, wal.RemoteStorage[Put, wal.CommitState])
+    assert_type(recovered, wal.Recovered[Put, wal.CommitState])
+    assert_type(wal.MemoryStorage(registry=PUTS), wal.MemoryStorage[Put, wal.CommitState])
     assert_type(wal.MemoryStorage(), wal.MemoryStorage[wal.Entry])
 
 
 async def asynchronous(path: Path) -> None:
     async with await wal.aio.AsyncWAL.create(path, registry=PUTS, segment_bytes=4096) as log:
-        assert_type(log, wal.aio.AsyncWAL[Put])
-        assert_type(log.log, wal.WAL[Put])
+        assert_type(log, wal.aio.AsyncWAL[Put, wal.CommitState])
+        assert_type(log.log, wal.WAL[Put, wal.CommitState])
         await log.save(wal.CommitState(1), [Put(1, "a")])
-    assert_type(await wal.aio.AsyncWAL.open(path), wal.aio.AsyncWAL[wal.Entry])
+    assert_type(await wal.aio.AsyncWAL.open(path), wal.aio.AsyncWAL[wal.Entry, wal.CommitState])
     opened = await wal.aio.read_wal(path, registry=PUTS)
-    assert_type(opened, wal.aio.AsyncOpenedLog[Put])
+    assert_type(opened, wal.aio.AsyncOpenedLog[Put, wal.CommitState])
     assert_type(opened.entries, list[Put])
 
 

@@ -7,13 +7,14 @@ Each comment is an expected error: a checker complains about one that is not nee
 from __future__ import annotations
 
 import wal
-from typed.inferred import PUTS, Put
+
+from .inferred import PUTS, Put
 
 
 def registries() -> None:
     wal.RecordRegistry(entry=wal.CommitState)  # type: ignore[type-var]
-    wal.RecordRegistry(state=Put)  # type: ignore[arg-type]
-    wal.RecordRegistry(Put)  # type: ignore[call-arg]
+    wal.RecordRegistry(state=Put)  # type: ignore[type-var]
+    wal.RecordRegistry(Put)  # type: ignore[call-overload]
     entries: wal.RecordRegistry[wal.Entry] = PUTS  # type: ignore[assignment]
     del entries
 

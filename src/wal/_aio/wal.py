@@ -1,57 +1,62 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The log for consensus in asyncio: ``AsyncWAL``, ``read_wal``, ``follow``."""
+"""``WAL`` for asyncio: ``AsyncWAL``, ``read_wal``, and ``follow``."""
 
 from __future__ import annotations
 
 import os
-from collections.abc import Coroutine, Iterable
+from collections.abc import Coroutine, Iterable, Sequence
 from functools import partial
-from typing import Any, Generic, NamedTuple, NoReturn, Self, Unpack
+from typing import Any, Generic, Literal, NamedTuple, Self, Unpack, overload
 
 from .._deprecation import legacy
+from .._disk.ownership import Uncopyable
 from .._wal.follower import Follower
 from .._wal.options import Options
-from .._wal.read_wal import OpenedLog
 from .._wal.read_wal import read_wal as _read_wal
 from .._wal.reader import WALReader
-from .._wal.records import EntryT, HardState, NewEntryT, RecordRegistry, Snapshot
+from .._wal.records import EntriesT, EntryT, NewEntryT, NewStateT, RecordRegistry, Snapshot, StateT
 from .._wal.replay import LogRecord
+from .._wal.snapshots import SnapshotData
 from .._wal.wal import WAL
+from .batcher import Batcher
 from .follower import AsyncFollower
-from .tasks import Changes, GroupSaves, Opening, Worker, wait_for
+from .groups import wait_for
+from .opening import Opening
+from .waiting import Changes
+from .worker import Worker
 
 
 @legacy
-class AsyncWAL(Generic[EntryT]):
+class AsyncWAL(Uncopyable, Generic[EntryT, StateT]):
     """
-    A write-ahead log, open for appending, whose methods do not block the event loop.
+    A ``WAL`` whose methods do not block the event loop. Concurrent saves share one write and one sync.
 
-    Use ``AsyncWAL.create``, ``AsyncWAL.open``, or ``wal.aio.read_wal`` to get one. It is an asynchronous context
-    manager that closes the log, and belongs to the event loop in which it was opened. Threads can use ``log`` at the
-    same time.
+    Get one from ``wal.aio.read_wal``, ``AsyncWAL.create``, or ``AsyncWAL.open``. It is bound to the event loop that
+    opened it, and closes itself as an asynchronous context manager.
 
-    Cancelling a task stops its waiting, not the save.
+    Cancelling a task ends its wait, but not the save or the truncation. Await a snapshot or a truncation before you
+    start the saves that must follow it.
 
     Attributes:
-        log: The log, with its properties.
+        log: The underlying ``WAL``. Threads can use it concurrently.
     """
 
-    def __init__(self, worker: Worker, log: WAL[EntryT]) -> None:
+    def __init__(self, worker: Worker, log: WAL[EntryT, StateT]) -> None:
         self.log = log
         self._worker = worker
-        self._saves = GroupSaves(worker, wait_for)
+        self._saves = Batcher(worker, wait_for)
 
     @staticmethod
     def create(
         path: str | os.PathLike[str],
         metadata: bytes = b"",
         *,
-        registry: RecordRegistry[NewEntryT] | None = None,
+        registry: RecordRegistry[NewEntryT, NewStateT] | None = None,
         **options: Unpack[Options],
-    ) -> Opening[AsyncWAL[NewEntryT]]:
-        """Create a log. When this returns, it is durable. See ``WAL.create``."""
+    ) -> Opening[AsyncWAL[NewEntryT, NewStateT]]:
+        """Create a log, durably. See ``WAL.create`` and ``wal.Options``."""
 
-        async def create() -> AsyncWAL[NewEntryT]:
+        async def create() -> AsyncWAL[NewEntryT, NewStateT]:
             worker = Worker(path)
             log = await worker.open(lambda: WAL.create(path, metadata, registry=registry, **options), WAL.close)
             return AsyncWAL(worker, log)
@@ -63,23 +68,23 @@ class AsyncWAL(Generic[EntryT]):
         path: str | os.PathLike[str],
         snapshot: Snapshot | None = None,
         *,
-        registry: RecordRegistry[NewEntryT] | None = None,
+        registry: RecordRegistry[NewEntryT, NewStateT] | None = None,
         **options: Unpack[Options],
-    ) -> Opening[AsyncWAL[NewEntryT]]:
-        """Open a log for appending, after whatever happened to it. See ``WAL.open``."""
+    ) -> Opening[AsyncWAL[NewEntryT, NewStateT]]:
+        """Open a log for appending, recovering it if necessary. See ``WAL.open`` and ``wal.Options``."""
 
-        async def open() -> AsyncWAL[NewEntryT]:
+        async def open() -> AsyncWAL[NewEntryT, NewStateT]:
             worker = Worker(path)
             log = await worker.open(lambda: WAL.open(path, snapshot, registry=registry, **options), WAL.close)
             return AsyncWAL(worker, log)
 
         return Opening(open())
 
-    def save(self, state: HardState | None, entries: Iterable[EntryT] | None) -> Coroutine[Any, Any, None]:
+    def save(self, state: StateT | None, entries: Iterable[EntryT] | None) -> Coroutine[Any, Any, None]:
         """
-        Append entries and the hard state, all or nothing. When the awaited call returns, they are durable.
+        Append entries and the hard state atomically. They are durable once the result has been awaited.
 
-        Saves take effect in the order in which this is called, whenever they are awaited. See ``WAL.save`` for the
+        Saves take effect in the order of the calls, regardless of when they are awaited. See ``WAL.save`` for the
         errors, which are raised when you await.
         """
         return self._saves.save(partial(self.log.submit, state), entries)
@@ -88,19 +93,41 @@ class AsyncWAL(Generic[EntryT]):
         """Append entries: ``save(None, entries)``."""
         return self.save(None, entries)
 
-    def save_state(self, state: HardState) -> Coroutine[Any, Any, None]:
+    def save_state(self, state: StateT) -> Coroutine[Any, Any, None]:  # type: ignore[misc]  # StateT is covariant
         """Append the hard state: ``save(state, None)``."""
         return self.save(state, None)
 
-    async def save_snap(self, snapshot: Snapshot, state: HardState | None = None) -> None:
-        """Append the marker of a snapshot. When this returns, it is durable. See ``WAL.save_snap``."""
-        await self._worker.call(self.log.save_snap, snapshot, state)
+    async def save_snap(
+        self, snapshot: Snapshot | SnapshotData, state: StateT | None = None, *, marker: Snapshot | None = None
+    ) -> None:
+        """Record a snapshot durably. See ``WAL.save_snap``."""
+        await self._worker.call(partial(self.log.save_snap, snapshot, state, marker=marker))
+
+    async def truncate_after(self, index: int) -> None:
+        """Durably drop the entries after ``index``. See ``WAL.truncate_after``."""
+        await self._worker.call(self.log.truncate_after, index)
+
+    async def truncate_before(self, index: int) -> None:
+        """Durably drop the entries before ``index``. See ``WAL.truncate_before``."""
+        await self._worker.call(self.log.truncate_before, index)
+
+    async def reset(self, next_index: int) -> None:
+        """Durably drop all entries, and continue at ``next_index``. See ``WAL.reset``."""
+        await self._worker.call(self.log.reset, next_index)
+
+    async def entry(self, index: int) -> EntryT:
+        """Read one entry. See ``WAL.entry``."""
+        return await self._worker.call(self.log.entry, index)
+
+    async def entries(self, lo: int, hi: int, max_size: int | None = None) -> list[EntryT]:
+        """Read the entries from ``lo`` up to, but not including, ``hi``. See ``WAL.entries``."""
+        return await self._worker.call(self.log.entries, lo, hi, max_size)
 
     async def sync(self) -> None:
         """Make every save durable. This matters only with ``sync=False``."""
         await self._worker.call(self.log.sync)
 
-    async def release(self, snapshot: Snapshot) -> None:
+    async def release(self, snapshot: Snapshot | SnapshotData) -> None:
         """Unlock the segments that are not needed to read from this snapshot on. See ``WAL.release``."""
         await self._worker.call(self.log.release, snapshot)
 
@@ -118,11 +145,18 @@ class AsyncWAL(Generic[EntryT]):
         """The index of the last entry or of the newest snapshot, whichever is greater."""
         return self.log.last_index
 
+    @property
+    def first_index(self) -> int:
+        """The index of the first entry, or of the next one if there is none. This may read from disk."""
+        return self.log.first_index
+
+    @property
+    def state(self) -> StateT:
+        """The last hard state that was saved."""
+        return self.log.state
+
     def __repr__(self) -> str:
         return f"<AsyncWAL {str(self.log.path)!r}>"
-
-    def __reduce__(self) -> NoReturn:
-        raise TypeError("an open log cannot be pickled or copied; pass its path")
 
     async def __aenter__(self) -> Self:
         return self
@@ -132,34 +166,63 @@ class AsyncWAL(Generic[EntryT]):
 
 
 @legacy
-class AsyncOpenedLog(NamedTuple, Generic[EntryT]):
-    """A log that is ready for appending, and what it holds."""
+class AsyncOpenedLog(NamedTuple, Generic[EntryT, StateT, EntriesT]):
+    """The result of ``wal.aio.read_wal``. See ``wal.OpenedLog``."""
 
-    wal: AsyncWAL[EntryT]
+    wal: AsyncWAL[EntryT, StateT]
     metadata: bytes
-    state: Any
-    entries: list[EntryT]
+    state: StateT
+    entries: EntriesT
 
 
+@overload
+async def read_wal(
+    path: str | os.PathLike[str],
+    snapshot: Snapshot | None = None,
+    *,
+    registry: RecordRegistry[NewEntryT, NewStateT] | None = None,
+    create: bool = False,
+    metadata: bytes = b"",
+    lazy: Literal[False] = False,
+    **options: Unpack[Options],
+) -> AsyncOpenedLog[NewEntryT, NewStateT]: ...
+@overload
+async def read_wal(
+    path: str | os.PathLike[str],
+    snapshot: Snapshot | None = None,
+    *,
+    registry: RecordRegistry[NewEntryT, NewStateT] | None = None,
+    create: bool = False,
+    metadata: bytes = b"",
+    lazy: bool,
+    **options: Unpack[Options],
+) -> AsyncOpenedLog[NewEntryT, NewStateT, Sequence[NewEntryT]]: ...
 @legacy
 async def read_wal(
     path: str | os.PathLike[str],
     snapshot: Snapshot | None = None,
     *,
-    registry: RecordRegistry[EntryT] | None = None,
+    registry: RecordRegistry[NewEntryT, NewStateT] | None = None,
+    create: bool = False,
+    metadata: bytes = b"",
+    lazy: bool = False,
     **options: Unpack[Options],
-) -> AsyncOpenedLog[EntryT]:
-    """Open a log and return it with its metadata, its last hard state, and its entries. See ``WAL.open``."""
+) -> AsyncOpenedLog[NewEntryT, NewStateT, Sequence[NewEntryT]]:
+    """
+    Open a log for appending, recovering it if necessary, and return ``(log, metadata, state, entries)``.
 
-    def close(opened: OpenedLog[EntryT]) -> None:
-        opened.wal.close()
-
+    See ``wal.read_wal`` for the arguments and ``wal.Options`` for the options. With ``lazy=True``, accessing
+    ``entries`` reads from disk: replay them in ``asyncio.to_thread`` to keep the event loop responsive.
+    """
     worker = Worker(path)
-    opened = await worker.open(lambda: _read_wal(path, snapshot, registry=registry, **options), close)
+    opened = await worker.open(
+        lambda: _read_wal(path, snapshot, registry=registry, create=create, metadata=metadata, lazy=lazy, **options),
+        lambda opened: opened.wal.close(),
+    )
     return AsyncOpenedLog(AsyncWAL(worker, opened.wal), opened.metadata, opened.state, opened.entries)
 
 
-def follow(reader: WALReader[EntryT], index: int | None = None) -> AsyncFollower[LogRecord]:
+def follow(reader: WALReader[EntryT, StateT], index: int | None = None) -> AsyncFollower[LogRecord]:
     """
     Return an asynchronous iterator over the records of a log that waits for new ones. See ``WALReader.follow``.
 
@@ -171,7 +234,7 @@ def follow(reader: WALReader[EntryT], index: int | None = None) -> AsyncFollower
 
     Args:
         reader: Reads the log.
-        index: Start with this entry, which may still have to be written.
+        index: Start with this entry, which need not exist yet.
     """
     follower: Follower[EntryT] = reader.follow(index)
     changes = Changes(follower.path, follower._watch, object)

@@ -27,7 +27,7 @@ from .._deprecation import LegacyFormatError, warn
 from .._remote.requests import RepeatedRequests
 from .._remote.store import SubStore
 from .._remote.urls import locate
-from .._storage.remote.recovery import read_records
+from .._storage.remote.format import read_records
 from .etcd_format import EtcdLog
 
 _FILES = {"ca_file": "ca", "cert_file": "certificate", "key_file": "key"}

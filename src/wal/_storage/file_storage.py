@@ -16,93 +16,141 @@ are all segments after each snapshot that the log knows.
 
 from __future__ import annotations
 
-import os
-import threading
-from contextlib import suppress
+from bisect import bisect_left, bisect_right
 from itertools import islice
 from pathlib import Path
-from typing import Unpack
+from typing import Any
 
 from .._deprecation import legacy
-from .._disk.files import real_path
 from .._engine.directory import exists
 from .._engine.observer import notify
 from .._engine.removal import remove_segments
-from .._errors import (
-    CorruptionError,
-    IndexOrderError,
-    SnapshotNotFoundError,
-    WALExistsError,
-    WALNotFoundError,
-)
+from .._errors import CorruptionError, SnapshotNotFoundError, WALExistsError, WALNotFoundError
 from .._wal.local import LocalBackend
 from .._wal.opening import Opened, create_log, open_log
-from .._wal.options import Options, Settings
-from .._wal.records import DEFAULT_REGISTRY, EntryT, HardState, RecordRegistry, Snapshot, SnapshotMarker
+from .._wal.options import Settings
+from .._wal.records import EntryT, RecordRegistry, Snapshot, StateT
 from .._wal.replay import Replay
 from .._wal.runs import EntryList
-from .._wal.snapshots import SnapshotData, Snapshotter, marker_of
+from .._wal.snapshots import SnapshotData, Snapshotter
 from .._wal.wal import WAL
+from .base import BaseStorage
 from .layout import find_layout
 from .marshal import StorageMarshaller
 from .protocol import Recovered, Retention
 
-DEFAULT_RETENTION = Retention()
+
+@legacy
+class FileStorage(BaseStorage[EntryT, StateT]):
+    """
+    A ``WAL`` that also manages its snapshots. ``wal.open_storage`` returns one for a directory.
+
+    Unlike in a plain ``WAL``, ``release`` deletes files, and entries covered by a snapshot cannot be replaced.
+
+    Attributes:
+        snapshotter: The snapshot files.
+    """
+
+    _backend: LocalBackend
+
+    def __init__(self, opened: Opened, snapshotter: Snapshotter, retention: Retention | None, covered: int = 0) -> None:
+        super().__init__(LocalBackend(opened), retention, covered)
+        self.snapshotter = snapshotter
+        self._marked = sorted({marker.index for marker in opened.snapshots})  # the snapshots with a valid marker
+
+    def _has_snapshot_from(self, index: int) -> bool:
+        return any(map(self.snapshotter.is_intact, self._marked[bisect_left(self._marked, index) :]))
+
+    def _save_snapshot(self, snapshot: SnapshotData, marker: Snapshot, state: StateT | None) -> None:
+        self.snapshotter.save(snapshot)
+        WAL.save_snap(self, marker, state)
+        self.sync()
+        marked = self._marked
+        marked[bisect_left(marked, marker.index) : bisect_right(marked, marker.index)] = [marker.index]
+
+    def release(self, snapshot: Snapshot | SnapshotData) -> None:
+        """
+        Durably delete the snapshots and segments that precede a snapshot, subject to the retention.
+
+        The snapshots to keep are verified first. An older one is kept in place of a damaged one.
+
+        Args:
+            snapshot: A saved snapshot, or its marker.
+
+        Raises:
+            OSError: A file could not be read or deleted. The storage is intact.
+        """
+        self._commits.call(self._commits.check_open)
+        retention, settings = self._retention, self._backend.settings
+        with self._snapshot_lock:
+            state = self._commits.state  # a restart or a truncation invalidates the snapshots before it
+            lowest = max(1, state.restarted_at, min(state.first_entry - 1, state.last_snapshot))
+            older = (index for index in reversed(self._marked) if lowest <= index <= snapshot.index)
+            kept = list(islice(filter(self.snapshotter.is_intact, older), retention.snapshots if retention else 1))
+            if not kept:
+                return
+            oldest = kept[-1]
+            self._backend.release(oldest)
+            if retention is None:
+                return
+            self.snapshotter.remove_before(oldest)
+            removed = remove_segments(settings.fs, self.path, oldest)
+            del self._marked[: self._marked.index(oldest)]
+        if removed and settings.observer:
+            notify(settings.observer.purged, removed)
 
 
 def open_file_storage(
-    path: str | os.PathLike[str],
-    metadata: bytes = b"",
+    path: Path,
+    metadata: bytes,
+    registry: RecordRegistry[Any, Any],
+    retention: Retention | None,
+    settings: Settings,
     *,
-    registry: RecordRegistry[EntryT] | None = None,
-    retention: Retention | None = DEFAULT_RETENTION,
-    **options: Unpack[Options],
-) -> tuple[FileStorage[EntryT], Recovered[EntryT]]:
-    """
-    Open the storage in a directory after whatever happened to it, or create it.
-
-    A log that ``WAL.create`` has created is a storage without snapshots. See ``wal.open_storage`` for the arguments and
-    the errors.
-    """
-    settings = Settings(**options)
-    directory, snapshots = find_layout(real_path(path), settings.fs)
-    if not isinstance(retention, Retention | None):
-        raise TypeError(f"{retention!r} is not a Retention")
-    marshaller = StorageMarshaller((registry or DEFAULT_REGISTRY).copy(), settings.max_record_bytes)
+    lazy: bool,
+) -> tuple[FileStorage[Any, Any], Recovered[Any, Any, Any]]:
+    """Recover or create the storage in a directory. A log from ``WAL.create`` is a storage without snapshots."""
+    directory, snapshots = find_layout(path, settings.fs)
+    marshaller = StorageMarshaller(registry, settings.max_record_bytes)
     snapshotter = Snapshotter(snapshots, observer=settings.observer, fs=settings.fs)
-
-    def new(opened: Opened) -> tuple[FileStorage[EntryT], Recovered[EntryT]]:
-        storage: FileStorage[EntryT] = FileStorage(opened, snapshotter, retention)
-        return storage, Recovered(None, storage.metadata, storage.state, [], None, ())
-
-    def recover(opened: Opened, entries: list[EntryT]) -> tuple[FileStorage[EntryT], Recovered[EntryT]]:
+    created = _create_if_missing(directory, metadata, snapshotter, settings, marshaller)
+    newest = max(snapshotter.indexes(), default=0) if created is None else 0
+    collected = None if lazy else EntryList(after=newest)
+    opened = created or open_log(directory, None, settings, marshaller, collected)
+    try:
         snapshotter.remove_temporary_files()
-        known = {marker.index for marker in opened.snapshots}
-        snapshot = _newest_snapshot(directory, snapshotter, known)
-        start = snapshot.index if snapshot else 0
-        if start != newest:  # the newest file is damaged, or its marker is missing
-            entries = Replay(settings.fs, directory, start, marshaller.registry).contents().entries
-        # A marker that is not committed covers nothing. A crash of etcd can leave one.
-        opened = opened._replace(state=opened.state._replace(last_snapshot=max(known)))
-        storage: FileStorage[EntryT] = FileStorage(opened, snapshotter, retention)
-        metadata, state = storage.metadata, storage.state
-        return storage, Recovered(snapshot, metadata, state, entries, opened.repaired, snapshotter.skipped)
-
-    if not exists(directory, fs=settings.fs):
-        _check_that_it_is_new(directory, snapshotter)
-        # Another process may have been faster, and have closed it again.
-        with suppress(WALExistsError), create_log(directory, metadata, settings, marshaller) as opened:
-            return new(opened)
-    newest = max(snapshotter.indexes(), default=0)
-    collected = EntryList(after=newest)
-    with open_log(directory, None, settings, marshaller, collected) as opened:
-        return recover(opened, collected.after(opened.covered))
+        markers = {marker.index: marker for marker in opened.snapshots}
+        snapshot = _newest_snapshot(directory, snapshotter, set(markers))
+        covered = snapshot.index if snapshot else 0
+        # An uncommitted marker, which a crash of etcd can leave, covers nothing.
+        last = markers[max(markers)]
+        state = opened.state._replace(last_snapshot=last.index, marker=registry.snapshot_codec.marshal(last))
+        start = max(covered, state.first_entry - 1)
+        if collected and covered < newest:  # the newest file is damaged, or has no marker
+            collected = EntryList(after=covered)
+            Replay(settings.fs, directory, covered, registry).scan_to_end(collected)
+        storage: FileStorage[Any, Any] = FileStorage(opened._replace(state=state), snapshotter, retention, covered)
+        entries = collected.after(start) if collected else storage._backend.lazy_entries(start)
+        recovered = Recovered(snapshot, storage.metadata, storage.state, entries, storage.repaired, snapshotter.skipped)
+        return storage, recovered._with_marker(markers[covered] if snapshot else None)
+    except BaseException:
+        opened.directory.close()
+        raise
 
 
-def _check_that_it_is_new(path: Path, snapshotter: Snapshotter) -> None:
-    """Raise an error if a new log would hide older data."""
-    if snapshotter.indexes():
+def _create_if_missing(
+    path: Path, metadata: bytes, snapshotter: Snapshotter, settings: Settings, marshaller: StorageMarshaller
+) -> Opened | None:
+    if exists(path, fs=settings.fs):
+        return None
+    if snapshotter.indexes():  # a new log would hide the loss
         raise WALNotFoundError(path, "there are snapshots, but the log that belongs to them is missing")
+    try:
+        return create_log(path, metadata, settings, marshaller)
+    except WALExistsError:
+        if exists(path, fs=settings.fs):  # another process was faster
+            return None
+        raise
 
 
 def _newest_snapshot(path: Path, snapshotter: Snapshotter, known: set[int]) -> SnapshotData | None:
@@ -121,88 +169,3 @@ def _newest_snapshot(path: Path, snapshotter: Snapshotter, known: set[int]) -> S
         )
         raise SnapshotNotFoundError(newest, reason)
     return snapshot
-
-
-@legacy
-class FileStorage(WAL[EntryT]):
-    """
-    A log that keeps its snapshots, too. ``wal.open_storage`` returns one for a directory.
-
-    It is a ``WAL`` with one difference besides: what the newest snapshot covers can no longer be replaced, since it
-    would be lost when the storage is opened again.
-
-    Attributes:
-        snapshotter: The snapshot files.
-    """
-
-    _marshaller: StorageMarshaller
-
-    def __init__(self, opened: Opened, snapshotter: Snapshotter, retention: Retention | None) -> None:
-        super().__init__(LocalBackend(opened))
-        self._settings = opened.settings
-        self.snapshotter = snapshotter
-        self._retention = retention
-        self._known = {marker.index for marker in opened.snapshots}  # the snapshots at which the log can be opened
-        self._snapshot_lock = threading.RLock()  # reentrant, for a signal handler that interrupts its owner
-
-    def save_snap(
-        self, snapshot: Snapshot | SnapshotData, state: HardState | None = None, *, marker: Snapshot | None = None
-    ) -> None:
-        """
-        Save a snapshot. When this returns, it is durable, and the storage is recovered from it.
-
-        Args:
-            snapshot: The snapshot.
-            state: Save this hard state, too, all or nothing. Pass it with a snapshot that came from another node and
-                covers entries that were not committed here. It then replaces all entries that the storage has.
-            marker: The marker for the log; by default one of the registered class, made from the index.
-
-        Raises:
-            IndexOrderError: The storage has a snapshot that covers as much, or the snapshot covers entries that are not
-                committed. Nothing has changed.
-            OSError: The snapshot could not be written. Nothing has changed.
-            WALFailedError: The marker could not be written. The log has stopped.
-        """
-        self._commits.call(self._commits.check_open)
-        marker, index = marker_of(self.registry, snapshot, marker), snapshot.index
-        snapshot = snapshot if isinstance(snapshot, SnapshotData) else SnapshotData(index)
-        with self._snapshot_lock:
-            self._marshaller.check_snapshot(self._commits.saves[-1].state, marker, state)
-            newer = [known for known in sorted(self._known) if known >= index]
-            if any(map(self.snapshotter.is_intact, newer)):
-                raise IndexOrderError(index, newer[-1] + 1, f"snapshot {newer[-1]} covers as much as snapshot {index}")
-            self.snapshotter.save(snapshot)
-            super().save_snap(marker, state)
-            self.sync()  # in case saves are not synced
-            restarted_at = self._commits.state.restarted_at  # older snapshots are of no use then
-            self._known = {index, *(known for known in self._known if known >= restarted_at)}
-
-    def release(self, snapshot: Snapshot | SnapshotData) -> None:
-        """
-        Remove what is older than a snapshot, as far as the retention allows. When this returns, that is durable.
-
-        The snapshots to keep are read before anything is removed. A damaged one does not count: an older one is kept in
-        its place.
-
-        Args:
-            snapshot: A snapshot that was saved, or its marker.
-
-        Raises:
-            OSError: A file could not be read or removed. The storage is intact.
-        """
-        self._commits.call(self._commits.check_open)
-        retention = self._retention
-        with self._snapshot_lock:
-            older = (known for known in sorted(self._known, reverse=True) if 0 < known <= snapshot.index)
-            kept = list(islice(filter(self.snapshotter.is_intact, older), retention.snapshots if retention else 1))
-            if not kept:
-                return
-            oldest = kept[-1]
-            super().release(SnapshotMarker(oldest))
-            if retention is None:
-                return
-            self.snapshotter.remove_before(oldest)
-            removed = remove_segments(self._settings.fs, self.path, oldest)
-            self._known = {known for known in self._known if known >= oldest}
-        if removed and self._settings.observer:
-            notify(self._settings.observer.purged, removed)

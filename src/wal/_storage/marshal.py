@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-The rules that a storage has besides those of a log.
+The rules that a storage adds to those of a log.
 
-You can open a log at any snapshot, and a storage is always recovered from the newest one. So an entry that this one
-covers would be lost, and if the state committed less, the snapshot itself would not count. Both are rejected.
+A storage is always recovered from its newest snapshot. A new entry that this snapshot covers would be lost, and a state
+that commits less than it covers would invalidate it. Both are rejected.
 """
 
 from __future__ import annotations
@@ -11,39 +11,37 @@ from __future__ import annotations
 from .._errors import IndexOrderError
 from .._segment.format import Payload, Records
 from .._wal.marshal import Marshaller
-from .._wal.records import HardState, Snapshot
 from .._wal.state import LogState
 
 
 class StorageMarshaller(Marshaller):
-    """Turns the records of callers into bytes, and refuses what a storage cannot keep."""
+    """Also rejects the saves that a storage would not recover."""
 
     def advance(self, before: LogState, records: Records, indexes: range, state_data: bytes | None) -> LogState:
-        """Add the state to a save's records. Return the state of the log after the save."""
-        first, covered = indexes.start, before.last_snapshot
-        after = super().advance(before, records, indexes, state_data)
-        if indexes and first <= covered:
+        after, covered = super().advance(before, records, indexes, state_data), before.last_snapshot
+        if indexes and indexes.start <= covered:
             reason = (
-                f"entry {first} was not saved, since snapshot {covered} covers it: it would be lost when the storage is"
-                f" opened again. Continue with index {before.last_index + 1}"
+                f"entry {indexes.start} was not saved: snapshot {covered} covers it, so recovery would lose it."
+                f" Continue with index {before.last_index + 1}"
             )
-            raise IndexOrderError(first, before.last_index + 1, reason)
-        if covered and state_data is not None and self.committed(after) < covered:
-            reason = f"the state commits entries up to {self.committed(after)}, and snapshot {covered} covers more"
-            raise IndexOrderError(self.committed(after), covered, reason)
+            raise IndexOrderError(indexes.start, before.last_index + 1, reason)
+        if covered and state_data is not None:
+            self._check_committed(after, covered, is_new_state=True)
         return after
 
     def advance_to_snapshot(
         self, before: LogState, records: Records, marker: Payload, index: int, state_data: bytes | None
     ) -> LogState:
-        """Add the records of a snapshot, and perhaps a state. Return the state of the log after them."""
         after = super().advance_to_snapshot(before, records, marker, index, state_data)
-        if after.state_data is not None and index > self.committed(after):
-            reason = f"entries are committed up to {self.committed(after)}, and snapshot {index} covers more"
-            raise IndexOrderError(index, self.committed(after), reason)
+        if after.state_data is not None:
+            self._check_committed(after, index, is_new_state=False)
         return after
 
-    def check_snapshot(self, before: LogState, marker: Snapshot, state: HardState | None) -> None:
-        """Raise what saving a snapshot would raise now."""
-        state_data = None if state is None else self.marshal_state(state)
-        self.advance_to_snapshot(before, [], self.marshal_snapshot(marker), marker.index, state_data)
+    def _check_committed(self, state: LogState, covered: int, *, is_new_state: bool) -> None:
+        if (committed := self.committed(state)) < covered:
+            reason = (
+                f"entries are committed up to {committed}, but snapshot {covered} covers more."
+                f" {self.registry.state_codec.name}.committed must be at least {covered}"
+            )
+            found, expected = (committed, covered) if is_new_state else (covered, committed)
+            raise IndexOrderError(found, expected, reason)

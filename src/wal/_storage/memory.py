@@ -7,21 +7,25 @@ A Raft library reads from it, while a ``WAL`` or a ``FileStorage`` keeps the sam
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Iterable
 from itertools import pairwise
 from typing import Any, Generic
 
 from .._deprecation import legacy
+from .._disk.threads import Lock
 from .._errors import CompactedError, IndexOrderError, UnavailableError
-from .._wal.records import DEFAULT_REGISTRY, EntryT, HardState, RecordRegistry
-from .protocol import SnapshotData, limited
+from .._options import integer
+from .._wal.records import DEFAULT_REGISTRY, EntryT, RecordRegistry, StateT
+from .._wal.snapshots import SnapshotData
+from .._wal.state import LogState
+from .._wal.truncation import Bounds, keep_from, keep_nothing, keep_through
+from .protocol import limited
 
 
 @legacy
-class MemoryStorage(Generic[EntryT]):
+class MemoryStorage(Generic[EntryT, StateT]):
     """
-    A log in memory. It is thread-safe, and its entries never have a gap.
+    A thread-safe, in-memory log for a Raft library to read from. It is an ``EntrySource``, not a durable ``Storage``.
 
     >>> memory = MemoryStorage()
     >>> memory.append([Entry(1, b"one"), Entry(2, b"two")])
@@ -29,19 +33,20 @@ class MemoryStorage(Generic[EntryT]):
     [Entry(index=1, data=b'one', type=0), Entry(index=2, data=b'two', type=0)]
 
     Attributes:
-        hard_state: The last hard state. It is empty at first.
-        snapshot: The newest snapshot. It has index 0 at first.
+        hard_state: The last hard state. Initially empty.
+        snapshot: The newest snapshot. Initially it has index 0.
     """
 
-    def __init__(self, *, registry: RecordRegistry[EntryT] | None = None) -> None:
-        classes: RecordRegistry[Any] = registry or DEFAULT_REGISTRY
-        self.hard_state: HardState = classes.state.empty()
+    def __init__(self, *, registry: RecordRegistry[EntryT, StateT] | None = None) -> None:
+        registry = registry or DEFAULT_REGISTRY
+        self.hard_state: StateT = registry.state_codec.empty()
         self.snapshot = SnapshotData(0)
-        self._lock = threading.Lock()
+        self._lock = Lock()
         self._first = 1
-        self._entries: list[EntryT] = []
+        self._base = 1  # the index of ``_entries[0]``; the slots before ``_first`` hold ``None``
+        self._entries: list[Any] = []
 
-    def set_hard_state(self, state: HardState) -> None:
+    def set_hard_state(self, state: StateT) -> None:  # type: ignore[misc]  # StateT is covariant
         """Replace the hard state."""
         self.hard_state = state
 
@@ -57,7 +62,7 @@ class MemoryStorage(Generic[EntryT]):
             return self._last()
 
     def _last(self) -> int:
-        return self._first + len(self._entries) - 1
+        return self._base + len(self._entries) - 1
 
     def entry(self, index: int) -> EntryT:
         """Return one entry. See ``entries`` for the errors."""
@@ -70,7 +75,7 @@ class MemoryStorage(Generic[EntryT]):
         Args:
             lo: At least ``first_index``.
             hi: At most ``last_index + 1``.
-            max_size: Stop before the entries' ``size()`` adds up to more bytes than this, but return at least one.
+            max_size: A limit on the total ``size()`` of the entries, in bytes. The first entry is always returned.
 
         Raises:
             CompactedError: Entry ``lo`` was removed.
@@ -80,7 +85,7 @@ class MemoryStorage(Generic[EntryT]):
             raise ValueError(f"there are no entries from {lo} to {hi}")
         with self._lock:
             self._check(lo, hi - 1)
-            return limited(self._entries[lo - self._first : hi - self._first], max_size)
+            return limited(map(self._entries.__getitem__, range(lo - self._base, hi - self._base)), max_size)
 
     def _check(self, first: int, last: int) -> None:
         if first < self._first:
@@ -107,29 +112,29 @@ class MemoryStorage(Generic[EntryT]):
                 reason = f"entry {new[0].index} must have an index from 1 to {self._last() + 1}"
                 raise IndexOrderError(new[0].index, self._last() + 1, reason)
             if new and new[-1].index >= self._first:
-                place = new[0].index - self._first
-                self._entries[max(place, 0) :] = new[max(-place, 0) :]
+                start = new[0].index - self._first
+                self._entries[max(start, 0) + self._first - self._base :] = new[max(-start, 0) :]
 
     def apply_snapshot(self, snapshot: SnapshotData, entries: Iterable[EntryT] = ()) -> None:
         """
         Replace everything by a snapshot that came from another node, and by the entries after it.
 
         Raises:
-            IndexOrderError: The present snapshot covers as much, or there would be a gap. Nothing has changed.
+            IndexOrderError: The snapshot is not the newest, or there would be a gap. Nothing has changed.
         """
         new: MemoryStorage[EntryT] = MemoryStorage()
-        new._first = snapshot.index + 1
+        new._first = new._base = snapshot.index + 1
         new.append(entries)
         with self._lock:
             self._check_newer(snapshot.index)
-            self.snapshot, self._first, self._entries = snapshot, new._first, new._entries
+            self.snapshot, self._first, self._base, self._entries = snapshot, new._first, new._base, new._entries
 
     def create_snapshot(self, index: int, data: bytes, metadata: bytes = b"") -> SnapshotData:
         """
         Keep a snapshot that covers the entries up to ``index``, and return it. The entries stay until ``compact``.
 
         Raises:
-            IndexOrderError: The present snapshot covers as much.
+            IndexOrderError: The snapshot is not newer than the current one.
             CompactedError, UnavailableError: There is no such entry.
         """
         with self._lock:
@@ -141,7 +146,7 @@ class MemoryStorage(Generic[EntryT]):
     def _check_newer(self, index: int) -> None:
         newest = self.snapshot.index
         if index <= newest:
-            raise IndexOrderError(index, newest + 1, f"snapshot {newest} covers as much as snapshot {index}")
+            raise IndexOrderError(index, newest + 1, f"snapshot {index} is not newer than snapshot {newest}")
 
     def compact(self, index: int) -> None:
         """
@@ -152,8 +157,34 @@ class MemoryStorage(Generic[EntryT]):
         """
         with self._lock:
             self._check(index, index)
-            del self._entries[: index + 1 - self._first]
-            self._first = index + 1
+            self._keep(index + 1, self._last())
+
+    # -------------------------------------------------------------------------------------------- truncation
+
+    def truncate_after(self, index: int) -> None:
+        """Drop the entries after ``index``. See ``WAL.truncate_after`` for the errors."""
+        self._truncate(keep_through, integer("index", index))
+
+    def truncate_before(self, index: int) -> None:
+        """Drop the entries before ``index``. See ``WAL.truncate_before`` for the errors."""
+        self._truncate(keep_from, integer("index", index))
+
+    def reset(self, next_index: int) -> None:
+        """Drop all entries, and continue at ``next_index``. See ``WAL.reset`` for the errors."""
+        self._truncate(keep_nothing, integer("next_index", next_index))
+
+    def _truncate(self, bounds: Bounds, index: int) -> None:
+        with self._lock:
+            self._keep(*bounds(LogState(self._last(), self.snapshot.index), self._first, index))
+
+    def _keep(self, first: int, last: int) -> None:
+        del self._entries[last + 1 - self._base :]
+        dropped = first - self._base
+        if 2 * dropped < len(self._entries):  # shifting the rest on every call would be quadratic
+            self._entries[self._first - self._base : dropped] = [None] * (first - self._first)
+        else:
+            self._base, self._entries = first, self._entries[dropped:]
+        self._first = first
 
     def __repr__(self) -> str:
         return f"<MemoryStorage entries {self._first} to {self.last_index}>"

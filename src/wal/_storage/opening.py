@@ -1,113 +1,170 @@
 # SPDX-License-Identifier: Apache-2.0
-"""One call for a storage, wherever it is."""
+"""Open a storage in a directory or a store. Remote code is imported only for the latter."""
 
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, Unpack, overload
+from typing import TYPE_CHECKING, Literal, Unpack, overload
 
 from .._deprecation import legacy
 from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._engine import directory
-from .._remote.log import LogObjects
-from .._remote.store import Store
-from .._remote.urls import locate, open_store, resolve
-from .._wal.options import Options
-from .._wal.records import NewEntryT, RecordRegistry
-from .file_storage import DEFAULT_RETENTION, FileStorage, open_file_storage
-from .protocol import Recovered, Retention
-from .remote.reader import RemoteReader
-from .remote.storage import RemoteStorage, open_remote_storage
+from .._locations import check_not_a_store, is_url, local_path
+from .._options import flag
+from .._wal.options import Options, Settings
+from .._wal.records import DEFAULT_REGISTRY, NewEntryT, NewStateT, RecordRegistry
+from .file_storage import FileStorage, open_file_storage
+from .protocol import DEFAULT_RETENTION, Recovered, Retention
+
+if TYPE_CHECKING:
+    from .._remote.store import Store
+    from .remote.reader import RemoteReader
+    from .remote.storage import RemoteStorage
 
 
 @overload
 def open_storage(
     path: os.PathLike[str],
-    metadata: bytes = ...,
+    metadata: bytes = b"",
     *,
-    registry: RecordRegistry[NewEntryT] | None = ...,
-    retention: Retention | None = ...,
+    registry: RecordRegistry[NewEntryT, NewStateT] | None = None,
+    retention: Retention | None = DEFAULT_RETENTION,
+    lazy: Literal[False] = False,
     **options: Unpack[Options],
-) -> tuple[FileStorage[NewEntryT], Recovered[NewEntryT]]: ...
+) -> tuple[FileStorage[NewEntryT, NewStateT], Recovered[NewEntryT, NewStateT]]: ...
 @overload
 def open_storage(
     path: Store,
-    metadata: bytes = ...,
+    metadata: bytes = b"",
     *,
-    registry: RecordRegistry[NewEntryT] | None = ...,
-    retention: Retention | None = ...,
+    registry: RecordRegistry[NewEntryT, NewStateT] | None = None,
+    retention: Retention | None = DEFAULT_RETENTION,
+    lazy: Literal[False] = False,
     **options: Unpack[Options],
-) -> tuple[RemoteStorage[NewEntryT], Recovered[NewEntryT]]: ...
+) -> tuple[RemoteStorage[NewEntryT, NewStateT], Recovered[NewEntryT, NewStateT]]: ...
 @overload
 def open_storage(
     path: str | os.PathLike[str] | Store,
-    metadata: bytes = ...,
+    metadata: bytes = b"",
     *,
-    registry: RecordRegistry[NewEntryT] | None = ...,
-    retention: Retention | None = ...,
+    registry: RecordRegistry[NewEntryT, NewStateT] | None = None,
+    retention: Retention | None = DEFAULT_RETENTION,
+    lazy: Literal[False] = False,
     **options: Unpack[Options],
-) -> tuple[FileStorage[NewEntryT] | RemoteStorage[NewEntryT], Recovered[NewEntryT]]: ...
+) -> tuple[
+    FileStorage[NewEntryT, NewStateT] | RemoteStorage[NewEntryT, NewStateT], Recovered[NewEntryT, NewStateT]
+]: ...
+@overload
+def open_storage(
+    path: str | os.PathLike[str] | Store,
+    metadata: bytes = b"",
+    *,
+    registry: RecordRegistry[NewEntryT, NewStateT] | None = None,
+    retention: Retention | None = DEFAULT_RETENTION,
+    lazy: bool,
+    **options: Unpack[Options],
+) -> tuple[
+    FileStorage[NewEntryT, NewStateT] | RemoteStorage[NewEntryT, NewStateT],
+    Recovered[NewEntryT, NewStateT, Sequence[NewEntryT]],
+]: ...
 @legacy
 def open_storage(
     path: str | os.PathLike[str] | Store,
     metadata: bytes = b"",
     *,
-    registry: RecordRegistry[NewEntryT] | None = None,
+    registry: RecordRegistry[NewEntryT, NewStateT] | None = None,
     retention: Retention | None = DEFAULT_RETENTION,
+    lazy: bool = False,
     **options: Unpack[Options],
-) -> tuple[FileStorage[NewEntryT] | RemoteStorage[NewEntryT], Recovered[NewEntryT]]:
+) -> tuple[
+    FileStorage[NewEntryT, NewStateT] | RemoteStorage[NewEntryT, NewStateT],
+    Recovered[NewEntryT, NewStateT, Sequence[NewEntryT]],
+]:
     """
-    Open a storage after whatever happened to it, or create it.
+    Recover or create a storage, a log with managed snapshots, and return ``(storage, recovered)``.
 
-    When this returns, the storage is ready for saving, and has everything that was acknowledged.
+    >>> storage, recovered = open_storage("storage")
+    >>> with storage:
+    ...     storage.save(CommitState(1), [Entry(1, b"one")])
+    ...     storage.save_snap(SnapshotData(1, b"the state after entry 1"))
 
     Args:
-        path: A directory, a URL, or a store of ``wal.stores``. These are the URLs: ``s3://BUCKET/NAME``, ``gs://...``,
-            ``az://...``, ``etcd://HOST:PORT,HOST:PORT/NAME``, ``postgresql://HOST/DATABASE?log=NAME``, and
-            ``file:///SHARED/DIRECTORY``. Opening a storage at a URL takes it over from the process that has it open.
-        metadata: Bytes to keep in a new storage.
+        path: A directory, a store from ``wal.stores``, or a URL: ``s3://BUCKET/NAME``, ``gs://...``, ``az://...``,
+            ``etcd://HOST:PORT,HOST:PORT/NAME``, ``postgresql://HOST/DATABASE?log=NAME``, or ``file:///SHARED/PATH``.
+            Opening a remote storage fences its previous writer.
+        metadata: The metadata of a new storage. An existing one keeps its own.
         registry: The record classes.
         retention: What ``release`` keeps; ``None`` keeps everything.
-        options: See ``WAL.create``. With a URL, only ``max_record_bytes`` and ``observer``.
+        lazy: Return the entries as a sequence that reads them on demand. Use it while the storage is open.
+        options: ``sync=True``, ``packed=False``, ``segment_bytes=64_000_000``, ``max_record_bytes=10_000_000``,
+            ``save_marks=True``, ``observer``, and ``fs``. See ``wal.Options``. A remote storage uses only
+            ``max_record_bytes`` and ``observer``; it always syncs, and always packs a save into one object.
 
     Raises:
-        CorruptionError: The storage is damaged, and not just by a torn write; or all snapshots from which it could be
-            recovered are.
-        SnapshotNotFoundError: The log was purged, and the snapshots of what was before are missing.
+        CorruptionError: The log is damaged beyond a torn write, or every usable snapshot is damaged.
+        SnapshotNotFoundError: The log was purged, and the snapshot that covers the purged entries is missing.
+        RecordDecodeError: The registered classes cannot decode a record.
         WALNotFoundError: The directory has snapshots, but no log.
-        WALLockedError: Another process has the directory open.
-        FencedError: Another process has opened the storage at the URL at the same time.
-        StoreUnavailableError, StoreRefusedError: The store at the URL did not answer, or refused.
+        WALLockedError: Another writer has the directory open.
+        FencedError: Another process opened the remote storage concurrently.
+        StoreUnavailableError, StoreRefusedError: The store did not respond, or refused a request.
     """
-    place = locate(path)
-    if isinstance(place, Path):
-        return open_file_storage(place, metadata, registry=registry, retention=retention, **options)
-    if options.get("sync") in (None, True):  # a store always syncs
-        options.pop("sync", None)
-    for name in options.keys() - {"max_record_bytes", "observer"}:
-        raise TypeError(f"{name} is an option for directories only")
-    more: Any = options
-    return open_remote_storage(place, metadata, registry=registry, retention=retention, **more)
+    if not isinstance(retention, Retention | None):
+        raise TypeError(f"retention must be a wal.Retention or None, not {retention!r:.80}")
+    if not isinstance(registry, RecordRegistry | None):
+        raise TypeError(f"registry must be a wal.RecordRegistry, not {registry!r:.80}")
+    registry, settings = (registry or DEFAULT_REGISTRY).copy(), Settings(**options)
+    lazy, location = flag("lazy", lazy, default=False), _resolve(path)
+    if isinstance(location, Path):
+        check_not_a_store(location)
+        return open_file_storage(location, metadata, registry, retention, settings, lazy=lazy)
+
+    from .remote.storage import open_remote_storage
+
+    for name in "segment_bytes", "save_marks", "fs":
+        if options.get(name) is not None:
+            raise TypeError(f"{name} is an option for directories only")
+    if not settings.sync:
+        raise TypeError("sync is an option for directories only")
+    return open_remote_storage(location, metadata, registry, retention, settings, lazy=lazy)
 
 
 def exists(path: str | os.PathLike[str] | Store, *, fs: FileSystem = OPERATING_SYSTEM) -> bool:
-    """Return whether there is a log in a directory, at a URL, or in a store of ``wal.stores``."""
-    place = resolve(path)
-    if isinstance(place, Path):
-        return directory.exists(place, fs=fs)
+    """Return whether there is a log in a directory, at a URL, or in a store from ``wal.stores``."""
+    location = _resolve(path)
+    if isinstance(location, Path):
+        return directory.exists(location, fs=fs)
+
+    from .._remote.objects import LogObjects
+
     try:
-        return LogObjects(place).exists()
+        return LogObjects(location).exists()
     finally:
-        place.close()
+        location.close()
 
 
-def open_reader(path: str | Store, *, registry: RecordRegistry[NewEntryT] | None = None) -> RemoteReader[NewEntryT]:
+def open_reader(
+    path: str | Store, *, registry: RecordRegistry[NewEntryT, NewStateT] | None = None
+) -> RemoteReader[NewEntryT, NewStateT]:
     """
-    Read a storage at a URL without taking it over. For a directory, use ``WALReader``.
+    Open a remote storage read-only, without fencing its writer. For a directory, use ``WALReader``.
 
     Args:
-        path: A URL, or a store of ``wal.stores``.
+        path: A URL, or a store from ``wal.stores``.
         registry: The record classes.
     """
+    from .._remote.urls import open_store
+    from .remote.reader import RemoteReader
+
     return RemoteReader(open_store(path, "path"), registry=registry)
+
+
+def _resolve(path: str | os.PathLike[str] | Store) -> Path | Store:
+    if isinstance(path, (str, os.PathLike)) and not is_url(path):
+        return local_path(path)
+
+    from .._remote.urls import resolve
+
+    return resolve(path)

@@ -1,60 +1,26 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What every storage has in common, wherever it keeps its data."""
+"""The protocols and value types that all storages share."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from typing import Any, Generic, NamedTuple, Protocol, TypeVar, runtime_checkable
+from typing import Any, Generic, NamedTuple, Protocol, Self, TypeVar, runtime_checkable
 
 from .._deprecation import legacy
 from .._engine.repair import RepairReport
 from .._errors import CorruptionError
-from .._wal.records import EntryT, HardState, LogEntry
+from .._options import integer
+from .._wal.protocol import Storage as Storage
+from .._wal.records import EntriesT, EntryT, LogEntry, StateT, entry_size
 from .._wal.snapshots import SnapshotData as SnapshotData
 
 EntryT_co = TypeVar("EntryT_co", bound=LogEntry, covariant=True)
 
 
-@legacy
-@runtime_checkable
-class Storage(Protocol):
-    """
-    What an application saves to. When a method returns, what it has saved must be durable.
-
-    ``save_snap`` takes what the storage can keep: a ``WAL`` takes markers, and the others take ``SnapshotData``.
-    """
-
-    def save(self, state: Any, entries: Iterable[Any] | None) -> None:
-        """Save entries and the hard state, all or nothing."""
-
-    def save_state(self, state: Any) -> None:
-        """Save the hard state."""
-
-    def save_entry(self, entries: Iterable[Any]) -> None:
-        """Save entries."""
-
-    def save_snap(self, snapshot: Any, state: Any = None) -> None:
-        """
-        Save a snapshot, and perhaps a hard state with it, all or nothing.
-
-        If the state commits entries that were not committed before, the snapshot came from another node. It then
-        replaces all entries.
-        """
-
-    def release(self, snapshot: Any) -> None:
-        """Delete what is older than a snapshot that was saved."""
-
-    def sync(self) -> None:
-        """Make everything durable that was saved so far."""
-
-    def close(self) -> None:
-        """Sync, and close everything."""
-
-
 @runtime_checkable
 class EntrySource(Protocol[EntryT_co]):
-    """Where a Raft library reads entries from. There must be no gap between their indexes."""
+    """Random access to consecutive entries, as a Raft library needs."""
 
     @property
     def first_index(self) -> int:
@@ -74,7 +40,7 @@ class EntrySource(Protocol[EntryT_co]):
         Args:
             lo: At least ``first_index``, or ``CompactedError`` must be raised.
             hi: At most ``last_index + 1``, or ``UnavailableError`` must be raised.
-            max_size: Stop before the sum of their ``size()`` exceeds this many bytes. Return one at least.
+            max_size: A limit on the total ``size()`` of the entries, in bytes. The first entry is always returned.
         """
 
 
@@ -91,30 +57,47 @@ class Retention:
     snapshots: int = 2
 
     def __post_init__(self) -> None:
+        object.__setattr__(self, "snapshots", integer("snapshots", self.snapshots))
         if self.snapshots < 1:
             raise ValueError(f"{self} must keep at least one snapshot")
 
 
+DEFAULT_RETENTION = Retention()
+
+
+class _RecoveredItems(NamedTuple, Generic[EntryT, StateT, EntriesT]):
+    snapshot: SnapshotData | None
+    metadata: bytes
+    state: StateT
+    entries: EntriesT
+    repaired: RepairReport | None
+    skipped: tuple[CorruptionError, ...]
+
+
 @legacy
-class Recovered(NamedTuple, Generic[EntryT]):
+class Recovered(_RecoveredItems[EntryT, StateT, EntriesT]):
     """
-    What a storage held when it was opened.
+    The contents of a storage when it was opened: a named tuple of the first six attributes.
 
     Attributes:
         snapshot: The newest intact snapshot, or ``None``.
-        metadata: The bytes given when the storage was created.
+        metadata: The bytes that the storage was created with.
         state: The last hard state, or the registered class's ``empty()``.
-        entries: The entries after the snapshot.
-        repaired: The torn write that was truncated, or ``None``.
-        skipped: What is wrong with newer snapshots, the newest first.
+        entries: The entries after the snapshot: a list, or a read-only sequence with ``lazy=True``.
+        repaired: The torn write that was removed, or ``None``.
+        skipped: The errors for newer snapshots that are damaged, newest first.
+        marker: The snapshot's marker, an instance of the registered class, or ``None`` without a snapshot.
     """
 
-    snapshot: SnapshotData | None
-    metadata: bytes
-    state: HardState
-    entries: list[EntryT]
-    repaired: RepairReport | None
-    skipped: tuple[CorruptionError, ...]
+    marker: Any = None
+
+    def _with_marker(self, marker: object) -> Self:
+        self.marker = marker
+        return self
+
+    def _replace(self, **changes: Any) -> Self:
+        marker = changes.pop("marker", self.marker)
+        return super()._replace(**changes)._with_marker(marker)
 
 
 def limited(entries: Iterable[EntryT], max_size: int | None) -> list[EntryT]:
@@ -124,7 +107,7 @@ def limited(entries: Iterable[EntryT], max_size: int | None) -> list[EntryT]:
     found: list[EntryT] = []
     size = 0
     for entry in entries:
-        size += entry.size()
+        size += entry_size(entry)
         if size > max_size and found:
             break
         found.append(entry)

@@ -12,7 +12,7 @@ import os
 import warnings
 from collections.abc import Iterable
 from contextlib import suppress
-from typing import Any, Generic, Self, Unpack
+from typing import Any, Self, Unpack
 
 from .._deprecation import legacy
 from .._disk.ownership import Uncopyable
@@ -25,6 +25,7 @@ from .local import LocalBackend
 from .marshal import Marshaller
 from .opening import create_log, open_log
 from .options import Options, Settings
+from .protocol import Storage
 from .records import DEFAULT_REGISTRY, EntryT, NewEntryT, NewStateT, RecordRegistry, Snapshot, StateT
 from .round_trip import warn_caller
 from .snapshots import SnapshotData, marker_of
@@ -33,7 +34,7 @@ from .truncation import Bounds, keep_from, keep_nothing, keep_through, truncate
 
 
 @legacy
-class WAL(Uncopyable, Generic[EntryT, StateT]):
+class WAL(Uncopyable, Storage[EntryT, StateT]):
     """
     A write-ahead log, open for appending.
 

@@ -15,7 +15,7 @@ from contextlib import suppress
 import pytest
 
 import wal
-from storage.test_remote_storage import FailingStore
+from support.failing_store import FailingStore
 from support.logs import HANG, refused_in_child
 from support.servers import S3
 from wal._log.remote import source

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 import wal
-from storage.test_remote_storage import FailingStore
+from support.failing_store import FailingStore
 from support.logs import fork, logged
 from support.machines import count, tally
 from support.unreliable import UnreliableStore

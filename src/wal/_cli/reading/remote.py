@@ -23,7 +23,7 @@ from ..._remote.urls import open_store
 from ..._remote.values import KINDS, Extent, StoredCursor, StoredValues
 from ..._segment.batch import QUEUE, Batch, unpack
 from ..._segment.format import RecordType
-from ..._storage.remote import recovery
+from ..._storage.remote.format import KIND, Marker, read_payloads
 from ..._storage.remote.snapshots import StoredSnapshots
 from ..._wal.records.registry import RecordRegistry
 from .read_only_store import ReadOnlyStore
@@ -67,7 +67,7 @@ class RemoteRows:
         self.is_queue = self.kind == KINDS[QUEUE]
         self.has_values = self.kind in KINDS.values()
         self.unit = "values" if self.has_values else "files" if self.kind == replica.KIND else "records"
-        self._values = StoredValues(self._store, [*KINDS.values(), recovery.KIND])
+        self._values = StoredValues(self._store, [*KINDS.values(), KIND])
 
     def status(self) -> StoredStatus:
         """Return how the log is doing, with about ten requests, and one or two more for each consumer."""
@@ -127,8 +127,7 @@ class RemoteRows:
         self._check_kind()
         if self.has_values:
             return partial(self._value_rows, self._values.cursor(max(first, self._values.first_index)))
-        newest = next(recovery.find_markers(self._values, self._values.look()), None)
-        return partial(self._records, self._values.cursor_at(newest.start) if newest else self._values.cursor(1))
+        return partial(self._records, Marker.of(self._values.look()).cursor(self._values))
 
     def _check_kind(self) -> None:
         if self.kind == replica.KIND:
@@ -142,7 +141,7 @@ class RemoteRows:
             self._report(cursor)
 
     def _records(self, cursor: StoredCursor) -> Iterator[Row]:
-        while records := list(recovery.read_payloads(cursor)):
+        while records := list(read_payloads(cursor)):
             for offset, (number, data) in records:
                 yield from record_rows(str(cursor.next_number - 1), offset, RecordType(number), data, self._indexes)
             self._report(cursor)

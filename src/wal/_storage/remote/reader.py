@@ -4,34 +4,37 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Generic, NoReturn, Self
+from typing import Generic, Self
 
+from ..._disk.ownership import Uncopyable
 from ..._errors import CompactedError, CorruptionError
 from ..._remote.store import Store
 from ..._remote.values import StoredCursor, StoredValues
 from ..._segment.format import RecordType
-from ..._wal.records import DEFAULT_REGISTRY, EntryT, RecordRegistry
+from ..._times import Duration, timeout
+from ..._wal.records import DEFAULT_REGISTRY, EntryT, RecordRegistry, StateT
 from ..._wal.replay import LogRecord
 from ..protocol import Recovered
-from .recovery import KIND, Recovery, find_markers, read_records
+from .format import KIND, Marker, find_markers, read_records
+from .recovery import Recovery
 from .snapshots import StoredSnapshots
 
 
-class RemoteReader(Generic[EntryT]):
+class RemoteReader(Uncopyable, Generic[EntryT, StateT]):
     """
-    Reads a storage that another process may be writing to. It changes nothing, and its owner does not notice.
+    Read-only access to a remote storage, from ``wal.open_reader``. It does not fence the writer.
 
-    Only complete and durable saves are visible.
+    Only complete, durable saves are visible.
     """
 
-    def __init__(self, store: Store, *, registry: RecordRegistry[EntryT] | None = None) -> None:
+    def __init__(self, store: Store, *, registry: RecordRegistry[EntryT, StateT] | None = None) -> None:
         self._values = StoredValues(store, [KIND])
         self._snapshots = StoredSnapshots(store, self._values)
-        self._registry: RecordRegistry[EntryT] = (registry or DEFAULT_REGISTRY).copy()
+        self._registry: RecordRegistry[EntryT, StateT] = (registry or DEFAULT_REGISTRY).copy()
 
-    def read_all(self) -> Recovered[EntryT]:
+    def read_all(self) -> Recovered[EntryT, StateT]:
         """
-        Return what the storage holds: the newest snapshot, and the state and the entries after it.
+        Return the newest snapshot, the hard state, and the entries after the snapshot.
 
         Raises:
             WALNotFoundError: There is no storage.
@@ -44,23 +47,24 @@ class RemoteReader(Generic[EntryT]):
                 return recovery.recovered()
             except (CorruptionError, CompactedError):
                 before, extent = extent, self._values.look()
-                if extent.note == before.note:  # otherwise the owner has released what was being read
+                if (extent.note, extent.start) == (before.note, before.start):  # otherwise it was just released
                     raise
 
-    def follow(self, index: int | None = None, *, timeout_s: float | None = None) -> Iterator[LogRecord]:
+    def follow(self, index: int | None = None, *, timeout_s: Duration | None = None) -> Iterator[LogRecord]:
         """
         Yield the records of the storage, and then wait for new ones.
 
-        Entries that replace those that were yielded are yielded, too, in the order in which they were saved.
+        Records come in the order of saving. An entry replaces all earlier ones from its index on, and a ``TRUNCATE``
+        record drops those outside its bounds.
 
         Args:
             index: The first entry; by default the first one after the newest snapshot.
-            timeout_s: Stop when no record has come for this time. By default, wait forever.
+            timeout_s: Stop after this many seconds without a new record. By default, wait forever.
 
         Raises:
             CompactedError: The entry was deleted, or the owner has deleted entries faster than they were read.
         """
-        has_started = False
+        has_started, timeout_s = False, timeout("timeout_s", timeout_s)
         try:
             cursor, first = self._find_start(index)
             with cursor:
@@ -75,23 +79,23 @@ class RemoteReader(Generic[EntryT]):
                     if not cursor.wait(cursor.recheck_s if timeout_s is None else timeout_s) and timeout_s is not None:
                         return
         except CompactedError as error:
-            raise CompactedError(index or 0, "the next entries were deleted; start at the newest snapshot") from error
+            raise CompactedError(index or 0, "the next entries were deleted; start again with read_all()") from error
 
     def _find_start(self, index: int | None) -> tuple[StoredCursor, int]:
         """Return where to start reading, and the first entry to return."""
         extent = self._values.look()
+        newest = Marker.of(extent)
+        index = index or newest.next_entry
+        if index < newest.first_entry:
+            raise CompactedError(index, f"entry {index} was truncated; the first one is {newest.first_entry}")
         for marker in find_markers(self._values, extent):
-            index = index or marker.last_entry + 1
             if index > marker.last_entry:
-                return self._values.cursor_at(marker.start), index
-        return self._values.cursor(1), index or 1
+                return marker.cursor(self._values), index
+        return Marker(start=newest.first_object).cursor(self._values), index
 
     def close(self) -> None:
         """Close all connections."""
         self._values.close()
-
-    def __reduce__(self) -> NoReturn:
-        raise TypeError("an open reader cannot be pickled or copied; pass its URL")
 
     def __enter__(self) -> Self:
         return self

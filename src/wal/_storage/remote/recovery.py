@@ -1,179 +1,135 @@
 # SPDX-License-Identifier: Apache-2.0
-"""
-What a storage in a store holds.
-
-It is a log of values (see ``values``). Each value is a record: one byte for its type, and its data. Snapshots are apart
-from it (see ``snapshots``), and the log says which ones there are.
-"""
+"""Replay a remote storage from its newest intact snapshot."""
 
 from __future__ import annotations
 
-import threading
-from array import array
-from collections.abc import Iterator
 from dataclasses import replace
-from typing import Any, Generic, NamedTuple
+from pathlib import Path
+from typing import Any
 
-from ..._errors import CompactedError, CorruptionError, RecordDecodeError, UnavailableError
-from ..._remote.values import Extent, StoredCursor, StoredValues
+from ..._errors import CorruptionError
+from ..._remote.values import Extent, StoredValues
 from ..._segment.format import Payload, RecordType
-from ..._wal.records import EntryT, HardState, RecordRegistry
-from ..._wal.replay import LogRecord
-from ..protocol import Recovered, SnapshotData
+from ..._segment.truncation import decode_truncation
+from ..._wal.records import RecordRegistry
+from ..._wal.snapshots import SnapshotData
+from ..._wal.state import LogState
+from ..protocol import Recovered
+from .entries import RemoteEntries
+from .format import Marker, decode_record, find_markers, read_payloads
 from .snapshots import StoredSnapshots
 
-KIND = "storage"
-"""What a store with a storage contains, for its first object."""
 
+class Recovery:
+    """
+    One pass over a storage, up to ``extent``. With ``lazy``, entries are indexed but not retained.
 
-class Marker(NamedTuple):
-    """What the log says about a snapshot."""
-
-    last_entry: int
-    """The index of the last entry that it covers."""
-    number: int
-    """Its place among the stored snapshots."""
-    start: int = 0
-    """The object of the log from which on everything is needed that follows the snapshot."""
-    has_restarted: bool = False
-    """Whether it has replaced all entries, so that older snapshots are of no use."""
-    before: int = 0
-    """The last object before it. That one says which snapshot was the newest then."""
-
-
-def find_markers(values: StoredValues, extent: Extent) -> Iterator[Marker]:
-    """Yield the markers of all snapshots that the log still has, the newest first."""
-    start = extent.start
-    while extent.note:
-        marker = Marker(*extent.note)
-        if marker.start < start:
-            break  # what follows this snapshot was deleted, and it is about to be deleted, too
-        yield marker
-        if marker.before < start:
-            break
-        extent = Extent.of(values.read(marker.before))
-
-
-def read_payloads(cursor: StoredCursor) -> Iterator[tuple[int, Payload]]:
-    """Yield the records of the next object, and how many bytes come before each; nothing if there is nothing new."""
-    offset = 0
-    for value in cursor.read_batch(1 << 62):
-        yield offset, (value[0], value[1:])
-        offset += len(value)
-
-
-def read_records(cursor: StoredCursor, registry: RecordRegistry[Any]) -> Iterator[LogRecord]:
-    """Yield the records of the next object, or nothing if there is nothing new."""
-    classes: dict[int, Any] = {
-        RecordType.ENTRY: registry.entry,
-        RecordType.STATE: registry.state,
-        RecordType.SNAPSHOT: registry.snapshot,
-    }
-    for offset, (type, data) in read_payloads(cursor):
-        try:
-            record = classes[type].unmarshal(data)
-        except Exception as error:
-            reason = f"{classes[type].__qualname__}.unmarshal refused {len(data):,} bytes: {error}"
-            raise RecordDecodeError(cursor.path, offset, reason) from error
-        yield LogRecord(RecordType(type), record, cursor.path, offset)
-
-
-def read_up_to(cursor: StoredCursor, number: int, registry: RecordRegistry[Any]) -> Iterator[LogRecord]:
-    """Yield the records up to an object, which must exist."""
-    is_end = False
-    while not is_end:
-        records = list(read_records(cursor, registry))
-        yield from records
-        is_end = cursor.next_number > number
-        if not records and not is_end:
-            raise CorruptionError(cursor.path, 0, "the objects after this one are missing")
-
-
-class EntryPlaces:
-    """For each entry from ``first_index`` on, the number of its object. Thread-safe."""
-
-    def __init__(self, first_index: int) -> None:
-        self.first_index = first_index
-        self._numbers = array("Q")
-        self._lock = threading.Lock()
-
-    def add(self, first: int, count: int, number: int) -> None:
-        """Add the entries of an object. They replace all from index ``first`` on."""
-        with self._lock:
-            place = first - self.first_index
-            del self._numbers[max(place, 0) :]
-            self._numbers.extend([number] * min(count, count + place))
-
-    def trim(self, first_index: int) -> None:
-        """Forget the entries before an index."""
-        with self._lock:
-            del self._numbers[: max(first_index - self.first_index, 0)]
-            self.first_index = max(first_index, self.first_index)
-
-    def find(self, lo: int, hi: int) -> array[int]:
-        """Return the numbers for the entries from ``lo`` up to, but not including, ``hi``."""
-        with self._lock:
-            first, last = self.first_index, self.first_index + len(self._numbers) - 1
-            if lo > hi:
-                raise ValueError(f"there are no entries from {lo} to {hi}")
-            if lo < first:
-                raise CompactedError(lo, f"entry {lo} was deleted; the first one is {first}")
-            if hi > last + 1:
-                raise UnavailableError(hi - 1, f"entry {hi - 1} has not been saved; the last one is {last}")
-            return self._numbers[lo - first : hi - first]
-
-
-class Recovery(Generic[EntryT]):
-    """Reads a storage, from the newest snapshot that is intact."""
+    Attributes:
+        covered: The index of the snapshot, or 0.
+        index: Locates the entries after it.
+    """
 
     def __init__(
-        self, values: StoredValues, extent: Extent, snapshots: StoredSnapshots, registry: RecordRegistry[EntryT]
+        self,
+        values: StoredValues,
+        extent: Extent,
+        snapshots: StoredSnapshots,
+        registry: RecordRegistry[Any, Any],
+        *,
+        lazy: bool = False,
     ) -> None:
-        self.skipped: list[CorruptionError] = []
-        self.snapshot: SnapshotData | None = None
-        self.state: HardState | None = None
-        self._empty_state = registry.state.empty()
         self.metadata = values.objects.read(1).records
-        self.entries: list[EntryT] = []
-        marker = self._find_snapshot(find_markers(values, extent), snapshots)
-        self.last_entry = self.last_snapshot = self.covered = marker.last_entry
-        self.places = EntryPlaces(self.covered + 1)
-        with values.cursor_at(marker.start) if marker.start else values.cursor(1) as cursor:
-            for record in read_up_to(cursor, extent.number, registry):
-                if record.type is RecordType.ENTRY:
-                    self._add(record, cursor.next_number - 1)
-                elif record.type is RecordType.STATE:
-                    self.state = record.value
-                else:
-                    self.last_snapshot = max(self.last_snapshot, record.value.index)
+        self._registry = registry
+        self._lazy = lazy
+        self._newest = Marker.of(extent)
+        self._skipped: list[CorruptionError] = []
+        self._entries: list[Any] = []
+        self._state_data: bytes | None = None
+        self._marker: object = None
+        self._newest_marker_data = b""
+        self._last_snapshot = 0
+        start, self._snapshot = self._find_snapshot(values, extent, snapshots)
+        self.covered, self._first_object = start.last_entry, start.start
+        self.index = RemoteEntries(values, registry.entry_codec, start.next_entry)
+        with start.cursor(values) as cursor:
+            while True:
+                payloads = list(read_payloads(cursor))
+                if cursor.next_number - 1 <= extent.number:  # a reader can run into what the owner has added since
+                    self._apply_object(payloads, cursor.next_number - 1, cursor.path)
+                if cursor.next_number > extent.number:
+                    break
+                if not payloads:
+                    raise CorruptionError(cursor.path, 0, "the objects after this one are missing")
 
-    def _find_snapshot(self, markers: Iterator[Marker], snapshots: StoredSnapshots) -> Marker:
-        for marker in markers:
+    def _find_snapshot(
+        self, values: StoredValues, extent: Extent, snapshots: StoredSnapshots
+    ) -> tuple[Marker, SnapshotData | None]:
+        for marker in find_markers(values, extent):
             try:
-                self.snapshot = replace(snapshots.read(marker.number), index=marker.last_entry)
-                return marker
+                return marker, replace(snapshots.read(marker.number), index=marker.last_entry)
             except CorruptionError as error:
-                self.skipped.append(error)
+                self._skipped.append(error)
             except FileNotFoundError:
-                self.skipped.append(CorruptionError(snapshots.path, 0, f"snapshot {marker.last_entry} is missing"))
-            if marker.has_restarted:
-                break
-        if self.skipped:
-            raise self.skipped[0]
-        return Marker(0, 0)
+                self._skipped.append(CorruptionError(snapshots.path, 0, f"snapshot {marker.last_entry} is missing"))
+        if self._skipped:
+            raise self._skipped[0]
+        return self._newest, None
 
-    def _add(self, record: LogRecord, number: int) -> None:
-        entry, place = record.value, record.value.index - self.covered - 1
-        if place > len(self.entries):
-            reason = f"the entries before entry {entry.index} are missing"
-            raise CorruptionError(record.path, record.offset, reason)
-        del self.entries[max(place, 0) :]
-        if place >= 0:
-            self.entries.append(entry)
-        self.places.add(entry.index, 1, number)
-        self.last_entry = entry.index
+    def _apply_object(self, payloads: list[tuple[int, Payload]], number: int, path: Path) -> None:
+        run: list[Any] = []
+        for position, (offset, (type, data)) in enumerate(payloads):
+            value = decode_record(self._registry, type, data, path, offset)
+            if run and (type != RecordType.ENTRY or value.index != run[-1].index + 1):
+                self._add_run(run, number, position - len(run))
+                run = []
+            if type == RecordType.ENTRY:
+                if not run and value.index > self.index.last_index + 1:
+                    if number == self._first_object:  # a later save of the same group has replaced it
+                        continue
+                    raise CorruptionError(path, offset, f"the entries before entry {value.index} are missing")
+                run.append(value)
+            elif type == RecordType.STATE:
+                self._state_data = data
+            elif type == RecordType.SNAPSHOT:
+                self._add_marker(value, data)
+            else:
+                self._truncate_after(value.last_index)
+                if marker := decode_truncation(data)[1]:
+                    self._add_marker(decode_record(self._registry, RecordType.SNAPSHOT, marker, path, offset), marker)
+        if run:
+            self._add_run(run, number, len(payloads) - len(run))
 
-    def recovered(self) -> Recovered[EntryT]:
-        """Return what the storage holds."""
-        state = self._empty_state if self.state is None else self.state
-        return Recovered(self.snapshot, self.metadata, state, self.entries, None, tuple(self.skipped))
+    def _add_run(self, run: list[Any], number: int, position: int) -> None:
+        self.index.add(run[0].index, run[-1].index, number, position)
+        if not self._lazy:
+            start = run[0].index - self.index.first_index
+            self._entries[max(start, 0) :] = run[max(-start, 0) :]
+
+    def _truncate_after(self, last: int) -> None:
+        """Apply a truncation. The note has already accounted for its lower bound."""
+        del self._entries[max(last + 1 - self.index.first_index, 0) :]
+        self.index.keep(self.index.first_index, last)
+
+    def _add_marker(self, marker: Any, data: bytes) -> None:
+        if marker.index == self.covered:
+            self._marker = marker
+        if marker.index >= self._last_snapshot:
+            self._last_snapshot, self._newest_marker_data = marker.index, data
+
+    @property
+    def log_state(self) -> LogState:
+        """The state from which a writer continues."""
+        return LogState(
+            last_entry=self.index.last_index,
+            last_snapshot=self._last_snapshot,
+            state_data=self._state_data,
+            first_entry=self._newest.first_entry,
+            marker=self._newest_marker_data,
+        )
+
+    def recovered(self) -> Recovered[Any, Any, Any]:
+        """Return the contents of the storage."""
+        codec = self._registry.state_codec
+        state = codec.empty() if self._state_data is None else codec.unmarshal(self._state_data)
+        recovered = Recovered(self._snapshot, self.metadata, state, self._entries, None, tuple(self._skipped))
+        return recovered._with_marker(self._marker)

@@ -91,3 +91,7 @@ EntryT = TypeVar("EntryT", bound=LogEntry, default=Entry)
 StateT = TypeVar("StateT", bound=HardState, default=HardState, covariant=True)
 NewEntryT = TypeVar("NewEntryT", bound=LogEntry, default=Entry)
 NewStateT = TypeVar("NewStateT", bound=HardState, default=CommitState)
+
+AnyEntryT = TypeVar("AnyEntryT", bound=LogEntry, default=LogEntry, covariant=True)
+EntriesT = TypeVar("EntriesT", default=list[EntryT], covariant=True)
+"""A list, or a read-only sequence with ``lazy=True``."""

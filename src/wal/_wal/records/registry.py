@@ -107,17 +107,17 @@ class RecordRegistry(Generic[EntryT, StateT]):
     def __init__(
         self: RecordRegistry[NewEntryT, NewStateT],
         *,
-        entry: type[NewEntryT] = ...,
-        state: type[NewStateT] = ...,
-        snapshot: type[Snapshot] = ...,
+        entry: type[NewEntryT] = Entry,  # type: ignore[assignment]
+        state: type[NewStateT] = CommitState,  # type: ignore[assignment]
+        snapshot: type[Snapshot] = SnapshotMarker,
     ) -> None: ...
     @overload
     def __init__(
         self: RecordRegistry[NewEntryT, NewStateT],
         *,
         entry: TypeForm[NewEntryT],
-        state: type[NewStateT] = ...,
-        snapshot: type[Snapshot] = ...,
+        state: type[NewStateT] = CommitState,  # type: ignore[assignment]
+        snapshot: type[Snapshot] = SnapshotMarker,
     ) -> None: ...
     def __init__(self, *, entry: Any = Entry, state: Any = CommitState, snapshot: Any = SnapshotMarker) -> None:
         self.entry_codec = RecordCodec(LogEntry, entry)

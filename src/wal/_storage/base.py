@@ -1,0 +1,81 @@
+# SPDX-License-Identifier: Apache-2.0
+"""What file and remote storage add to a ``WAL``: snapshots with their data, and retention."""
+
+from __future__ import annotations
+
+from abc import abstractmethod
+
+from .._disk.threads import RLock
+from .._errors import IndexOrderError, SnapshotNotFoundError
+from .._wal.backend import Backend
+from .._wal.records import EntryT, Snapshot, StateT
+from .._wal.snapshots import SnapshotData, marker_of
+from .._wal.state import LogState
+from .._wal.truncation import Bounds
+from .._wal.wal import WAL
+from .protocol import Retention
+
+
+class BaseStorage(WAL[EntryT, StateT]):
+    """A log that is recovered from its newest snapshot. Snapshots, releases, and truncations run one at a time."""
+
+    def __init__(self, backend: Backend, retention: Retention | None, covered: int) -> None:
+        super().__init__(backend)
+        self._retention = retention
+        self._covered = covered  # the index of the newest snapshot known to be intact
+        self._snapshot_lock = RLock()  # reentrant, for a signal handler that interrupts its owner
+
+    def save_snap(
+        self, snapshot: Snapshot | SnapshotData, state: StateT | None = None, *, marker: Snapshot | None = None
+    ) -> None:
+        """
+        Save a snapshot, from which the storage will be recovered. It is durable on return, even with ``sync=False``.
+
+        Args:
+            snapshot: The snapshot, or just the marker of one that you store elsewhere. That is recovered as a snapshot
+                with empty data.
+            state: A hard state to save atomically with it. Pass it with a snapshot from another node that covers
+                entries not yet committed here. The snapshot then replaces all entries.
+            marker: The marker for a ``SnapshotData``, if the registered class needs more than an index. It is
+                recovered as ``Recovered.marker``.
+
+        Raises:
+            IndexOrderError: The snapshot is not the newest, or covers uncommitted entries. Nothing has changed.
+            OSError, StoreUnavailableError, StoreRefusedError: The data could not be stored. Nothing has changed.
+            WALFailedError: The marker could not be written, and the log has stopped.
+        """
+        marshaller, commits = self._marshaller, self._commits
+        commits.call(commits.check_open)
+        marker = marker_of(self.registry, snapshot, marker)
+        record, index = marshaller.marshal_snapshot(marker), marker.index
+        state_data = None if state is None else marshaller.marshal_state(state)
+        with self._snapshot_lock:
+            marshaller.advance_to_snapshot(commits.submitted_state, [], record, index, state_data)  # only validates
+            if self._has_snapshot_from(index):
+                reason = f"the storage has snapshot {self._covered}; a new one must cover more entries"
+                raise IndexOrderError(index, self._covered + 1, reason)
+            self._save_snapshot(snapshot if isinstance(snapshot, SnapshotData) else SnapshotData(index), marker, state)
+            self._covered = index
+
+    def _has_snapshot_from(self, index: int) -> bool:
+        """Return whether an intact snapshot has this index or a greater one."""
+        return index <= self._covered
+
+    @abstractmethod
+    def _save_snapshot(self, snapshot: SnapshotData, marker: Snapshot, state: StateT | None) -> None:
+        """Make the data of a validated snapshot durable, and then its marker."""
+
+    def _truncate(self, bounds: Bounds, index: int) -> None:
+        def checked(state: LogState, old_first: int, index: int) -> tuple[int, int]:
+            first, last = bounds(state, old_first, index)
+            if self._covered < state.last_snapshot and first > self._covered + 1:
+                reason = (
+                    f"{self.path}: snapshot {state.last_snapshot} is damaged or missing, so recovery needs the entries"
+                    f" from {self._covered + 1} on. Save a new snapshot before dropping them"
+                )
+                raise SnapshotNotFoundError(state.last_snapshot, reason)
+            return first, last
+
+        self._commits.call(self._commits.check_open)
+        with self._snapshot_lock:
+            super()._truncate(checked, index)

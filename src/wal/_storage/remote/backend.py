@@ -1,0 +1,209 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The backend of a ``WAL`` in a store: each group commit creates one object (see ``format``)."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterable
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+from ..._engine.commit import MAX_GROUP_BYTES, GroupCommit, PendingSave, Report
+from ..._engine.observer import Commit, Observer, notify, report_failure
+from ..._engine.repair import RepairReport
+from ..._errors import EntryTooLargeError, StoreRefusedError, StoreUnavailableError, WALClosedError, WALExistsError
+from ..._remote.values import Extent, ValueWriter
+from ..._segment.format import Payload, Records, RecordType, flatten
+from ..._wal.marshal import MAX_SAVE_BYTES, Marshaller
+from ..._wal.records import HardState
+from ..._wal.snapshots import SnapshotData
+from ..._wal.state import LogState
+from ..marshal import StorageMarshaller
+from .format import Marker, find_markers
+from .recovery import Recovery
+from .snapshots import StoredSnapshots
+
+RECORD_BYTES = 5
+"""The overhead of a record: its length and its type."""
+
+_logger = logging.getLogger("wal")
+
+
+class RemoteMarshaller(StorageMarshaller):
+    """Also rejects a save that does not fit in one object."""
+
+    max_object_bytes = MAX_SAVE_BYTES
+
+    def marshal_save(
+        self, state: HardState | None, entries: Iterable[Any] | None
+    ) -> tuple[Records, int, range, bytes | None]:
+        records, _, indexes, state_data = super().marshal_save(state, entries)
+        return records, self.check_fits(flatten(records), state_data), indexes, state_data
+
+    def check_fits(self, records: list[Payload], state_data: bytes | None) -> int:
+        """Return the size of a save within an object."""
+        size = sum(len(data) for _, data in records) + len(state_data or b"") + RECORD_BYTES * (len(records) + 1)
+        if size > self.max_object_bytes:
+            reason = f"a save of {size:,} bytes exceeds the store's limit of {self.max_object_bytes:,}; split it"
+            raise EntryTooLargeError(size, self.max_object_bytes, reason)
+        return size
+
+
+class RemoteBackend:
+    """Implements ``Backend``. Its owner must not run snapshots, releases, and truncations concurrently."""
+
+    owner: object
+    repaired: RepairReport | None = None
+    sync = packed = True
+
+    def __init__(
+        self,
+        values: ValueWriter,
+        snapshots: StoredSnapshots,
+        marshaller: RemoteMarshaller,
+        recovery: Recovery,
+        observer: Observer | None,
+    ) -> None:
+        self.path = values.objects.path.parent
+        self.metadata = recovery.metadata
+        self.marshaller: Marshaller = marshaller
+        marshaller.max_object_bytes = values.max_bytes
+        self._check_fits = marshaller.check_fits
+        self.commits = GroupCommit(
+            values.objects.name,
+            recovery.log_state,
+            self._write_group,
+            values.log.error_after,
+            most_bytes=min(MAX_GROUP_BYTES, values.max_bytes),
+        )
+        self._values = values
+        self._snapshots = snapshots
+        self._entries = recovery.index
+        self._observer = observer
+        self._snapshot_number = 0  # the last one that this writer used
+
+    # ---------------------------------------------------------------- writing, by one thread at a time
+
+    def _write_group(self, group: list[PendingSave]) -> Report:
+        if group[0].alone and group[0].records:
+            return self._write_checkpoint(group[0].records, group[0].state)
+        number, saves = self._values.log.next_number, [flatten(save.records) for save in group]
+        report = self._create_object([record for records in saves for record in records], len(group))
+        position = 0
+        for save, records in zip(group, saves, strict=True):
+            if count := sum(type == RecordType.ENTRY for type, _ in records):
+                self._entries.add(save.state.last_entry - count + 1, save.state.last_entry, number, position)
+            position += len(records)
+        return report
+
+    def _write_checkpoint(self, records: list[Any], after: LogState) -> Report:
+        """Write a snapshot marker or a truncation, and the note that tells recovery where to start."""
+        entries, extent, number = self._entries, self._values.extent(), self._values.log.next_number
+        marker, first, last = Marker.of(extent), entries.first_index, after.last_entry
+        if isinstance(records[-1], Marker):  # see ``commit_snapshot``
+            index, stored = records.pop()[:2]
+            has_restarted = after.generation != self.commits.state.generation
+            start = number if has_restarted else entries.object_from(index + 1) or number
+            marker = Marker(index, stored, start, has_restarted, extent.number, marker.first_entry, marker.first_object)
+            if has_restarted:
+                marker = marker._replace(first_entry=0, first_object=0)
+            if has_restarted or index > last:
+                first = index + 1
+        elif after.first_entry > first:
+            first = after.first_entry
+            start = (first <= last and entries.object_from(first)) or number
+            marker = marker._replace(start=max(marker.start, start), first_entry=first, first_object=start)
+        state: list[Payload] = [] if after.state_data is None else [(RecordType.STATE, after.state_data)]
+        report = self._create_object([*state, records[-1]], 1, marker.note if any(marker) else None)
+        entries.keep(first, last)
+        return report
+
+    def _create_object(self, records: list[Payload], saves: int, note: object = None) -> Report:
+        if not records:
+            return None
+        try:
+            written = self._values.commit([b"%c%b" % record for record in records], note)
+        except BaseException as error:
+            report_failure(self.path, self._observer, error)
+            raise
+        if self._observer is None:
+            return None
+        return partial(notify, self._observer.committed, Commit(saves, len(records), *written[1:]))
+
+    # --------------------------------------------------------------------------------------------- snapshots
+
+    def store_snapshot(self, snapshot: SnapshotData) -> int:
+        """Store the data of a snapshot under the next free number, and return that."""
+        self._snapshot_number = self._snapshot_number or max(self._snapshots.indexes(), default=0)
+        while True:
+            self._snapshot_number += 1
+            with suppress(WALExistsError):  # a previous owner was storing a snapshot, too
+                self._snapshots.save(replace(snapshot, index=self._snapshot_number))
+                return self._snapshot_number
+
+    def commit_snapshot(self, snapshot: SnapshotData, record: Payload, state_data: bytes | None) -> None:
+        """Store a snapshot, and then its marker. The save carries the snapshot's number as an extra, last item."""
+        size = self._check_fits([record], state_data or self.commits.submitted_state.state_data)
+        number = self.store_snapshot(snapshot)
+        records: list[Any] = []
+
+        def advance(before: LogState) -> LogState:
+            after = self.marshaller.advance_to_snapshot(before, records, record, snapshot.index, state_data)
+            records.append(Marker(snapshot.index, number))
+            return after
+
+        self.commits.submit(records, size, True, advance, alone=True).wait()
+
+    # ----------------------------------------------------------------------------------------------- reading
+
+    def first_index(self) -> int:
+        return self._entries.first_index
+
+    def entries(self, lo: int, hi: int, max_size: int | None) -> list[Any]:
+        if self.commits.closed:
+            raise WALClosedError(f"{self.path} is closed")
+        return self._entries.read(lo, hi, max_size)
+
+    def rewrite(self, index: int) -> Records:
+        return []
+
+    # --------------------------------------------------------------------------------- releasing resources
+
+    def release(self, index: int, count: int = 1) -> None:
+        """Delete everything that precedes the newest ``count`` intact snapshots up to an index."""
+        stored, kept = set(self._snapshots.indexes()), []
+        for marker in find_markers(self._values, self._values.extent()):
+            if marker.last_entry <= index and marker.number in stored and self._snapshots.is_intact(marker.number):
+                kept.append(marker)
+            if len(kept) == count:
+                break
+        if kept:
+            oldest = kept[-1]
+            if oldest.start > self._values.extent().start or min(stored) < oldest.number:
+                self._trim(oldest.start)
+            self._entries.keep(max(oldest.last_entry + 1, self._entries.first_index))
+            self._snapshots.remove_before(oldest.number)
+            self._values.delete_trimmed()
+
+    def reclaim(self, first_index: int) -> None:
+        extent = self._values.extent()
+        try:
+            if (start := Marker.of(extent).first_object) > extent.start:
+                self._trim(start)
+            self._values.delete_trimmed()
+        except (StoreUnavailableError, StoreRefusedError, WALClosedError) as error:  # the next truncation tries again
+            extra = {"wal_event": "not_reclaimed", "wal_path": str(self.path), "wal_error": repr(error)}
+            _logger.warning("%s: truncated, but old objects could not be deleted: %s", self.path, error, extra=extra)
+
+    def _trim(self, start: int) -> None:
+        """Record that the log starts at an object. This fails if another process has taken over, and may need more."""
+        first = Extent.of(self._values.read(start))
+        self.commits.between_groups(partial(self._values.trim, first), must_succeed=True)
+
+    def close(self) -> None:
+        self.commits.close(self._values.close)
+
+    def abandon(self) -> None:
+        """Do nothing: the application may share the store, whose connections close when it is collected."""

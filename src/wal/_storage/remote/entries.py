@@ -1,0 +1,108 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Look up the entries of a remote storage by index."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+from ..._disk.threads import Lock
+from ..._errors import CompactedError, CorruptionError, UnavailableError
+from ..._remote.objects import LogObject
+from ..._remote.values import StoredValues
+from ..._segment.batch import unpack
+from ..._segment.index import SegmentIndex
+from ..._wal.records import RecordCodec
+from ..._wal.runs import decode_error
+from ..protocol import limited
+
+SINGLE_READS = 8
+"""A lookup fetches this many objects individually. After that it pays for a listing, and the store prefetches."""
+
+
+class RemoteEntries:
+    """
+    Maps each run of consecutive entries to its object and its position there. Thread-safe.
+
+    A lookup does not block saves while it waits for the store. It starts over if entries were replaced meanwhile.
+    """
+
+    def __init__(self, values: StoredValues, codec: RecordCodec, first_index: int) -> None:
+        self.first_index, self.last_index = first_index, first_index - 1
+        self._values = values
+        self._codec = codec
+        self._index = SegmentIndex()
+        self._generation = 0
+        self._cached: tuple[int, Sequence[bytes]] = 0, ()  # the number and the records of the last object read
+        self._lock = Lock()
+
+    def add(self, first: int, last: int, number: int, position: int) -> None:
+        """Add a run, which replaces all entries from its first index on."""
+        with self._lock:
+            self._generation += first <= self.last_index
+            self._index.add(first, number, position)
+            self.last_index = max(last, self.first_index - 1)
+
+    def keep(self, first: int, last: int | None = None) -> None:
+        """Drop the entries before ``first`` and after ``last``. If none remains, the next one is ``first``."""
+        with self._lock:
+            self._generation += 1
+            self.first_index = first
+            self.last_index = max(self.last_index if last is None else last, first - 1)
+            self._index.drop_after(self.last_index)
+            self._index.drop_before(first)
+
+    def object_from(self, index: int) -> int | None:
+        """Return the object with the first entry at or after an index, if there is one."""
+        with self._lock:
+            index = max(index, self.first_index)
+            return self._index.find(index)[0].segment if index <= self.last_index else None
+
+    def read(self, lo: int, hi: int, max_size: int | None) -> list[Any]:
+        """See ``WAL.entries``."""
+        while True:
+            with self._lock:
+                generation = self._generation
+                self._check(lo, hi)
+            try:
+                entries = limited(self._iterate(lo, hi), max_size)
+            except (CompactedError, CorruptionError):
+                if generation == self._generation:
+                    self._values.look()  # raises FencedError if a new owner has deleted the object
+                    raise
+            else:
+                if generation == self._generation:
+                    return entries
+
+    def _check(self, lo: int, hi: int) -> None:
+        if lo > hi:
+            raise ValueError(f"there are no entries from {lo} to {hi}")
+        if lo < self.first_index:
+            raise CompactedError(lo, f"entry {lo} was deleted; the first one is {self.first_index}")
+        if hi > self.last_index + 1:
+            raise UnavailableError(hi - 1, f"entry {hi - 1} has not been saved; the last one is {self.last_index}")
+
+    def _iterate(self, lo: int, hi: int) -> Iterator[Any]:
+        stream: Iterator[LogObject] = iter(())
+        reads, (number, records), unmarshal = 0, self._cached, self._codec.unmarshal
+        while lo < hi:
+            with self._lock:
+                self._check(lo, hi)
+                run, following = self._index.find(lo)
+            if run.segment != number:
+                number, reads = run.segment, reads + 1
+                if reads == SINGLE_READS + 1:
+                    stream = self._values.objects.objects(number)
+                found = next((each for each in stream if each.number == number and not each.fence), None)
+                records = unpack((found or self._values.read(number)).records).values
+                self._cached = number, records
+            stop, shift = min(following or hi, hi), run.offset - run.first_index
+            for position in range(lo + shift, stop + shift):
+                data = records[position][1:]
+                try:
+                    entry = unmarshal(data)
+                except Exception as error:
+                    path, offset = self._values.objects.path / str(number), sum(map(len, records[:position]))
+                    raise decode_error(self._codec, data, path, offset, error) from error
+                yield entry
+            lo = stop

@@ -1,0 +1,111 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+How a storage is laid out in a store.
+
+It is a log of values (see ``_remote.values``), each of which is a record: one byte for its type, then its data.
+Snapshot data is stored separately (see ``snapshots``). Every object carries a ``Marker`` as its note, which tells
+recovery where to start.
+
+1. The object of a snapshot or a truncation repeats the hard state, because earlier objects may then be deleted.
+2. Truncation never invalidates the newest snapshot. An older one is valid only while no entry after it was dropped.
+3. The note of a log whose prefix was never truncated omits the last two fields. Releases that know nothing of
+   truncation can read that log, and fail on any other.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from ..._errors import CorruptionError
+from ..._remote.values import Extent, StoredCursor, StoredValues
+from ..._segment.format import Payload, RecordType
+from ..._segment.truncation import decode_truncation
+from ..._wal.records import RecordRegistry
+from ..._wal.replay import LogRecord
+from ..._wal.runs import unmarshal_record
+
+KIND = "storage"
+"""Identifies a storage among the kinds of log in a store."""
+
+
+class Marker(NamedTuple):
+    """Locates a snapshot and the entries after it. The default stands for a log without a snapshot."""
+
+    last_entry: int = 0
+    """The index of the last entry that the snapshot covers."""
+    number: int = 0
+    """The number under which its data is stored."""
+    start: int = 0
+    """The first object that recovery from it needs."""
+    has_restarted: bool = False
+    """Whether it replaced all entries, which invalidates older snapshots."""
+    before: int = 0
+    """The last object before it, whose note locates the previous snapshot."""
+    first_entry: int = 0
+    """The first index that truncation has left, or 0."""
+    first_object: int = 0
+    """The first object that is needed from that index on."""
+
+    @classmethod
+    def of(cls, extent: Extent) -> Marker:
+        return cls(*extent.note or ())
+
+    @property
+    def note(self) -> tuple[int, ...]:
+        return self[:] if self.first_entry else self[:-2]  # rule 3
+
+    @property
+    def next_entry(self) -> int:
+        """The first entry that recovery returns."""
+        return max(self.last_entry + 1, self.first_entry)
+
+    def cursor(self, values: StoredValues) -> StoredCursor:
+        """Return a cursor at the first object that recovery needs."""
+        return values.cursor_at(self.start) if self.start else values.cursor(1)
+
+
+def find_markers(values: StoredValues, extent: Extent) -> Iterator[Marker]:
+    """Yield the markers of the snapshots from which the log can be recovered, newest first."""
+    marker = newest = Marker.of(extent)
+    while marker.number and marker.start >= extent.start:
+        yield marker
+        if marker.has_restarted or marker.before < extent.start:
+            break
+        marker = Marker.of(Extent.of(values.read(marker.before)))
+        if marker.last_entry + 1 < newest.first_entry:  # rule 2
+            break
+        marker = marker._replace(start=max(marker.start, newest.first_object))
+
+
+def read_payloads(cursor: StoredCursor) -> Iterator[tuple[int, Payload]]:
+    """Yield the offset and the payload of each record in the next object, if there is one."""
+    offset = 0
+    for value in cursor.read_batch(1 << 62):
+        yield offset, (value[0], value[1:])
+        offset += len(value)
+
+
+def decode_record(registry: RecordRegistry[Any, Any], type: int, data: bytes, path: Path, offset: int) -> Any:
+    """Return the value of a record."""
+    if type == RecordType.ENTRY:
+        return unmarshal_record(registry.entry_codec, data, path, offset)
+    if type == RecordType.STATE:
+        return unmarshal_record(registry.state_codec, data, path, offset)
+    if type == RecordType.SNAPSHOT:
+        return unmarshal_record(registry.snapshot_codec, data, path, offset)
+    if type != RecordType.TRUNCATE:
+        raise CorruptionError(path, offset, f"record type {type} is unknown; a newer release may have written it")
+    try:
+        return decode_truncation(data)[0]
+    except ValueError as error:
+        raise CorruptionError(path, offset, str(error)) from None
+
+
+def read_records(cursor: StoredCursor, registry: RecordRegistry[Any, Any]) -> Iterator[LogRecord]:
+    """Yield the records of the next object, if there is one."""
+    payloads, path = list(read_payloads(cursor)), cursor.path
+    for offset, (type, data) in payloads:
+        value = decode_record(registry, type, data, path, offset)
+        yield LogRecord(RecordType(type), value, path, offset)

@@ -1,0 +1,50 @@
+"""``wal.aio.read_wal`` and truncation in asyncio."""
+
+import asyncio
+from random import Random
+
+import pytest
+
+import wal
+from support.tasks import run
+from support.unsynced import UNSYNCED
+from wal import CommitState, Entry
+
+
+@pytest.mark.parametrize("is_packed", [False, True])
+def test_an_async_log_behaves_like_a_list(path, is_packed):
+    async def main():
+        random, first, model = Random(1), 1, []
+        for session in range(30):
+            log, metadata, _, entries = await wal.aio.read_wal(
+                path, create=True, metadata=b"node", lazy=session % 2 == 1, packed=is_packed, fs=UNSYNCED
+            )
+            async with log:
+                assert (metadata, log.log.packed, isinstance(entries, list)) == (b"node", is_packed, session % 2 == 0)
+                assert await asyncio.to_thread(list, entries) == model
+                model += [Entry(log.last_index + i, random.randbytes(9)) for i in (1, 2, 3)]
+                saving = log.save_entry(model[-3:])  # it precedes the truncation, though it is awaited later
+                cut, choice = random.randint(0, len(model)), random.randrange(3)
+                if choice == 0:
+                    await log.truncate_after(first + cut - 1)
+                    del model[cut:]
+                else:
+                    first, model = first + cut, model[cut:] if choice == 1 else []
+                    await (log.truncate_before if choice == 1 else log.reset)(first)
+                await saving
+                with pytest.raises(wal.UnavailableError):
+                    await log.truncate_after(first + len(model))
+                assert await log.entries(log.first_index, log.last_index + 1) == model
+
+    run(main)
+
+
+def test_the_data_of_a_snapshot_is_stored(path):
+    async def main():
+        async with wal.aio.AsyncWAL.create(path) as log:
+            await log.save(CommitState(1), [Entry(1)])
+            await log.save_snap(wal.SnapshotData(1, b"state"))
+            assert (log.state, await log.entry(1)) == (CommitState(1), Entry(1))
+
+    run(main)
+    assert wal.Snapshotter(path).load() == wal.SnapshotData(1, b"state")

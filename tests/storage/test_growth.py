@@ -1,0 +1,104 @@
+"""No storage call costs more as the rest of the storage grows."""
+
+import subprocess
+import sys
+import tracemalloc
+
+import pytest
+
+import wal
+from support.failing_store import FailingStore
+from wal import Entry, SnapshotData
+from wal.stores import DirectoryStore
+
+
+def peak_bytes(call):
+    tracemalloc.start()
+    try:
+        call()
+        return tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+
+
+def count_calls(call):
+    events = []
+    sys.setprofile(lambda frame, event, argument: events.append(event))
+    try:
+        call()
+    finally:
+        sys.setprofile(None)
+    return events.count("call") + events.count("c_call")
+
+
+def test_calls_cost_the_same_in_a_storage_of_ten_times_the_size(new_storage):
+    def costs(last):
+        with new_storage()()[0] as storage:
+            for index in range(1, last + 1):
+                storage.save_entry([Entry(index, bytes(500))])
+            storage.entry(last)
+            calls = {
+                "save": lambda: storage.save_entry([Entry(last + 1)]),
+                "entry": lambda: storage.entry(last // 2),
+                "entries": lambda: storage.entries(1, last, max_size=2000),
+                "bounds": lambda: (storage.first_index, storage.last_index, storage.state),
+                "save_snap": lambda: storage.save_snap(SnapshotData(1)),
+                "truncate_after": lambda: storage.truncate_after(last - 1),
+            }
+            if isinstance(storage, wal.RemoteStorage):  # in a directory, these list the segments
+                calls["truncate_before"] = lambda: storage.truncate_before(3)
+                calls["release"] = lambda: storage.release(SnapshotData(1))
+            return {name: count_calls(call) for name, call in calls.items()}
+
+    small, large = costs(50), costs(500)
+    assert {name: (small[name], large[name]) for name in small if large[name] > 2 * small[name] + 100} == {}
+
+
+def test_reading_the_entries_of_one_object_takes_one_request():
+    store = FailingStore()
+    with wal.open_storage(store)[0] as storage:
+        storage.save_entry(map(Entry, range(1, 101)))
+    with wal.open_storage(store)[0] as storage:
+        store.requests = 0
+        assert [storage.entry(index).index for index in range(1, 101)] == list(range(1, 101))
+        assert store.requests == 1
+
+
+def test_lazy_recovery_does_not_hold_the_entries(location):
+    with location()[0] as storage:
+        for index in range(1, 201):
+            storage.save_entry([Entry(index, bytes(100_000))])
+
+    def replay():
+        storage, recovered = location(lazy=True)
+        with storage:
+            assert sum(len(entry.data) for entry in recovered.entries) == 20_000_000
+
+    assert peak_bytes(replay) < 6_000_000
+
+
+@pytest.mark.parametrize("locate", [str, DirectoryStore])
+def test_a_snapshot_is_in_memory_once(memory, locate, monkeypatch):
+    monkeypatch.setattr("wal._storage.remote.snapshots.PART_BYTES", 1 << 20)
+    snapshot = SnapshotData(1, bytes(16_000_000), b"members")
+
+    def load():
+        storage, recovered = wal.open_storage(locate(memory))
+        storage.close()
+        assert recovered.snapshot == snapshot
+
+    with wal.open_storage(locate(memory))[0] as storage:
+        assert peak_bytes(lambda: storage.save_snap(snapshot)) < 0.3 * len(snapshot.data)
+    assert peak_bytes(load) < 1.4 * len(snapshot.data)
+
+
+def test_a_memory_storage_does_not_copy_the_entries_that_a_call_leaves_alone():
+    storage = wal.MemoryStorage()
+    storage.append(map(Entry, range(1, 20_001)))
+    assert peak_bytes(lambda: (storage.entries(1, 20_001, max_size=10), storage.truncate_before(5))) < 10_000
+
+
+def test_a_local_storage_imports_no_remote_code(path):
+    code = "import sys, wal; wal.open_storage(sys.argv[1])[0].close(); wal.exists(sys.argv[1]); print(*sys.modules)"
+    modules = subprocess.check_output([sys.executable, "-c", code, str(path)], text=True).split()
+    assert [name for name in modules if name.startswith("wal.") and "remote" in name] == []

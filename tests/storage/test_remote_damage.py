@@ -1,0 +1,98 @@
+"""A remote storage with damaged, missing, or outdated objects."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+import wal
+from wal import CommitState, Entry, SnapshotData
+from wal._remote.log import LogObject
+from wal.stores import DirectoryStore, MemoryStore
+
+
+def entries(first, last):
+    return [Entry(index, b"%d" % index) for index in range(first, last + 1)]
+
+
+def damaged_store(directory: Path) -> Path:
+    """Create a storage with two owners, saves, and a snapshot. Return the directory of its log."""
+    for first in (1, 11):
+        with wal.open_storage(DirectoryStore(directory), b"node")[0] as storage:
+            for index in range(first, first + 10):
+                storage.save(CommitState(index), entries(index, index))
+            if first == 1:
+                storage.save_snap(SnapshotData(5, b"state"))
+    return directory / "log"
+
+
+def test_every_damaged_byte_is_noticed(memory: Path, effort: Callable[..., int]) -> None:
+    log = damaged_store(memory)
+    recovered = wal.open_reader(DirectoryStore(memory)).read_all()
+    assert recovered.entries == entries(6, 20)
+    for file in sorted(log.iterdir()):
+        content = file.read_bytes()
+        places = range(0, len(content), effort(quick=7, full=1, deep=1))
+        flipped = [
+            content[:place] + bytes([content[place] ^ 1 << place % 8]) + content[place + 1 :] for place in places
+        ]
+        for damaged in [b"", bytes(4), bytes(len(content)), content[:-1], *flipped]:
+            file.write_bytes(damaged)
+            try:
+                assert wal.open_reader(DirectoryStore(memory)).read_all() == recovered
+            except wal.CorruptionError as error:
+                assert error.path.name == str(int(file.name))
+        file.write_bytes(content)
+
+
+def test_every_missing_object_is_noticed(memory: Path) -> None:
+    log = damaged_store(memory)
+    recovered = wal.open_reader(DirectoryStore(memory)).read_all()
+    *files, last = sorted(log.iterdir())  # nobody can notice that the last one is missing
+    for file in files:
+        content = file.read_bytes()
+        file.unlink()
+        try:
+            assert wal.open_reader(DirectoryStore(memory)).read_all() == recovered
+        except wal.CorruptionError as error:
+            assert error.path.name == str(int(file.name))
+        file.write_bytes(content)
+    last.unlink()
+    assert wal.open_reader(DirectoryStore(memory)).read_all().entries == entries(6, 19)
+
+
+def test_a_store_from_an_old_backup_is_noticed() -> None:
+    store = MemoryStore()
+    wal.open_storage(store)[0].close()
+    with wal.open_storage(store)[0] as storage:
+        storage.save_entry(entries(1, 5))
+    wal.open_storage(store)[0].close()
+    log = store.series("log")
+    log.delete([number for number in log.numbers() if number > 2])
+    with pytest.raises(wal.CorruptionError, match="old backup"):
+        wal.open_storage(store)
+
+
+def test_an_owner_notices_that_its_saves_are_gone(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("wal._remote.log.OWNER_CHECK_S", 0.0)
+    store = MemoryStore()
+    with wal.open_storage(store)[0] as storage:
+        storage.save_entry(entries(1, 1))
+        store.series("log").delete([2])
+        for _ in range(2):
+            with pytest.raises(wal.WALFailedError, match="old backup"):
+                storage.save_entry(entries(2, 2))
+
+
+def test_a_log_of_another_kind_is_left_alone() -> None:
+    store = MemoryStore()
+    log = store.series("log")
+    wal.open_storage(store)[0].close()
+    first = log.read(1)
+    assert first is not None
+    log.delete([1])
+    log.create(1, LogObject(1, "owner", "values", "somebody").encode())
+    with pytest.raises(wal.WALExistsError, match="values"):
+        wal.open_storage(store)
