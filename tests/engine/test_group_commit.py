@@ -14,10 +14,13 @@ import pytest
 
 import wal
 from support.faults import FaultyFileSystem
+from support.formats import BOTH_FORMATS
 from support.logs import HANG, Disk, HeldDisk, in_child, read
 from wal import CommitState, Entry, SnapshotMarker
 from wal._engine import commit
 from wal._engine.commit import GroupCommit, PendingSave
+
+pytestmark = BOTH_FORMATS
 
 
 def entry(index: int, size: int = 5) -> Entry:

@@ -13,10 +13,14 @@ import pytest
 import wal
 from support import frames
 from support.damage import append, flipped, overwrite, remove_footer, truncate, zero
+from support.formats import BOTH_FORMATS
 from support.images import HERE, Files, Image, load
 from support.logs import SMALL, segments, untouched
 from support.unsynced import UNSYNCED
 from wal import CommitState, CorruptionError, Entry, LogReport, RawRecord, RecordType, SnapshotMarker
+from wal._segment.entries import batch_records
+
+pytestmark = BOTH_FORMATS
 
 
 class Custom(Entry):
@@ -47,13 +51,19 @@ def make(path: Path, *, save_marks: bool = True) -> list[Path]:
     return segments(path)
 
 
+def records_in(frame):
+    if frame.type == RecordType.BATCH:
+        return [(RecordType.ENTRY, data) for data in batch_records(frame.data)]
+    return [] if frame.type == frames.CRC else [(RecordType(frame.type), frame.data)]
+
+
 def on_disk(path: Path) -> list[RawRecord]:
-    """Return the records of an undamaged log, found without the package."""
+    """Return the records of an undamaged log, found without the decoder."""
     return [
-        RawRecord(RecordType(frame.type), frame.data, segment, frame.offset, frame.end)
+        RawRecord(type, data, segment, frame.offset, frame.end)
         for segment in segments(path)
         for frame in frames.frames(segment)
-        if frame.type != frames.CRC
+        for type, data in records_in(frame)
     ]
 
 
@@ -132,11 +142,13 @@ def test_a_flipped_bit_costs_at_most_two_saves_and_invents_nothing(path: Path) -
         ((name, data),) = load(directory).items()
         written = salvage({name: data})[0]
         saves: list[list[RawRecord]] = [[]]
-        for record, frame in zip(written, [frame for frame in parsed if frame.type != frames.CRC], strict=True):
-            saves[-1].append(record)
+        assert len(written) == 11
+        for frame in parsed[1:]:
+            saves[-1] += [record for record in written if record.offset == frame.offset]
             if frame.ends_save is not False:
                 saves.append([])
         saves.pop()
+        ends = [frame.end for frame in parsed[1:] if frame.ends_save is not False]
         types = {frame.offset + 9 for frame in parsed}  # without marks, nothing covers the type of a record
         for bit in range(8 * len(data)):
             if not save_marks and bit // 8 in types:
@@ -147,7 +159,7 @@ def test_a_flipped_bit_costs_at_most_two_saves_and_invents_nothing(path: Path) -
             assert len(lost) <= 2
             assert not lost or gaps
             assert lost == [*range(lost[0], lost[0] + len(lost))] if lost else True
-            assert all(saves[number][-1].end > bit // 8 for number in lost)
+            assert all(ends[number] > bit // 8 for number in lost)
 
 
 def test_every_gap_is_reported_and_what_is_between_is_returned(path: Path) -> None:
@@ -217,12 +229,12 @@ def test_segments_of_two_logs_are_damage(path: Path) -> None:
     assert (report.damage.path, "another node" in str(report.damage)) == (second, True)
 
 
-def test_only_whole_saves_are_salvaged(path: Path) -> None:
+def test_only_whole_saves_are_salvaged(path: Path, packed) -> None:
     """If the first record of a save is damaged, the others are intact, and left out."""
     segment = make(path)[0]
-    damaged = frames.frames(segment)[3]
-    assert (damaged.type, damaged.ends_save) == (frames.ENTRY, False)
-    rest = {frame.offset for frame in frames.frames(segment)[3:6]}
+    damaged = frames.frames(segment)[3 + packed]
+    assert (damaged.type, damaged.ends_save) == (RecordType.BATCH if packed else frames.ENTRY, False)
+    rest = {frame.offset for frame in frames.frames(segment)[3 + packed : 6]}
     overwrite(segment, damaged.end - 8, b"\xff")
     found, _ = salvage(path)
     assert not {record.offset for record in found if record.path == segment} & rest
@@ -238,7 +250,7 @@ def test_an_unknown_record_costs_itself_and_the_next_one(path: Path) -> None:
     overwrite(segment, last.end, after)
     found, gaps = salvage(path)
     assert [gap.offset for gap in gaps] == [last.end]
-    assert [record.data for record in found][-2:] == [last.data, b"after"]
+    assert [record.data for record in found][-2:] == [Custom(1, b"before").marshal(), b"after"]
 
 
 def test_stored_pieces_of_a_log_are_not_salvaged_as_its_records(path: Path) -> None:

@@ -13,10 +13,13 @@ import pytest
 
 import wal
 from support.damage import overwrite
+from support.formats import BOTH_FORMATS
 from support.frames import frames
 from support.logs import SMALL, Disk, comes_to_its_end, in_child, indexes, segments
 from support.unsynced import UNSYNCED
 from wal import Commit, CommitState, Entry, Rotation, SnapshotMarker
+
+pytestmark = BOTH_FORMATS
 
 
 class Recorder(wal.Observer):
@@ -52,7 +55,7 @@ def path(memory: Path) -> Path:
 
 
 def test_commits_and_rotations_are_reported_with_their_sizes_and_times(
-    path: Path, monkeypatch: pytest.MonkeyPatch
+    path: Path, packed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     fs, observer = SlowDisk(monkeypatch, pwrite=0.25, fdatasync=0.5, fsync=2), Recorder()
     with wal.WAL.create(path, segment_bytes=SMALL, observer=observer, fs=fs) as log:
@@ -62,7 +65,7 @@ def test_commits_and_rotations_are_reported_with_their_sizes_and_times(
         log.sync()
         log.save_snap(SnapshotMarker(1))
     old, new = segments(path)
-    head, first = frames(old)[2].end, frames(new)[3]
+    head, first = frames(old)[2 + packed].end, frames(new)[3 + packed]
     assert observer.events == [
         Commit(saves=2, records=4, bytes=old.stat().st_size - head, write_s=0.25, sync_s=0.5),
         Rotation(path=new, bytes=old.stat().st_size, seconds=6.25),

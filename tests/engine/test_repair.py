@@ -17,9 +17,12 @@ import wal
 from support import frames
 from support.damage import append, flip_bit, overwrite, remove_footer, truncate, zero
 from support.faults import FaultyFileSystem
+from support.formats import BOTH_FORMATS, ETCD_FORMAT
 from support.logs import SMALL, Disk, Interrupt, segments, tree, untouched
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, SnapshotMarker
+
+pytestmark = BOTH_FORMATS
 
 ACKNOWLEDGED = [Entry(index, b"acknowledged %d" % index) for index in range(1, 6)]
 LAST_SAVE = [Entry(index, b"torn %d" % index * 30) for index in range(6, 9)]
@@ -308,7 +311,7 @@ REFUSED: dict[str, Callable[[list[Path]], None]] = {
     "a flipped bit in the first head": lambda files: flip_bit(files[0], 8 * 20),
 }
 FORCED: dict[str, Callable[[list[Path]], None]] = {
-    "a flipped bit in the last segment": lambda files: flip_bit(files[4], 8 * 500),
+    "a flipped bit in the last segment": lambda files: flip_bit(files[4], 8 * 600),
     "a lost sector in the last segment": lambda files: zero(files[4], 512, 1024),
 }
 
@@ -347,6 +350,7 @@ def test_force_truncates_the_last_segment_at_the_damage(path: Path) -> None:
         assert_continues(path / name, list(caught.value.entries))
 
 
+@ETCD_FORMAT
 def test_a_torn_log_of_a_go_program_says_how_to_repair_it(path: Path) -> None:
     """Without save marks, a crash within one save of several records cannot be told from damage."""
     log = make(path, save_marks=False)

@@ -1,0 +1,95 @@
+"""The path of a save that finds its log idle, and how it meets queued saves."""
+
+import sys
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from itertools import count
+from operator import add
+
+import pytest
+
+import wal
+from support.logs import HANG, Interrupt
+from wal._engine import commit
+from wal._engine.commit import GroupCommit
+
+
+def counter(write):
+    """Return a log whose state counts its saves. ``write`` gets the state of each."""
+
+    def write_group(group):
+        for save in group:
+            if save.records:
+                write(save.state)
+
+    def write_one(records, size, state):
+        write(state)
+        return state, None
+
+    return GroupCommit("counter", 0, write_group, OSError, write_one=write_one)
+
+
+SAVE = [1], 1, True, add, 1
+
+
+def test_a_commit_does_not_overtake_a_submitted_save():
+    written = []
+    commits = counter(written.append)
+    pending = commits.submit(*SAVE)
+    assert commits.commit(*SAVE) == 2
+    assert pending.done
+    assert written == [1, 2]
+
+
+def test_a_submit_does_not_wait_for_a_direct_commit():
+    started, resume = threading.Event(), threading.Event()
+    commits = counter(lambda _: (started.set(), resume.wait(HANG)))
+    with ThreadPoolExecutor(1) as pool:
+        first = pool.submit(commits.commit, *SAVE)
+        assert started.wait(HANG)
+        assert commits.submit(*SAVE).state == 2
+        assert not first.done()
+        resume.set()
+        commits.flush()
+    assert commits.state == 2
+
+
+@pytest.mark.parametrize("threads", [2, 3, 16])
+def test_direct_and_queued_commits_lose_no_save_and_no_wake_up(threads, monkeypatch):
+    monkeypatch.setattr(commit, "MAX_SLEEP_S", 2 * HANG)
+    written = []
+    commits = counter(lambda state: (written.append(state), time.sleep(0)))
+    with ThreadPoolExecutor(threads) as pool:
+        states = sorted(pool.map(lambda _: commits.commit(*SAVE), range(1500), timeout=HANG))
+    assert states == written == list(range(1, 1501))
+
+
+def test_an_interrupted_commit_leaves_no_gap_and_no_lock():
+    for number in count(1):
+        written = []
+        commits = counter(written.append)
+        with suppress(KeyboardInterrupt), Interrupt(number) as interrupt:
+            commits.commit(*SAVE)
+        assert not commits._leader_lock.locked()
+        assert not commits._submit_lock.locked()
+        if commits.failure is None:
+            assert commits.commit(*SAVE) == len(written)
+        if interrupt.missed:
+            break
+
+
+def test_an_uncontended_append_makes_few_python_calls(path):
+    counts = []
+
+    def profile(frame, event, _):
+        counts[-1] += event == "call" and not frame.f_globals["__name__"].startswith("wal._disk")
+
+    with wal.open(path) as log:
+        for _ in range(10):
+            counts.append(0)
+            sys.setprofile(profile)
+            log.append(b"value")
+            sys.setprofile(None)
+    assert min(counts) <= 12
