@@ -76,6 +76,12 @@ def test_locks_show_a_writer(path, open_log):
     assert not is_in_use(path)
 
 
+def test_an_open_wal_is_refused_for_its_kind_and_left_unchanged(path):
+    with wal.WAL.create(path), pytest.raises(wal.WALExistsError, match=r"created by WAL\.create"):
+        wal.open(path)
+    assert not (path / "consumers").exists()
+
+
 def test_locks_show_a_consumer(path):
     wal.open(path).close()
     with wal.consumer(path, "c"):

@@ -16,10 +16,13 @@ from typing import Any
 import pytest
 
 import wal
+from support.formats import BOTH_FORMATS
 from support.locks import directory_lock, go_lock, linux, lock_of_another, old_lock
 from support.logs import HANG, SMALL, Child, Disk, fork, in_child, indexes, read, segments, tree, untouched
 from support.unsynced import UNSYNCED, Unsynced
 from wal import CommitState, Entry, SnapshotMarker
+
+pytestmark = BOTH_FORMATS
 
 OPENINGS: dict[str, Callable[[Path], object]] = {
     "open": wal.WAL.open,
@@ -74,7 +77,7 @@ def test_a_second_writer_is_rejected_and_changes_nothing(
 
 @linux
 def test_the_error_names_the_process_that_has_locked_the_log(log: wal.WAL, path: Path) -> None:
-    with pytest.raises(wal.WALLockedError, match=r"locked by this process. Use the log that it has open"):
+    with pytest.raises(wal.WALLockedError, match=r"locked by this process. Reuse the open log"):
         wal.WAL.open(path)
     program = f"import wal\\ntry: wal.WAL.open({str(path)!r})\\nexcept wal.WALLockedError as error: print(error)"
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}

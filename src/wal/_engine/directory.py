@@ -324,7 +324,7 @@ def lock_holder(path: Path) -> str:
     """Say who has locked a log, and what to do about it."""
     name = locking_process(path)
     if name == "this process":
-        return f"{name}. Use the log that it has open, or read with WALReader"
+        return f"{name}. Reuse the open log, or read with WALReader"
     return f"{name}. Stop that process, or read with WALReader"
 
 

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-Looking into a log, whatever state it is in: no lock, no record classes, and no end at the first damage.
+Inspecting a log in any state: without a lock, without record classes, and past any damage.
 
 ``salvage`` yields the records that can be trusted. ``inspect`` counts them, and ``verify`` raises the first damage.
 
@@ -47,13 +47,17 @@ Progress = Callable[[int, int], None]
 
 PROGRESS_BYTES = 1 << 20
 
-_MOST_READS = 16
+_MAX_READS = 16
 """A search reads no more than this many times the length of the segment, whatever bytes are there."""
 
 
 @legacy
 class RawRecord(NamedTuple):
-    """A record as bytes, and where it is on disk: in the segment ``path``, from ``offset`` up to ``end``."""
+    """
+    An undecoded record, stored in the segment ``path`` from ``offset`` up to ``end``.
+
+    In a packed log, the entries of one batch share these offsets.
+    """
 
     type: RecordType
     data: bytes
@@ -63,7 +67,7 @@ class RawRecord(NamedTuple):
 
     @property
     def values(self) -> list[tuple[int, bytes]]:
-        """If ``wal.open`` has written this record: its values, with their indexes."""
+        """The ``(index, value)`` pairs of a record written by ``wal.open``; otherwise empty."""
         if self.type is not RecordType.ENTRY or not is_batch(self.data):
             return []
         batch = unpack(self.data)
@@ -73,14 +77,14 @@ class RawRecord(NamedTuple):
 @dataclass(slots=True)
 class SegmentReport:
     """
-    What is in one segment.
+    The contents and the condition of one segment.
 
     Attributes:
         path: The file.
         first_index: The log's last index plus one when the segment was started; 0 for the first segment.
-        size: The length of the file in bytes, with the space that is reserved for later saves.
+        size: The file size, including preallocated space.
         bytes: Where the last intact save ends.
-        records: How many intact records there are.
+        records: The number of intact records.
         entries: How many of them are entries.
         damage: The first damage in the segment, or ``None``. A torn write is in ``LogReport.tail``.
     """
@@ -98,14 +102,14 @@ class SegmentReport:
 @dataclass(slots=True)
 class LogReport:
     """
-    What is in a log.
+    The contents and the condition of a log, as returned by ``inspect`` and ``verify``.
 
     Attributes:
         path: The directory.
         segments: Its segments, in order.
         metadata: The bytes given to ``WAL.create``, or ``None`` if they are lost.
         state: The bytes of the last hard state, or ``None``.
-        tail: The torn write at the end, or ``None``. It is no damage: ``read_wal`` truncates it.
+        tail: The torn write at the end, or ``None``. It does not count as damage: ``read_wal`` truncates it.
     """
 
     path: Path
@@ -121,12 +125,12 @@ class LogReport:
 
     @property
     def entries(self) -> int:
-        """The number of intact entries, with those that later ones replace."""
+        """The number of intact entries, including replaced and truncated ones that are still on disk."""
         return sum(segment.entries for segment in self.segments)
 
     @property
     def bytes(self) -> int:
-        """The bytes in use, without reserved space."""
+        """The bytes in use, excluding preallocated space."""
         return sum(segment.bytes for segment in self.segments)
 
     @property
@@ -139,13 +143,13 @@ def inspect(
     path: str | os.PathLike[str], *, progress: Progress | None = None, fs: FileSystem = OPERATING_SYSTEM
 ) -> LogReport:
     """
-    Read a whole log, damaged or not, and return what is in it.
+    Scan a whole log, checking every CRC, and return a report. Damage is reported, not raised.
 
     This takes no lock, changes nothing, and needs no record classes.
 
     Args:
         path: The directory of the log.
-        progress: Is called with the number of bytes that were read, and the length of the log.
+        progress: Called as ``progress(bytes_done, bytes_total)`` about once per MiB.
         fs: The file system.
 
     Raises:
@@ -211,7 +215,7 @@ def verify(
     path: str | os.PathLike[str], *, progress: Progress | None = None, fs: FileSystem = OPERATING_SYSTEM
 ) -> LogReport:
     """
-    Read a whole log and return what is in it, as ``inspect`` does, or raise the first damage.
+    Like ``inspect``, but raise the first damage. A torn write at the end is only reported.
 
     Raises:
         CorruptionError: The log is damaged.
@@ -230,7 +234,7 @@ def salvage(
     Yield all intact records of a log as bytes, oldest first, and an error for each gap between them.
 
     Only whole saves are returned. A torn write at the end is a gap, too. This takes no lock, changes nothing, and needs
-    no record classes. What the records say is not checked.
+    no record classes. Replaced and truncated entries are included.
 
     Raises:
         WALNotFoundError: There is no log.
@@ -281,7 +285,7 @@ def _salvage_segment(
     """Yield what is intact in a segment. Return the CRC at its end, or ``None`` if that is not known."""
     tail = read_tail(file.path.parent / TAIL, file.fs) if may_be_last else None
     segment = Decoder(file.read, file.size(), Position(0, crc), HEAD if name.sequence else FIRST_HEAD)
-    left = _MOST_READS * segment.size
+    left = _MAX_READS * segment.size
     is_damaged = False
     while True:
         for save in segment:

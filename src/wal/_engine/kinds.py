@@ -58,7 +58,7 @@ def wrong_kind(path: Path, found: bytes) -> WALExistsError:
         QUEUE: "Open it with wal.Queue",
         STATE_MACHINE: 'To read it, call wal.open(path, "r")',
     }.get(found, "Open it with WAL.open or read_wal")
-    return WALExistsError(path, f"{MAKERS.get(found, 'WAL.create')} has made this log. {advice}")
+    return WALExistsError(path, f"this log was created by {MAKERS.get(found, 'WAL.create')}. {advice}")
 
 
 def metadata_differs(path: Path, offset: int, metadata: bytes) -> CorruptionError:

@@ -78,7 +78,7 @@ def wait_for_lock(directory: File, timeout_s: float = LOCK_TIMEOUT_S) -> None:
         if now > next_warning and not (warning and warning.is_alive()):
             next_warning = now + LOCK_WARNING_S
             extra = {"wal_event": "waits_for_lock", "wal_path": str(directory.path), "wal_seconds": now - start}
-            message = "%s: has waited %.0f seconds for %s, which has locked the log"
+            message = "%s: still waiting after %.0f seconds for the lock held by %s"
             arguments = message, directory.path, now - start, locking_process(directory.path)
             # In a thread, since a logging handler may wait for this one: see ``log_afterwards``.
             warning = threading.Thread(target=_logger.warning, args=arguments, kwargs={"extra": extra}, daemon=True)

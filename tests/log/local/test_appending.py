@@ -147,7 +147,7 @@ def test_a_stopped_process_makes_others_wait(
         OPERATING_SYSTEM.lock_directory(lock.fd)
         logging.getLogger("wal").addHandler(Warned())
         assert log.append(b"late") == 1
-        while "for this process, which has locked the log" not in caplog.text:
+        while "for the lock held by this process" not in caplog.text:
             time.sleep(0)
     assert ended == [True]
 

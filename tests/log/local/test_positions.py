@@ -78,7 +78,7 @@ def test_a_consumer_that_waits_for_a_log_does_not_read_a_queue(path: Path) -> No
 def test_a_consumer_does_not_touch_a_log_of_wal_create(path: Path) -> None:
     wal.WAL.create(path).close()
     before = sorted(path.iterdir())
-    with pytest.raises(wal.WALExistsError, match=r"WAL\.create has made this log"):
+    with pytest.raises(wal.WALExistsError, match=r"created by WAL\.create"):
         wal.consumer(path, "shipper")
     assert sorted(path.iterdir()) == before
 

@@ -158,6 +158,8 @@ class SharedWriter:
         self._max_zeros = min(segment_bytes, MOST_ZEROS_AHEAD, max_file // 128 * 8)
         self._max_offset = max_file - self._max_zeros - _HEAD_AND_FOOTER_BYTES
         self._free_until = self._create_at = self._check_at = 0.0
+        if fs.is_directory(path):
+            check_appendable(fs, path, metadata)  # also before the lock, which a WAL would never release
         make_directories(fs, path / CONSUMERS)  # rule 13 needs it, and later, a full disk may have no room for it
         self._directory = open_directory(fs, path)
         call_in_child(self, SharedWriter.abandon)  # rule 12
