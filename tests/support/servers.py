@@ -271,7 +271,10 @@ class S3(Server):
 
     def _has_bucket(self) -> bool:
         with suppress(wal.StoreUnavailableError, wal.StoreRefusedError):
-            self.store("probe").series("log").create(1, b"probe")  # creates the bucket and its first volume
+            # The first write creates the bucket. Version 4.18 then stalls writes until 15 seconds after its start.
+            probe = self.store("probe", request_timeout_s=0.5).series("log")
+            for _ in range(2):
+                probe.create(time.time_ns(), b"probe")
             return True
         return False
 
