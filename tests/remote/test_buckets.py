@@ -1,10 +1,12 @@
 """Object storage: error responses, pagination, and Azure."""
 
+import ssl
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
+import trustme
 
 import wal
 from wal.stores import ObjectStore
@@ -112,3 +114,15 @@ def test_a_listing_is_lazy_and_sorted_even_if_the_server_does_not_sort(monkeypat
     numbers = ObjectStore("memory:///").series("log").numbers()
     assert (next(numbers), next(numbers), len(pages)) == (1, 2, 2)
     assert list(numbers) == [3, 4, 5, 7]
+
+
+def test_an_untrusted_certificate_is_a_refusal():
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    trustme.CA().issue_cert("127.0.0.1").configure_cert(context)
+    with ThreadingHTTPServer(("127.0.0.1", 0), BaseHTTPRequestHandler) as server, ThreadPoolExecutor(1) as pool:
+        server.socket, server.timeout = context.wrap_socket(server.socket, server_side=True), 30
+        pool.submit(server.handle_request)
+        endpoint = f"https://127.0.0.1:{server.server_port}"
+        store = ObjectStore("s3://bucket/log", endpoint=endpoint, access_key_id="dummy", secret_access_key="dummy")
+        with pytest.raises(wal.StoreRefusedError, match="InvalidCertificate"):
+            store.series("log").read(1)

@@ -52,7 +52,7 @@ _REFUSAL_CLASSES = {
 }
 _REFUSAL_STATUSES = {*range(300, 500), 501, 507} - {408, 409, 423, 425, 429, 499}
 
-# Error codes that contradict their HTTP status.
+# Error codes that the HTTP status would misclassify.
 _TRANSIENT_CODES = {"RequestTimeout", "IncompleteBody", "BadDigest", "SlowDown", "Throttling"}
 _REFUSAL_CODES = {
     "BlobArchived",
@@ -61,6 +61,7 @@ _REFUSAL_CODES = {
     "ContainerBeingDeleted",
     "ContainerDisabled",
     "InvalidBucketState",
+    "InvalidCertificate",
     "PublicAccessNotPermitted",
 }
 
@@ -77,7 +78,11 @@ class _Failure(NamedTuple):
         text = " ".join(str(error).partition("\n\nDebug source:")[0].split())
         response = re.search(r"status code: (([0-9]{3})[^:]*):?(.*)", text)
         if not response:
-            return cls(301 if "redirect without LOCATION" in text else 0, "", _without_secrets(text))
+            if cause := re.search(r"InvalidCertificate|ConnectionRefused|ConnectionReset|TimedOut", str(error)):
+                text += f" ({cause[0]})"
+            return cls(
+                301 if "redirect without LOCATION" in text else 0, cause[0] if cause else "", _without_secrets(text)
+            )
         # The other elements of the body can echo the request, including its session token.
         fields = dict(re.findall(r"<(Code|Message)>(.*?)</\1>", response[3]))
         details = ": ".join(fields.values()) or response[3].strip()[:500]
