@@ -10,10 +10,11 @@ Remote stores. Pass one instead of a URL to configure certificates, passwords or
 To add a store of your own, implement ``Store`` and ``Series``.
 """
 
-from ._remote.store import MemoryStore, Series, Store
+from ._remote.store import Series, Store
 from ._remote.stores.bucket import ObjectStore
 from ._remote.stores.directory import DirectoryStore
 from ._remote.stores.etcd import EtcdStore
+from ._remote.stores.memory import MemoryStore
 from ._remote.stores.postgres import PostgresStore
 
 __all__ = ["DirectoryStore", "EtcdStore", "MemoryStore", "ObjectStore", "PostgresStore", "Series", "Store"]

@@ -30,7 +30,7 @@ from wal._backup.replica import CopiedSegment, Piece, ReplicaReader
 from wal._backup.replica_writer import ReplicaWriter
 from wal._disk.files import OPERATING_SYSTEM
 from wal._disk.processes import process_state
-from wal._remote.store import MemorySeries
+from wal._remote.stores.memory import MemorySeries
 from wal.stores import MemoryStore
 
 

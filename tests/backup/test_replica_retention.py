@@ -18,7 +18,7 @@ from wal import CommitState, Entry, SnapshotData
 from wal._backup.replica_writer import ReplicaWriter
 from wal._disk.files import OPERATING_SYSTEM
 from wal._log.log import Log
-from wal._remote.store import MemorySeries
+from wal._remote.stores.memory import MemorySeries
 from wal.stores import MemoryStore
 
 

@@ -16,7 +16,7 @@ import pytest
 import wal
 from support.logs import HANG
 from support.value_logs import values
-from wal._remote.store import MemorySeries
+from wal._remote.stores.memory import MemorySeries
 
 
 def test_values_are_read_back_after_reopening(any_backend) -> None:

@@ -9,7 +9,7 @@ import pytest
 
 import wal
 from wal import CommitState, Entry, SnapshotData
-from wal._remote.log import LogObject
+from wal._remote.objects import LogObject
 from wal.stores import DirectoryStore, MemoryStore
 
 

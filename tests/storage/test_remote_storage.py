@@ -14,7 +14,8 @@ import wal
 from support.failing_store import FailingStore
 from support.formats import REPLACES_COMMITTED
 from wal import CommitState, Entry, SnapshotData
-from wal._remote.log import LogObjects, create_claim
+from wal._remote.log import create_claim
+from wal._remote.objects import LogObjects
 from wal.stores import MemoryStore
 
 

@@ -50,9 +50,7 @@ from .._errors import (
     WALError,
     WALFailedError,
 )
-from .objects import WENT_BACK
-from .objects import LogObject as LogObject
-from .objects import LogObjects as LogObjects
+from .objects import WENT_BACK, LogObject, LogObjects
 from .store import Store
 
 HEAD_BYTES = 16 << 10

@@ -7,8 +7,7 @@ import os
 from pathlib import Path
 from urllib.parse import quote, urlencode
 
-from .._locations import URL, check_not_a_store, local_path, parse_url
-from .._locations import is_url as is_url
+from .._locations import URL, check_not_a_store, is_url, local_path, parse_url
 from .store import Store
 
 

@@ -10,7 +10,7 @@ import pytest
 
 import wal
 from wal._remote import log as remote_log
-from wal._remote.log import LogObjects
+from wal._remote.objects import LogObjects
 from wal.stores import MemoryStore
 
 

@@ -21,7 +21,7 @@ from support.servers import S3
 from wal._log.remote import source
 from wal._remote import log as remote_log
 from wal._remote import values
-from wal._remote.store import MemorySeries
+from wal._remote.stores.memory import MemorySeries
 from wal.stores import MemoryStore, Store
 
 

@@ -9,7 +9,7 @@ import pytest
 import wal
 from support.logs import HANG
 from support.unreliable import UnreliableStore
-from wal._remote.store import MemorySeries
+from wal._remote.stores.memory import MemorySeries
 from wal.stores import MemoryStore
 
 

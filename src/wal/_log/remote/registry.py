@@ -33,7 +33,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ..._errors import CorruptionError
-from ..._remote.log import LogObject
+from ..._remote.objects import LogObject
 from ..._remote.requests import RepeatedRequests
 from ..._remote.store import Store
 from ..checkpoint import CHECKPOINT_BYTES, Checkpoint, check_name

@@ -17,7 +17,7 @@ from ..._errors import (
     StoreUnavailableError,
 )
 from ..._segment.batch import unpack
-from ..log import LogObject, LogObjects
+from ..objects import LogObject, LogObjects
 from .extent import Extent
 
 LIST_S = 60.0

@@ -6,7 +6,7 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from ..._segment.batch import MAKERS
-from ..log import LogObject
+from ..objects import LogObject
 
 KINDS = {metadata: f"log of {maker}" for metadata, maker in MAKERS.items()}
 """What a store with a log contains, for its first object."""

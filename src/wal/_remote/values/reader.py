@@ -12,7 +12,7 @@ from ..._errors import (
     WALExistsError,
 )
 from ..._segment.batch import LOG, STATE_MACHINE, unpack
-from ..log import LogObject, LogObjects
+from ..objects import LogObject, LogObjects
 from ..store import Store
 from .cursor import LIST_S, StoredCursor
 from .extent import KINDS, Extent

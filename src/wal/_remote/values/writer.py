@@ -16,7 +16,8 @@ from ..._errors import (
     WALClosedError,
 )
 from ..._segment.batch import LOG, STATE_MACHINE, pack
-from ..log import LogObject, LogObjects, open_log
+from ..log import open_log
+from ..objects import LogObject, LogObjects
 from ..store import Store
 from .extent import KINDS, Extent
 from .reader import StoredValues
