@@ -49,6 +49,10 @@ class WorkerThread(threading.Thread):
         self._jobs.put(partial(_run, job, function, arguments))
         return job
 
+    def post(self, call: Callable[[], None]) -> None:
+        """Like ``submit``, for a call that reports its own outcome and never raises."""
+        self._jobs.put(call)
+
     def stop(self) -> None:
         """End the thread after all calls so far."""
         self._jobs.put(None)
@@ -128,6 +132,12 @@ class Worker(Uncopyable):
         if self._closing is not None:
             raise WALClosedError(f"{self._name} is closed")
         return _result_of(self._thread.submit(function, *arguments))
+
+    def post(self, call: Callable[[], None]) -> None:
+        """Like ``start``, for a call that reports its own outcome and never raises."""
+        if self._closing is not None:
+            raise WALClosedError(f"{self._name} is closed")
+        self._thread.post(call)
 
     def check(self) -> None:
         """Raise if this is closed, or belongs to another event loop."""
