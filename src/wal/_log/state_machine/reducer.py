@@ -52,7 +52,7 @@ class Reducer(Generic[S]):
             state = self.state_codec.decode(data)
         except Exception as error:
             raise_interrupt(error)
-            reason = f"{log.path}: the snapshot of the state after event {start} does not fit its class: {error}"
+            reason = f"{log.path}: the snapshot of the state after event {start} does not fit its class: {error!r}"
             raise RecordTypeError(reason) from error
         expected, is_complete = start + 1, True
         for index, data in log.read(start + 1, last + 1):
