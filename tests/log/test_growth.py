@@ -1,20 +1,22 @@
 """The cost of a call follows its job, not the size of the log; and a save has limits."""
 
+import inspect
 import itertools
 import sys
 import time
 import tracemalloc
-from pathlib import Path
 
 import pytest
 
 import wal
 from wal._log import encoding
+from wal.stores import MemoryStore
 
 
 def count_calls(call):
-    counter = itertools.count()
-    sys.setprofile(lambda frame, event, _: event in ("call", "c_call") and next(counter))
+    """Count function calls, except inside ``MemoryStore``, which stands for a server."""
+    counter, server = itertools.count(), inspect.getfile(MemoryStore)
+    sys.setprofile(lambda frame, event, _: "call" in event and frame.f_code.co_filename != server and next(counter))
     try:
         call()
     finally:
@@ -64,9 +66,9 @@ def measure(location, size):
     }
 
 
-@pytest.mark.parametrize("spell", [str, Path.as_uri], ids=["local", "store"])
-def test_no_call_grows_with_the_log(memory, spell):
-    small, large = (measure(spell(memory / str(size)), size) for size in (500, 5000))
+def test_no_call_grows_with_the_log(backend, memory, monkeypatch):
+    monkeypatch.setattr("wal._remote.log.OWNER_CHECK_S", 0.0)  # as for a log that was written over some time
+    small, large = (measure(memory / str(size) if backend.is_local else MemoryStore(), size) for size in (500, 5500))
     assert {name: (small[name], cost) for name, cost in large.items() if cost > 3 * small[name]} == {}
 
 
