@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from hypothesis import settings
 
-from support.backends import any_backend, backend, etcd, postgres, s3  # noqa: F401  # fixtures
+from support.backends import any_backend, backend, etcd, open_store, postgres, s3  # noqa: F401  # fixtures
 from support.formats import packed  # noqa: F401  # a fixture
 from wal._wal.records import DEFAULT_REGISTRY
 

@@ -10,12 +10,13 @@ server. Calling either returns the same location each time, as another process w
 import itertools
 import os
 import tempfile
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
 from support.servers import S3, Azurite, Etcd, PgBouncer, Postgres
-from wal.stores import DirectoryStore, MemoryStore
+from wal.stores import DirectoryStore, MemoryStore, Store
 
 _names = (f"backend-{number}" for number in itertools.count())
 
@@ -90,3 +91,19 @@ def pgbouncer(postgres):
         admin.execute("ALTER DATABASE pooled SET synchronous_commit = off")
         admin.execute("ALTER DATABASE pooled SET client_min_messages = error")
     yield from running(PgBouncer, postgres)
+
+
+@pytest.fixture(params=["directory", "etcd", "postgres", "s3"])
+def open_store(request: pytest.FixtureRequest, tmp_path: Path) -> Callable[[], Store]:
+    """Each call returns the same place, as another process would see it."""
+    name = next(_names)
+    if request.param == "directory":
+        return lambda: DirectoryStore(tmp_path / name)
+    server = request.getfixturevalue(request.param)
+
+    def open() -> Store:
+        store: Store = server.store(name)
+        request.addfinalizer(store.close)
+        return store
+
+    return open
