@@ -153,7 +153,7 @@ def add(state: int, number: int) -> int:
 def test_a_group_is_limited_in_saves_and_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
     """A save that is longer than the limit is a group by itself."""
     groups: list[list[Any]] = []
-    commits = group_commit(lambda group: groups.append([save.records[0] for save in group]), most_bytes=100)
+    commits = group_commit(lambda group: groups.append([save.records[0] for save in group]), max_bytes=100)
     monkeypatch.setattr(commit, "MAX_GROUP_SAVES", 4)
     for size in [30, 30, 500, 1, 1, 1, 60, 60, 1, 1, 1, 1, 1]:
         last = commits.submit([size], size, True, add, size)

@@ -124,6 +124,7 @@ def test_there_must_be_a_log(path: Path) -> None:
 # -------------------------------------------------------------------------------------------------- after damage
 
 
+@pytest.mark.proof
 def test_a_flipped_bit_costs_at_most_two_saves_and_invents_nothing(path: Path) -> None:
     """
     Each bit of a small log: the saves before it are all there, and of those after it at most the damaged one and the

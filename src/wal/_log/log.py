@@ -105,7 +105,7 @@ class Log(Uncopyable, LogReader[V]):
             self._write_group,
             self._backend.error_after,
             write_one=self._write,
-            most_bytes=self._group_bytes,
+            max_bytes=self._group_bytes,
         )
         self._capacity = None if self._keep == KEEP_ALL else Capacity(self._backend, self._commits, self._keep)
 

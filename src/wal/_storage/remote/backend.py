@@ -76,7 +76,7 @@ class RemoteBackend:
             recovery.log_state,
             self._write_group,
             values.log.error_after,
-            most_bytes=min(MAX_GROUP_BYTES, values.max_bytes),
+            max_bytes=min(MAX_GROUP_BYTES, values.max_bytes),
         )
         self._values = values
         self._snapshots = snapshots
