@@ -1,13 +1,13 @@
 """
-A shop that keeps its data where you say. The same program runs on a disk, on S3, on etcd, and on PostgreSQL:
+A state machine, a consumer, a queue and a log that run unchanged on any backend:
 
     python anywhere.py data
     python anywhere.py s3://bucket/shop
     python anywhere.py etcd://10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379/shop
     python anywhere.py 'postgresql://db.example.org/app?log=shop'
 
-It sells a hundred lamps, and ships them. Kill it whenever you like, and run it again; with a URL, also on another
-machine. No lamp is sold twice, and every order is shipped. A parcel that was under way may be shipped again.
+It sells and ships 100 lamps. Kill it at any point and rerun it: no lamp is sold twice, and every order is shipped at
+least once.
 """
 
 import sys
@@ -33,12 +33,12 @@ def sell(stock: dict[str, int], order: Order) -> None:
     stock[order.item] -= 1
 
 
-def run(place: str) -> None:
+def run(location: str) -> None:
     with (
-        wal.StateMachine(f"{place}/stock", sell, {"lamp": 100}, codec=wal.JSON(Order)) as stock,
-        wal.consumer(f"{place}/stock", "packing", codec=wal.JSON(Order)) as orders,
-        wal.Queue(f"{place}/parcels", codec=wal.JSON(Parcel)) as parcels,
-        wal.open(f"{place}/shipped", codec=wal.JSON(Parcel)) as shipped,
+        wal.StateMachine(f"{location}/stock", sell, {"lamp": 100}, codec=wal.JSON(Order)) as stock,
+        wal.consumer(f"{location}/stock", "packing", codec=wal.JSON(Order)) as orders,
+        wal.Queue(f"{location}/parcels", codec=wal.JSON(Parcel)) as parcels,
+        wal.open(f"{location}/shipped", codec=wal.JSON(Parcel)) as shipped,
     ):
         while stock.state["lamp"]:
             print("sold order", stock.update(Order("lamp")), flush=True)

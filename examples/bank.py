@@ -1,4 +1,4 @@
-"""A log with events of several types."""
+"""A log with two event classes. ``bank_later.py`` reads it after a schema change."""
 
 from dataclasses import dataclass
 

@@ -1,4 +1,4 @@
-"""The same log a week later: a deposit has a new field, and there is a new type of event."""
+"""Read the log of ``bank.py`` after adding a field and an event class."""
 
 from collections import Counter
 from dataclasses import dataclass
@@ -10,7 +10,7 @@ import wal
 class Deposit:
     account: str
     cents: int
-    source: str = "cash"  # so older deposits were made in cash
+    source: str = "cash"  # the default applies to older deposits
 
 
 @dataclass

@@ -1,10 +1,9 @@
 """
-A log on three etcd members, which are killed one after the other while it is written.
+Write to a three-member etcd cluster while each member, including the leader, is killed in turn.
 
-One of them is the leader. Saves then wait until the other two have elected a new one. In the end, another process would
-take over the log: it finds every save, and the first owner cannot save any more.
+Saves block during leader elections. Finally a second owner recovers every acknowledged save and fences the first.
 
-Needs the program ``etcd`` (on Debian: ``apt-get install etcd-server``) and ``pip install 'wal[etcd]'``.
+Needs ``etcd`` (on Debian: ``apt-get install etcd-server``) and ``pip install grpcio``.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ import wal
 
 
 def free_port() -> int:
-    """Return a port that nobody uses."""
+    """Return an unused port."""
     with socket.create_server(("127.0.0.1", 0)) as free:
         port: int = free.getsockname()[1]
         return port
@@ -56,7 +55,7 @@ class Cluster:
 
 
 class Writer(threading.Thread):
-    """Saves entries, one at a time, and remembers how many were acknowledged."""
+    """Saves entries one at a time, and counts the acknowledgements."""
 
     def __init__(self, storage: wal.Storage) -> None:
         super().__init__()

@@ -1,11 +1,4 @@
-"""
-An order must reach the database and the warehouse: both, whatever crashes in between.
-
-So a shop saves it once, in a log: ``log.append(Order("lamp", 2))``. From there, two processes take it:
-
-    python outbox.py database
-    python outbox.py warehouse http://localhost:8001
-"""
+"""Deliver logged orders to two systems: ``python outbox.py database`` and ``python outbox.py warehouse URL``."""
 
 import sqlite3
 import sys
@@ -33,8 +26,9 @@ def send(number: int, order: Order) -> None:
 
 
 if __name__ == "__main__":
+    deliver = send if sys.argv[1] == "warehouse" else save
     with wal.consumer("orders", sys.argv[1], codec=wal.JSON(Order)) as orders:
         while True:
             for number, order in orders.poll(max_values=1, timeout_s=None):
-                send(number, order) if sys.argv[1] == "warehouse" else save(number, order)
+                deliver(number, order)
                 orders.commit()

@@ -1,4 +1,4 @@
-"""Ship a log to another service in batches, and continue after a restart: ``python ship.py URL``."""
+"""Ship a log to another service in batches, and resume after a restart: ``python ship.py URL``."""
 
 import sys
 import time
@@ -14,5 +14,5 @@ with wal.consumer("events", "shipper") as events:
             httpx.post(sys.argv[1], json=[[index, value.decode()] for index, value in batch]).raise_for_status()
             events.commit()
         except httpx.HTTPError as error:  # without a commit, poll returns the same batch again
-            print("will try again:", error)
+            print("retrying:", error)
             time.sleep(1)

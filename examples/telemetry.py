@@ -1,4 +1,4 @@
-"""Keep OpenTelemetry's spans on disk until the collector has them: ``python telemetry.py URL`` forwards them."""
+"""Buffer OpenTelemetry spans on disk. ``python telemetry.py URL`` forwards them to a collector."""
 
 import sys
 import time
@@ -29,10 +29,10 @@ if __name__ == "__main__":
     with wal.consumer("spans", "collector") as spans:
         while True:
             try:
-                batch = b"".join(data for _, data in spans.poll(timeout_s=None))  # joined requests are one request
+                batch = b"".join(data for _, data in spans.poll(timeout_s=None))  # concatenated protobufs merge
                 httpx.post(sys.argv[1], content=batch, headers=headers).raise_for_status()
                 spans.commit()
-            except wal.CompactedError:  # the collector was away for too long
+            except wal.CompactedError:  # retention dropped spans during an outage
                 spans.seek("oldest")
             except httpx.HTTPError:
                 time.sleep(1)

@@ -1,9 +1,4 @@
-"""
-A web service that answers when a job is safe, and a process that does the jobs.
-
-    uvicorn web_jobs:app --workers 3
-    python web_jobs.py
-"""
+"""Serve with ``uvicorn web_jobs:app --workers 3``, and run the worker with ``python web_jobs.py``."""
 
 import signal
 from dataclasses import dataclass
@@ -25,13 +20,13 @@ queue = wal.Queue("emails", wal.JSON(Email))
 
 @app.post("/emails", status_code=202)
 def accept(email: Email) -> dict[str, int]:
-    [job] = queue.put(email)  # when this returns, the email will be sent
+    [job] = queue.put(email)  # durable on return
     return {"job": job}
 
 
 @app.exception_handler(wal.WALFailedError)
-def restart(request: Request, error: wal.WALFailedError) -> Response:  # the disk is full
-    signal.raise_signal(signal.SIGTERM)  # uvicorn --workers or the service manager starts it again
+def restart(request: Request, error: wal.WALFailedError) -> Response:  # such as a full disk
+    signal.raise_signal(signal.SIGTERM)  # the supervisor restarts the process
     return Response("Please try again later", 503)
 
 
@@ -40,5 +35,5 @@ def send(email: Email) -> None:
 
 
 if __name__ == "__main__":
-    signal.signal(signal.SIGTERM, lambda signal, frame: queue.close())  # complete the jobs in progress
+    signal.signal(signal.SIGTERM, lambda signal, frame: queue.close())  # finish running jobs, then exit
     queue.run(send, workers=4)
