@@ -1,27 +1,28 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-A durable, append-only log that lives inside your program.
-
-::
+An embeddable write-ahead log. Saves are atomic, and durable on return::
 
     import wal
 
-    with wal.open("events") as log:
-        index = log.append(b"a book")  # durable when this returns
-        for index, value in log:
-            print(index, value)
+    log, metadata, state, entries = wal.read_wal("data", create=True)  # create or recover
+    with log:
+        log.save(None, [wal.Entry(log.last_index + 1, b"set color blue")])
 
-Start with these:
+The record API, for databases and Raft nodes:
 
-    open            a log of values
-    JSON            to store dataclasses instead of bytes
-    consumer        a reader with a name, whose position the log remembers
-    Queue           jobs that are delivered until they are done
-    StateMachine    an object that survives crashes and restarts
-    aio             the same for asyncio
+    read_wal, WAL                    recover a log, and save to it
+    LogEntry, HardState, Snapshot    the record types to subclass
+    JSONRecord, RecordRegistry       serialize and register your classes
+    open_storage, Storage            a log with managed snapshots
 
-Databases and Raft nodes, which number and replace entries themselves, use ``open_storage``, or ``WAL`` and
-``read_wal``.
+The value API, which assigns indexes and allows several writing processes:
+
+    open, JSON                       an append-only log of bytes or objects
+    consumer                         a named reader with a durable position
+    Queue                            a job queue with retries
+    StateMachine                     an in-memory object that persists across restarts
+
+``wal.aio`` has both for asyncio.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-The errors of the library.
+The exception hierarchy.
 
-Catch ``WALError`` for all of them, and ``CorruptionError`` for damage. An ``OSError`` that is none of them, such as a
-missing permission or a full disk while a log is created, passes through unchanged.
+All classes derive from ``WALError``. An ``OSError`` outside a save, such as a permission error or a full disk while a
+log is created, propagates unchanged.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ class WALError(Exception):
     The base class of every error that this library defines.
 
     Attributes:
-        reason: What is wrong, and what to do next.
+        reason: The cause and the suggested action.
     """
 
     def __init__(self, reason: str) -> None:
@@ -56,7 +56,7 @@ def _rebuild(cls: type[WALError], args: tuple[Any, ...], attributes: dict[str, A
 
 
 def add_place(error: Exception, place: str) -> None:
-    """Say in an error which value it is about. Notes are only shown with a traceback, so our own messages get it."""
+    """Add context to an error. Our own errors get it in their message, since notes appear only in tracebacks."""
     if isinstance(error, WALError):
         error.reason += f". {place}"
     else:
@@ -67,27 +67,27 @@ def add_place(error: Exception, place: str) -> None:
 
 
 class WALClosedError(UsageError):
-    """The log is closed, or it was opened by the parent of this process."""
+    """The log is closed, or was inherited through a fork that it does not support."""
 
 
 class RecordTypeError(UsageError, TypeError):
-    """A value is not of the registered class, or a class cannot be registered."""
+    """A record or value has the wrong type or does not round-trip, or a class cannot be registered."""
 
 
 class EntryTooLargeError(UsageError, ValueError):
     """
-    A record, or a save of many records, is longer than the log accepts.
+    A record, value or save exceeds a limit. Nothing was written.
 
     Attributes:
-        size: The length in bytes.
-        limit: The log's ``max_record_bytes``, or the limit of all saves.
+        size: The size in bytes, or the number of items if there are too many.
+        limit: The limit, in the same unit.
     """
 
     def __init__(self, size: int, limit: int, reason: str | None = None) -> None:
         super().__init__(
             reason
             or f"a record of {size:,} bytes exceeds max_record_bytes={limit:,}; split it, or open the log with a"
-            " greater limit"
+            " higher limit"
         )
         self.size = size
         self.limit = limit
@@ -95,11 +95,11 @@ class EntryTooLargeError(UsageError, ValueError):
 
 class IndexOrderError(UsageError, ValueError):
     """
-    An index does not follow the ones before it.
+    An index is out of sequence, or ``expected_index`` did not match. Nothing was written.
 
     Attributes:
         found: The index that was given.
-        expected: The greatest index that is possible there.
+        expected: An index that is valid at this point, usually the next one.
     """
 
     def __init__(self, found: int, expected: int, reason: str) -> None:
@@ -110,10 +110,10 @@ class IndexOrderError(UsageError, ValueError):
 
 class _NotThereError(UsageError, IndexError):
     """
-    The base class for an index that is not there.
+    The base class for an index that is out of range.
 
     Attributes:
-        index: The index that was asked for.
+        index: The requested index.
     """
 
     def __init__(self, index: int, reason: str) -> None:
@@ -126,11 +126,11 @@ class SnapshotNotFoundError(_NotThereError):
 
 
 class CompactedError(_NotThereError):
-    """The entry was purged."""
+    """The index was purged, truncated or trimmed, or precedes the newest snapshot."""
 
 
 class UnavailableError(_NotThereError):
-    """There is no such entry, or not yet."""
+    """The index is past the end of the log, or does not exist in it."""
 
 
 # ----------------------------------------------------------------------------------- something is wrong on disk
@@ -138,12 +138,12 @@ class UnavailableError(_NotThereError):
 
 class CorruptionError(WALError):
     """
-    The bytes on disk are not the bytes that were written. Nothing was changed.
+    Stored data is damaged or missing. The log was not modified.
 
     Attributes:
         path: The damaged file, or the directory if a segment is missing.
-        offset: Where in the file the damage starts.
-        entries: What ``read_wal`` or ``read_all`` had read before the damage.
+        offset: The byte offset of the damage.
+        entries: The entries that ``read_wal`` or ``read_all`` decoded before the damage.
     """
 
     def __init__(self, path: Path, offset: int, reason: str) -> None:
@@ -170,11 +170,11 @@ class TornWriteError(CorruptionError):
 
 class RecordDecodeError(UsageError, ValueError):
     """
-    The registered class cannot read an intact record, probably because another class wrote it.
+    The registered class cannot decode an intact record, probably because another class wrote it.
 
     Attributes:
         path: The segment.
-        offset: Where in the segment the record starts.
+        offset: The byte offset of the record.
     """
 
     def __init__(self, path: Path, offset: int, reason: str) -> None:
@@ -206,29 +206,28 @@ class _PathError(OperationalError):
 
 
 class WALExistsError(_PathError, FileExistsError):
-    """The directory already has a log."""
+    """The location already holds a log, or one of a kind that this call cannot open."""
 
     errno: int = errno.EEXIST
 
 
 class WALNotFoundError(_PathError, FileNotFoundError):
-    """The directory has no log."""
+    """There is no log at the location."""
 
     errno: int = errno.ENOENT
 
 
 class WALLockedError(_PathError, BlockingIOError):
-    """Another writer has the log open."""
+    """Another writer, worker or consumer holds the lock."""
 
     errno: int = errno.EAGAIN
 
 
 class LogFullError(_PathError):
     """
-    The log has reached ``Keep(consumed=True, bytes=...)``, and its consumers still need what is there. Or the disk of a
-    queue is almost full.
+    Unconsumed values have reached ``Keep(consumed=True, bytes=...)``, or a queue's disk is nearly full.
 
-    Nothing was appended, and the log stays open. Try again when the consumers have committed more, or jobs are done.
+    Nothing was appended, and the log remains usable. Retry once consumers or workers have caught up.
     """
 
 
@@ -236,13 +235,12 @@ class WALFailedError(_PathError):
     """
     A write or a sync failed, and the log has stopped. The first failure is the ``__cause__``.
 
-    The save that failed is either in the log or not, but never in part. All saves that were acknowledged are there.
-    Close the log and open it again.
+    Acknowledged saves are intact, and the failed one is either complete or absent. Close the log and reopen it.
     """
 
 
 class FencedError(WALError):
-    """Another process has taken over the log. Everything that was acknowledged is in the log."""
+    """Another process has taken over the remote log, consumer or replica. Acknowledged saves are intact."""
 
 
 # ------------------------------------------------------------------------- the log is on another machine
@@ -253,12 +251,8 @@ class StoreError(OperationalError, OSError):
 
 
 class StoreUnavailableError(StoreError, ConnectionError):
-    """
-    The store did not answer in time. Nobody knows whether it has done what it was asked for.
-
-    If a save has raised this, open the storage again to see whether it was kept.
-    """
+    """The store did not respond before the retries ran out. The outcome of the request is unknown."""
 
 
 class StoreRefusedError(StoreError):
-    """The store has refused a request, because it is full, for example, or because a permission is missing."""
+    """The store permanently refused a request, for example because of its quota or a missing permission."""
