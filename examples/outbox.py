@@ -2,6 +2,7 @@
 
 import sqlite3
 import sys
+from contextlib import closing
 from dataclasses import asdict, dataclass
 
 import httpx
@@ -16,7 +17,7 @@ class Order:
 
 
 def save(number: int, order: Order) -> None:
-    with sqlite3.connect("shop.db") as database:
+    with closing(sqlite3.connect("shop.db")) as database, database:
         database.execute("CREATE TABLE IF NOT EXISTS orders (number INTEGER PRIMARY KEY, item, quantity)")
         database.execute("INSERT OR IGNORE INTO orders VALUES (?, ?, ?)", (number, order.item, order.quantity))
 

@@ -1,9 +1,9 @@
 """
 Every example in README.md, docs/, and docstrings runs.
 
-A document is read from top to bottom, by somebody in an empty directory. ``python`` blocks run. If the first line is a
-file name, such as ``# worker.py``, the block is written to that file instead; it must be the same as in ``examples/``,
-if it is there. In ``console`` blocks, each line with ``$`` runs in a shell, and must print what follows it. ``sh`` and
+Each page runs from top to bottom in an empty directory, with ``s3://bucket`` mapped to a local store. A ``python``
+block that starts with a file name, such as ``# worker.py``, is written to that file instead, and must match its
+namesake in ``examples/``. In a ``console`` block, each ``$ wal`` command must print what follows it. ``sh`` and
 ``text`` blocks do not run.
 """
 
@@ -13,7 +13,6 @@ import doctest
 import importlib
 import inspect
 import os
-import pkgutil
 import re
 import shlex
 import subprocess
@@ -32,12 +31,16 @@ ROOT = Path(__file__).parents[1]
 DOCUMENTS = [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")]
 
 
+def create_etcd_log():
+    wal.WAL.create("default.etcd/member/wal", registry=wal.etcd.registry()).close()
+
+
 def run_python(example: Example) -> None:
-    code = example.parsed.replace("s3://bucket", f"file://{Path.cwd()}")
+    code = example.parsed.replace("s3://bucket", (Path.cwd() / "bucket").as_uri())
     if name := re.match(r"# (\w+)\.py\n", code):
         Path(f"{name[1]}.py").write_text(code)
         program = ROOT / "examples" / f"{name[1]}.py"
-        assert not program.exists() or code == f"# {program.name}\n{program.read_text()}", f"copy {program} here"
+        assert not program.exists() or code == name[0] + program.read_text("utf-8"), f"copy {program} here"
         sys.modules.pop(name[1], None)
         importlib.invalidate_caches()
     else:
@@ -46,13 +49,10 @@ def run_python(example: Example) -> None:
 
 def run_session(example: Example) -> None:
     for command, expected in re.findall(r"^\$ (.*)\n((?:[^$].*\n|\n)*)", example.parsed, re.MULTILINE):
-        if command.startswith("wal "):
-            found = run(*shlex.split(command)[1:])[1]
-        else:
-            found = subprocess.run(command, shell=True, capture_output=True, text=True, check=True).stdout
-        found = re.sub(
-            r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d", "2027-01-31 18:00:00", found.replace(os.getcwd(), "/srv/shop")
-        )
+        program, *arguments = shlex.split(command)
+        assert program == "wal"
+        found = run(*arguments)[1].replace(os.getcwd(), "/srv/shop").replace(os.sep, "/")
+        found = re.sub(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d", "2027-01-31 18:00:00", found)
         assert found == expected
 
 
@@ -61,24 +61,33 @@ def test_examples_run(path: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend(tmp_path)
     monkeypatch.setenv("COLUMNS", "80")
+    create_etcd_log()
     parsers = CodeBlockParser("python", run_python), CodeBlockParser("console", run_session)
     for example in Document.parse(str(path), *parsers):
         example.evaluate()
 
 
+def test_the_first_example_of_the_readme_recovers_its_previous_run(tmp_path):
+    code = re.search(r"```python\n(.*?)```", (ROOT / "README.md").read_text("utf-8"), re.DOTALL)[1]
+    for recovered in "[]", "[Put(index=1, key='color', value='blue')]":
+        done = subprocess.run([sys.executable, "-W", "error", "-c", code], cwd=tmp_path, capture_output=True, text=True)
+        assert (done.returncode, done.stdout) == (0, f"recovered: {recovered}\n"), done.stderr
+
+
 def test_examples_in_docstrings_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     names = {name: getattr(wal, name) for name in wal.__all__} | {"wal": wal}
-    for info in pkgutil.walk_packages(wal.__path__, "wal."):
-        if info.name != "wal.__main__":
-            module = importlib.import_module(info.name)
+    for path in sorted((ROOT / "src").rglob("*.py")):
+        if ">>>" in path.read_text("utf-8"):  # the modules of other platforms cannot be imported
+            name = ".".join(path.relative_to(ROOT / "src").with_suffix("").parts)
+            module = importlib.import_module(name.removesuffix(".__init__"))
             failed, _ = doctest.testmod(module, extraglobs=names | vars(module))
             assert not failed
 
 
 def test_examples_in_heads_of_modules_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    wal.WAL.create("default.etcd/member/wal", registry=wal.etcd.registry()).close()
+    create_etcd_log()
     for module in wal, wal.etcd:
         example = re.search(r"::\n\n((?: {4}.*\n|\n)+)", inspect.getdoc(module) or "")
         assert example
@@ -91,24 +100,24 @@ def test_examples_in_heads_of_modules_run(tmp_path: Path, monkeypatch: pytest.Mo
 def test_links_lead_to_files() -> None:
     """Also those of README.md, which the documentation site does not check."""
     for path in DOCUMENTS:
-        for link in re.findall(r"\]\((?!https?:|#)([^)#\s]+)", path.read_text()):
+        for link in re.findall(r"\]\((?!https?:|#)([^)#\s]+)", path.read_text("utf-8")):
             assert (path.parent / link).exists(), f"{path}: {link}"
 
 
 def test_reliability_names_tests_that_exist() -> None:
-    tests = "".join(path.read_text() for path in Path(__file__).parent.rglob("test_*.py"))
-    for name in re.findall(r"`(test_\w+)`", (ROOT / "docs" / "reliability.md").read_text()):
+    tests = "".join(path.read_text("utf-8") for path in Path(__file__).parent.rglob("test_*.py"))
+    for name in re.findall(r"`(test_\w+)`", (ROOT / "docs" / "reliability.md").read_text("utf-8")):
         assert f"def {name}(" in tests
 
 
 def test_every_log_record_is_documented() -> None:
-    source = "".join(path.read_text() for path in (ROOT / "src").rglob("*.py"))
-    table = (ROOT / "docs" / "operations.md").read_text().partition("## Log records")[2]
+    source = "".join(path.read_text("utf-8") for path in (ROOT / "src").rglob("*.py"))
+    table = (ROOT / "docs" / "operations.md").read_text("utf-8").partition("## Log records")[2]
     events = re.findall(r"^\| `(\w+)` \| \w+ \|", table, re.MULTILINE)
     assert sorted(events) == sorted({*re.findall(r'"wal_event": "(\w+)"', source), "fenced"})
 
 
 def test_the_reference_has_every_public_name() -> None:
-    """``docs/api/wal.rst`` lists them by topic."""
-    listed = re.findall(r"^\.\. auto\w+:: (\w+)$", (ROOT / "docs" / "api" / "wal.rst").read_text(), re.MULTILINE)
+    pages = "".join(path.read_text("utf-8") for path in (ROOT / "docs" / "api").glob("*.rst"))
+    listed = re.findall(r"^\.\. auto\w+:: (\w+)$", pages, re.MULTILINE)
     assert sorted(listed) == sorted(set(wal.__all__) - {"__version__", "etcd"})

@@ -13,7 +13,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from threading import Thread
@@ -21,13 +21,11 @@ from typing import Any
 
 import httpx
 import pytest
-from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
-from opentelemetry.sdk.trace import TracerProvider
-from opentelemetry.sdk.trace.export import BatchSpanProcessor
 
 import wal
 
 EXAMPLES = Path(__file__).parents[1] / "examples"
+KILLS = pytest.mark.posix("kills a process group")
 
 
 @pytest.fixture(autouse=True)
@@ -94,6 +92,7 @@ class Request(BaseHTTPRequestHandler):
         pass
 
 
+@KILLS
 def test_every_email_that_the_web_service_has_accepted_is_sent() -> None:
     with socket.create_server(("localhost", 0)) as free:
         port = free.getsockname()[1]
@@ -128,6 +127,7 @@ def test_every_email_that_the_web_service_has_accepted_is_sent() -> None:
         wait_until(lambda: accepted <= sent())
 
 
+@KILLS
 def test_every_order_reaches_the_database_and_the_warehouse() -> None:
     from outbox import Order
 
@@ -135,7 +135,7 @@ def test_every_order_reaches_the_database_and_the_warehouse() -> None:
         log.extend([Order("lamp", number) for number in range(1, 21)])
 
     def saved() -> list[tuple[int, str, int]]:
-        with sqlite3.connect("shop.db") as database:
+        with closing(sqlite3.connect("shop.db")) as database:
             if not database.execute("SELECT * FROM sqlite_master").fetchall():
                 return []
             return database.execute("SELECT * FROM orders").fetchall()
@@ -152,6 +152,7 @@ def test_every_order_reaches_the_database_and_the_warehouse() -> None:
         assert [path for path, _ in warehouse.accepted] == [f"/orders/{number}" for number in range(1, 7)]
 
 
+@KILLS
 def test_a_log_is_shipped_in_batches_without_gaps() -> None:
     with wal.open("events") as log:
         log.extend([b"event %d" % number for number in range(1, 3001)])
@@ -166,7 +167,11 @@ def test_a_log_is_shipped_in_batches_without_gaps() -> None:
         assert shipped() == {number: f"event {number}" for number in range(1, 3001)}
 
 
+@KILLS
 def test_an_absent_collector_costs_no_spans() -> None:
+    from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
+    from opentelemetry.sdk.trace import TracerProvider
+    from opentelemetry.sdk.trace.export import BatchSpanProcessor
     from telemetry import DiskExporter
 
     provider = TracerProvider()
@@ -187,5 +192,5 @@ def test_an_absent_collector_costs_no_spans() -> None:
 
 
 def test_a_log_is_read_after_its_types_have_changed() -> None:
-    for program, output in ("bank.py", b""), ("bank_later.py", b"{'ada': 350, 'bob': 50}\n"):
-        assert subprocess.run([sys.executable, EXAMPLES / program], stdout=subprocess.PIPE).stdout == output
+    for program, output in ("bank.py", ""), ("bank_later.py", "{'ada': 350, 'bob': 50}\n"):
+        assert subprocess.check_output([sys.executable, EXAMPLES / program], text=True) == output
