@@ -100,7 +100,8 @@ def test_examples_in_heads_of_modules_run(tmp_path: Path, monkeypatch: pytest.Mo
 def test_links_lead_to_files() -> None:
     """Also those of README.md, which the documentation site does not check."""
     for path in DOCUMENTS:
-        for link in re.findall(r"\]\((?!https?:|#)([^)#\s]+)", path.read_text("utf-8")):
+        prose = re.sub(r"```.*?```", "", path.read_text("utf-8"), flags=re.DOTALL)
+        for link in re.findall(r"\]\((?!https?:|#)([^)#\s]+)", prose):
             assert (path.parent / link).exists(), f"{path}: {link}"
 
 

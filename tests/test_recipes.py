@@ -93,6 +93,7 @@ class Request(BaseHTTPRequestHandler):
 
 
 @KILLS
+@pytest.mark.proof
 def test_every_email_that_the_web_service_has_accepted_is_sent() -> None:
     with socket.create_server(("localhost", 0)) as free:
         port = free.getsockname()[1]
@@ -128,6 +129,7 @@ def test_every_email_that_the_web_service_has_accepted_is_sent() -> None:
 
 
 @KILLS
+@pytest.mark.proof
 def test_every_order_reaches_the_database_and_the_warehouse() -> None:
     from outbox import Order
 
@@ -153,6 +155,7 @@ def test_every_order_reaches_the_database_and_the_warehouse() -> None:
 
 
 @KILLS
+@pytest.mark.proof
 def test_a_log_is_shipped_in_batches_without_gaps() -> None:
     with wal.open("events") as log:
         log.extend([b"event %d" % number for number in range(1, 3001)])
@@ -168,6 +171,7 @@ def test_a_log_is_shipped_in_batches_without_gaps() -> None:
 
 
 @KILLS
+@pytest.mark.proof
 def test_an_absent_collector_costs_no_spans() -> None:
     from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
     from opentelemetry.sdk.trace import TracerProvider
