@@ -14,11 +14,14 @@ import pytest
 
 import wal
 from support.faults import FaultyFileSystem
+from support.formats import BOTH_FORMATS
 from support.logs import HANG, SMALL, HeldDisk
 from support.tasks import in_sync, run, threads
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, RecordType, SnapshotMarker, WALReader
 from wal.aio import AsyncWAL, follow, read_wal
+
+pytestmark = BOTH_FORMATS
 
 
 def entry(index: int) -> Entry:

@@ -1,11 +1,14 @@
 """``wal.aio.read_wal`` and truncation in asyncio."""
 
 import asyncio
+import copy
+import pickle
 from random import Random
 
 import pytest
 
 import wal
+from support.logs import in_child
 from support.tasks import run
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry
@@ -48,3 +51,17 @@ def test_the_data_of_a_snapshot_is_stored(path):
 
     run(main)
     assert wal.Snapshotter(path).load() == wal.SnapshotData(1, b"state")
+
+
+def test_neither_a_copy_nor_a_forked_child_can_use_the_log(path):
+    async def main():
+        async with wal.aio.AsyncWAL.create(path, sync=None) as log:
+            for duplicate in copy.copy, copy.deepcopy, pickle.dumps:
+                with pytest.raises(TypeError, match="cannot be pickled or copied"):
+                    duplicate(log)
+            for call in lambda: log.save_entry([Entry(1)]), lambda: log.reset(9):
+                assert in_child(lambda call=call: call().send(None)) in ("WALClosedError", "RuntimeError")
+            await log.save_entry([Entry(1, b"parent")])
+
+    run(main)
+    assert wal.WALReader(path).read_all().entries == [Entry(1, b"parent")]

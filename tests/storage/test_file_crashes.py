@@ -108,6 +108,7 @@ def quiet(caplog: pytest.LogCaptureFixture) -> None:
 
 @pytest.mark.usefixtures("quiet")
 @pytest.mark.parametrize("sync", [True, False], ids=["sync", "no sync"])
+@pytest.mark.proof
 def test_no_crash_loses_an_acknowledged_save_or_snapshot(sync: bool, effort: Callable[..., int]) -> None:
     """A snapshot from another node comes with its state, and replaces all entries, or it is not there at all."""
     life = Life(SimulatedDisk(), sync=sync, subsets=effort(quick=1, full=20, deep=200))

@@ -128,6 +128,16 @@ def test_entries_are_found_by_index() -> None:
 # ------------------------------------------------------------------------------------------------ snapshots
 
 
+def test_recovery_can_start_in_an_object_that_replaces_its_own_entries():
+    store = MemoryStore()
+    with wal.open_storage(store)[0] as storage:
+        storage.save_entry(entries(1, 9))
+        storage.submit(None, entries(10, 11))
+        storage.save_entry(entries(5, 6, b"new"))
+        storage.save_snap(SnapshotData(4))
+    assert kept(store) == entries(5, 6, b"new")
+
+
 def test_a_large_snapshot_is_stored_in_chunks() -> None:
     store = FailingStore()
     store.max_bytes = 100_000

@@ -103,6 +103,17 @@ def test_a_storage_behaves_like_a_list(new_storage, effort):
                     model.step(storage)
 
 
+def test_truncation_works_in_every_store(any_backend):
+    model = Model(1)
+    for _ in range(3):
+        storage, recovered = wal.open_storage(any_backend(), lazy=True)
+        with storage:
+            assert contents(recovered) == model.recoverable
+            model.follow_compaction(storage)
+            for _ in range(12):
+                model.step(storage)
+
+
 class Memory(wal.MemoryStorage):
     """Translates the calls of the model."""
 

@@ -92,6 +92,20 @@ def test_a_state_needs_no_commit_index(path):
     round_trip(path, Vote(2), [wal.Entry(1)], state=Vote)
 
 
+def test_the_default_commit_index_hides_no_other():
+    class Mixin:
+        committed = register = property(lambda self: 7)
+
+    class Mixed(wal.JSONRecord, wal.HardState, Mixin):
+        pass
+
+    class Wrapper(wal.JSONRecord, wal.HardState):
+        def __getattr__(self, name):
+            return 7
+
+    assert [(state.committed, state.register) for state in (Mixed(), Wrapper())] == [(7, 7), (7, 7)]
+
+
 def test_private_fields_of_attrs_classes_are_stored(path):
     @attrs.define
     class Private(wal.JSONRecord, wal.LogEntry):
@@ -192,3 +206,16 @@ def test_bare_register_record_infers_the_record_type(path):
     assert pickle.loads(pickle.dumps(log.registry)) == expected
     with pytest.raises(wal.RecordTypeError, match="cannot infer"):
         wal.register_record(dict)
+
+
+def test_a_save_decodes_each_record_only_once(path):
+    built = []
+
+    @dataclass
+    class Counted(Put):
+        def __post_init__(self):
+            built.append(self.index)
+
+    with wal.WAL.create(path, registry=wal.RecordRegistry(entry=Counted)) as log:
+        log.save_entry([Counted(1, "a"), Counted(2, "b")])
+    assert built == [1, 2, 1, 2]

@@ -6,7 +6,7 @@ from __future__ import annotations
 from abc import ABC, ABCMeta, abstractmethod
 from typing import TYPE_CHECKING, Any, Self
 
-from .inheritance import find_method, keep_property, unless_field
+from .inheritance import fallback, find_method, keep_property, unless_field
 
 
 class Record(ABC):
@@ -36,8 +36,8 @@ class Record(ABC):
     if not TYPE_CHECKING:
         marshal, unmarshal = unless_field(marshal), unless_field(unmarshal)
         # A dataclass would find even these, on the metaclass.
-        register = unless_field(classmethod(ABCMeta.register))
-        mro = unless_field(classmethod(ABCMeta.mro))
+        register = fallback(classmethod(ABCMeta.register))
+        mro = fallback(classmethod(ABCMeta.mro))
 
 
 class LogEntry(Record):
@@ -69,7 +69,7 @@ class HardState(Record):
 
     __slots__ = ()
 
-    committed: int = unless_field(0)
+    committed: int = fallback(0)
 
     @unless_field
     @classmethod

@@ -34,6 +34,21 @@ class _UnlessField:
         return any(cls is not self._base and self._name in _annotations(cls) for cls in (*owner.__mro__, *models))
 
 
+class _Fallback(_UnlessField):
+    def __get__(self, instance: object, owner: type) -> Any:
+        try:
+            return getattr(super(self._base, owner if instance is None else instance), self._name)
+        except AttributeError:
+            if instance is not None and (hasattr(owner, "__getattr__") or self._is_field(owner)):
+                raise
+        return super().__get__(instance, owner)
+
+
+def fallback(attribute: object) -> Any:
+    """Like ``unless_field``, but later base classes and ``__getattr__`` also take precedence."""
+    return _Fallback(attribute)
+
+
 def unless_field(attribute: object) -> Any:
     """Decorate a class attribute so that a subclass with a field of the same name does not inherit it."""
     return _UnlessField(attribute)
