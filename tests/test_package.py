@@ -35,7 +35,7 @@ def test_help_needs_no_optional_package() -> None:
     script = "import sys; sys.modules['prometheus_client'] = None; import wal; help(wal); wal.prometheus"
     done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True)
     assert "A durable, append-only log" in done.stdout
-    assert "install wal[prometheus]" in done.stderr
+    assert "pip install prometheus-client" in done.stderr
 
 
 def test_type_checkers_see_the_names_that_load_lazily():

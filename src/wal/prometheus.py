@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-Metrics for Prometheus: an observer that counts. It needs the extra ``wal[prometheus]``.
+An observer that exports Prometheus metrics. It needs the ``prometheus-client`` package.
 
 >>> from prometheus_client import CollectorRegistry
 >>> registry = CollectorRegistry()
@@ -19,7 +19,7 @@ from weakref import WeakKeyDictionary
 try:
     from prometheus_client import REGISTRY, CollectorRegistry, Counter, Histogram
 except ModuleNotFoundError as _missing:
-    raise ModuleNotFoundError(f"{_missing}; install wal[prometheus]", name=_missing.name) from _missing
+    raise ModuleNotFoundError(f"{_missing}. Run: pip install prometheus-client", name=_missing.name) from _missing
 
 from ._engine.observer import Commit, Observer, Rotation, SnapshotSave
 from ._engine.repair import RepairReport
@@ -46,17 +46,17 @@ _metrics: WeakKeyDictionary[CollectorRegistry, dict[str, Counter | Histogram]] =
 
 class PrometheusObserver(Observer):
     """
-    Counts what a log does, for Prometheus. Pass it as ``observer``.
+    Record the activity of a log as Prometheus metrics. Pass an instance as ``observer=``.
 
-    Several observers can share a registry. What those with the same label count is added up.
+    Several observers can share a registry. Those with the same label add to the same time series.
 
     Args:
-        log: The value of the label ``log``, which tells the logs of a process apart.
+        log: The value of the ``log`` label, which distinguishes the logs of a process.
         registry: Where the metrics are registered.
-        etcd_names: Use etcd's names for what etcd measures, too, so that its dashboards and alerts work.
+        etcd_names: Use etcd's metric names where it has an equivalent, so that its dashboards and alerts work.
 
     Raises:
-        ValueError: The registry has a metric of another library with the same name.
+        ValueError: Another library has registered a metric with the same name.
     """
 
     def __init__(self, log: str = "", *, registry: CollectorRegistry = REGISTRY, etcd_names: bool = False) -> None:
@@ -82,7 +82,7 @@ class PrometheusObserver(Observer):
         self._snapshots = histogram("wal_snap_save_total_duration_seconds", "Duration of the saves of snapshots.")
 
     def committed(self, commit: Commit) -> None:
-        """Count saves."""
+        """Record a group commit."""
         self._writes.observe(commit.write_s)
         if commit.sync_s:  # otherwise the log does not sync
             self._syncs.observe(commit.sync_s)
@@ -91,24 +91,24 @@ class PrometheusObserver(Observer):
         self._saves.observe(commit.saves)
 
     def rotated(self, rotation: Rotation) -> None:
-        """Count a new segment."""
+        """Record a segment rotation."""
         self._rotations.observe(rotation.seconds)
 
     def repaired(self, report: RepairReport) -> None:
-        """Count a torn write."""
+        """Record the truncation of a torn write."""
         self._repairs.inc()
         self._repaired_bytes.inc(report.bytes_cut)
 
     def failed(self, error: BaseException) -> None:
-        """Count a failure."""
+        """Record a failure that stopped the log."""
         self._failures.inc()
 
     def purged(self, names: list[str]) -> None:
-        """Count removed segments."""
+        """Record deleted segments."""
         self._purged.inc(len(names))
 
     def saved_snapshot(self, snapshot: SnapshotSave) -> None:
-        """Count a snapshot."""
+        """Record a saved snapshot."""
         self._snapshot_syncs.observe(snapshot.sync_s)
         self._snapshots.observe(snapshot.seconds)
 

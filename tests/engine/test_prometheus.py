@@ -122,4 +122,4 @@ except ModuleNotFoundError as error:
 
 def test_without_the_extra_the_error_says_what_to_install() -> None:
     done = subprocess.run([sys.executable, "-c", WITHOUT], capture_output=True, text=True, check=True)
-    assert "install wal[prometheus]" in done.stdout
+    assert "pip install prometheus-client" in done.stdout
