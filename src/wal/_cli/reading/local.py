@@ -51,7 +51,7 @@ class LocalRows:
         self.is_queue = self._scan.kind == QUEUE
         self._indexes = RecordIndexes(registry)
         if not self.has_values:
-            self._indexes.calibrate(self._scan.records())
+            self._indexes.calibrate(self._scan.records(self._scan.names[:1]))
 
     def read(self, first: int = 0) -> Iterator[Row | CorruptionError]:
         """Yield the rows from the start of the segment that has index ``first``."""

@@ -1,0 +1,93 @@
+"""Backups of a storage whose entries are overwritten, truncated and compacted, in both formats."""
+
+import random
+import shutil
+
+import pytest
+
+import wal
+from support.damage import flip_bit, zero
+from support.histories import REGISTRIES, random_history, recover
+from support.logs import SMALL
+from wal._backup.copy import copy_log
+from wal._backup.replica_writer import ReplicaWriter
+from wal._backup.salvage import UnsalvageableError, salvage_wal
+from wal._backup.scan import LogScan
+from wal._disk.files import OPERATING_SYSTEM
+from wal.stores import MemoryStore
+
+pytestmark = pytest.mark.parametrize("packed", [False, True], ids=["etcd", "packed"])
+
+
+def create(path, registry, packed):
+    return wal.open_storage(path, b"node", registry=registry, packed=packed, segment_bytes=SMALL, sync=False)[0]
+
+
+@pytest.mark.parametrize("keep_s", [None, 0])
+def test_replicas_and_copies_follow_every_change(memory, packed, keep_s, clock, effort):
+    registry = REGISTRIES["opaque"]
+    for seed in range(effort(quick=1, full=30, deep=300)):
+        store, moments, root = MemoryStore(), [], memory / str(seed)
+        with create(root / "log", registry, packed) as storage:
+            writer = ReplicaWriter(OPERATING_SYSTEM, storage.path, store, keep_s)
+            for step, expected in enumerate(random_history(storage, seed, 80)):
+                if step % 7 == seed % 7:
+                    writer.copy()
+                    moments.append((clock.now, expected))
+                    wal.restore(store, root / f"restored{step}")
+                    assert replayed(root / f"restored{step}", registry, expected[0]) == expected[1:], (seed, step)
+                    copy_log(storage.path, root / f"copy{step}")
+                    assert recover(root / f"copy{step}", registry) == expected, (seed, step)
+        for moment, expected in moments if keep_s is None else ():
+            wal.restore(store, root / str(moment), to_time=moment)
+            assert replayed(root / str(moment), registry, expected[0]) == expected[1:], (seed, moment)
+        shutil.rmtree(root)
+
+
+def replayed(path, registry, after):
+    """A replica may have an older snapshot than ``after``, provided that it has the entries in between."""
+    snapshot, entries, last = recover(path, registry)
+    assert [entry.index for entry in entries if entry.index <= after] == list(range(snapshot + 1, after + 1))
+    return [entry for entry in entries if entry.index > after], last
+
+
+@pytest.mark.parametrize("classes", REGISTRIES)
+def test_a_salvaged_storage_is_in_a_state_that_it_once_had(memory, packed, classes, effort, count):
+    registry, damaged, new = REGISTRIES[classes], memory / "damaged", memory / "new"
+    for seed in range(effort(quick=2, full=60, deep=600)):
+        chance, salvaged = random.Random(seed), 0
+        with create(memory / str(seed), registry, packed) as storage:
+            states = [(0, [], 0), *random_history(storage, seed, chance.randint(10, 70))]
+        segments = wal.inspect(storage.path).segments
+        for attempt in range(8):
+            shutil.copytree(storage.path, damaged)
+            for segment in chance.choices(segments, k=(attempt + 3) // 4):
+                at = chance.randrange(chance.choice([80, segment.bytes, segment.bytes])) % segment.bytes
+                if chance.random() < 0.6:
+                    flip_bit(damaged / segment.path.name, 8 * at)
+                else:
+                    zero(damaged / segment.path.name, at, min(at + 512, segment.bytes))
+            new.mkdir()
+            try:
+                result = salvage_wal(LogScan(damaged), new, None)
+            except UnsalvageableError:
+                assert attempt
+                count(unsalvageable_logs=1)
+            else:
+                salvaged += 1
+                snapshot, entries, last = found = recover(new, registry)
+                assert found == states[-1] or attempt, seed
+                assert last == snapshot or any(is_view_of(state, found) for state in states), (seed, attempt)
+                assert result.lost != [] or last >= states[-1][2], (seed, attempt)
+                assert not (result.saved and entries) or result.saved[-1][-1] == last, (seed, attempt)
+                with wal.WAL.open(new, registry=registry) as log:
+                    assert (log.packed, log.metadata) == (packed, b"node" if result.has_metadata else b"")
+            shutil.rmtree(damaged)
+            shutil.rmtree(new)
+        count(salvaged_logs=salvaged)
+
+
+def is_view_of(state, found):
+    """Whether both have the same entries after the newer of their snapshots."""
+    after = max(state[0], found[0])
+    return state[2] == found[2] and [e for e in state[1] if e.index > after] == [e for e in found[1] if e.index > after]
