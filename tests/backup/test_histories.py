@@ -35,20 +35,13 @@ def test_replicas_and_copies_follow_every_change(memory, packed, keep_s, clock, 
                     writer.copy()
                     moments.append((clock.now, expected))
                     wal.restore(store, root / f"restored{step}")
-                    assert replayed(root / f"restored{step}", registry, expected[0]) == expected[1:], (seed, step)
+                    assert recover(root / f"restored{step}", registry) == expected, (seed, step)
                     copy_log(storage.path, root / f"copy{step}")
                     assert recover(root / f"copy{step}", registry) == expected, (seed, step)
         for moment, expected in moments if keep_s is None else ():
             wal.restore(store, root / str(moment), to_time=moment)
-            assert replayed(root / str(moment), registry, expected[0]) == expected[1:], (seed, moment)
+            assert recover(root / str(moment), registry) == expected, (seed, moment)
         shutil.rmtree(root)
-
-
-def replayed(path, registry, after):
-    """A replica may have an older snapshot than ``after``, provided that it has the entries in between."""
-    snapshot, entries, last = recover(path, registry)
-    assert [entry.index for entry in entries if entry.index <= after] == list(range(snapshot + 1, after + 1))
-    return [entry for entry in entries if entry.index > after], last
 
 
 @pytest.mark.parametrize("classes", REGISTRIES)

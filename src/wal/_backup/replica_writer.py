@@ -40,6 +40,8 @@ MAX_OBJECT_BYTES = 4 << 20
 MAX_PIECES = 400
 """Merge so many pieces, or reading them would take long."""
 
+_REFER_TO_SNAPSHOTS = RecordType.SNAPSHOT, RecordType.TRUNCATE
+
 
 class ReplicaWriter:
     """
@@ -147,7 +149,7 @@ class ReplicaWriter:
             if str(self._reader.name) != self._copied.name:
                 self._copy_saves()
                 self._start_segment(self._reader.name, save)
-            elif save[-1].type is RecordType.TRUNCATE and self._listed[-1:] <= [self._reader.name]:
+            elif save[-1].type in _REFER_TO_SNAPSHOTS and self._listed[-1:] <= [self._reader.name]:
                 self._needs_snapshots = True
             self._remember(save)
             meter.advance(self._reader.path, save[-1].end)
@@ -228,8 +230,8 @@ class ReplicaWriter:
         """
         Copy new snapshots.
 
-        A restart or a truncation makes the log depend on its newest snapshot, which must be uploaded first. Other
-        snapshots only save time, since the replica has the entries that they cover.
+        After a restart or a truncation, a log cannot be opened without its newest snapshot. So a snapshot is uploaded
+        before its marker.
         """
         snapshotter, self._needs_snapshots = self._local_snapshots, False
         newest = max(self._snapshots.indexes(), default=0)

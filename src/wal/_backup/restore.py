@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from .._deprecation import legacy
 from .._disk.files import CREATE, OPERATING_SYSTEM, READ_WRITE, File
-from .._engine.directory import SegmentName, exists
+from .._engine.directory import SegmentName, exists, list_segments
 from .._engine.inspection import Progress, salvage_segments
 from .._engine.removal import keep_uncopied
 from .._errors import CompactedError, CorruptionError, UnavailableError
@@ -80,7 +80,7 @@ class _Segment(NamedTuple):
     rest: list[Payload] | None
     """What is wanted of the next save, if that goes too far."""
     has_saves: bool
-    """Whether any of its saves is wanted, besides its head."""
+    """Whether any of its saves is wanted, other than a head that changes nothing."""
 
 
 def _restore(replica: ReplicaReader, directory: Path, point: RestorePoint, progress: Progress | None) -> None:
@@ -140,7 +140,8 @@ def _check(file: File, name: Path, before: _Segment | None, times: UploadTimes, 
             rest = point.cut(save)
             if rest is not None:
                 break
-            wanted, has_saves = segment.end, save[0].type is not RecordType.CRC
+            is_change = any(frame.type in (RecordType.SNAPSHOT, RecordType.TRUNCATE) for frame in save)
+            wanted, has_saves = segment.end, is_change or save[0].type is not RecordType.CRC
     if rest is None and segment.end.offset < segment.size:
         reason = "the replica is damaged: this record does not continue the checksum chain"
         raise CorruptionError(name, segment.end.offset, reason)
@@ -151,20 +152,30 @@ def _restore_snapshots(stored: StoredSnapshots, directory: Path, first: CopiedSe
     """Restore the snapshots that belong to a log, and return whether they suffice to open it."""
     available = stored.indexes()
     usable = [index for index in available if index >= first.first_index - 1]
-    markers = {index for index in point.markers if index is None or index >= first.first_index}
-    if point.has_values:  # a snapshot may cover values that were not replicated yet
+    is_whole = not SegmentName.parse(first.name).sequence
+    if point.has_values:
         last = last_index(directory)
-        usable = [index for index in usable if index <= last]
-    elif point.is_truncated:  # the newest snapshot stays valid, however many entries after it were dropped
-        usable = [index for index in available[: len(usable) + 1] if point.includes(index, 0)]
-    elif not point.is_latest and None not in markers:
-        usable = [index for index in usable if index in markers]
+        usable = [index for index in usable if index <= last]  # others cover values that were not replicated yet
+        if point.metadata == STATE_MACHINE:
+            suffices = is_whole or bool(usable) or not available
+        else:
+            suffices = is_whole or point.is_latest or last >= first.first_index
+    elif point.is_latest or None in point.markers:
+        if point.first_entry:  # the newest snapshot stays valid, however many entries after it were dropped
+            usable = available[: len(usable) + 1]
+        suffices = is_whole or bool(usable) or not available
+    else:
+        valid = _valid_markers(directory, point)
+        usable = [index for index in available if index in valid]
+        suffices = 0 in valid or bool(usable if available else valid)  # a WAL keeps its snapshots elsewhere
     for index in usable:
         Snapshotter(directory).save(stored.read(index))
-    if not SegmentName.parse(first.name).sequence or point.is_truncated:
-        return True
-    if point.has_values and point.metadata != STATE_MACHINE:
-        return point.is_latest or last >= first.first_index
-    if available:
-        return bool(usable)
-    return point.is_latest or point.has_values or bool(markers)  # the application keeps its snapshots elsewhere
+    return suffices
+
+
+def _valid_markers(directory: Path, point: RestorePoint) -> set[int]:
+    """Return the indexes of the snapshots at which a restored ``WAL`` can be opened."""
+    markers = {index for index in point.markers if index is not None}
+    start = min(name.first_index for name in list_segments(_FS, directory))
+    valid = {index for index in markers if index >= max(start, point.first_entry - 1)}
+    return valid | {max(markers)} if point.first_entry > start else valid

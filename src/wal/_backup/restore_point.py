@@ -30,7 +30,7 @@ class RestorePoint:
         metadata: The metadata of the log.
         last_index: The highest index that was included.
         markers: The indexes of the included snapshot markers; ``None`` for those of an unknown class.
-        is_truncated: Whether a truncation was included.
+        first_entry: The first index that the included truncations have left, or 0 if there was none.
     """
 
     def __init__(self, index: int | None, time: Time | None, registry: RecordRegistry[Any] | None) -> None:
@@ -43,7 +43,7 @@ class RestorePoint:
         self.metadata = b""
         self.last_index = 0
         self.markers: set[int | None] = set()
-        self.is_truncated = False
+        self.first_entry = 0
 
     @property
     def has_values(self) -> bool:
@@ -86,10 +86,11 @@ class RestorePoint:
 
     def _cut_record(self, frame: Frame) -> bytes | None:
         if frame.type is RecordType.TRUNCATE:
-            (_, last), _ = decode_truncation(frame.data)
+            (first, last), marker = decode_truncation(frame.data)
             if not self._take(range(last, last + 1)):
                 return None
-            self.is_truncated = True
+            self.first_entry = first
+            self.markers.add(None if self.is_latest else self.indexes.marker(marker))
         elif frame.type is RecordType.SNAPSHOT and not self.is_latest:
             index = self.indexes.marker(frame.data)
             if index is not None and not self._take(range(index, index + 1)):

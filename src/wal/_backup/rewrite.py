@@ -10,6 +10,7 @@ from .._disk.files import CREATE, OPERATING_SYSTEM, File
 from .._engine.directory import SegmentName
 from .._segment.encoder import Encoder, encode
 from .._segment.format import UNMARKED, Payload, RecordType
+from .._segment.truncation import Truncation, decode_truncation, encode_truncation
 from .progress import SegmentProgress
 from .survey import Section, Survey
 
@@ -19,43 +20,45 @@ _FS = OPERATING_SYSTEM
 def rewrite_section(survey: Survey, section: Section, target: Path, meter: SegmentProgress) -> None:
     """Copy the saves of a section with a new CRC chain, and sync the files."""
     spans = section.spans
-    with closing(_Segments(target)) as segments:
+    with closing(_Segments(target, survey)) as segments:
         if section is not survey.sections[0] or not spans or spans[0].start:
-            _write_head(segments, survey, section)
+            _start_log(segments, survey, section)
         for span in spans:
             if not span.start:  # a span whose head is lost continues the previous segment
                 segments.start(SegmentName.parse(span.path.name))
             for save in span.saves():
-                segments.write([(frame.type, frame.data) for frame in save], marked=save[0].mark is not UNMARKED)
+                segments.marked = save[0].mark is not UNMARKED
+                segments.write([(frame.type, frame.data) for frame in save])
                 meter.advance(span.path, save[-1].end)
         segments.finish()
 
 
-def _write_head(segments: _Segments, survey: Survey, section: Section) -> None:
-    """Start the log where the section does, with what the lost segment head would have said."""
-    head: list[Payload] = [(RecordType.CRC, b""), (RecordType.METADATA, survey.metadata or b"")]
+def _start_log(segments: _Segments, survey: Survey, section: Section) -> None:
+    """Write the segment head that a log starting with this section would have."""
     before = section.before
-    marker, state = survey.markers.get(before, (None, None))
-    if before and (state := section.state if section.state is not None else state) is not None:
-        head.append((RecordType.STATE, state))
-    if marker is not None:
-        head.append((RecordType.SNAPSHOT, marker))
-    if survey.is_packed:
-        head.append((RecordType.BATCH, b""))
-    first_save = next(section.spans[0].saves()) if section.spans else None
-    marked = first_save is None or first_save[0].mark is not UNMARKED
-    segments.start(SegmentName(1, before + 1) if marker is None else SegmentName(min(before, 1), before))
-    segments.write(head, marked=marked)
+    if before:
+        segments.state = survey.markers[section.base][1] if section.base else section.state
+    if section.spans:
+        segments.marked = next(section.spans[0].saves())[0].mark is not UNMARKED
+    if before in survey.markers:
+        segments.write_head(SegmentName(min(before, 1), before), (RecordType.SNAPSHOT, survey.markers[before][0]))
+    elif section.marker is not None and section.floor == before:
+        empty = encode_truncation(Truncation(before + 1, before), section.marker)
+        segments.write_head(SegmentName(1, before), (RecordType.TRUNCATE, empty))
+    else:
+        segments.write_head(SegmentName(1, before + 1))
 
 
 class _Segments:
     """Writes consecutively numbered segments."""
 
-    def __init__(self, directory: Path) -> None:
-        self._directory = directory
+    def __init__(self, directory: Path, survey: Survey) -> None:
+        self._directory, self._survey = directory, survey
         self._file: File | None = None
         self._sequence = self._offset = self._crc = 0
-        self._marked = True
+        self._is_truncated = False
+        self.marked = True
+        self.state: bytes | None = None
 
     def start(self, name: SegmentName) -> None:
         self._sequence = self._sequence + 1 if self._file else name.sequence
@@ -65,17 +68,32 @@ class _Segments:
         self._file = File(_FS, self._directory / str(SegmentName(self._sequence, name.first_index)), CREATE)
         self._offset = 0
 
-    def write(self, save: list[Payload], *, marked: bool) -> None:
+    def write_head(self, name: SegmentName, *records: Payload) -> None:
+        state = [] if self.state is None else [(RecordType.STATE, self.state)]
+        packed = [(RecordType.BATCH, b"")] if self._survey.is_packed else []
+        self.start(name)
+        self.write(
+            [(RecordType.CRC, b""), (RecordType.METADATA, self._survey.metadata or b""), *state, *records, *packed]
+        )
+
+    def write(self, save: list[Payload]) -> None:
+        records = dict(save)
+        self.state = records.get(RecordType.STATE, self.state)
+        if RecordType.TRUNCATE in records and not self._is_truncated:
+            self._is_truncated = True
+            if self._offset:  # readers expect the first truncation in a segment head
+                (first, last), _ = decode_truncation(records[RecordType.TRUNCATE])
+                self.write_head(SegmentName(1, last + 1 if first <= last else last), *save)
+                return
         assert self._file
-        data, self._crc = encode([save], self._crc, synced=True, marked=marked)
+        data, self._crc = encode([save], self._crc, synced=True, marked=self.marked)
         self._file.write(data, self._offset)
         self._offset += len(data)
-        self._marked = marked
 
     def finish(self) -> None:
         assert self._file
         _FS.fsync(self._file.fd)
-        Encoder(self._file, self._offset, self._crc, marked=self._marked).write_footer()
+        Encoder(self._file, self._offset, self._crc, marked=self.marked).write_footer()
 
     def close(self) -> None:
         if self._file:

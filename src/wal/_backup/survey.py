@@ -27,7 +27,7 @@ from .._engine.tail import LIVE, read_tail
 from .._errors import CorruptionError, TornWriteError
 from .._segment.checksum import extend
 from .._segment.decoder import FRAME_START_BYTES, Decoder, Frame, Position, find_frames, parse_frame, read_frame
-from .._segment.format import RecordType
+from .._segment.format import UNMARKED, RecordType
 from .._segment.truncation import decode_truncation
 from .record_indexes import RecordIndexes
 from .scan import LogScan
@@ -62,6 +62,7 @@ class Section:
         entries: How many entries they hold.
         base: The index of a snapshot at which it can be opened, if any.
         floor: It no longer has the entries up to this index, because of a restart or a truncation.
+        marker: The snapshot marker in its first truncation record.
     """
 
     before: int
@@ -71,6 +72,7 @@ class Section:
     entries: int = 0
     base: int | None = None
     floor: int = 0
+    marker: bytes | None = None
 
 
 class Survey:
@@ -82,7 +84,7 @@ class Survey:
         sections: What lies between them.
         metadata: The log's metadata, or ``None`` if every copy of it is damaged.
         is_packed: Whether the log is in the packed format.
-        markers: For each usable snapshot, its marker and the hard state when it was saved.
+        markers: For each usable snapshot, its marker and a hard state that commits it.
         current: The intact entries that were neither replaced nor truncated. Each item has the ordinal of its first
             entry among all intact ones, and the indexes.
         first_index, last_index: What the log spanned before it was damaged.
@@ -93,6 +95,8 @@ class Survey:
         self._scan, self._indexes = scan, indexes
         self._has_snapshot_files = bool(scan.snapshots.indexes())
         self._state: bytes | None = None
+        self._is_state_stale = False
+        self._uncommitted: list[int] = []  # markers that need the next hard state, because theirs was lost
         self._ordinal = 0
         self._is_counted, self._counts_agree = False, True
         self.damage: list[CorruptionError] = []
@@ -150,7 +154,7 @@ class Survey:
 
     def _enter_segment(self, path: Path) -> None:
         section, last = self._section, max(SegmentName.parse(path.name).first_index - 1, 0)
-        self._counts_agree = self._counts_agree and (last == section.last or not section.spans)
+        self._counts_agree = self._counts_agree and last == section.last
         if not section.spans:
             section.before = last
         section.last = last
@@ -159,7 +163,10 @@ class Survey:
         if type is RecordType.METADATA:
             self.metadata = data if self.metadata is None else self.metadata
         elif type is RecordType.STATE:
-            self._state = data
+            self._state, self._is_state_stale = data, False
+            while self._uncommitted:
+                index = self._uncommitted.pop()
+                self.markers[index] = self.markers[index][0], data
         elif type is RecordType.SNAPSHOT:
             self._add_marker(data)
         elif type is RecordType.TRUNCATE:
@@ -174,10 +181,11 @@ class Survey:
         section = self._section
         if indexes is None:
             indexes, self._is_counted = range(section.last + 1, section.last + 2), True
-        elif len(self.sections) > 1 and not section.entries and not section.floor:
+        elif len(self.sections) > 1 and not section.entries and not section.floor and section.marker is None:
             section.before = indexes.start - 1
         elif indexes.start > section.last + 1 and self.damage:  # the marker that allowed this jump is lost
-            section.floor, section.base = indexes.start - 1, None
+            section = Section(indexes.start - 1, indexes.start - 1, self._state, [section.spans.pop()])
+            self.sections.append(section)
         if section.base is None and not section.entries and not section.floor:
             section.base = min((index for index in self.markers if index >= section.before), default=None)
         self._drop_after(indexes.start - 1)
@@ -197,30 +205,39 @@ class Survey:
         if index is None:
             return
         if index > section.last:  # it covers entries that the log never had
-            self._drop_before(index + 1)
             self._drop_after(index)
+            self._drop_before(index + 1)
             section.last, section.base = index, None
-        if self._remember(index, data) and section.base is None and index >= max(section.before, section.floor):
-            section.base = index
+        self._update_base(index, data)
 
     def _truncate(self, data: bytes) -> None:
         section, ((first, last), marker) = self._section, decode_truncation(data)
-        self._drop_before(first)
+        self._counts_agree = self._counts_agree and last == section.last
+        if not section.entries and section.marker is None:
+            section.before = last
         self._drop_after(last)
+        self._drop_before(first)
         section.last = last
-        index = self._indexes.marker(marker)
-        if index is None or self._remember(index, marker):
-            if section.before <= max(first - 1, index or 0):
-                section.base = index or 0
-        elif section.base is not None and section.base < first - 1:
+        section.marker = section.marker if section.marker is not None else marker
+        self._update_base(self._indexes.marker(marker), marker)
+
+    def _update_base(self, index: int | None, marker: bytes) -> None:
+        """Apply rule 2 to the newest marker. Only that one stays valid if entries after it were truncated."""
+        section = self._section
+        if section.base is not None and section.base < section.floor:
             section.base = None
+        is_usable = index is None or self._remember(index, marker)
+        if is_usable and section.base is None and section.before <= max(section.floor, index or 0):
+            section.base = index or 0
 
     def _remember(self, index: int, marker: bytes) -> bool:
         """Keep a marker if its snapshot is usable, and return whether it is."""
         if index not in self.markers:
             if index and self._has_snapshot_files and not self._scan.snapshots.is_intact(index):
                 return False
-            self.markers[index] = marker, self._state
+            self.markers[index] = marker, None if self._is_state_stale else self._state
+            if self._is_state_stale:
+                self._uncommitted.append(index)
         return True
 
     def _drop_after(self, last: int) -> None:
@@ -236,6 +253,8 @@ class Survey:
             ordinal, run = self.current.pop(0)
             if run.stop > first:
                 self.current.insert(0, (ordinal + first - run.start, range(first, run.stop)))
+        if not self.current and len(self.sections) == 1:  # no counted entry is left
+            self._is_counted, self._counts_agree = False, True
 
     def _skip(self, path: Path, start: int, stop: int | None) -> None:
         """Apply rule 1 to a gap. Without ``stop``, it extends to the end of the segment."""
@@ -243,13 +262,18 @@ class Survey:
             end = file.size() if stop is None else stop
             lost = _lost_frames(file, start, end)
             head = [] if start else list(_intact_head(file, end))
-        is_harmless = lost is not None and all(_is_dispensable(frame, is_in_head=not start) for frame in lost)
         name = SegmentName.parse(path.name)
         last = self._section.last if start else max(name.first_index - 1, 0)
-        is_harmless = is_harmless and last == self._section.last
+        may_restart = not start and name.sequence > 0
+        self._counts_agree = self._counts_agree and last == self._section.last
+        is_harmless = lost and last == self._section.last and all(_is_dispensable(frame, may_restart) for frame in lost)
+        self._is_state_stale |= lost is None or any(frame.type is RecordType.STATE for frame in lost)
         for frame in head:
-            if frame.type is not RecordType.SNAPSHOT or not name.sequence:
+            if frame.type is not RecordType.SNAPSHOT or not may_restart:
                 self._add(frame.type, frame.data)
+            elif self._indexes.marker(frame.data) == name.first_index:
+                last = name.first_index
+                self._remember(name.first_index, frame.data)
         if not is_harmless:
             entries = sum(frame.type is RecordType.ENTRY for frame in lost or ())
             is_countable = lost is not None and not self.is_packed
@@ -268,16 +292,20 @@ def _lost_frames(file: File, start: int, end: int) -> list[Frame] | None:
     return frames if frames and start == end else None
 
 
-def _is_dispensable(frame: Frame, *, is_in_head: bool) -> bool:
+def _is_dispensable(frame: Frame, may_restart: bool) -> bool:
     if frame.type is RecordType.BATCH:
-        return is_in_head and not frame.data
+        return not frame.data
+    if frame.type is RecordType.SNAPSHOT:
+        return not may_restart
     return frame.type not in (RecordType.ENTRY, RecordType.TRUNCATE)
 
 
 def _intact_head(file: File, end: int) -> Iterator[Frame]:
-    """Yield the metadata and the marker of a damaged segment head, if their own checksums match."""
+    """Yield the metadata, the state and the marker of a damaged segment head, if their own checksums match."""
     for before, candidate in pairwise(islice(find_frames(file.read, end, 0), 4)):
+        if before.mark.ends_save and before.mark is not UNMARKED:
+            return
         frame = read_frame(file.read, end, candidate.offset)
-        is_wanted = candidate.type in (RecordType.METADATA, RecordType.SNAPSHOT)
+        is_wanted = candidate.type in (RecordType.METADATA, RecordType.STATE, RecordType.SNAPSHOT)
         if frame and is_wanted and extend(before.crc, frame.data) == frame.crc:
             yield frame
