@@ -16,7 +16,7 @@ from wal._backup.scan import LogScan
 from wal._disk.files import OPERATING_SYSTEM
 from wal.stores import MemoryStore
 
-pytestmark = pytest.mark.parametrize("packed", [False, True], ids=["etcd", "packed"])
+pytestmark = pytest.mark.proof
 
 
 def create(path, registry, packed):

@@ -22,6 +22,7 @@ import pytest
 import wal
 from support.commands import run
 from support.faults import FaultyFileSystem
+from support.formats import BOTH_FORMATS
 from support.logs import HANG, SMALL, segments
 from support.replicas import open_log, replicator, values
 from support.unreliable import UnreliableStore
@@ -108,6 +109,7 @@ def test_nothing_is_overwritten(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("call", ["fdatasync", "fsync"])
+@BOTH_FORMATS
 def test_nothing_is_copied_before_it_is_synced(tmp_path: Path, call: str) -> None:
     """Neither a save, nor a segment whose name may not be durable."""
 

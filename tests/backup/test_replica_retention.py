@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 import wal
+from support.formats import BOTH_FORMATS
 from support.logs import SMALL
 from support.replicas import Clock, open_log, replicator, values
 from wal import CommitState, Entry, SnapshotData
@@ -34,6 +35,7 @@ def state_of(path: Path) -> tuple[int, int]:
 
 
 @pytest.mark.usefixtures("most_pieces")
+@BOTH_FORMATS
 def test_every_state_of_a_storage_can_be_restored(memory: Path, clock: Clock, effort: Callable[..., int]) -> None:
     """Whenever it was copied, by whichever replicator, and whatever it has released since."""
     for seed in range(effort(quick=2, full=50, deep=500)):
@@ -70,6 +72,7 @@ def test_every_state_of_a_storage_can_be_restored(memory: Path, clock: Clock, ef
 
 
 @pytest.mark.parametrize("is_restarted", [False, True])
+@BOTH_FORMATS
 def test_a_purge_while_nobody_copied_hides_no_state(memory: Path, is_restarted: bool) -> None:
     """What was between the last copy and the snapshot needs older segments than the log has now."""
     store, path = MemoryStore(), memory / "shop"
@@ -104,6 +107,7 @@ def test_a_snapshot_of_what_was_not_copied_yet_is_left_out(tmp_path: Path) -> No
     assert wal.Snapshotter(tmp_path / "new").indexes() == [2]
 
 
+@BOTH_FORMATS
 def test_the_snapshot_that_is_needed_is_kept_however_old(memory: Path, clock: Clock) -> None:
     store, path = MemoryStore(), memory / "shop"
     storage, _ = wal.open_storage(path, segment_bytes=SMALL, retention=wal.Retention(snapshots=1))
@@ -121,6 +125,7 @@ def test_the_snapshot_that_is_needed_is_kept_however_old(memory: Path, clock: Cl
     assert not (memory / "new" / f"{0:016x}-{0:016x}.wal").exists()
 
 
+@BOTH_FORMATS
 def test_a_snapshot_from_another_node_is_copied_before_its_marker(tmp_path: Path) -> None:
     store, path = MemoryStore(), tmp_path / "node"
     storage, _ = wal.open_storage(path)

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 import wal
+from support.formats import BOTH_FORMATS
 from support.logs import SMALL, segments
 from support.replicas import Clock, open_log, replicator, values
 from wal import CommitState, Entry
@@ -54,6 +55,7 @@ def test_what_is_restored_is_the_log_byte_for_byte(tmp_path: Path, store: Store)
         assert log.append(b"more") == 251
 
 
+@BOTH_FORMATS
 def test_a_log_of_the_consensus_api_is_copied(tmp_path: Path) -> None:
     """Nothing on disk says whether its last save is durable. It must be copied anyway."""
     store, path = MemoryStore(), tmp_path / "log"
@@ -87,6 +89,7 @@ def test_every_index_can_be_restored(tmp_path: Path) -> None:
     assert not (tmp_path / "new").exists()
 
 
+@BOTH_FORMATS
 def test_replaced_entries_come_back_as_they_were(tmp_path: Path) -> None:
     store, path = MemoryStore(), tmp_path / "log"
     with wal.WAL.create(path) as log, replicator(path, store):
@@ -127,6 +130,7 @@ def test_a_clock_that_was_ahead_for_a_while_hides_nothing(tmp_path: Path, clock:
 
 
 @pytest.mark.usefixtures("most_pieces")
+@BOTH_FORMATS
 def test_every_copy_of_a_consensus_log_can_be_restored(tmp_path: Path, clock: Clock) -> None:
     store, path, times = MemoryStore(), tmp_path / "log", []
     with wal.WAL.create(path, segment_bytes=SMALL) as log, replicator(path, store) as copier:

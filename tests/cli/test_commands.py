@@ -24,7 +24,7 @@ PROGRAM = [sys.executable, "-m", "wal"]
 
 
 @pytest.fixture
-def log(tmp_path: Path) -> Path:
+def log(tmp_path: Path, packed: bool) -> Path:
     """A log of two segments."""
     with wal.WAL.create(tmp_path / "log", b"node", segment_bytes=SMALL, sync=False) as log:
         for index in range(1, 8):
@@ -158,7 +158,7 @@ class Event(wal.LogEntry):
         return cls(*json.loads(data))
 
 
-def test_records_of_any_class_are_shown(tmp_path: Path) -> None:
+def test_records_of_any_class_are_shown(tmp_path: Path, packed: bool) -> None:
     with wal.WAL.create(tmp_path / "own", registry=wal.RecordRegistry(entry=Event)) as own:
         own.save_entry([Event(1, "one")])
     with wal.WAL.create(tmp_path / "etcd", registry=wal.etcd.registry()) as log:

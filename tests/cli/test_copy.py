@@ -61,7 +61,7 @@ def test_a_log_of_values_with_its_consumers(tmp_path: Path) -> None:
                     assert all(value == b"%d" % index for index, value in copied)
 
 
-def test_a_storage_that_removes_old_segments_and_snapshots(tmp_path: Path) -> None:
+def test_a_storage_that_removes_old_segments_and_snapshots(tmp_path: Path, packed: bool) -> None:
     path = tmp_path / "storage"
     storage, _ = wal.open_storage(path, segment_bytes=SMALL, sync=False, retention=wal.Retention(1))
 

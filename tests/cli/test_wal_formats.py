@@ -18,10 +18,10 @@ def entries(first, last):
     return [Opaque(index, b"<%d>" % index) for index in range(first, last + 1)]
 
 
-@pytest.fixture(params=[False, True], ids=["etcd", "packed"])
-def storage(request, memory):
+@pytest.fixture
+def storage(packed, memory):
     """Entries 1 to 30, in saves of three."""
-    storage, _ = wal.open_storage(memory / "log", b"node", registry=OPAQUE, packed=request.param)
+    storage, _ = wal.open_storage(memory / "log", b"node", registry=OPAQUE, packed=packed)
     with storage:
         for first in range(1, 31, 3):
             storage.save(wal.CommitState(first - 1), entries(first, first + 2))

@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
-from itertools import islice, takewhile
+from itertools import islice
 from pathlib import Path
 from typing import Any
 
@@ -34,7 +34,7 @@ class Salvaged:
     Attributes:
         damage: The gaps in the old log.
         count: How many values or entries the new log has.
-        saved, lost: Their indexes, and those that it lacks; ``None`` if that takes the record classes.
+        saved, lost: Their indexes, and those that it lacks; ``None`` if they are unknown.
         omitted: How many intact entries follow a gap, and so could not be kept.
         snapshot: The snapshot that stands in for damaged entries, or 0.
         has_metadata: Whether the metadata of a ``WAL`` survived.
@@ -79,14 +79,15 @@ def salvage_wal(scan: LogScan, target: Path, registry: RecordRegistry[Any] | Non
         raise UnsalvageableError(f"{scan.path}: no intact snapshot marker was found at which a new log could start")
     rewrite_section(survey, section, target, SegmentProgress(scan.path, scan.names, scan.progress))
     copy_snapshots(scan.snapshots.path, target)
-    later = list(takewhile(lambda other: other is not section, reversed(survey.sections)))
     saved = range(max(section.before, section.floor) + 1, section.last + 1)
-    lost = range(max(section.last + 1, survey.first_index), survey.last_index + 1)
+    lost = range(section.last + 1, survey.last_index + 1)
     return Salvaged(
         survey.damage,
         count=len(saved) if survey.is_exact else section.entries,
         saved=([saved] if saved else []) if survey.is_exact else None,
-        lost=([lost] if lost else []) if survey.is_exact or not later else None,
+        lost=([lost] if lost else [])
+        if (survey.is_exact and survey.is_end_known) or section is survey.sections[-1]
+        else None,
         omitted=sum(len(range(max(run.start, saved.stop), run.stop)) for _, run in survey.current),
         snapshot=0 if section is survey.sections[0] else section.base or 0,
         has_metadata=survey.metadata is not None,

@@ -89,6 +89,7 @@ class Survey:
             entry among all intact ones, and the indexes.
         first_index, last_index: What the log spanned before it was damaged.
         is_exact: Whether all indexes are exact rather than upper bounds.
+        is_end_known: False if the end of the log is lost without a trace of its last index.
     """
 
     def __init__(self, scan: LogScan, indexes: RecordIndexes) -> None:
@@ -109,10 +110,11 @@ class Survey:
         self._read()
         live = read_tail(scan.path / LIVE)
         self.is_exact = not self._is_counted or (self._counts_agree and bool(live and live.value == self._section.last))
-        self.last_index = self._section.last
+        self.last_index, self.is_end_known = self._section.last, True
         if self.damage and not self._section.entries:  # the end is lost, and ``last`` is an upper bound
             known = [section.last for section in self.sections if section.entries]
             self.last_index = max([live.value if live else 0, *known[-1:], self.first_index - 1])
+            self.is_end_known = live is not None
 
     def survivor(self) -> Section | None:
         """Apply rule 3."""
@@ -275,6 +277,7 @@ class Survey:
                 last = name.first_index
                 self._remember(name.first_index, frame.data)
         if not is_harmless:
+            self._is_state_stale |= bool(head)  # the gap goes on after the head
             entries = sum(frame.type is RecordType.ENTRY for frame in lost or ())
             is_countable = lost is not None and not self.is_packed
             last += entries if is_countable else (end - start) // (1 if self.is_packed else _MIN_FRAME_BYTES)
