@@ -74,7 +74,8 @@ def test_a_salvaged_storage_is_in_a_state_that_it_once_had(memory, packed, class
                 assert result.lost != [] or last >= states[-1][2], (seed, attempt)
                 assert not (result.saved and entries) or result.saved[-1][-1] == last, (seed, attempt)
                 with wal.WAL.open(new, registry=registry) as log:
-                    assert (log.packed, log.metadata) == (packed, b"node" if result.has_metadata else b"")
+                    assert log.metadata == (b"node" if result.has_metadata else b"")
+                    assert log.packed == packed or not result.count  # every trace of the format may be lost
             shutil.rmtree(damaged)
             shutil.rmtree(new)
         count(salvaged_logs=salvaged)

@@ -46,7 +46,7 @@ def test_an_interrupted_restore_cannot_be_opened_and_can_be_repeated(log, memory
         wal.restore(url, target)
     assert len(crashes) > 3
     for crashed in crashes:
-        for open_it in wal.open, wal.open_storage, values:
+        for open_it in wal.open, values, lambda path: wal.WALReader(path).read_all():
             with pytest.raises(wal.CorruptionError):
                 open_it(crashed)
         assert "has not finished" in run("verify", crashed)[1]

@@ -11,6 +11,8 @@ from support.commands import run
 from support.logs import SMALL
 from wal._disk.files import File
 
+pytestmark = pytest.mark.proof
+
 
 def build(root, count):
     with wal.Log(root / "log", None, sync=False, segment_bytes=SMALL) as log:
@@ -40,6 +42,7 @@ def measure(call):
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(File, "read", counting_read)
         patch.setattr(os, "listdir", counting_listdir)
+        patch.setattr("sys.intern", str)  # pathlib interns names, and the table grows by megabytes at a time
         tracemalloc.start()
         try:
             call()

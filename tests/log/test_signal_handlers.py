@@ -146,7 +146,7 @@ def test_a_signal_handler_can_close_a_replicator(path: Path, tmp_path: Path, mon
         log.append(b"two")
         copy = ReplicaWriter.copy
 
-        def interrupted(copier: Any) -> None:
+        def interrupted(copier: Any, progress) -> None:
             monkeypatch.setattr(ReplicaWriter, "copy", copy)
             replicator.close()
             copy(copier)

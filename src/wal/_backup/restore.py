@@ -20,8 +20,8 @@ from .._log.local.cursor import last_index
 from .._remote.store import Store
 from .._remote.urls import open_store
 from .._segment.batch import STATE_MACHINE
-from .._segment.decoder import FIRST_HEAD, HEAD, Position, SegmentReader
-from .._segment.encoder import SegmentWriter
+from .._segment.decoder import FIRST_HEAD, HEAD, Decoder, Position
+from .._segment.encoder import Encoder
 from .._segment.format import Payload, RecordType
 from .._storage.remote.snapshots import StoredSnapshots
 from .._times import Time
@@ -75,7 +75,7 @@ class _Segment(NamedTuple):
     """A segment that was restored, and how much of it is wanted."""
 
     name: str
-    found: SegmentReader
+    found: Decoder
     wanted: Position
     rest: list[Payload] | None
     """What is wanted of the next save, if that goes too far."""
@@ -108,7 +108,7 @@ def _restore(replica: ReplicaReader, directory: Path, point: RestorePoint, progr
     if last.wanted.offset:
         with File(_FS, directory / last.name, READ_WRITE) as file:
             _FS.truncate(file.fd, last.wanted.offset)
-            writer = SegmentWriter(file, last.wanted.offset, last.wanted.crc or 0, marked=last.found.marked)
+            writer = Encoder(file, last.wanted.offset, last.wanted.crc or 0, marked=last.found.marked)
             writer.write([last.rest or []])
             writer.write_footer()
     else:
@@ -131,7 +131,7 @@ def _check(file: File, name: Path, before: _Segment | None, times: UploadTimes, 
     """Check that a segment continues the one before, and find out how much of it is wanted."""
     is_first = not SegmentName.parse(name.name).sequence
     crc = before.found.end.crc if before else 0 if is_first else None
-    segment = SegmentReader(file.read, file.size(), Position(0, crc), FIRST_HEAD if is_first else HEAD)
+    segment = Decoder(file.read, file.size(), Position(0, crc), FIRST_HEAD if is_first else HEAD)
     wanted, rest, has_saves = segment.end, None, False
     for save in segment:
         if save[0].type is RecordType.CRC and len(save) > 1:  # a Go program writes each record separately

@@ -63,6 +63,7 @@ class Section:
         base: The index of a snapshot at which it can be opened, if any.
         floor: It no longer has the entries up to this index, because of a restart or a truncation.
         marker: The snapshot marker in its first truncation record.
+        is_estimated: Whether ``before`` is only an upper bound.
     """
 
     before: int
@@ -73,6 +74,7 @@ class Section:
     base: int | None = None
     floor: int = 0
     marker: bytes | None = None
+    is_estimated: bool = False
 
 
 class Survey:
@@ -183,6 +185,7 @@ class Survey:
         section = self._section
         if indexes is None:
             indexes, self._is_counted = range(section.last + 1, section.last + 2), True
+            section.is_estimated |= len(self.sections) > 1 and not section.entries and section.marker is None
         elif len(self.sections) > 1 and not section.entries and not section.floor and section.marker is None:
             section.before = indexes.start - 1
         elif indexes.start > section.last + 1 and self.damage:  # the marker that allowed this jump is lost
@@ -229,7 +232,8 @@ class Survey:
         if section.base is not None and section.base < section.floor:
             section.base = None
         is_usable = index is None or self._remember(index, marker)
-        if is_usable and section.base is None and section.before <= max(section.floor, index or 0):
+        floor = section.floor - section.is_estimated  # a head that starts exactly there would reject earlier entries
+        if is_usable and section.base is None and section.before <= max(floor, index or 0):
             section.base = index or 0
 
     def _remember(self, index: int, marker: bytes) -> bool:
