@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-SALVAGE = "To save what is intact, use the command: wal salvage OLD NEW"
+SALVAGE = "To recover the intact data, use the command: wal salvage OLD NEW"
 """The end of messages about damage."""
 
 

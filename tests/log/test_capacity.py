@@ -80,7 +80,7 @@ def test_what_to_keep_is_checked_before_anything_is_written(path: Path) -> None:
         ({"bytes": "100MB"}, r"bytes must be a number, such as bytes=100_000_000, not '100MB'"),
         ({"bytes": 100}, "at least 1,000,000"),
         ({"seconds": -1}, "seconds must be 0 or greater"),
-        ({"consumed": True, "seconds": 1}, "Leave out seconds"),
+        ({"consumed": True, "seconds": 1}, "cannot be combined with seconds"),
         ({"wait_s": 1}, "needs a limit"),
         ({"wait_s": None}, "needs a limit"),
     ]

@@ -19,7 +19,7 @@ def test_every_power_of_two_and_its_neighbors_come_back() -> None:
             with pytest.raises(IndexError):
                 read_varint(encoded[:length], 0)
     for value in (1 << 64, -1):
-        with pytest.raises(ValueError, match="not an unsigned integer"):
+        with pytest.raises(ValueError, match="not an unsigned 64-bit integer"):
             varint(value)
 
 

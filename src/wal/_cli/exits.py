@@ -82,7 +82,7 @@ def describe(error: Exception) -> str:
     """Return the message of an error, without the advice that ``next_step`` repeats."""
     match error:
         case wal.CorruptionError():
-            return str(error).partition(" To save what is intact")[0]
+            return str(error).partition(" To recover the intact data")[0]
         case wal.WALError():
             return str(error)
         case OSError(strerror=str(reason), filename=name):

@@ -119,7 +119,9 @@ class JSON(Generic[V]):
             encode, decode = json_functions(cls)
             start = _prefix(cls.__name__)
             if start in self._decoders:
-                raise RecordTypeError(f"two classes have the name {cls.__name__}, so the log could not tell them apart")
+                raise RecordTypeError(
+                    f"two classes have the name {cls.__name__}, but stored class names must be unique"
+                )
             self._encoders[cls] = start, encode, decode
             self._decoders[start] = decode
 

@@ -151,7 +151,7 @@ def check_place(path: Path, file: File) -> None:
     if not file.fs.is_at(file.fd, file.path):
         reason = (
             "the log was moved, replaced, or deleted while it was open, so the last values may be missing here. Close"
-            " it, and open it again"
+            " and reopen it"
         )
         raise WALFailedError(path, reason)
 
@@ -197,7 +197,7 @@ class LogDirectory:
                 raise WALLockedError(file.path, f"the log is locked by {lock_holder(file.path)}") from None
             undo.callback(unlock, file.fd)
             if not self.fs.is_at(file.fd, file.path):
-                raise WALLockedError(file.path, "another process has just replaced this; try again")
+                raise WALLockedError(file.path, "another process replaced this concurrently; try again")
             undo.pop_all()
 
     # ---------------------------------------------------------------------------------------------- segments
@@ -212,7 +212,7 @@ class LogDirectory:
         for name in [*names[:1], *names[1:][-NEWEST_LOCKED:]]:
             self.segments.append((name, self._open_locked(name)))
         if list_segments(self.fs, self.path)[-1:] != [names[-1]]:
-            raise WALLockedError(self.path, "another program was writing to the log just now; try again")
+            raise WALLockedError(self.path, "another program wrote to the log concurrently; try again")
 
     def _open_locked(self, name: SegmentName | str) -> File:
         try:
@@ -232,7 +232,7 @@ class LogDirectory:
             WALExistsError: It would be the first segment, and there is another one.
         """
         if name.sequence >> 64:
-            raise OSError(errno.EOVERFLOW, "the number of the last segment is already the greatest one", str(self.path))
+            raise OSError(errno.EOVERFLOW, "the segment sequence number would overflow", str(self.path))
         path = self.path / str(name)
         file = create_temporary(self.fs, self.path, str(name), self.newest[1] if self.segments else None)
         temporary = file.path

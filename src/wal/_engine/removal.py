@@ -86,7 +86,7 @@ def remove_before(fs: FileSystem, directory: Path, first: SegmentName) -> list[s
             break
         if uncopied and str(name) >= uncopied[0]:
             extra = {"wal_event": "segment_not_copied", "wal_path": str(directory), "wal_segment": str(name)}
-            message = "%s: segment %s and later ones are kept until they are copied to %s"
+            message = "%s: segment %s and later ones are kept until they are replicated to %s"
             _logger.info(message, directory, name, uncopied[1], extra=extra)
             break
         try:

@@ -78,12 +78,12 @@ class LogObject:
         """Return the object with these bytes, or raise ``CorruptionError``."""
         content = data[:-CRC_BYTES]
         if not content or extend(0, content) != int.from_bytes(data[-CRC_BYTES:], "little"):
-            raise CorruptionError(path / str(number), 0, "the checksum of this object is wrong")
+            raise CorruptionError(path / str(number), 0, "checksum mismatch in this object")
         head, _, records = content.partition(b"\n")
         try:
             found = cls(**json.loads(head), records=records)
         except TypeError as error:
-            raise CorruptionError(path / str(number), 0, "a newer version of wal has written this object") from error
+            raise CorruptionError(path / str(number), 0, "this object was written by a newer version of wal") from error
         if found.number != number:
             raise CorruptionError(path / str(number), 0, f"this is object {found.number}, under a wrong number")
         return found

@@ -11,4 +11,4 @@ from .._disk.shell import shell_quote
 def salvage_advice(path: Path) -> str:
     """Return the last sentence of an error about a damaged segment, or about a log directory."""
     log = path.parent if path.suffix == ".wal" and not path.is_dir() else path
-    return f"To save what is intact, run: wal salvage {shell_quote(log)} {shell_quote(f'{log}.salvaged')}"
+    return f"To recover the intact data, run: wal salvage {shell_quote(log)} {shell_quote(f'{log}.salvaged')}"

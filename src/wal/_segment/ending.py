@@ -104,9 +104,9 @@ def classify(segment: Decoder, path: Path, *, is_last: bool) -> CorruptionError 
         return corrupt()
     if later or not (segment.marked or _has_lost_sector(segment, frame)):
         return corrupt(
-            "the record here is damaged or missing. There are no save marks, as in a log of a Go program, so a crash"
+            "the record here is damaged or missing. There are no save marks, as in a log from a Go program, so a crash"
             " may have interrupted its last save",
-            "If you can do without the records from here on, call repair(path, force=True)",
+            "To discard the records from here on, call repair(path, force=True)",
         )
     return TornWriteError(path, end.offset, "a crash interrupted the save that starts here")
 

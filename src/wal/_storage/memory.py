@@ -91,7 +91,7 @@ class MemoryStorage(Generic[EntryT, StateT]):
         if first < self._first:
             raise CompactedError(first, f"entry {first} was removed; the first one is {self._first}")
         if last > self._last():
-            raise UnavailableError(last, f"entry {last} is not there yet; the last one is {self._last()}")
+            raise UnavailableError(last, f"entry {last} has not been appended; the last one is {self._last()}")
 
     def append(self, entries: Iterable[EntryT]) -> None:
         """

@@ -141,7 +141,7 @@ class EntryReader(Generic[EntryT]):
             size = file.size()
             while (at := block.offsets[-1]) < span.end:
                 if not read_into(block, file.read, size, span.end - at):
-                    raise CorruptionError(span.path, at, "this record was intact before, and is damaged")
+                    raise CorruptionError(span.path, at, "this record was damaged after the log was indexed")
         pieces = []
         parts = split_block(block, span.path, self._registry.entry_codec, lambda: 0)  # a span never has a gap
         for run in reversed([part for part in parts if isinstance(part, EntryRun)]):  # the last one wins
@@ -149,7 +149,7 @@ class EntryReader(Generic[EntryT]):
                 pieces.append((run, max(run.first, lo), hi))
                 if (hi := run.first) <= lo:
                     return pieces[::-1]
-        raise CorruptionError(span.path, span.start.offset, f"entry {hi - 1} was here before, and is lost")
+        raise CorruptionError(span.path, span.start.offset, f"entry {hi - 1} has disappeared since the log was indexed")
 
     def _open(self, path: Path) -> File:
         try:

@@ -85,7 +85,7 @@ def create_log(path: Path, metadata: bytes, settings: Settings, marshaller: Mars
         raise
     try:
         if list_segments(fs, path):
-            raise WALExistsError(path, "there is a log already. Open it with WAL.open or read_wal")
+            raise WALExistsError(path, "a log already exists here. Open it with WAL.open or read_wal")
         directory.remove_temporary_files()
         sync_parent(fs, path)
         encoder = directory.start_segment(SegmentName(0, 0), 0, metadata, head, marked=marked)

@@ -244,7 +244,7 @@ def _check(file: File, index: int) -> tuple[tuple[int, int], tuple[int, int]]:
     def number(at: int, tag: int) -> tuple[int, int]:
         """Return the number of the field at this place, and where it ends. A field that is 0 is left out."""
         if at > size:
-            raise ValueError("the field before ends after the file")
+            raise ValueError("the previous field extends past the end of the file")
         field = file.read(at, 11)
         if field[:1] != bytes([tag]):
             return 0, at

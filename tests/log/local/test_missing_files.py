@@ -133,7 +133,7 @@ def test_a_writer_stops_soon_if_its_files_are_gone(path: Path, change: str) -> N
     if change == "replaced":
         shutil.copytree(path.with_name("old"), path)
     time.sleep(shared_writer.CHECK_S)
-    with pytest.raises(wal.WALFailedError, match=r"was moved, replaced, or deleted .* Close it, and open it again"):
+    with pytest.raises(wal.WALFailedError, match=r"was moved, replaced, or deleted .* Close and reopen it"):
         log.append(b"lost")
     log.close()
     if change == "replaced":

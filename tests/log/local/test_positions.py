@@ -192,7 +192,7 @@ def test_a_consumer_notices_that_its_log_was_replaced_while_it_is_open(path: Pat
         if new:
             fill(path, new)
         for _ in range(2):
-            with pytest.raises(wal.WALFailedError, match=r"was moved, replaced, or deleted .* open it again"):
+            with pytest.raises(wal.WALFailedError, match=r"was moved, replaced, or deleted .* reopen it"):
                 events.poll(timeout_s=0)
 
 

@@ -86,7 +86,7 @@ def test_a_damaged_snapshot_costs_nothing_but_time() -> None:
     damage(store, 40)
     with logged() as messages:
         fill(store, 1)  # saves a snapshot, since the last one does not count
-    assert "the checksum of this snapshot is wrong" in messages[0]
+    assert "checksum mismatch in this snapshot" in messages[0]
     assert snapshots(store) == [30, 40, 46]
     assert wal.open(store, "r").first_index == 31
     fill(store, 10)

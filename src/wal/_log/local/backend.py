@@ -109,7 +109,7 @@ class LocalBackend:
     def error_after(self, failure: BaseException) -> WALError:
         if isinstance(failure, WALFailedError):
             return WALFailedError(self._path, failure.reason)
-        reason = f"the log has stopped after a failure ({failure!r}). Close it, and open it again"
+        reason = f"the log has stopped after a failure ({failure!r}). Close and reopen it"
         return WALFailedError(self._path, reason)
 
     def check(self, commits: GroupCommit) -> None:
@@ -144,7 +144,7 @@ class LocalBackend:
         positions = committed_positions(self._path, fs=self._fs)
         is_consumed = positions and min(positions.values()) >= self.source.last_index
         if is_consumed and (uncopied := first_uncopied(self._fs, self._path)):
-            return f"it was not copied to {uncopied[1]} yet"
+            return f"it was not replicated to {uncopied[1]} yet"
         return describe_slowest(positions)
 
     def _remove_consumed(self) -> None:

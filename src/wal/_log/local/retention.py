@@ -69,7 +69,7 @@ class Keep:
         if self.bytes is not None and not self.bytes >= MIN_BYTES:
             raise ValueError(f"bytes must be at least {MIN_BYTES:,}, not {self.bytes:,}")
         if self.consumed and self.seconds is not None:
-            raise ValueError("consumed=True keeps what a consumer needs, however old it is. Leave out seconds")
+            raise ValueError("consumed=True cannot be combined with seconds: it retains unconsumed values of any age")
         if self.wait_s != 0 and not self.refuses:
             raise ValueError("wait_s needs a limit: Keep(consumed=True, bytes=100_000_000, wait_s=30)")
 

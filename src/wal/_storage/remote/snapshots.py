@@ -107,7 +107,7 @@ class StoredSnapshots(Snapshotter):
         buffer.truncate(size)
         data = buffer.getvalue()
         if _checksum(number, data, metadata) != crc:
-            raise CorruptionError(path, 0, "the checksum of this snapshot is wrong")
+            raise CorruptionError(path, 0, "checksum mismatch in this snapshot")
         self._intact.add(index)
         return SnapshotData(index, data, metadata)
 
