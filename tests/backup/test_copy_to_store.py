@@ -55,7 +55,7 @@ def test_a_consumer_may_wait_for_the_copy(tmp_path: Path) -> None:
 
 
 def test_the_command_needs_a_place_without_a_log(tmp_path: Path) -> None:
-    path, url = tmp_path / "log", f"file://{tmp_path}/stored"
+    path, url = tmp_path / "log", f"{tmp_path.as_uri()}/stored"
     with wal.open(path) as log:
         log.append(b"one")
     assert run("copy", path, url) == (Exit.OK, f'{url} is complete. Open it with wal.open("{url}", ...)\n')
@@ -70,7 +70,7 @@ def test_the_command_needs_a_place_without_a_log(tmp_path: Path) -> None:
 
 def test_a_state_machine_whose_old_events_were_removed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("wal._log.log.SEGMENT_BYTES", 4096)
-    path, url = tmp_path / "bank", f"file://{tmp_path}/stored"
+    path, url = tmp_path / "bank", f"{tmp_path.as_uri()}/stored"
     with wal.StateMachine(path, add, [0], snapshot_every=100) as bank:
         for _ in range(1050):
             bank.update(b"1")
@@ -88,7 +88,7 @@ def test_a_state_machine_whose_old_events_were_removed(tmp_path: Path, monkeypat
 
 
 def test_a_queue(tmp_path: Path) -> None:
-    path, url = tmp_path / "jobs", f"file://{tmp_path}/stored"
+    path, url = tmp_path / "jobs", f"{tmp_path.as_uri()}/stored"
     with wal.Queue(path, attempts=1) as queue:
         queue.put(b"done", b"failed", b"waits")
         with queue.take():
@@ -183,7 +183,7 @@ def test_a_program_that_opens_the_log_too_early_does_not_stop_the_copy(tmp_path:
 def test_what_cannot_be_copied_leaves_the_place_free(tmp_path: Path) -> None:
     storage, _ = wal.open_storage(tmp_path / "storage")
     storage.close()
-    url = f"file://{tmp_path}/stored"
+    url = f"{tmp_path.as_uri()}/stored"
     assert f"wal replicate {tmp_path / 'storage'} {url}" in run("copy", tmp_path / "storage", url)[1]
     assert run("copy", tmp_path / "nowhere", url)[0] == Exit.SYSTEM
     assert not wal.exists(url)

@@ -260,6 +260,7 @@ class Interrupted(Exception):
     """Raised by a signal handler."""
 
 
+@pytest.mark.posix("pthread_kill")
 def test_an_interrupt_ends_the_waiting_and_not_the_save(held: tuple[wal.WAL, HeldDisk]) -> None:
     log, fs = held
 

@@ -18,9 +18,10 @@ import pytest
 import wal
 from support.formats import BOTH_FORMATS
 from support.locks import directory_lock, go_lock, linux, lock_of_another, old_lock
-from support.logs import HANG, SMALL, Child, Disk, fork, in_child, indexes, read, segments, tree, untouched
+from support.logs import HANG, SMALL, Child, Disk, alias, fork, in_child, indexes, read, segments, tree, untouched
 from support.unsynced import UNSYNCED, Unsynced
 from wal import CommitState, Entry, SnapshotMarker
+from wal._disk.files import OPERATING_SYSTEM, open_directory
 
 pytestmark = BOTH_FORMATS
 
@@ -60,14 +61,14 @@ def test_a_second_writer_is_rejected_and_changes_nothing(
     log: wal.WAL, path: Path, opening: Callable[[Path], object]
 ) -> None:
     (path / "0000000000000009-0000000000000009.wal.tmp").write_bytes(b"belongs to the writer")
-    (path.parent / "link").symlink_to(path)
     before = untouched(path)
-    for name in (path, path.parent / "link"):
+    for name in (path, alias(path)):
         with pytest.raises(wal.WALLockedError) as caught:
             opening(name)
         assert isinstance(caught.value, BlockingIOError)
         assert caught.value.path == path
-    assert in_child(lambda: opening(path)) == "WALLockedError"
+    if os.name == "posix":
+        assert in_child(lambda: opening(path)) == "WALLockedError"
     assert untouched(path) == before
     log.save_entry([Entry(4)])
     assert indexes(path) == [1, 2, 3, 4]
@@ -233,16 +234,16 @@ def test_a_directory_that_is_replaced_while_it_is_locked_is_not_used(
 
 
 def test_a_creator_that_comes_second_leaves_the_directory_that_it_made(path: Path) -> None:
-    locked: list[int] = []
+    locked = []
 
     def overtake() -> None:
-        locked.append(os.open(path, os.O_RDONLY))
-        directory_lock(locked[0])
+        locked.append(open_directory(OPERATING_SYSTEM, path))
+        OPERATING_SYSTEM.lock_directory(locked[0].fd)
 
     with pytest.raises(wal.WALLockedError):
         wal.WAL.create(path, fs=Meanwhile("lock_directory", overtake))
     assert path.is_dir()
-    os.close(locked[0])
+    locked[0].close()
     wal.WAL.create(path).close()
 
 
@@ -273,6 +274,7 @@ def test_a_forked_child_cannot_use_the_log(log: wal.WAL, path: Path) -> None:
     assert indexes(path) == [1, 2, 3, 4]
 
 
+@pytest.mark.posix("fork")
 def test_a_child_forked_in_the_middle_of_a_save_does_not_hang(path: Path) -> None:
     """A lock that another thread has at the fork is never released in the child."""
     reached, go_on = threading.Event(), threading.Event()
@@ -299,6 +301,7 @@ def test_a_child_forked_in_the_middle_of_a_save_does_not_hang(path: Path) -> Non
     assert outcomes == ["WALClosedError"] * 5 + ["None"]
 
 
+@pytest.mark.posix("fork")
 def test_a_log_can_be_opened_again_while_a_forked_child_lives(path: Path) -> None:
     """The child has copies of the descriptors, which would keep the locks if closing did not unlock first."""
     with wal.WAL.create(path, segment_bytes=SMALL, fs=UNSYNCED) as log:
@@ -316,6 +319,7 @@ def test_a_log_can_be_opened_again_while_a_forked_child_lives(path: Path) -> Non
     assert indexes(path) == [1, 2, 3, 4, 5]
 
 
+@pytest.mark.posix("fork")
 def test_a_killed_writer_leaves_no_lock(path: Path) -> None:
     reading, writing = os.pipe()
 
@@ -335,6 +339,7 @@ def test_a_killed_writer_leaves_no_lock(path: Path) -> None:
     assert indexes(path) == [1]
 
 
+@pytest.mark.posix("fork")
 def test_an_idle_child_of_a_killed_writer_leaves_no_lock(path: Path) -> None:
     """Although it was forked while the log was open."""
     reading, writing = os.pipe()

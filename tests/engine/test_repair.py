@@ -18,7 +18,7 @@ from support import frames
 from support.damage import append, flip_bit, overwrite, remove_footer, truncate, zero
 from support.faults import FaultyFileSystem
 from support.formats import BOTH_FORMATS, ETCD_FORMAT
-from support.logs import SMALL, Disk, Interrupt, segments, tree, untouched
+from support.logs import SMALL, Disk, Interrupt, files_in, segments, tree, untouched
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, SnapshotMarker
 
@@ -135,7 +135,7 @@ def test_a_torn_write_is_truncated_and_kept(path: Path) -> None:
         assert report.backup
         assert report.backup.name.startswith(log.segment.name)
         assert report.backup.read_bytes() == torn
-        assert sorted(log.path.iterdir()) == sorted([*segments(log.path), report.backup])
+        assert files_in(log.path) == sorted([*segments(log.path), report.backup])
         after = log.segment.read_bytes()
         assert after[: log.start] == before[: log.start]
         if number % 3:  # a closed log has a footer
@@ -194,7 +194,8 @@ def test_the_copy_is_private_and_never_overwritten(path: Path) -> None:
     finally:
         os.umask(umask)
     assert {copy: copy.read_bytes() for copy in path.glob("*.broken")} == copies
-    assert {copy.stat().st_mode & 0o777 for copy in path.glob("*.broken")} == {0o600}
+    if os.name == "posix":
+        assert {copy.stat().st_mode & 0o777 for copy in path.glob("*.broken")} == {0o600}
 
 
 # ------------------------------------------------------------------------------------------------ interruptions

@@ -100,6 +100,7 @@ def test_threads_share_saves(monkeypatch: pytest.MonkeyPatch) -> None:
         assert last_object(store) - before < 100, "others have not shared a save"
 
 
+@pytest.mark.posix("sending signals")
 def test_an_interrupt_before_the_delivery_is_not_an_attempt() -> None:
     store = FailingStore()
     with wal.Queue(store, attempts=1) as queue:
@@ -169,6 +170,7 @@ def test_a_forked_child_cannot_use_the_queue() -> None:
         assert take(queue) == b"two"
 
 
+@pytest.mark.posix("sending signals")
 def test_a_signal_handler_can_close_the_queue_in_the_middle_of_a_request() -> None:
     def close(request: str, number: int) -> None:
         if request == "create":

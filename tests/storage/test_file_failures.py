@@ -132,7 +132,7 @@ def test_a_signal_handler_can_close_a_storage_that_saves_a_snapshot(path: Path) 
         def rename(self, old: Path, new: Path) -> None:
             super().rename(old, new)
             if new == snapshot_file(path, 5):
-                signal.raise_signal(signal.SIGUSR1)
+                signal.raise_signal(signal.SIGTERM)
 
     def stop(_: int, __: FrameType | None) -> None:
         with pytest.raises(wal.IndexOrderError):
@@ -140,12 +140,12 @@ def test_a_signal_handler_can_close_a_storage_that_saves_a_snapshot(path: Path) 
         storage.close()
 
     storage, _ = open_storage(path, Signalled())
-    before = signal.signal(signal.SIGUSR1, stop)
+    before = signal.signal(signal.SIGTERM, stop)
     try:
         grow(storage, 5, 3)
         with pytest.raises(wal.WALClosedError):
             storage.save_snap(snapshot(5))
     finally:
-        signal.signal(signal.SIGUSR1, before)
+        signal.signal(signal.SIGTERM, before)
 
     assert Held.of(reopened(path)) == Held(snapshot(3), 5, tuple(entries(4, 5)))

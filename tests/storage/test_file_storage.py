@@ -28,7 +28,7 @@ from storage.stores import (
 )
 from support.damage import flip_bit, truncate, zero
 from support.formats import BOTH_FORMATS, REPLACES_COMMITTED
-from support.logs import Disk, in_child, segments, tree, untouched
+from support.logs import Disk, files_in, in_child, segments, tree, untouched
 from wal import CommitState, FileStorage, Retention, SnapshotMarker, Snapshotter
 from wal.testing import SimulatedDisk
 
@@ -58,6 +58,7 @@ def test_a_storage_and_a_log_are_the_same_directory(path: Path) -> None:
     assert Held.of(reopened(path)) == Held(snapshot(2), 2, tuple(entries(3, 5)))
 
 
+@pytest.mark.posix("file modes")
 def test_nobody_else_can_read_the_files(tmp_path: Path) -> None:
     before = os.umask(0)
     try:
@@ -83,7 +84,7 @@ def test_other_files_are_left_alone(path: Path) -> None:
         storage.release(snapshot(15))
 
     assert recovered.snapshot == snapshot(15)
-    left = {file.name for file in path.iterdir()}
+    left = {file.name for file in files_in(path)}
     assert left - {file.name for file in segments(path)} == {
         *others,
         f"{8:016x}.snap.tmp",

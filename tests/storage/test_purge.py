@@ -198,6 +198,7 @@ def test_a_purge_can_happen_during_any_other_call(original: Path, tmp_path: Path
                 break
 
 
+@pytest.mark.posix("fork")
 def test_threads_and_processes_can_purge_at_once(original: Path, tmp_path: Path) -> None:
     for number in range(5):
         path = Path(shutil.copytree(original, tmp_path / str(number)))

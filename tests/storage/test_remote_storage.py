@@ -59,15 +59,15 @@ def test_a_group_of_saves_fits_into_an_object() -> None:
 def test_a_signal_handler_can_close_the_storage() -> None:
     store = MemoryStore()
     storage = wal.open_storage(store)[0]
-    previous = signal.signal(signal.SIGUSR1, lambda *_: storage.close())
+    previous = signal.signal(signal.SIGTERM, lambda *_: storage.close())
     try:
         with pytest.raises(wal.WALClosedError):
             for index in range(1, 10_000):
                 storage.save_entry([Entry(index)])
                 if index == 10:
-                    os.kill(os.getpid(), signal.SIGUSR1)
+                    signal.raise_signal(signal.SIGTERM)
     finally:
-        signal.signal(signal.SIGUSR1, previous)
+        signal.signal(signal.SIGTERM, previous)
     assert len(kept(store)) >= 10
 
 

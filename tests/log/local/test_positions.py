@@ -119,6 +119,7 @@ def test_a_consumer_can_start_while_a_segment_is_purged(path: Path, monkeypatch:
         assert events.poll() == [(1, b"one")]
 
 
+@pytest.mark.posix("fork")
 def test_one_process_per_name(path: Path) -> None:
     fill(path, 3)
     with wal.consumer(path, "shipper") as events, wal.consumer(path, "other"):
@@ -139,6 +140,7 @@ def test_one_process_per_name(path: Path) -> None:
         assert indexes(events.poll()) == [1, 2, 3]
 
 
+@pytest.mark.posix("fork")
 def test_a_forked_child_does_not_keep_the_lock_of_its_parent(path: Path) -> None:
     fill(path, 3)
     events = wal.consumer(path, "shipper")

@@ -119,6 +119,7 @@ def test_a_forked_child_cannot_use_the_log() -> None:
         assert log.append(b"two") == 2
 
 
+@pytest.mark.posix("setitimer")
 def test_a_signal_handler_can_close_a_log_that_is_being_read(open_store: Callable[[], Store]) -> None:
     """Although other threads are appending, and ``close`` waits for them."""
 
@@ -172,6 +173,7 @@ def test_of_two_processes_that_open_the_log_at_the_same_time_one_keeps_it(monkey
             others[0].append(b"")
 
 
+@pytest.mark.posix("fork")
 def test_a_forked_child_does_not_disturb_its_parent(open_store: Callable[[], Store]) -> None:
     """Some libraries do not work there, and then it is refused. Otherwise, both might get each other's answers."""
     with wal.open(open_store()) as log:
@@ -194,6 +196,7 @@ def test_a_forked_child_does_not_disturb_its_parent(open_store: Callable[[], Sto
     assert os.waitpid(child, 0)[1] == 0
 
 
+@pytest.mark.posix("fork")
 def test_a_forked_child_cannot_use_object_storage_after_its_parent(s3: S3) -> None:
     """Otherwise both would hang."""
     with wal.open(s3.store("parent")) as log:

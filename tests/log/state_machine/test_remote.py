@@ -236,6 +236,7 @@ def serve(path: Path, pipe: int, first: int) -> None:
             os.write(pipe, b"%d\n" % name)
 
 
+@pytest.mark.posix("fork")
 def test_no_kill_loses_an_event(memory: Path, effort: Callable[..., int]) -> None:
     """The next owner does not wait for the death of the one before."""
     store, durable, rng, initial = DirectoryStore(memory / "log"), set[str](), random.Random(1), dict[str, int]()
