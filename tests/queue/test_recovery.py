@@ -67,6 +67,7 @@ for thread in threads:
 """
 
 
+@pytest.mark.proof
 def test_a_job_that_kills_the_process_does_not_use_up_the_attempts_of_others(path: Path) -> None:
     with wal.Queue(path) as queue:
         queue.put(b"poison", b"good 1", b"good 2")
@@ -79,6 +80,7 @@ def test_a_job_that_kills_the_process_does_not_use_up_the_attempts_of_others(pat
         assert len(queue) == 0
 
 
+@pytest.mark.proof
 def test_a_process_that_is_killed_again_and_again_does_not_use_up_all_attempts(path: Path) -> None:
     script = """
 import os, sys, wal
@@ -188,6 +190,7 @@ with wal.Queue(sys.argv[1], attempts=3) as queue, ThreadPoolExecutor(4) as pool:
 
 
 @pytest.mark.parametrize("place", ["directory", "postgres"])
+@pytest.mark.proof
 def test_a_killed_owner_repeats_only_what_was_in_progress(
     place: str, request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:

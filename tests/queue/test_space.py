@@ -44,6 +44,7 @@ def test_a_queue_that_has_filled_its_disk_can_finish_its_jobs(tmp_path: Path, mo
 
 
 @pytest.mark.skipif(bool(why_not()), reason=f"needs to mount file systems: {why_not()}")
+@pytest.mark.proof
 def test_an_outage_on_a_full_disk_leaves_room_to_finish_the_jobs(tmp_path: Path) -> None:
     """Dead-lettering rewrites a job, and acknowledging a tiny job takes more space than the job."""
     with Memory(tmp_path / "disk") as disk:
@@ -60,6 +61,7 @@ def test_an_outage_on_a_full_disk_leaves_room_to_finish_the_jobs(tmp_path: Path)
 
 @pytest.mark.skipif(bool(why_not()), reason=f"needs to mount file systems: {why_not()}")
 @pytest.mark.parametrize(("volume_bytes", "job_bytes"), [(1 << 20, 4), (1 << 20, 5000), (4 << 20, 50_000)])
+@pytest.mark.proof
 def test_a_small_volume_can_be_filled_and_drained_repeatedly(tmp_path, volume_bytes, job_bytes):
     with Memory(tmp_path / "disk", size=volume_bytes) as disk, wal.Queue(disk.path / "jobs", attempts=1) as queue:
         queue.put(b"pins the first segment")

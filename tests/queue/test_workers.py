@@ -132,7 +132,8 @@ queue = wal.Queue(sys.argv[1])
 queue.put(b"job")
 queue.run(work)
 """
-    done = subprocess.run([sys.executable, "-c", script, path], capture_output=True, text=True, timeout=HANG)
+    command = [sys.executable, "-W", "ignore:This process:DeprecationWarning", "-c", script, path]  # fork in a thread
+    done = subprocess.run(command, capture_output=True, text=True, timeout=HANG)
     assert (done.returncode, done.stderr) == (0, "")
 
 
@@ -217,18 +218,15 @@ def test_a_standby_ends_when_it_cannot_put_jobs_any_more(
     path: Path, local_queue: wal.Queue[bytes], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise a service would go on for a long time, and refuse every job."""
-
-    def fail_to_sync(_: int) -> None:
-        raise OSError(errno.EIO, "the disk is broken")
-
     monkeypatch.setattr("wal._queue.workers.STANDBY_S", 0.01)
     local_queue.put(b"job")
     take(local_queue)  # from now on, only this queue takes jobs
-    standby = wal.Queue(path)
+    disk = FaultyFileSystem()
+    standby = wal.Queue(path, fs=disk)
     with ThreadPoolExecutor() as pool:
         run = pool.submit(standby.run, print)
-        with monkeypatch.context() as patch, pytest.raises(wal.WALFailedError):
-            patch.setattr(os, "fdatasync", fail_to_sync)
+        disk.fail("fdatasync")
+        with pytest.raises(wal.WALFailedError):
             standby.put(b"another job")
         assert isinstance(run.exception(timeout=30), wal.WALFailedError)
     standby.close()

@@ -46,6 +46,7 @@ def test_certificates(tmp_path: Path) -> None:
         cluster.kill()
 
 
+@pytest.mark.proof
 def test_passwords(tmp_path: Path) -> None:
     cluster = Etcd(tmp_path / "etcd", options=["--auth-token=simple"])
 

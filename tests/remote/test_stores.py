@@ -27,7 +27,9 @@ def store(request: pytest.FixtureRequest, tmp_path: Path) -> Store:
         return MemoryStore()
     if request.param == "directory":
         return DirectoryStore(tmp_path / "store")
-    made: Store = request.getfixturevalue(request.param).store(next(_names))
+    # These tests do not retry, and SeaweedFS backs off for seconds when writers contend for a key.
+    options = {"request_timeout_s": 60} if request.param == "s3" else {}
+    made: Store = request.getfixturevalue(request.param).store(next(_names), **options)
     request.addfinalizer(made.close)
     return made
 

@@ -3,9 +3,9 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Sequence
 
+from ..._disk.clock import monotonic
 from ..._errors import (
     CompactedError,
     CorruptionError,
@@ -58,7 +58,7 @@ class StoredValues:
     def look_ahead(self) -> object:
         """Return something else than before if there may be new values. This takes one request."""
         number = self.awaited
-        return number, self.objects.find(number) is not None, time.monotonic() // LIST_S
+        return number, self.objects.find(number) is not None, monotonic() // LIST_S
 
     def extent(self) -> Extent:
         """Return which values there are."""
