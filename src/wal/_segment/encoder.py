@@ -97,7 +97,7 @@ class Encoder:
     """
     Appends saves to a segment.
 
-    If a method raises, the file may hold part of a save, and the writer must not be used again.
+    If a method raises, the file may hold part of a save, and the encoder must not be used again.
 
     Args:
         file: The segment.
@@ -129,13 +129,15 @@ class Encoder:
             zeros = zeros_after(len(data), most_zeros)
             data += bytes(zeros)  # this also overwrites the footer
             self.zeros_end = end + zeros
-        self.file.write(data, self.offset)
+        file = self.file
+        if (written := file.fs.pwrite(file.fd, data, self.offset)) < len(data):
+            file.write(data[written:], self.offset + written)
         self.offset = end
 
     def sync(self) -> None:
         """Make everything that was written durable."""
         if not self.synced:
-            self.file.sync()
+            self.file.fs.fdatasync(self.file.fd)
             self.synced = True
 
     def write_footer(self) -> None:
@@ -157,7 +159,7 @@ def rewrite_unsynced(file: File, segment: Decoder) -> None:
 
     Args:
         file: The last segment.
-        segment: Its reader, which has read all of it.
+        segment: Its decoder, which has read all of it.
 
     Raises:
         CorruptionError: The cache has dropped such a page since the segment was read.
