@@ -6,7 +6,9 @@ import pytest
 from google_crc32c import extend
 
 from support import frames
+from support.damage import flipped
 from wal import Entry
+from wal._segment.crc_digits import crcs_match, encode_crc, encode_crcs
 from wal._segment.decoder import Decoder, parse_frame
 from wal._segment.encoder import encode
 from wal._segment.entries import batch_range, batch_records, decode_batch, decode_plain, encode_batch, encode_plain
@@ -19,7 +21,7 @@ LENGTHS = 0, 1, 5, 100, 126, 127, 128, 129, 300, 16_383, 16_384
 
 @pytest.fixture
 def rngs(effort):
-    return map(random.Random, range(effort(quick=200, full=20_000, deep=1_000_000)))
+    return map(random.Random, range(effort(quick=100, full=20_000, deep=1_000_000)))
 
 
 def random_values(rng, most):
@@ -45,7 +47,10 @@ def read_frame_by_frame(data):
 
 def test_blocks_hold_the_frames_that_the_general_parser_finds(rngs):
     for rng in rngs:
-        saves = [[(rng.randint(1, 7), random_values(rng, 6)) for _ in range(rng.randint(1, 2))] for _ in range(3)]
+        saves = [
+            [(rng.randint(1, 7), random_values(rng, rng.choice([3, 20]))) for _ in range(rng.randint(1, 2))]
+            for _ in range(3)
+        ]
         intact, _ = encode(saves, 0, synced=True)
         assert intact == frames.segment(list(map(flatten, saves)))
         offsets = [frame.offset for frame in read_frame_by_frame(intact)[0]]
@@ -53,6 +58,21 @@ def test_blocks_hold_the_frames_that_the_general_parser_finds(rngs):
             decoder = Decoder(lambda at, length, data=data: data[at : at + length], len(data))
             found = [frame for block in decoder.blocks() for frame in block.frames()]
             assert (found, decoder.stop) == read_frame_by_frame(data)
+
+
+def test_every_bit_of_every_crc_is_compared():
+    crcs = [0, 2**32 - 1, *random.Random(1).choices(range(2**32), k=20)]
+    digits = b"".join(map(encode_crc, crcs))
+    assert encode_crcs(crcs) == digits
+    assert crcs_match(crcs, digits)
+    assert not any(crcs_match(crcs, flipped(digits, bit)) for bit in range(8 * len(digits)))
+
+
+def test_a_frame_with_a_short_crc_may_resemble_one_with_a_long_crc():
+    save = [(frames.ENTRY, b"\x19%25d" % number) for number in range(200)]  # 0x1A, the tag, is also their length
+    data = frames.segment([save])
+    [found] = Decoder(lambda at, length: data[at : at + length], len(data))
+    assert [frame[:2] for frame in found] == save
 
 
 def test_a_run_of_plain_entries_means_the_same_as_each_entry(rngs):

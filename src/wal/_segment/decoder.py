@@ -10,11 +10,14 @@ from __future__ import annotations
 import struct
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
+from itertools import accumulate
 from typing import Any, NamedTuple
 
 from .checksum import extend
+from .crc_digits import crcs_match, encode_crc
 from .format import ALIGNMENT, FRAME_KINDS, UNMARKED, RecordType, SaveMark
-from .layout import CRC_DIGITS, PREFIX_BYTES, unpacker
+from .layout import PREFIX_BYTES, unpacker
 from .protobuf import read_varint
 
 CHUNK_BYTES = 1 << 16
@@ -55,6 +58,7 @@ START = Position(0, 0)
 """The start of a log."""
 
 _FRAME_START = struct.Struct("<I6s")
+_make_frame = partial(tuple.__new__, Frame)  # the constructor of a named tuple is a Python function
 _TYPES = {type.value: type for type in RecordType}
 
 
@@ -84,7 +88,26 @@ class Block:
     def frames(self) -> Iterator[Frame]:
         """Iterate over the frames."""
         types = map(_TYPES.__getitem__, self.types)
-        return map(Frame, types, self.data, self.offsets, self.offsets[1:], self.crcs[1:], self.marks)
+        return map(
+            _make_frame, zip(types, self.data, self.offsets, self.offsets[1:], self.crcs[1:], self.marks, strict=False)
+        )
+
+    def extend(
+        self, types: list[int], data: list[bytes], marks: list[SaveMark], lengths: list[int], crcs: list[int]
+    ) -> int:
+        """Add frames by column, and return their number."""
+        self.types += bytes(types)
+        self.data += data
+        self.marks += marks
+        self.offsets += accumulate(lengths, initial=self.offsets.pop())
+        self.crcs += crcs
+        return len(data)
+
+    def append(self, frames: list[Frame]) -> int:
+        """Add frames, and return their number."""
+        for type, data, offset, end, crc, mark in frames:
+            self.extend([type], [data], [mark], [end - offset], [crc])
+        return len(frames)
 
     def split_off(self, count: int) -> Block:
         """Keep the first ``count`` frames, and return the rest."""
@@ -111,9 +134,9 @@ def parse_frame(chunk: bytes, at: int, chunk_offset: int = 0) -> Frame | None:
             length, place = read_varint(chunk, place + 1)
     except (struct.error, KeyError, IndexError, ValueError):
         return None
-    if place + length != end or (size + padding) % ALIGNMENT:
+    if place + length != end or (size + padding) % ALIGNMENT or crc >> 32:
         return None
-    return Frame(type, chunk[place:end], chunk_offset + at, chunk_offset + end + padding, crc, mark)
+    return _make_frame((type, chunk[place:end], chunk_offset + at, chunk_offset + end + padding, crc, mark))
 
 
 def read_frame(read: Read, size: int, at: int) -> Frame | None:
@@ -122,23 +145,6 @@ def read_frame(read: Read, size: int, at: int) -> Frame | None:
     if frame and frame.end <= size:
         return parse_frame(read(at, frame.end - at), 0, at)
     return None
-
-
-def read_frames(read: Read, size: int, at: int) -> Iterator[Frame]:
-    """Yield the frames from offset ``at`` on, up to the first place without one. Their CRCs are not checked."""
-    length = CHUNK_BYTES
-    while chunk := read(at, min(length, size - at)):
-        start, stop = at, at + len(chunk)
-        length = min(2 * length, LONGEST_CHUNK)
-        while (frame := parse_frame(chunk, at - start, start)) and frame.end <= stop:
-            yield frame
-            at = frame.end
-        if at == start:
-            frame = read_frame(read, size, at)  # it may be longer than a chunk
-            if not frame:
-                return
-            yield frame
-            at = frame.end
 
 
 def read_into(block: Block, read: Read, size: int, length: int) -> int:
@@ -161,37 +167,53 @@ def read_into(block: Block, read: Read, size: int, length: int) -> int:
 
 def _decode_chunk(chunk: bytes, block: Block) -> int:
     """Append the frames at the start of a chunk for as long as they continue the CRC chain, and return their number."""
-    base, crc = block.offsets[-1], block.crcs[-1]
-    at, size, digits = 0, len(chunk), CRC_DIGITS
-    cells: list[Any] = []  # five per frame: extending one list is faster than appending to five
-    while at < size:
-        layout = unpacker(chunk[at : at + PREFIX_BYTES])
-        if layout and crc is not None:
-            unpack, expected_field, type, mark, length = layout
-            if (end := at + length) > size:
-                break
-            low, middle, high, field, data = unpack(chunk, at)
-            new = extend(crc, data)
-            if (
-                0 < high == new >> 28
-                and middle == digits[new >> 14 & 0x3FFF]
-                and low == digits[new & 0x3FFF]
-                and field == expected_field
-            ):
-                at, crc = end, new
-                cells += type, data, mark, base + at, crc
-                continue
-        frame = parse_frame(chunk, at)
-        if not frame or frame.end > size or (crc is not None and extend(crc, frame.data) != frame.crc):
+    crc = block.crcs[-1]
+    if crc is None:  # reading starts in the middle of a log, so the first frame supplies the chain
+        first = next(_parse_frames(chunk), None)
+        return block.append([first]) + _decode_chunk(chunk[first.end :], block) if first else 0
+    types, data, marks, lengths, digits = _split_frames(chunk)
+    if not data:
+        return 0
+    crcs = list(accumulate(data, extend, initial=crc))[1:]
+    if crcs_match(crcs, b"".join(digits)):
+        return block.extend(types, data, marks, lengths, crcs)
+    intact = []  # there is damage, or a frame only seemed to fit its layout
+    for frame in _parse_frames(chunk):
+        if (crc := extend(crc, frame.data)) != frame.crc:
             break
-        type, data, _, at, crc, mark = frame
-        cells += type, data, mark, base + at, crc
-    block.types += bytes(cells[::5])
-    block.data += cells[1::5]
-    block.marks += cells[2::5]
-    block.offsets += cells[3::5]
-    block.crcs += cells[4::5]
-    return len(cells) // 5
+        intact.append(frame)
+    return block.append(intact)
+
+
+def _split_frames(chunk: bytes) -> list[list[Any]]:
+    """Return the types, data, marks, lengths, and CRC digits of the frames at the start of a chunk, unverified."""
+    cells: list[Any] = []  # five per frame: extending one list is faster than appending to five
+    at, limit, prefix = 0, len(chunk) - PREFIX_BYTES, chunk[:PREFIX_BYTES]
+    while True:
+        current = prefix
+        if layout := unpacker(current):
+            unpack, expected_field, type, mark, length = layout
+            while prefix == current and (end := at + length) <= limit:
+                digits, field, data, following = unpack(chunk, at)
+                if field != expected_field:
+                    break
+                cells += type, data, mark, length, digits
+                at, prefix = end, following
+            if prefix != current:
+                continue
+        frame = None if layout and at + length > len(chunk) else parse_frame(chunk, at)
+        if not frame or frame.end > len(chunk):
+            return [cells[column::5] for column in range(5)]
+        type, data, _, end, crc, mark = frame
+        cells += type, data, mark, end - at, encode_crc(crc)
+        at, prefix = end, chunk[end : end + PREFIX_BYTES]
+
+
+def _parse_frames(chunk: bytes) -> Iterator[Frame]:
+    at = 0
+    while (frame := parse_frame(chunk, at)) and frame.end <= len(chunk):
+        yield frame
+        at = frame.end
 
 
 def find_frames(read: Read, size: int, at: int) -> Iterator[Frame]:

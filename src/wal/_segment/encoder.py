@@ -3,16 +3,21 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Sequence
+from io import BytesIO
+from itertools import accumulate, repeat
+from struct import Struct
 
 from .._disk.files import File
 from .._errors import CorruptionError
 from .checksum import extend
+from .crc_digits import DIGITS, encode_crcs
 from .decoder import Decoder, Position
 from .ending import footer
-from .format import ALIGNMENT, Payload, Run, frame_start, save_mark
-from .layout import CRC_DIGITS, MIN_CRC, packer
-from .protobuf import data_field, varint
+from .format import ALIGNMENT, Payload, Run
+from .layout import template
+from .protobuf import varint
 
 ZEROS_AHEAD = 64 << 10
 MOST_ZEROS_AHEAD = 512 << 10
@@ -22,6 +27,11 @@ Saves are followed by zeros, and the next ones overwrite them.
 A sync takes longer if the file has grown, because the file system must store its new length, too. This way, most saves
 find the file long enough. More zeros at once would leave large pages in the cache, which make each later sync slower.
 """
+
+_MIN_COLUMN_RUN = 12
+"""A shorter run is faster frame by frame."""
+
+_pack_digits = Struct(f"{DIGITS}B").pack
 
 
 def encode(
@@ -41,11 +51,8 @@ def encode(
         left = len(save)
         for type, data in save:
             left -= 1
-            if isinstance(data, list):  # only the first and the last record of a run can have a flag set
-                frame, crc = encode_frame(type, data[0], crc, synced, False, marked)
-                frames.append(frame)
-                crc = _encode_run(type, data[1:-1], crc, marked, frames)
-                frame, crc = encode_frame(type, data[-1], crc, False, not left, marked)
+            if isinstance(data, list):
+                frame, crc = _encode_run(type, data, crc, synced, not left, marked)
             else:
                 frame, crc = encode_frame(type, data, crc, synced, not left, marked)
             frames.append(frame)
@@ -58,32 +65,39 @@ def encode_frame(
 ) -> tuple[bytes, int]:
     """Return the frame of one record, and the CRC after it."""
     crc = extend(crc, data)
-    if crc < MIN_CRC:
-        return _frame_with_short_crc(type, data, crc, synced, ends_save, marked), crc
-    pack, prefix, field = packer(type, len(data), synced, ends_save, marked)
-    return pack(prefix, CRC_DIGITS[crc & 0x3FFF], CRC_DIGITS[crc >> 14 & 0x3FFF], crc >> 28, field, data), crc
+    if high := crc >> 28:
+        digits = _pack_digits(crc & 127 | 128, crc >> 7 & 127 | 128, crc >> 14 & 127 | 128, crc >> 21 & 127 | 128, high)
+    else:
+        digits = varint(crc) if crc else b""
+    return template(type, len(data), len(digits), synced, ends_save, marked) % (digits, data), crc
 
 
-def _encode_run(type: int, records: list[bytes], crc: int, marked: bool, frames: list[bytes]) -> int:
-    """Append the frames of records in the middle of a save, and return the CRC after them."""
-    digits, length = CRC_DIGITS, -1
-    for data in records:
-        crc = extend(crc, data)
-        if len(data) != length:
-            length = len(data)
-            pack, prefix, field = packer(type, length, False, False, marked)
-        if high := crc >> 28:
-            frames.append(pack(prefix, digits[crc & 0x3FFF], digits[crc >> 14 & 0x3FFF], high, field, data))
-        else:
-            frames.append(_frame_with_short_crc(type, data, crc, False, False, marked))
-    return crc
+def _encode_run(
+    type: int, records: list[bytes], crc: int, synced: bool, ends_save: bool, marked: bool
+) -> tuple[bytes, int]:
+    """Like ``encode_frame`` for each record. The templates are joined, and filled in by a single ``%``."""
+    count, last = len(records), len(records) - 1
+    if count < _MIN_COLUMN_RUN:
+        frames = []
+        for number, data in enumerate(records):
+            frame, crc = encode_frame(type, data, crc, synced and not number, ends_save and number == last, marked)
+            frames.append(frame)
+        return b"".join(frames), crc
 
+    crcs, lengths = list(accumulate(records, extend, initial=crc))[1:], list(map(len, records))
+    by_length = {length: template(type, length, DIGITS, False, False, marked) for length in set(lengths)}
+    templates = list(map(by_length.__getitem__, lengths))
+    digits = encode_crcs(crcs)
+    values = [b""] * (2 * count)
+    values[::2], values[1::2] = map(BytesIO(digits).read, repeat(DIGITS, count)), records
 
-def _frame_with_short_crc(type: int, data: bytes, crc: int, synced: bool, ends_save: bool, marked: bool) -> bytes:
-    fields = (b"\x10" + varint(crc) if crc else b"") + data_field(len(data))
-    size = 2 + len(fields) + len(data)
-    start = frame_start(size, type, save_mark(synced, ends_save, marked))
-    return b"".join((start, fields, data, bytes(-size % ALIGNMENT)))
+    # The exceptions are the frames with a short CRC, and the two that can have a flag.
+    for number in 0, last, *map(re.Match.start, re.finditer(b"\0", digits[DIGITS - 1 :: DIGITS])):
+        values[2 * number] = exact = varint(crcs[number]) if crcs[number] else b""
+        templates[number] = template(
+            type, lengths[number], len(exact), synced and not number, ends_save and number == last, marked
+        )
+    return b"".join(templates) % tuple(values), crcs[last]
 
 
 def zeros_after(length: int, limit: int) -> int:
@@ -127,7 +141,7 @@ class Encoder:
         end = self.offset + len(data)
         if end > self.zeros_end:
             zeros = zeros_after(len(data), most_zeros)
-            data += bytes(zeros)  # this also overwrites the footer
+            data = data.ljust(len(data) + zeros, b"\0")  # this also overwrites the footer
             self.zeros_end = end + zeros
         file = self.file
         if (written := file.fs.pwrite(file.fd, data, self.offset)) < len(data):

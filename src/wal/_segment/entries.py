@@ -37,7 +37,11 @@ def encode_plain(first: int, values: Sequence[bytes]) -> list[bytes]:
         high, low = divmod(first + done, 128)
         starts, rest = (_LOW_DIGITS, varint(high)) if high else (_SHORT_INDEXES, b"")
         part = values[done : done + 128 - low]
-        records += map(b"".join, zip(starts[low:], repeat(rest), map(data_field, map(len, part)), part))
+        lengths = list(map(len, part))
+        if lengths.count(lengths[0]) == len(part):
+            records += map((rest + data_field(lengths[0])).join, zip(starts[low:], part, strict=False))
+        else:
+            records += map(b"".join, zip(starts[low:], repeat(rest), map(data_field, lengths), part))
     return records
 
 

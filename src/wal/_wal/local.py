@@ -18,10 +18,10 @@ from .._disk.threads import Lock
 from .._engine.commit import GroupCommit, PendingSave, Report
 from .._engine.creation import seal
 from .._engine.directory import SegmentName, first_needed, list_segments
+from .._engine.live import LiveNumbers
 from .._engine.observer import SLOW_SYNC_S, Commit, Rotation, notify, report_commit, report_failure
 from .._engine.removal import remove_before
 from .._engine.sizing import fit_segment_bytes, max_file_bytes
-from .._engine.live import LiveNumbers
 from .._errors import WALClosedError, WALFailedError
 from .._segment.encoder import MOST_ZEROS_AHEAD
 from .._segment.ending import PAGE_BYTES
