@@ -32,4 +32,4 @@ def check(url: str, *, freeze: bool) -> None:
 
 
 check(next((ROOT / "dist").glob("*.whl")).as_uri(), freeze=True)
-check(f"git+{ROOT.as_uri()}", freeze=False)
+check(ROOT.as_uri().replace("file://", "git+file://localhost"), freeze=False)  # older pips require a host
