@@ -42,10 +42,9 @@ OpenStore = Callable[[], Any]
 
 
 class Place(NamedTuple):
-    """A place for logs: how its URLs look, what one needs, and what returns the store of a log with a name."""
+    """A server: its name in the table, and a function that returns the store of a named log."""
 
-    url: str
-    needs: str
+    name: str
     open_store: Callable[[str], Any]
 
 
@@ -56,14 +55,10 @@ def places(directory: Path) -> Iterator[list[Place]]:
     postgres = Postgres(directory / "postgres")
     try:
         yield [
-            Place("`s3://bucket/orders`, `gs://...`, `az://...`", "`wal[s3]`", s3.store),
-            Place("`etcd://10.0.0.1:2379,10.0.0.2:2379/orders`", "`wal[etcd]`, etcd 3.4 or later", etcd.store),
-            Place("`postgresql://db.example.org/app?log=orders`", "`wal[postgresql]`", postgres.store),
-            Place(
-                "`file:///mnt/shared/orders`",
-                "a shared directory",
-                lambda name: DirectoryStore(directory / "shared" / name),
-            ),
+            Place("S3", s3.store),
+            Place("etcd", etcd.store),
+            Place("PostgreSQL", postgres.store),
+            Place("`file://`", lambda name: DirectoryStore(directory / "shared" / name)),
         ]
     finally:
         for server in s3, etcd, postgres:
@@ -163,10 +158,10 @@ def main() -> None:
                     f"{max(taken):.1f} s",
                     f"{median(opened):.1f} s",
                 )
-                lines.append(f"| {' | '.join([place.url, place.needs, *cells])} |")
+                lines.append(f"| {' | '.join([place.name, *cells])} |")
                 print(lines[-1], file=sys.stderr)
-    head = "| URL | needs | one `append` | 64 threads | take over a busy log | open a storage with 2,000 saves |"
-    table = "\n".join([head, "|---|---|---:|---:|---:|---:|", *lines])
+    head = "| store | one `append` | 64 threads | take over a busy log | open a storage with 2,000 saves |"
+    table = "\n".join([head, "|---|---:|---:|---:|---:|", *lines])
     print(table)
     if options.write:
         write(ROOT / "docs" / "performance.md", table, START)
