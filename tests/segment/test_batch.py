@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import wal
-from wal._segment.batch import MOST_BYTES, pack, split, unpack
+from wal._segment.batch import MAX_BATCH_BYTES, pack, split, unpack
 
 
 def test_batches_have_the_documented_format(path: Path) -> None:
@@ -36,8 +36,8 @@ def test_values_come_back(values: list[bytes], entry: int, first: int) -> None:
 
 
 def test_long_saves_are_divided() -> None:
-    values = [bytes(size) for size in (MOST_BYTES, 1, MOST_BYTES // 2, MOST_BYTES // 2, 3, 0)]
+    values = [bytes(size) for size in (MAX_BATCH_BYTES, 1, MAX_BATCH_BYTES // 2, MAX_BATCH_BYTES // 2, 3, 0)]
     parts = [*split(values, sum(map(len, values)))]
     assert [value for part in parts for value in part] == values
     assert len(parts) == 3
-    assert all(sum(map(len, part)) <= MOST_BYTES for part in parts)
+    assert all(sum(map(len, part)) <= MAX_BATCH_BYTES for part in parts)

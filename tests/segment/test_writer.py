@@ -14,7 +14,7 @@ from wal import CommitState, CorruptionError, Entry
 from wal._disk.files import CREATE, READ_WRITE, File
 from wal._disk.simulated import SimulatedDisk
 from wal._segment.decoder import Decoder
-from wal._segment.encoder import MOST_ZEROS_AHEAD, ZEROS_AHEAD, Encoder, rewrite_unsynced
+from wal._segment.encoder import MAX_ZEROS_AHEAD, ZEROS_AHEAD, Encoder, rewrite_unsynced
 
 
 class Writes(Unsynced):
@@ -49,13 +49,13 @@ def test_zeros_do_not_multiply_the_work_of_a_large_save(tmp_path: Path) -> None:
     fs = Writes()
     with File(fs, tmp_path / "segment", CREATE) as file:
         writer = Encoder(file, 0, 0)
-        writer.write(save(MOST_ZEROS_AHEAD))
+        writer.write(save(MAX_ZEROS_AHEAD))
         assert sum(len(data) for _, data in fs.writes) == writer.offset + 8
 
 
 def test_a_closed_log_keeps_no_trace_of_its_footer_after_the_next_save(tmp_path: Path) -> None:
     head = segment([FIRST_HEAD])
-    for size in (0, 4000, 5000, 70_000, MOST_ZEROS_AHEAD):
+    for size in (0, 4000, 5000, 70_000, MAX_ZEROS_AHEAD):
         path = tmp_path / str(size)
         path.write_bytes(head + bytes(8192))
         with File(Unsynced(), path, READ_WRITE) as file:

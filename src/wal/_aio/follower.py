@@ -9,7 +9,7 @@ from typing import Self, TypeVar
 
 from .._deprecation import legacy
 from .._disk.ownership import Uncopyable
-from .tasks import Waiting
+from .waiting import Waiting
 
 T = TypeVar("T")
 

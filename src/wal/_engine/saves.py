@@ -22,7 +22,8 @@ from pathlib import Path
 from typing import TypeVar
 
 from .._disk.files import READ, File, FileSystem
-from .._errors import SALVAGE, CorruptionError, TornWriteError, WALNotFoundError
+from .._errors import CorruptionError, TornWriteError, WALNotFoundError
+from .._segment.advice import salvage_advice
 from .._segment.decoder import FIRST_HEAD, HEAD, Block, Decoder, Frame, Position, read_into
 from .._segment.ending import classify
 from .directory import SegmentName, list_segments
@@ -179,7 +180,7 @@ def read_head(fs: FileSystem, path: Path, name: SegmentName, count: int = 3) -> 
             pass
     records = list(block.frames())[:count]
     if [record.type for record in records[:2]] != [*HEAD]:
-        raise CorruptionError(path / str(name), 0, f"the head of the segment is damaged. {SALVAGE}")
+        raise CorruptionError(path / str(name), 0, f"the head of the segment is damaged. {salvage_advice(path)}")
     return records
 
 

@@ -9,9 +9,7 @@ and nothing is lost with it: the log itself says where it ends.
 from __future__ import annotations
 
 import errno
-import os
 import struct
-import time
 import zlib
 from contextlib import suppress
 from itertools import islice
@@ -19,7 +17,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from .._disk import probe, processes
-from .._disk.files import OPERATING_SYSTEM, READ, READ_WRITE, File, FileSystem
+from .._disk.files import OPERATING_SYSTEM, READ, File, FileSystem
 from .._errors import CorruptionError, WALFailedError
 from .._segment.decoder import Position
 from .directory import SegmentName, list_segments
@@ -27,7 +25,7 @@ from .saves import SaveReader
 
 TAIL = "tail"
 LIVE = "live"
-"""The same for a log that has one writer: see ``LiveNumbers``."""
+"""The same for a log that has one writer: see ``live``."""
 CONSUMERS = "consumers"
 
 FAILED = 1
@@ -47,9 +45,6 @@ NUMBER = struct.Struct("<Q")
 _CHECK = struct.Struct("<I")
 MAGIC = b"waltail1"
 TAIL_BYTES = FIELDS.size + _CHECK.size
-
-_pack_number, _pack_end, _pack_check = NUMBER.pack_into, struct.Struct("<5Q").pack_into, _CHECK.pack_into
-_SEGMENT_AT, _END_AT, _FLAGS_AT, _TIME_AT, _LATENCIES_AT = 8, 24, 64, 80, 96
 
 
 class Tail(NamedTuple):
@@ -182,64 +177,6 @@ def read_tail(path: Path, fs: FileSystem = OPERATING_SYSTEM) -> Tail | None:
     except FileNotFoundError:
         pass
     return None
-
-
-class LiveNumbers:
-    """
-    The file ``live`` of a log that has one writer, a ``WAL``. It has the format of ``tail``.
-
-    It is for people, who see it with ``wal ls``. The log never reads it, and works without it. So errors do not matter
-    here, and a simulated disk does not get one.
-    """
-
-    def __init__(self, fs: FileSystem, path: Path, segment: tuple[int, int], end: int, index: int) -> None:
-        self._file: File | None = None
-        old = NOTHING
-        if fs is OPERATING_SYSTEM:
-            with suppress(OSError):
-                old = read_tail(path / LIVE) or NOTHING
-                self._file = File(fs, path / LIVE, os.O_CREAT | READ_WRITE)
-        self._latencies = list(struct.unpack(f"<{LATENCIES}Q", old.latencies))
-        new = Tail(
-            *segment, end, 0, index, index, end, OWNED, os.getpid(), old.time_ns, processes.boot_id(), old.latencies
-        )
-        self._data = bytearray(encode_tail(new))
-        self._view = memoryview(self._data)
-        self._fields = self._view[: FIELDS.size]
-        self._publish()
-
-    def rotate(self, segment: tuple[int, int]) -> None:
-        """Publish the next commit with another segment."""
-        struct.pack_into("<QQ", self._data, _SEGMENT_AT, *segment)
-
-    def commit(self, end: int, index: int, sync_s: float) -> None:
-        """Publish a commit. This takes about 2 µs."""
-        data, place = self._data, int(sync_s * 1e6).bit_length()
-        if place >= LATENCIES:
-            place = LATENCIES - 1
-        self._latencies[place] = count = self._latencies[place] + 1
-        _pack_number(data, _LATENCIES_AT + 8 * place, count)
-        _pack_end(data, _END_AT, end, 0, index, index, end)
-        _pack_number(data, _TIME_AT, time.time_ns())
-        self._publish()
-
-    def fail(self) -> None:
-        """Publish that the log has stopped."""
-        _pack_number(self._data, _FLAGS_AT, OWNED | FAILED)
-        self._publish()
-
-    def _publish(self) -> None:
-        _pack_check(self._data, FIELDS.size, zlib.crc32(self._fields))
-        try:
-            if file := self._file:
-                file.fs.pwrite(file.fd, self._view, 0)
-        except OSError:
-            pass
-
-    def close(self) -> None:
-        """Close the file. A second call does nothing."""
-        if self._file:
-            self._file.close()
 
 
 def check_failure(path: Path, tail: Tail | None) -> None:

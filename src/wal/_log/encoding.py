@@ -10,11 +10,11 @@ from typing import Any, Generic, NoReturn, TypeVar
 from .._codec.classes import check_not_a_class
 from .._codec.codec import Codec
 from .._errors import EntryTooLargeError
-from .._segment.batch import MOST_BYTES
+from .._segment.batch import MAX_BATCH_BYTES
 
 V = TypeVar("V")
 
-MAX_VALUE_BYTES = MOST_BYTES
+MAX_VALUE_BYTES = MAX_BATCH_BYTES
 MAX_SAVE_VALUES = 50_000_000
 
 LENGTH_BYTES = 4

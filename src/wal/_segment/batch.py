@@ -28,7 +28,7 @@ MAKERS = {LOG: "wal.open", QUEUE: "wal.Queue", STATE_MACHINE: "wal.StateMachine"
 BATCH = 66
 """The type of an entry that holds a batch."""
 
-MOST_BYTES = 8_000_000
+MAX_BATCH_BYTES = 8_000_000
 """The longest value, and about the most in one batch: readers written in Go accept records of up to 10 MiB."""
 
 _HEAD = struct.Struct("<QQ")
@@ -101,4 +101,4 @@ def is_batch(data: bytes) -> bool:
 
 def split(values: Sequence[bytes], size: int) -> Iterable[Sequence[bytes]]:
     """Divide values, which have ``size`` bytes, into runs that fit in a batch."""
-    return [values] if size + LENGTH_BYTES * len(values) <= MOST_BYTES else split_values(values, MOST_BYTES)
+    return [values] if size + LENGTH_BYTES * len(values) <= MAX_BATCH_BYTES else split_values(values, MAX_BATCH_BYTES)

@@ -37,7 +37,7 @@ FIRST_HEAD = (*HEAD, RecordType.SNAPSHOT)
 
 
 class Frame(NamedTuple):
-    """A record and its place in the segment. ``crc`` is the one on disk: that of all data up to this record."""
+    """A record and its offsets in the segment. ``crc`` is the one on disk: that of all data up to this record."""
 
     type: RecordType
     data: bytes
@@ -48,7 +48,7 @@ class Frame(NamedTuple):
 
 
 class Position(NamedTuple):
-    """A place between two saves, and the CRC of all data before it. ``None``: believe the first record there."""
+    """An offset between two frames, and the CRC of all data before it. ``None``: trust the first frame's CRC."""
 
     offset: int
     crc: int | None
@@ -328,6 +328,3 @@ def _end_of_saves(marks: list[SaveMark], start: int, stop: int) -> int:
         if marks[number].ends_save:
             return number + 1
     return 0
-
-
-SegmentReader = Decoder

@@ -20,7 +20,7 @@ from .layout import template
 from .protobuf import varint
 
 ZEROS_AHEAD = 64 << 10
-MOST_ZEROS_AHEAD = 512 << 10
+MAX_ZEROS_AHEAD = 512 << 10
 """
 Saves are followed by zeros, and the next ones overwrite them.
 
@@ -102,7 +102,7 @@ def _encode_run(
 
 def zeros_after(length: int, limit: int) -> int:
     """Return how many zeros to add to a write of this length that extends its segment."""
-    if length >= MOST_ZEROS_AHEAD:
+    if length >= MAX_ZEROS_AHEAD:
         return ALIGNMENT  # after a long save, expect another one, which would not fit in the zeros
     return min(max(ZEROS_AHEAD, 4 * length), limit)
 
@@ -132,15 +132,15 @@ class Encoder:
         self._marked = marked
         self.zeros_end = offset
 
-    def write(self, saves: Iterable[Sequence[Payload | Run]], most_zeros: int = MOST_ZEROS_AHEAD) -> None:
-        """Append saves. They are durable after the next ``sync``. ``most_zeros`` may follow them."""
+    def write(self, saves: Iterable[Sequence[Payload | Run]], max_zeros: int = MAX_ZEROS_AHEAD) -> None:
+        """Append saves. They are durable after the next ``sync``. ``max_zeros`` may follow them."""
         data, self.crc = encode(saves, self.crc, synced=self.synced, marked=self._marked)
         if not data:
             return
         self.synced = False
         end = self.offset + len(data)
         if end > self.zeros_end:
-            zeros = zeros_after(len(data), most_zeros)
+            zeros = zeros_after(len(data), max_zeros)
             data = data.ljust(len(data) + zeros, b"\0")  # this also overwrites the footer
             self.zeros_end = end + zeros
         file = self.file
@@ -159,9 +159,6 @@ class Encoder:
         if self._marked:
             self.file.write(*footer(self.offset, self.crc))
             self.file.sync()
-
-
-SegmentWriter = Encoder
 
 
 def rewrite_unsynced(file: File, segment: Decoder) -> None:

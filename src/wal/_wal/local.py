@@ -23,7 +23,7 @@ from .._engine.observer import SLOW_SYNC_S, Commit, Rotation, notify, report_com
 from .._engine.removal import remove_before
 from .._engine.sizing import fit_segment_bytes, max_file_bytes
 from .._errors import WALClosedError, WALFailedError
-from .._segment.encoder import MOST_ZEROS_AHEAD
+from .._segment.encoder import MAX_ZEROS_AHEAD
 from .._segment.ending import PAGE_BYTES
 from .._segment.entries import batch_range, encode_batch
 from .._segment.format import Payload, Records, RecordType, flatten
@@ -60,7 +60,7 @@ class LocalBackend:
         self._full_at = fit_segment_bytes(settings.fs, self.path, opened.full_at)
         # Under a file-size limit, a segment is full at half of it. The rest must hold one more write, and its zeros.
         self._large_write = max_file_bytes(settings.fs) // 8
-        self._max_zeros = min(max(self._large_write, 2 * PAGE_BYTES), MOST_ZEROS_AHEAD)
+        self._max_zeros = min(max(self._large_write, 2 * PAGE_BYTES), MAX_ZEROS_AHEAD)
         self._snapshot_lock = Lock()
         self._process = os.getpid()
         segment, _ = self._directory.newest

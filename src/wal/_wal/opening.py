@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any, NamedTuple, Self
+from typing import Any, NamedTuple
 
 from .._disk.files import make_directories, remove_directories, sync_parent
 from .._engine.directory import LogDirectory, SegmentName, list_segments
@@ -25,7 +25,7 @@ from .state import LogState
 
 class Opened(NamedTuple):
     """
-    A log that is locked and ready for appending. Build its ``WAL`` in a ``with`` block, which closes it on an error.
+    A log that is locked and ready for appending. If building its ``WAL`` fails, close ``directory``.
 
     Attributes:
         settings: The options.
@@ -55,13 +55,6 @@ class Opened(NamedTuple):
     start: Snapshot | None = None
     covered: int = 0
     replay: Replay[Any] | None = None
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
-        if error_type:
-            self.directory.close()
 
 
 def create_log(path: Path, metadata: bytes, settings: Settings, marshaller: Marshaller) -> Opened:

@@ -9,7 +9,7 @@ from typing import Any, Generic, Literal, NamedTuple, Unpack, overload
 
 from .._deprecation import legacy
 from .._engine.directory import exists
-from .._errors import WALExistsError
+from .._errors import WALExistsError, WALNotFoundError
 from .._locations import local_path
 from .._options import flag
 from .local import LocalBackend
@@ -111,8 +111,11 @@ def read_wal(
     directory, start = local_path(path), snapshot.index if snapshot else 0
     settings, marshaller = configure(registry, options)
     entries = None if flag("lazy", lazy, default=False) else EntryList(after=start)
-    created = None
-    if flag("create", create, default=False) and not start and not exists(directory, fs=settings.fs):
+    may_create, created = flag("create", create, default=False) and not start, None
+    if not exists(directory, fs=settings.fs):
+        if not may_create:
+            advice = "" if start else ". To create one, pass create=True"
+            raise WALNotFoundError(directory, f"there is no log{advice}")
         try:
             created = create_log(directory, metadata, settings, marshaller)
         except WALExistsError:

@@ -1,13 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-A snapshot from another node starts the log again.
+A snapshot from another node restarts the log.
 
-A node that was away for too long gets a snapshot instead of entries. The snapshot covers entries that were never
+A node that has fallen too far behind gets a snapshot instead of entries. The snapshot covers entries that were never
 committed here, so whatever the log has is out of date: no entry before the snapshot counts, not even one with a greater
 index. Two decisions make this work, one for writing and one for reading:
 
 * ``WAL.save_snap`` gets such a snapshot together with the state that commits what it covers. That is how the log knows.
-  Both are written to the head of a new segment, which is complete or not there. So a crash leaves the old log or the
+  Both are written to the head of a new segment, which appears atomically. So a crash leaves the old log or the
   new one.
 * That segment is named after the index of the snapshot itself, and not after the next index, as others are. That is how
   a reader knows. The first segment of a log is the same case: it is named after snapshot 0, which covers nothing.
@@ -25,7 +25,7 @@ from .._engine.directory import SegmentName
 
 def must_restart(snapshot: int, committed: int, *, has_state: bool) -> bool:
     """
-    Return whether a snapshot that is to be saved starts the log again.
+    Return whether a snapshot that is to be saved restarts the log.
 
     Args:
         snapshot: Its index.
@@ -37,7 +37,7 @@ def must_restart(snapshot: int, committed: int, *, has_state: bool) -> bool:
 
 def has_restarted(segment: SegmentName, snapshot: int, committed: int, *, is_in_head: bool) -> bool:
     """
-    Return whether a snapshot that was read has started the log again.
+    Return whether a snapshot that was read has restarted the log.
 
     Args:
         segment: The segment that has its marker.

@@ -64,7 +64,7 @@ class EntryRun:
         """Return the entries from ``lo`` up to, but not including, ``hi``. The run must contain them."""
         values, plain = self._values(lo, hi)
         if codec.classes[0] is Entry and (data := values if plain else decode_plain(lo, values)):
-            return _make_entries(lo, data)
+            return list(map(Entry, range(lo, hi), data))
         records = encode_plain(lo, values) if plain else values
         entries: list[Any] = []
         unmarshal = codec.unmarshal
@@ -91,10 +91,6 @@ class EntryRun:
             joined += values if plain == all_plain else encode_plain(first, values)
         del joined[hi - self.starts[start] :], joined[: lo - self.starts[start]]
         return joined, all_plain
-
-
-def _make_entries(first: int, values: list[bytes]) -> list[Entry]:
-    return list(map(Entry, range(first, first + len(values)), values))
 
 
 def split_block(

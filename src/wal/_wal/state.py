@@ -41,9 +41,12 @@ class LogState(NamedTuple):
 
     def check_first(self, index: int) -> None:
         """Raise ``IndexOrderError`` if a save that starts at this index would leave a gap."""
-        lowest, highest = self.first_entry or 1, self.last_index + 1
-        if not lowest <= index <= highest:
-            raise IndexOrderError(index, highest, f"entry {index} must have an index from {lowest} to {highest}")
+        next_index = self.last_index + 1
+        if index > next_index:
+            raise IndexOrderError(index, next_index, f"entry {index} would leave a gap; the next index is {next_index}")
+        if index < self.first_entry:
+            reason = f"entry {index} cannot be saved, because the log was truncated to start at {self.first_entry}"
+            raise IndexOrderError(index, next_index, reason)
 
     def truncation_record(self) -> Payload:
         """Return the record that states the bounds of a truncated log."""

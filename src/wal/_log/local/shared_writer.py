@@ -83,7 +83,7 @@ from ..._errors import (
     WALLockedError,
 )
 from ..._segment.batch import LOG, pack
-from ..._segment.encoder import MOST_ZEROS_AHEAD, Encoder, encode_frame, zeros_after
+from ..._segment.encoder import MAX_ZEROS_AHEAD, Encoder, encode_frame, zeros_after
 from ..._segment.format import RecordType
 from ..._segment.values import LENGTH_BYTES, split_values
 from .active_segment import ZEROS, ActiveSegment
@@ -155,7 +155,7 @@ class SharedWriter:
         self._sync = sync
         self._owned = owned
         max_file = max_file_bytes(fs)
-        self._max_zeros = min(segment_bytes, MOST_ZEROS_AHEAD, max_file // 128 * 8)
+        self._max_zeros = min(segment_bytes, MAX_ZEROS_AHEAD, max_file // 128 * 8)
         self._max_offset = max_file - self._max_zeros - _HEAD_AND_FOOTER_BYTES
         self._free_until = self._create_at = self._check_at = 0.0
         if fs.is_directory(path):
