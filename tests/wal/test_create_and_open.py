@@ -308,6 +308,7 @@ class Killed(Disk):
         return super()._run(name, call, *args)
 
 
+@pytest.mark.proof
 def test_a_create_killed_at_any_call_is_no_obstacle(memory: Path) -> None:
     outcomes = set()
     for number in count(1):

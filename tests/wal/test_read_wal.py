@@ -3,6 +3,9 @@
 import gc
 import importlib
 import inspect
+import shutil
+import subprocess
+import sys
 import tracemalloc
 from collections.abc import Sequence
 
@@ -83,6 +86,7 @@ def test_lazy_entries_behave_like_the_list(path):
 
 
 @pytest.mark.parametrize(("saves", "each", "size"), [(200, 1, 100_000), (100, 1000, 1)], ids=["large", "tiny"])
+@pytest.mark.proof
 def test_lazy_replay_takes_bounded_memory_and_reads_the_log_a_few_times(path, saves, each, size):
     fill(path, saves, each, size)
     fs = CountingReads()
@@ -96,6 +100,24 @@ def test_lazy_replay_takes_bounded_memory_and_reads_the_log_a_few_times(path, sa
         tracemalloc.stop()
     assert peak < 5_000_000
     assert fs.bytes_read < 4 * sum(segment.stat().st_size for segment in segments(path))
+
+
+@pytest.mark.proof
+@pytest.mark.linux("/proc/self/status")
+def test_a_process_replays_gigabytes_in_less_than_100_mb(path, effort):
+    """5 GB in 100-byte entries with ``--effort full``."""
+    saves = effort(quick=20, full=50_000, deep=50_000)
+    replay = "log, *_, entries = wal.read_wal(sys.argv[1], lazy=True); print(sum(1 for _ in entries)); log.close()"
+    program = f"import sys, wal; {replay}; print(open('/proc/self/status').read())"
+    try:
+        fill(path, saves, 1000, 100)
+        words = subprocess.check_output([sys.executable, "-c", program, path], text=True).split()
+    finally:
+        shutil.rmtree(path)
+    peak = int(words[words.index("VmHWM:") + 1]) * 1024
+    print(f"peak RSS: {peak / 1e6:.0f} MB")
+    assert int(words[0]) == saves * 1000
+    assert peak < 100_000_000
 
 
 def test_a_pending_save_keeps_its_log_open(path):
