@@ -135,6 +135,19 @@ def fill_up(log: wal.Log[bytes]) -> None:
         log.append(bytes(5000))
 
 
+def test_two_trims_between_polls_do_not_stall_a_consumer():
+    """Its cursor asks for the object that the first trim has written, so the second must not delete it."""
+    store = MemoryStore()
+    with wal.open(store) as log, wal.consumer(store, "reader") as events:
+        fill(log, 3)
+        assert len(events.poll()) == 3
+        log.trim(2)
+        log.append(b"next")
+        events.commit()
+        assert log.trim(4) == 4
+        assert events.poll(timeout_s=0) == [(4, b"next")]
+
+
 def test_a_removed_consumer_notices_it() -> None:
     store = MemoryStore()
     with wal.open(store) as log, wal.consumer(store, "reader") as events:

@@ -164,7 +164,8 @@ class RemoteBackend:
     def _object_with(self, index: int) -> Extent | None:
         if index <= self._writer.first_index:
             return None
-        return self._writer.first_to_keep(lambda extent: extent.last_index < index)
+        # Keep the objects of earlier trims that follow the last removed value: a cursor there asks for them next.
+        return self._writer.first_to_keep(lambda extent: extent.last_index < index and extent.index_before < index - 1)
 
     def _first_retained(self, registered: Registered) -> Extent | None:
         if self._keep.consumed:
