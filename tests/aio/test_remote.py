@@ -50,10 +50,14 @@ def test_hundreds_of_followers_share_the_requests(monkeypatch: pytest.MonkeyPatc
         store, asked = MemoryStore(), Counter[str]()
         series = store.series("log")
         series.poll_s = 0.05
+        monkeypatch.setattr("wal._remote.values.reader.LIST_S", float("inf"))
         async with wal.aio.open(store) as log, wal.aio.open(store, "r") as reader:
             followers = [asyncio.create_task(read(reader.follow(), 2)) for _ in range(100)]
             await log.append(b"1")
-            await asyncio.sleep(0.3)
+            changes, seen = reader._changes, None
+            while seen != changes._number or len(changes._waiting) < 100:  # until all are idle again
+                seen = changes._number
+                await asyncio.sleep(0.3)
             for method in "read", "numbers", "objects":
                 monkeypatch.setattr(type(series), method, counted(getattr(type(series), method), asked))
             await asyncio.sleep(0.3)

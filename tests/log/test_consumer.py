@@ -169,7 +169,7 @@ def test_an_interrupted_poll_does_not_block_the_consumer(backend) -> None:
 
     def interrupt(frame: FrameType, event: str, _: object) -> Any:
         nonlocal left
-        if frame.f_code.co_filename != consumer_module.__file__:
+        if frame.f_code.co_filename != consumer_module.__file__ or frame.f_code.co_name == "__del__":
             return None
         # Python runs no signal handler between the end of a with block and the release of the lock.
         if event == "line" and not getline(frame.f_code.co_filename, frame.f_lineno).lstrip().startswith("with "):

@@ -79,7 +79,7 @@ class Log(Uncopyable, LogReader[V]):
         fs: FileSystem = OPERATING_SYSTEM,
     ) -> None:
         sync = flag("sync", sync, default=True)
-        if isinstance(observer, type) or not (observer is None or hasattr(observer, "committed")):
+        if isinstance(observer, type) or (observer and not hasattr(observer, "committed")):
             raise TypeError(f"observer must be an instance of wal.Observer, not {observer!r:.80}")
         self._location = select(path, fs)
         self._backend = backend = self._location.open_backend(
