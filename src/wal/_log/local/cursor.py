@@ -99,6 +99,24 @@ class LocalValues:
         self._known = None
 
 
+class _Limit:
+    """
+    The published end, past which a cursor never reads (rule 9 of shared_writer). Without one, everything is durable.
+
+    It is separate from the cursor because a reference cycle would keep a dropped cursor's segment open.
+    """
+
+    def __init__(self, fs: FileSystem, path: Path) -> None:
+        self._fs = fs
+        self._path = path
+        self.tail: Tail | None = None
+        self.applies = False
+
+    def refresh(self) -> tuple[int, int] | None:
+        self.tail, self.applies = check_tail(self._fs, self._path)
+        return (self.tail.sequence, self.tail.end) if self.tail and self.applies else None
+
+
 class Cursor(ValueCursor):
     """
     A position in the log in a directory. It returns published values only, which are durable.
@@ -123,8 +141,7 @@ class Cursor(ValueCursor):
         self._locator: Locator | None = None
         self._reader: SaveReader | None = None
         self._blocks: Iterator[Block] | None = None
-        self._tail: Tail | None = None
-        self._is_limited = False
+        self._limit = _Limit(fs, path)
         self._trimmed: Path | None = None
 
     def skip_to_end(self) -> int:
@@ -154,7 +171,7 @@ class Cursor(ValueCursor):
             self._check_end(reader)
             self._blocks = None
             return False
-        if not self._is_limited and read_tail(self.path / TAIL, self._fs) != self._tail:
+        if not self._limit.applies and read_tail(self.path / TAIL, self._fs) != self._limit.tail:
             self._blocks = self._reader = None  # a writer has opened the log, so this may not be durable yet
         else:
             self._add_values(reader.name, block)
@@ -184,19 +201,14 @@ class Cursor(ValueCursor):
         else:
             self._locator = self._values.locator() if self._values else None
             names, start = (self._locator or Locator(self._fs, self.path)).find(self.next_index, tail)
-        return SaveReader(self._fs, self.path, names, start=start, limit=self._limit)
-
-    def _limit(self) -> tuple[int, int] | None:
-        # Rule 9 of shared_writer: never read past the published end. Without one, everything is durable.
-        self._tail, self._is_limited = check_tail(self._fs, self.path)
-        return (self._tail.sequence, self._tail.end) if self._tail and self._is_limited else None
+        return SaveReader(self._fs, self.path, names, start=start, limit=self._limit.refresh)
 
     def _check_end(self, reader: SaveReader) -> None:
         """Raise ``CorruptionError`` if something is missing at the end of what was read."""
-        tail, end = self._tail, reader.segment.end.offset
-        if tail and self._is_limited and (reader.name.sequence, end) >= (tail.sequence, tail.end):
+        tail, end = self._limit.tail, reader.segment.end.offset
+        if tail and self._limit.applies and (reader.name.sequence, end) >= (tail.sequence, tail.end):
             return
-        damage = classify_end(reader.path, end, reader.check_end(), tail, is_current=self._is_limited)
+        damage = classify_end(reader.path, end, reader.check_end(), tail, is_current=self._limit.applies)
         if damage and not isinstance(damage, TornWriteError):
             raise damage
 
