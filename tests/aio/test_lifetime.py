@@ -141,7 +141,7 @@ def test_a_forgotten_close_is_a_warning_and_the_program_ends(path: Path, until_e
     assert (done.returncode, done.stdout) == (0, "")
     assert "Traceback" not in done.stderr
     if not until_exit:
-        for name in f"the log '{path}'", f"the log '{path}-queue'", "consumer 'name'":
+        for name in f"the log {str(path)!r}", f"the log {f'{path}-queue'!r}", "consumer 'name'":
             assert f"ResourceWarning: {name}" in done.stderr
     assert values(path) == [b"1"]
 

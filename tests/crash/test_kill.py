@@ -17,7 +17,7 @@ from crash.plan import NO_LOG, SMALL, Plan, recovered_steps, write
 from support.formats import BOTH_FORMATS
 from support.logs import fork
 
-pytestmark = [BOTH_FORMATS, pytest.mark.proof, pytest.mark.skipif(not hasattr(os, "fork"), reason="needs fork")]
+pytestmark = [BOTH_FORMATS, pytest.mark.proof, pytest.mark.posix("fork")]
 
 
 class Writer:

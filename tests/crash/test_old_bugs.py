@@ -35,7 +35,7 @@ def test_a_lock_that_cannot_be_taken_opens_nothing(path: Path, call: str) -> Non
         assert not fs.open_descriptors
 
 
-@pytest.mark.skipif(not hasattr(os, "fork"), reason="needs fork")
+@pytest.mark.posix("fork")
 def test_a_program_that_a_killed_writer_started_does_not_hold_the_lock(path: Path) -> None:
     """The descriptors of a log are closed when another program is executed."""
     end, runs_on = os.pipe()

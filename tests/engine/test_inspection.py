@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-import sys
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Self
@@ -18,6 +16,7 @@ from support.images import HERE, Files, Image, load
 from support.logs import SMALL, segments, untouched
 from support.unsynced import UNSYNCED
 from wal import CommitState, CorruptionError, Entry, LogReport, RawRecord, RecordType, SnapshotMarker
+from wal._disk.files import OPERATING_SYSTEM, OperatingSystem
 from wal._segment.entries import batch_records
 
 pytestmark = BOTH_FORMATS
@@ -310,10 +309,10 @@ def test_a_purge_meanwhile_is_no_damage(path: Path) -> None:
     assert len(wal.verify(path).segments) == 1
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="only Linux says who has a lock")
+@pytest.mark.linux("/proc/locks")
 def test_a_save_that_is_being_written_is_no_torn_write(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The system may let the writer wait in the middle of it."""
-    real = os.pwrite
+    real = OPERATING_SYSTEM.pwrite
     reports: list[LogReport] = []
 
     def write_slowly(fd: int, data: bytes | memoryview, offset: int) -> int:
@@ -325,7 +324,7 @@ def test_a_save_that_is_being_written_is_no_torn_write(path: Path, monkeypatch: 
 
     with wal.open(path) as log:
         log.append(b"one")
-        monkeypatch.setattr(os, "pwrite", write_slowly)
+        monkeypatch.setattr(OperatingSystem, "pwrite", staticmethod(write_slowly))
         log.append(b"x" * 60_000)
     assert [(report.tail, report.damage) for report in reports] == [(None, None)]
 

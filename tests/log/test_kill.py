@@ -21,7 +21,7 @@ from support.logs import fork
 from wal._log.local.cursor import Cursor
 from wal._log.log import Log
 
-pytestmark = pytest.mark.skipif(not hasattr(os, "fork"), reason="needs fork")
+pytestmark = pytest.mark.posix("fork")
 
 PROCESSES = 3
 ACKNOWLEDGED = struct.Struct("<QQ")

@@ -6,7 +6,6 @@ The handler is simulated: a call that it would interrupt calls ``close`` in its 
 
 from __future__ import annotations
 
-import os
 import signal
 import threading
 import time
@@ -44,17 +43,17 @@ class SignalDuringSync:
         self, monkeypatch: pytest.MonkeyPatch, log: Log[bytes], call: Callable[[], object], close: Callable[[], None]
     ) -> None:
         self.other = threading.Thread(target=call)
-        real = os.fdatasync
+        real = OPERATING_SYSTEM.fdatasync
 
         def fdatasync(fd: int) -> None:
-            monkeypatch.setattr(os, "fdatasync", real)
+            monkeypatch.setattr(OperatingSystem, "fdatasync", staticmethod(real))
             self.other.start()
             while not log._commits._asleep:
                 time.sleep(0)
             close()
             real(fd)
 
-        monkeypatch.setattr(os, "fdatasync", fdatasync)
+        monkeypatch.setattr(OperatingSystem, "fdatasync", staticmethod(fdatasync))
 
 
 def test_a_signal_handler_can_close_a_queue(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -134,6 +134,7 @@ def test_a_stopped_process_makes_others_wait(
     """They continue when it does, or when it is killed. A logging handler may wait for them, too."""
     monkeypatch.setattr(locks, "LOCK_WARNING_S", 0.1)
     monkeypatch.setattr(locks, "OWNER_CHECK_S", 0.01)
+    holder = "this process" if OperatingSystem.has_proc else "another process"
     ended: list[bool] = []
 
     class Warned(logging.Handler):
@@ -147,7 +148,7 @@ def test_a_stopped_process_makes_others_wait(
         OPERATING_SYSTEM.lock_directory(lock.fd)
         logging.getLogger("wal").addHandler(Warned())
         assert log.append(b"late") == 1
-        while "for the lock held by this process" not in caplog.text:
+        while f"for the lock held by {holder}" not in caplog.text:
             time.sleep(0)
     assert ended == [True]
 

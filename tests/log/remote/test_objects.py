@@ -215,7 +215,7 @@ def test_a_late_fence_in_place_of_a_value_is_noticed() -> None:
     fence = replace(objects.read(2), number=3, owner="late", fence="a process that has slept", records=b"")
     series.delete([3])
     series.create(3, fence.encode())
-    with pytest.raises(wal.CorruptionError, match=r"log/3 .*this object is missing"):
+    with pytest.raises(wal.CorruptionError, match=r"log[/\\]3 .*this object is missing"):
         list(wal.open(store, "r"))
 
 

@@ -20,6 +20,7 @@ import pytest
 import wal
 from support.logs import Interrupt, fork, in_child
 from support.machines import count, tally
+from wal._disk.files import OPERATING_SYSTEM, OperatingSystem
 
 
 class TimeLimit(Exception):
@@ -145,6 +146,7 @@ def test_a_time_limit_while_the_snapshot_is_read_is_not_an_error_of_its_class(pa
         signal.signal(signal.SIGTERM, before)
 
 
+@pytest.mark.linux("/proc/locks")
 def test_a_second_process_learns_who_has_the_state_machine(path: Path) -> None:
     with wal.StateMachine(path, count, 0) as counter:
         code = "import sys, wal; wal.StateMachine(sys.argv[1], max, 0)"
@@ -168,7 +170,7 @@ def test_keep_does_not_remove_events_that_are_still_needed(path: Path) -> None:
 
 def test_the_state_never_shows_what_is_not_durable(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     begun, go_on = threading.Event(), threading.Event()
-    sync = os.fdatasync
+    sync = OPERATING_SYSTEM.fdatasync
 
     def slow(fd: int) -> None:
         begun.set()
@@ -176,7 +178,7 @@ def test_the_state_never_shows_what_is_not_durable(path: Path, monkeypatch: pyte
         sync(fd)
 
     with wal.StateMachine(path, count, 0) as counter:
-        monkeypatch.setattr(os, "fdatasync", slow)
+        monkeypatch.setattr(OperatingSystem, "fdatasync", staticmethod(slow))
         seen: list[int] = []
         threads = [threading.Thread(target=counter.update, args=(b"1",))]
         threads.append(threading.Thread(target=lambda: seen.append(counter.state)))
@@ -198,7 +200,7 @@ def test_after_a_failed_sync_the_state_is_what_the_log_has(path: Path, monkeypat
     with wal.StateMachine(path, count, 0) as counter:
         counter.update(b"1")
         with monkeypatch.context() as patch:
-            patch.setattr(os, "fdatasync", fail)
+            patch.setattr(OperatingSystem, "fdatasync", staticmethod(fail))
             with pytest.raises(wal.WALFailedError):
                 counter.update(b"1")
         with pytest.raises(wal.WALFailedError):
