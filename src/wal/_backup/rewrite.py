@@ -42,7 +42,7 @@ def _start_log(segments: _Segments, survey: Survey, section: Section) -> None:
         segments.marked = next(section.spans[0].saves())[0].mark is not UNMARKED
     if before in survey.markers:
         segments.write_head(SegmentName(min(before, 1), before), (RecordType.SNAPSHOT, survey.markers[before][0]))
-    elif section.marker is not None and section.floor == before and not section.is_estimated:
+    elif section.marker is not None and section.floor == before and not section.may_rewind:
         empty = encode_truncation(Truncation(before + 1, before), section.marker)
         segments.write_head(SegmentName(1, before), (RecordType.TRUNCATE, empty))
     else:

@@ -63,7 +63,7 @@ class Section:
         base: The index of a snapshot at which it can be opened, if any.
         floor: It no longer has the entries up to this index, because of a restart or a truncation.
         marker: The snapshot marker in its first truncation record.
-        is_estimated: Whether ``before`` is only an upper bound.
+        may_rewind: Whether it may hold entries up to ``before``, by an overwrite or because that is an upper bound.
     """
 
     before: int
@@ -74,7 +74,7 @@ class Section:
     base: int | None = None
     floor: int = 0
     marker: bytes | None = None
-    is_estimated: bool = False
+    may_rewind: bool = False
 
 
 class Survey:
@@ -185,7 +185,7 @@ class Survey:
         section = self._section
         if indexes is None:
             indexes, self._is_counted = range(section.last + 1, section.last + 2), True
-            section.is_estimated |= len(self.sections) > 1 and not section.entries and section.marker is None
+            section.may_rewind |= len(self.sections) > 1 and not section.entries and section.marker is None
         elif len(self.sections) > 1 and not section.entries and not section.floor and section.marker is None:
             section.before = indexes.start - 1
         elif indexes.start > section.last + 1 and self.damage:  # the marker that allowed this jump is lost
@@ -193,6 +193,7 @@ class Survey:
             self.sections.append(section)
         if section.base is None and not section.entries and not section.floor:
             section.base = min((index for index in self.markers if index >= section.before), default=None)
+        section.may_rewind |= len(self.sections) > 1 and indexes.start <= section.before
         self._drop_after(indexes.start - 1)
         ordinal, run = self.current[-1] if self.current else (0, range(0))
         if run.stop == indexes.start and ordinal + len(run) == self._ordinal:
@@ -232,7 +233,7 @@ class Survey:
         if section.base is not None and section.base < section.floor:
             section.base = None
         is_usable = index is None or self._remember(index, marker)
-        floor = section.floor - section.is_estimated  # a head that starts exactly there would reject earlier entries
+        floor = section.floor - section.may_rewind  # a head that starts exactly there would reject earlier entries
         if is_usable and section.base is None and section.before <= max(floor, index or 0):
             section.base = index or 0
 
