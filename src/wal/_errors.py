@@ -13,9 +13,6 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-SALVAGE = "To recover the intact data, use the command: wal salvage OLD NEW"
-"""The end of messages about damage."""
-
 
 class WALError(Exception):
     """

@@ -9,6 +9,8 @@ import pytest
 import wal
 from support.commands import run
 from support.logs import SMALL
+from wal._cli.monitoring.monitor import Monitor
+from wal._disk import processes
 from wal._disk.files import File
 
 pytestmark = pytest.mark.proof
@@ -99,3 +101,12 @@ def test_replication_and_restore_are_linear(memory):
     for small, large in zip(costs(5), costs(50), strict=True):
         assert 0 < large["bytes"] <= 12 * small["bytes"]
         assert 0 < large["names"] <= 12 * small["names"]
+
+
+def test_the_lock_table_is_read_once_for_all_logs(memory, monkeypatch):
+    for number in range(10):
+        wal.Queue(memory / str(number)).close()
+    reads, read = Counter(), processes._read
+    monkeypatch.setattr(processes, "_read", lambda name: reads.update([name]) or read(name))
+    assert len(Monitor([memory]).measure(0, 2)) == 10
+    assert reads["locks"] == 2

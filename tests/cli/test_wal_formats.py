@@ -132,3 +132,16 @@ def test_a_class_that_resembles_the_default_one_is_not_misread(memory):
     with wal.WAL.create(memory / "log", registry=wal.RecordRegistry(entry=TermFirst)) as log:
         log.save(None, [TermFirst(index, b"x") for index in range(1, 6)])
     assert "saved  1 to 5\n" in run("salvage", memory / "log", memory / "new")[1]
+
+
+def test_a_log_without_save_marks_is_replicated_and_salvaged(memory):
+    """As a Go program writes it."""
+    registry, url = wal.etcd.registry(), (memory / "replica").as_uri()
+    saved = [wal.etcd.Entry(term=1, index=index, data=b"<%d>" % index) for index in range(1, 10)]
+    with wal.WAL.create(memory / "log", b"node", registry=registry, save_marks=False) as log:
+        log.save(None, saved)
+    wal.Replicator(log.path, url).close()
+    damage(log, b"<5>")
+    assert run("restore", url, memory / "a", "--to-index", 4)[0] == run("salvage", log.path, memory / "b")[0] == Exit.OK
+    for name in "ab":
+        assert wal.WALReader(memory / name, registry=registry).read_all().entries == saved[:4]

@@ -32,17 +32,23 @@ def boot_id() -> int:
         return 0
 
 
-def locking_pid(path: Path) -> int:
-    """Return the process that holds ``lock_directory`` on a directory or a file, or 0."""
-    if OperatingSystem.has_proc:
-        with suppress(OSError, ValueError):
+def locking_pid(path: Path, table: dict[str, int] | None = None) -> int:
+    """Return the process that holds ``lock_directory`` on a path, or 0. For many paths, pass one ``lock_table``."""
+    if table := lock_table() if table is None else table:
+        with suppress(OSError):
             status = os.stat(path)
-            file = f"{os.major(status.st_dev):02x}:{os.minor(status.st_dev):02x}:{status.st_ino}"
-            for line in _read("locks").splitlines():
-                *_, pid, locked, _, _ = line.split()
-                if locked == file:
-                    return max(int(pid), 0)  # OFD locks are listed with -1
+            return table.get(f"{os.major(status.st_dev):02x}:{os.minor(status.st_dev):02x}:{status.st_ino}", 0)
     return 0
+
+
+def lock_table() -> dict[str, int]:
+    """Return the holder of each locked file, by device and inode."""
+    table: dict[str, int] = {}
+    for line in _read("locks").splitlines():
+        with suppress(ValueError):
+            *_, pid, file, _, _ = line.split()
+            table.setdefault(file, max(int(pid), 0))  # waiters come later, and OFD locks are listed with -1
+    return table
 
 
 def process_name(pid: int) -> str:

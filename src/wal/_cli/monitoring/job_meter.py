@@ -23,14 +23,14 @@ class JobMeter:
         self._counts = JobCounts()
         self._cursor = Cursor(path, first_index(path))
 
-    def status(self) -> QueueStatus:
+    def status(self, locks: dict[str, int] | None) -> QueueStatus:
         """Return how the queue is doing."""
         end, counts = last_index(self._path), self._counts
         while self._cursor.next_index <= end and (records := self._cursor.read(10_000)):
             for index, record in records:
                 counts.add(index, record)
         attempts = self._path / "attempts"
-        processes, tried, taken_s = describe_processes([locking_pid(attempts)]), [], 0.0
+        processes, tried, taken_s = describe_processes([locking_pid(attempts, locks)]), [], 0.0
         with suppress(FileNotFoundError):  # nobody has taken a job yet
             tried = [recorded for index, recorded in AttemptsFile.look(attempts).items() if index in counts.left]
             taken_s = attempts.stat().st_mtime

@@ -47,21 +47,23 @@ class Meter:
         self.path = path
         self._looks: deque[_Look] = deque(maxlen=looks)
         self._sealed: dict[SegmentName, int] = {}  # the sizes of segments that no longer change
+        self._locks: dict[str, int] | None = None
         self._read_s = 0.0
         self._end: tuple[int | None, CorruptionError | None] = None, None
         self._is_queue: bool | None = None
         self._jobs: JobMeter | None = None
         self._places = LocalValues(_FS, path)  # so that only the first look reads up to where a consumer is
 
-    def look(self) -> None:
-        """Look once more."""
+    def look(self, locks: dict[str, int] | None = None) -> None:
+        """Take a sample. ``locks`` is a current ``lock_table``."""
+        self._locks = locks
         tail = published(self.path) or read_live(self.path)
         names, sizes = list_segments(_FS, self.path), {}
         for name in names:
             with suppress(FileNotFoundError):
                 sizes[name] = tail.end if tail and name == tail[:2] else self._sealed.get(name) or self._size(name)
         self._sealed = {name: sizes[name] for name in names[:-2] if name in sizes and not (tail and name >= tail[:2])}
-        self._looks.append(_Look(time.time(), tail, sum(sizes.values()), locking_pid(self.path)))
+        self._looks.append(_Look(time.time(), tail, sum(sizes.values()), locking_pid(self.path, locks)))
 
     def _size(self, name: SegmentName) -> int:
         with File(_FS, self.path / str(name), READ) as file:
@@ -137,7 +139,7 @@ class Meter:
         for _ in range(3 if self._is_queue else 0):
             try:
                 self._jobs = self._jobs or JobMeter(self.path)
-                return self._jobs.status()
+                return self._jobs.status(self._locks)
             except (CompactedError, WALNotFoundError):  # these jobs were removed before they were read
                 self._jobs = None
         return None

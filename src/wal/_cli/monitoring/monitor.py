@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from ..._disk.processes import open_files
+from ..._disk.processes import lock_table, open_files
 from ..._engine.directory import exists
 from .meter import Meter
 from .processes import OpenFiles
@@ -48,9 +48,10 @@ class Monitor:
         for look in range(looks):
             if look:
                 time.sleep(pause_s)
+            locks = lock_table()
             for path in list(self._meters):
                 try:
-                    self._meters[path].look()
+                    self._meters[path].look(locks)
                 except (FileNotFoundError, PermissionError):
                     del self._meters[path]  # it was removed, or belongs to another user
         files, statuses = open_files(), []
