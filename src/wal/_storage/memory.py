@@ -15,7 +15,7 @@ from .._deprecation import legacy
 from .._disk.threads import Lock
 from .._errors import CompactedError, IndexOrderError, UnavailableError
 from .._options import integer
-from .._wal.records import DEFAULT_REGISTRY, EntryT, RecordRegistry, StateT
+from .._wal.records import EntryT, RecordRegistry, StateT, resolve_registry
 from .._wal.snapshots import SnapshotData
 from .._wal.state import LogState
 from .._wal.truncation import Bounds, keep_from, keep_nothing, keep_through
@@ -38,7 +38,7 @@ class MemoryStorage(Generic[EntryT, StateT]):
     """
 
     def __init__(self, *, registry: RecordRegistry[EntryT, StateT] | None = None) -> None:
-        registry = registry or DEFAULT_REGISTRY
+        registry = resolve_registry(registry)
         self.hard_state: StateT = registry.state_codec.empty()
         self.snapshot = SnapshotData(0)
         self._lock = Lock()

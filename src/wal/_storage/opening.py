@@ -14,7 +14,7 @@ from .._engine import directory
 from .._locations import check_not_a_store, is_url, local_path
 from .._options import flag
 from .._wal.options import Options, Settings
-from .._wal.records import DEFAULT_REGISTRY, NewEntryT, NewStateT, RecordRegistry
+from .._wal.records import NewEntryT, NewStateT, RecordRegistry, resolve_registry
 from .file_storage import FileStorage, open_file_storage
 from .protocol import DEFAULT_RETENTION, Recovered, Retention
 
@@ -113,9 +113,7 @@ def open_storage(
     """
     if not isinstance(retention, Retention | None):
         raise TypeError(f"retention must be a wal.Retention or None, not {retention!r:.80}")
-    if not isinstance(registry, RecordRegistry | None):
-        raise TypeError(f"registry must be a wal.RecordRegistry, not {registry!r:.80}")
-    registry, settings = (registry or DEFAULT_REGISTRY).copy(), Settings(**options)
+    registry, settings = resolve_registry(registry).copy(), Settings(**options)
     lazy, location = flag("lazy", lazy, default=False), _resolve(path)
     if isinstance(location, Path):
         check_not_a_store(location)

@@ -20,7 +20,7 @@ from .._engine.saves import Limit, SaveReader, retry_if_purged
 from .._errors import CompactedError, CorruptionError, SnapshotNotFoundError, UnavailableError, WALNotFoundError
 from .._segment.decoder import Block, read_into
 from .index import EntryIndex, Span
-from .records import DEFAULT_REGISTRY, EntryT, RecordRegistry, entry_size
+from .records import EntryT, RecordRegistry, entry_size, resolve_registry
 from .replay import Replay
 from .runs import EntryRun, split_block
 
@@ -55,7 +55,7 @@ class EntryReader(Generic[EntryT]):
         self._fs = fs
         self._path = path
         self._start = start
-        self._registry: RecordRegistry[EntryT, Any] = registry or DEFAULT_REGISTRY
+        self._registry: RecordRegistry[EntryT, Any] = resolve_registry(registry)
         self._limit = limit
         self._lock = RLock()  # reentrant, since a signal handler may ask for an entry, too
         self._replay = replay

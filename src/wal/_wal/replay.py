@@ -26,7 +26,7 @@ from .._segment.format import RecordType
 from .._segment.truncation import Truncation, decode_truncation
 from .head import read_first_entry, segments_from
 from .index import EntryIndex
-from .records import DEFAULT_REGISTRY, EntryT, RecordRegistry, StateT
+from .records import EntryT, RecordRegistry, StateT, resolve_registry
 from .restart import has_restarted
 from .runs import EntryList, decode_frame, split_block, unmarshal_record
 from .state import LogState
@@ -93,7 +93,7 @@ class Replay(Generic[EntryT]):
         reader: SaveReader | None = None,
     ) -> None:
         self.reader = reader or SaveReader(fs, path, segments_from(fs, path, start))
-        self.registry: RecordRegistry[Any, Any] = registry or DEFAULT_REGISTRY
+        self.registry: RecordRegistry[Any, Any] = resolve_registry(registry)
         self.metadata: bytes | None = None
         self.state_data: bytes | None = None
         self.first_entry = 0

@@ -20,7 +20,7 @@ from .._errors import CorruptionError, RecordDecodeError
 from .._segment.decoder import Block
 from .._segment.entries import batch_range, decode_batch, decode_plain, encode_plain
 from .._segment.format import RecordType
-from .records import Entry, RecordCodec
+from .records import CommitState, Entry, RecordCodec, SnapshotMarker
 
 _ENTRY, _STATE, _BATCH = RecordType.ENTRY, RecordType.STATE, RecordType.BATCH
 
@@ -192,7 +192,10 @@ def unmarshal_record(codec: RecordCodec, data: bytes, path: Path, offset: int) -
 
 def decode_error(codec: RecordCodec, data: bytes, path: Path, offset: int, error: Exception) -> RecordDecodeError:
     """Return the error for an intact record that the registered class cannot decode."""
-    return RecordDecodeError(path, offset, f"{codec.name}.unmarshal refused {len(data):,} intact bytes: {error}")
+    reason = f"{codec.name}.unmarshal refused {len(data):,} intact bytes: {error}"
+    if codec.declared in (Entry, CommitState, SnapshotMarker):
+        reason += ". Pass the registry that the log was written with"
+    return RecordDecodeError(path, offset, reason)
 
 
 class EntryList:

@@ -26,7 +26,7 @@ from .marshal import Marshaller
 from .opening import create_log, open_log
 from .options import Options, Settings
 from .protocol import Storage
-from .records import DEFAULT_REGISTRY, EntryT, NewEntryT, NewStateT, RecordRegistry, Snapshot, StateT
+from .records import EntryT, NewEntryT, NewStateT, RecordRegistry, Snapshot, StateT, resolve_registry
 from .round_trip import warn_caller
 from .snapshots import SnapshotData, marker_of
 from .state import LogState
@@ -146,12 +146,13 @@ class WAL(Uncopyable, Storage[EntryT, StateT]):
             KeyboardInterrupt: The save was interrupted, and may or may not be in the log.
 
         Warns:
-            RuntimeWarning: The save replaces committed entries, or a record will be read back as its parent class.
+            RuntimeWarning: The save replaces committed entries, or races with another one for ``last_index + 1``; or a
+                record will be read back as its parent class.
         """
         marshaller, commits = self._marshaller, self._commits
         records, size, indexes, state_data = marshaller.marshal_save(state, entries)
         if indexes and indexes.start <= commits.submitted_state.last_entry:
-            self._warn_if_committed(indexes, state_data)
+            self._warn_if_unintended(indexes, state_data)
         commits.commit(records, size, self._backend.sync, marshaller.advance, records, indexes, state_data)
 
     def submit(self, state: StateT | None, entries: Iterable[EntryT] | None) -> PendingSave:
@@ -160,18 +161,28 @@ class WAL(Uncopyable, Storage[EntryT, StateT]):
 
         Saves take effect in the order of submission. Those that are queued together share one write and one sync.
         """
+        return self._submit(*self._marshaller.marshal_save(state, entries))
+
+    def _submit(self, records: Records, size: int, indexes: range, state_data: bytes | None) -> PendingSave:
         marshaller, commits = self._marshaller, self._commits
-        records, size, indexes, state_data = marshaller.marshal_save(state, entries)
         if indexes and indexes.start <= commits.submitted_state.last_entry:
-            self._warn_if_committed(indexes, state_data)
+            self._warn_if_unintended(indexes, state_data)
         return commits.submit(records, size, self._backend.sync, marshaller.advance, records, indexes, state_data)
 
-    def _warn_if_committed(self, indexes: range, state_data: bytes | None) -> None:
+    def _warn_if_unintended(self, indexes: range, state_data: bytes | None) -> None:
         before = self._commits.submitted_state
         if indexes.start <= self._marshaller.committed(before):
-            self._commits.call(self._commits.check_open)  # a save that will be rejected needs no warning
-            self._marshaller.advance(before, [], indexes, state_data)
-            warn_caller("this save replaces committed entries. To append, start at last_index + 1")
+            message = "this save replaces committed entries. To append, start at last_index + 1"
+        elif indexes.start == self.last_index + 1:
+            message = (
+                "this save replaces the entries of a save in progress, which last_index does not count yet."
+                " Concurrent threads or tasks must take their indexes from a shared counter, or save under a lock"
+            )
+        else:
+            return
+        self._commits.call(self._commits.check_open)  # a save that will be rejected needs no warning
+        self._marshaller.advance(before, [], indexes, state_data)
+        warn_caller(message)
 
     def save_entry(self, entries: Iterable[EntryT]) -> None:
         """Append entries: ``save(None, entries)``."""
@@ -288,7 +299,7 @@ class WAL(Uncopyable, Storage[EntryT, StateT]):
 
     @property
     def last_index(self) -> int:
-        """The index of the last entry or of the newest snapshot, whichever is greater. Appending continues after it."""
+        """The index of the last entry or of the newest snapshot, whichever is greater, without saves in progress."""
         state: LogState = self._commits.state
         return state.last_index
 
@@ -340,4 +351,4 @@ class WAL(Uncopyable, Storage[EntryT, StateT]):
 def configure(registry: RecordRegistry[Any, Any] | None, options: Options) -> tuple[Settings, Marshaller]:
     """Validate the options and the registry, before anything is created or opened."""
     settings = Settings(**options)
-    return settings, Marshaller((registry or DEFAULT_REGISTRY).copy(), settings.max_record_bytes)
+    return settings, Marshaller(resolve_registry(registry).copy(), settings.max_record_bytes)

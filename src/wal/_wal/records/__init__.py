@@ -9,7 +9,7 @@ Use the default classes, or subclass ``LogEntry``, ``HardState``, or ``Snapshot`
 from .base import HardState, LogEntry, Record, Snapshot, entry_size
 from .defaults import AnyEntryT, CommitState, EntriesT, Entry, EntryT, NewEntryT, NewStateT, SnapshotMarker, StateT
 from .json_record import JSONRecord
-from .registry import DEFAULT_REGISTRY, RecordCodec, RecordRegistry, register_record
+from .registry import DEFAULT_REGISTRY, RecordCodec, RecordRegistry, register_record, resolve_registry
 
 __all__ = [
     "DEFAULT_REGISTRY",
@@ -31,4 +31,5 @@ __all__ = [
     "StateT",
     "entry_size",
     "register_record",
+    "resolve_registry",
 ]

@@ -198,6 +198,14 @@ class RecordRegistry(Generic[EntryT, StateT]):
         return f"RecordRegistry(entry={entry}, state={state}, snapshot={snapshot})"
 
 
+def resolve_registry(registry: RecordRegistry[Any, Any] | None) -> RecordRegistry[Any, Any]:
+    """Validate a ``registry=`` argument, and apply its default."""
+    registry = registry or DEFAULT_REGISTRY
+    if not isinstance(registry, RecordRegistry):
+        raise RecordTypeError(f"registry must be a RecordRegistry(entry=..., state=...), not {registry!r:.80}")
+    return registry
+
+
 def _members(declared: Any) -> tuple[Any, ...]:
     if type(declared).__name__ == "TypeAliasType":  # type Command = Put | Delete
         return _members(declared.__value__)
