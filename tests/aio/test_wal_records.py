@@ -65,3 +65,48 @@ def test_neither_a_copy_nor_a_forked_child_can_use_the_log(path):
 
     run(main)
     assert wal.WALReader(path).read_all().entries == [Entry(1, b"parent")]
+
+
+@pytest.mark.parametrize(
+    "drop",
+    [
+        lambda log: log.truncate_after(1),
+        lambda log: log.reset(2),
+        lambda log: log.save_snap(wal.SnapshotMarker(1), CommitState(1)),
+    ],
+)
+def test_a_save_does_not_overtake_a_call_that_drops_entries(path, drop):
+    async def main():
+        async with wal.aio.AsyncWAL.create(path) as log:
+            await log.save_entry([Entry(1), Entry(2), Entry(3)])
+            buffer = [Entry(2, b"new")]
+            calls = [drop(log), log.save_entry(buffer), log.save_entry([Entry(9)]), log.save_entry([Entry(3, b"new")])]
+            buffer.clear()
+            assert await log.entry(2) == Entry(2, b"new")
+            results = await asyncio.gather(*calls, return_exceptions=True)
+            assert [result and type(result) for result in results] == [None, None, wal.IndexOrderError, None]
+
+    run(main)
+    assert wal.WALReader(path).entries(2, 4) == [Entry(2, b"new"), Entry(3, b"new")]
+
+
+def test_a_cancelled_truncation_does_not_drop_the_next_save(path):
+    async def main():
+        async with wal.aio.AsyncWAL.create(path) as log:
+            await log.save_entry([Entry(1), Entry(2)])
+            truncation = asyncio.create_task(log.truncate_after(1))
+            await asyncio.sleep(0)
+            truncation.cancel()
+            await log.save_entry([Entry(2, b"new")])
+
+    run(main)
+    assert wal.WALReader(path).read_all().entries == [Entry(1), Entry(2, b"new")]
+
+
+def test_tasks_that_race_for_the_next_index_are_warned(path):
+    async def main():
+        async with wal.aio.AsyncWAL.create(path) as log:
+            with pytest.warns(RuntimeWarning, match="save in progress"):
+                await asyncio.gather(*(log.save_entry([Entry(log.last_index + 1)]) for _ in range(2)))
+
+    run(main)

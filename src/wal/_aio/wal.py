@@ -4,9 +4,9 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Coroutine, Iterable, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Sequence
 from functools import partial
-from typing import Any, Generic, Literal, NamedTuple, Self, Unpack, overload
+from typing import Any, Generic, Literal, NamedTuple, Self, TypeVar, Unpack, overload
 
 from .._deprecation import legacy
 from .._disk.ownership import Uncopyable
@@ -20,10 +20,12 @@ from .._wal.snapshots import SnapshotData
 from .._wal.wal import WAL
 from .batcher import Batcher
 from .follower import AsyncFollower
-from .groups import wait_for
 from .opening import Opening
+from .ordering import OrderedWrites
 from .waiting import Changes
 from .worker import Worker
+
+_T = TypeVar("_T")
 
 
 @legacy
@@ -34,8 +36,8 @@ class AsyncWAL(Uncopyable, Generic[EntryT, StateT]):
     Get one from ``wal.aio.read_wal``, ``AsyncWAL.create``, or ``AsyncWAL.open``. It is bound to the event loop that
     opened it, and closes itself as an asynchronous context manager.
 
-    Cancelling a task ends its wait, but not the save or the truncation. Await a snapshot or a truncation before you
-    start the saves that must follow it.
+    Saves, snapshots, and truncations take effect in the order of the calls, regardless of when they are awaited.
+    Cancelling a task ends its wait, but not the operation.
 
     Attributes:
         log: The underlying ``WAL``. Threads can use it concurrently.
@@ -44,7 +46,8 @@ class AsyncWAL(Uncopyable, Generic[EntryT, StateT]):
     def __init__(self, worker: Worker, log: WAL[EntryT, StateT]) -> None:
         self.log = log
         self._worker = worker
-        self._saves = Batcher(worker, wait_for)
+        self._writes = OrderedWrites(log)
+        self._saves = Batcher(worker, self._writes.complete)
 
     @staticmethod
     def create(
@@ -87,7 +90,7 @@ class AsyncWAL(Uncopyable, Generic[EntryT, StateT]):
         Saves take effect in the order of the calls, regardless of when they are awaited. See ``WAL.save`` for the
         errors, which are raised when you await.
         """
-        return self._saves.save(partial(self.log.submit, state), entries)
+        return self._saves.save(partial(self._writes.save, state), entries)
 
     def save_entry(self, entries: Iterable[EntryT]) -> Coroutine[Any, Any, None]:
         """Append entries: ``save(None, entries)``."""
@@ -97,39 +100,45 @@ class AsyncWAL(Uncopyable, Generic[EntryT, StateT]):
         """Append the hard state: ``save(state, None)``."""
         return self.save(state, None)
 
-    async def save_snap(
+    def save_snap(
         self, snapshot: Snapshot | SnapshotData, state: StateT | None = None, *, marker: Snapshot | None = None
-    ) -> None:
+    ) -> Coroutine[Any, Any, None]:
         """Record a snapshot durably. See ``WAL.save_snap``."""
-        await self._worker.call(partial(self.log.save_snap, snapshot, state, marker=marker))
+        return self._saves.save(self._writes.defer, partial(self.log.save_snap, snapshot, state, marker=marker))
 
-    async def truncate_after(self, index: int) -> None:
+    def truncate_after(self, index: int) -> Coroutine[Any, Any, None]:
         """Durably drop the entries after ``index``. See ``WAL.truncate_after``."""
-        await self._worker.call(self.log.truncate_after, index)
+        return self._saves.save(self._writes.defer, partial(self.log.truncate_after, index))
 
-    async def truncate_before(self, index: int) -> None:
+    def truncate_before(self, index: int) -> Coroutine[Any, Any, None]:
         """Durably drop the entries before ``index``. See ``WAL.truncate_before``."""
-        await self._worker.call(self.log.truncate_before, index)
+        return self._saves.save(self._writes.defer, partial(self.log.truncate_before, index))
 
-    async def reset(self, next_index: int) -> None:
+    def reset(self, next_index: int) -> Coroutine[Any, Any, None]:
         """Durably drop all entries, and continue at ``next_index``. See ``WAL.reset``."""
-        await self._worker.call(self.log.reset, next_index)
+        return self._saves.save(self._writes.defer, partial(self.log.reset, next_index))
 
     async def entry(self, index: int) -> EntryT:
         """Read one entry. See ``WAL.entry``."""
-        return await self._worker.call(self.log.entry, index)
+        return await self._call(self.log.entry, index)
 
     async def entries(self, lo: int, hi: int, max_size: int | None = None) -> list[EntryT]:
         """Read the entries from ``lo`` up to, but not including, ``hi``. See ``WAL.entries``."""
-        return await self._worker.call(self.log.entries, lo, hi, max_size)
+        return await self._call(self.log.entries, lo, hi, max_size)
 
     async def sync(self) -> None:
         """Make every save durable. This matters only with ``sync=False``."""
-        await self._worker.call(self.log.sync)
+        await self._call(self.log.sync)
 
     async def release(self, snapshot: Snapshot | SnapshotData) -> None:
         """Unlock the segments that are not needed to read from this snapshot on. See ``WAL.release``."""
-        await self._worker.call(self.log.release, snapshot)
+        await self._call(self.log.release, snapshot)
+
+    async def _call(self, function: Callable[..., _T], *arguments: Any) -> _T:
+        """Make a call in the worker, after all writes so far."""
+        self._worker.check()
+        self._saves.flush()
+        return await self._worker.start(function, *arguments)
 
     async def close(self) -> None:
         """
@@ -142,7 +151,7 @@ class AsyncWAL(Uncopyable, Generic[EntryT, StateT]):
 
     @property
     def last_index(self) -> int:
-        """The index of the last entry or of the newest snapshot, whichever is greater."""
+        """The index of the last entry or of the newest snapshot, whichever is greater, without saves in progress."""
         return self.log.last_index
 
     @property
