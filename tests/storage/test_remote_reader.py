@@ -96,3 +96,19 @@ def test_a_storage_that_does_not_exist_is_not_created(tmp_path: Path) -> None:
     with pytest.raises(wal.WALNotFoundError):
         next(wal.open_reader(store).follow())
     assert not list(tmp_path.iterdir())
+
+
+def test_a_follower_resumes_after_a_timeout(store: MemoryStore) -> None:
+    with wal.open_storage(store)[0] as storage, wal.open_reader(store).follow(timeout_s=0) as records:
+        list(records)
+        storage.save_entry([Entry(11)])
+        assert [record.value for record in records] == [Entry(11)]
+
+
+def test_another_thread_can_close_a_follower(store: MemoryStore) -> None:
+    records = wal.open_reader(store).follow(10)
+    assert Entry(10, b"new") in (record.value for record in records)
+    closer = threading.Timer(0.05, records.close)
+    closer.start()
+    assert list(records) == []
+    closer.join()

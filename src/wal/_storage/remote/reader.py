@@ -3,19 +3,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import Generic, Self
 
 from ..._disk.ownership import Uncopyable
 from ..._errors import CompactedError, CorruptionError
 from ..._remote.store import Store
 from ..._remote.values import StoredCursor, StoredValues
-from ..._segment.format import RecordType
 from ..._times import Duration, timeout
-from ..._wal.records import DEFAULT_REGISTRY, EntryT, RecordRegistry, StateT
-from ..._wal.replay import LogRecord
+from ..._wal.records import EntryT, RecordRegistry, StateT, resolve_registry
 from ..protocol import Recovered
-from .format import KIND, Marker, find_markers, read_records
+from .follower import RemoteFollower
+from .format import KIND, Marker, find_markers
 from .recovery import Recovery
 from .snapshots import StoredSnapshots
 
@@ -30,7 +28,7 @@ class RemoteReader(Uncopyable, Generic[EntryT, StateT]):
     def __init__(self, store: Store, *, registry: RecordRegistry[EntryT, StateT] | None = None) -> None:
         self._values = StoredValues(store, [KIND])
         self._snapshots = StoredSnapshots(store, self._values)
-        self._registry: RecordRegistry[EntryT, StateT] = (registry or DEFAULT_REGISTRY).copy()
+        self._registry: RecordRegistry[EntryT, StateT] = resolve_registry(registry).copy()
 
     def read_all(self) -> Recovered[EntryT, StateT]:
         """
@@ -50,12 +48,13 @@ class RemoteReader(Uncopyable, Generic[EntryT, StateT]):
                 if (extent.note, extent.start) == (before.note, before.start):  # otherwise it was just released
                     raise
 
-    def follow(self, index: int | None = None, *, timeout_s: Duration | None = None) -> Iterator[LogRecord]:
+    def follow(self, index: int | None = None, *, timeout_s: Duration | None = None) -> RemoteFollower:
         """
         Yield the records of the storage, and then wait for new ones.
 
         Records come in the order of saving. An entry replaces all earlier ones from its index on, and a ``TRUNCATE``
-        record drops those outside its bounds.
+        record drops those outside its bounds. The iterator is a context manager, any thread may ``close`` it, and it
+        can be resumed after a timeout.
 
         Args:
             index: The first entry; by default the first one after the newest snapshot.
@@ -64,22 +63,7 @@ class RemoteReader(Uncopyable, Generic[EntryT, StateT]):
         Raises:
             CompactedError: The entry was deleted, or the owner has deleted entries faster than they were read.
         """
-        has_started, timeout_s = False, timeout("timeout_s", timeout_s)
-        try:
-            cursor, first = self._find_start(index)
-            with cursor:
-                while True:
-                    while found := list(read_records(cursor, self._registry)):
-                        for record in found:
-                            if record.type is RecordType.ENTRY and not has_started:
-                                if record.value.index < first:
-                                    continue
-                                has_started = True
-                            yield record
-                    if not cursor.wait(cursor.recheck_s if timeout_s is None else timeout_s) and timeout_s is not None:
-                        return
-        except CompactedError as error:
-            raise CompactedError(index or 0, "the next entries were deleted; start again with read_all()") from error
+        return RemoteFollower(self._find_start, index, self._registry, timeout("timeout_s", timeout_s))
 
     def _find_start(self, index: int | None) -> tuple[StoredCursor, int]:
         """Return where to start reading, and the first entry to return."""
