@@ -66,6 +66,7 @@ class WAL(Uncopyable, Storage[EntryT, StateT]):
         self.repaired = opened.repaired
         self._backend = opened
         self._marshaller = opened.marshaller
+        self._stale_read: LogState | None = None  # what last_index reported while a save was in progress
         self._commits = opened.commits
         opened.owner = self  # pending saves and lazy entries keep the log from being collected and closed
         self._process = os.getpid()
@@ -173,7 +174,7 @@ class WAL(Uncopyable, Storage[EntryT, StateT]):
         before = self._commits.submitted_state
         if indexes.start <= self._marshaller.committed(before):
             message = "this save replaces committed entries. To append, start at last_index + 1"
-        elif indexes.start == self.last_index + 1:
+        elif (stale := self._stale_read) and stale is self._commits.state and indexes.start == stale.last_index + 1:
             message = (
                 "this save replaces the entries of a save in progress, which last_index does not count yet."
                 " Concurrent threads or tasks must take their indexes from a shared counter, or save under a lock"
@@ -301,6 +302,8 @@ class WAL(Uncopyable, Storage[EntryT, StateT]):
     def last_index(self) -> int:
         """The index of the last entry or of the newest snapshot, whichever is greater, without saves in progress."""
         state: LogState = self._commits.state
+        if state.last_entry < self._commits.submitted_state.last_entry:
+            self._stale_read = state
         return state.last_index
 
     @property

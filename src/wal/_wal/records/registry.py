@@ -200,9 +200,10 @@ class RecordRegistry(Generic[EntryT, StateT]):
 
 def resolve_registry(registry: RecordRegistry[Any, Any] | None) -> RecordRegistry[Any, Any]:
     """Validate a ``registry=`` argument, and apply its default."""
-    registry = registry or DEFAULT_REGISTRY
+    if registry is None:
+        return DEFAULT_REGISTRY
     if not isinstance(registry, RecordRegistry):
-        raise RecordTypeError(f"registry must be a RecordRegistry(entry=..., state=...), not {registry!r:.80}")
+        raise TypeError(f"registry must be a wal.RecordRegistry, not {registry!r:.80}")
     return registry
 
 
