@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from abc import abstractmethod
+from array import array
 from dataclasses import dataclass, fields
 from pathlib import Path
 from typing import Any, Self
@@ -216,3 +217,19 @@ def test_a_class_of_the_wrong_kind_is_rejected() -> None:
     with pytest.raises(wal.RecordTypeError):
         wal.RecordRegistry(entry=CommitState)  # type: ignore[type-var]
     assert registry == wal.RecordRegistry()
+
+
+@pytest.mark.parametrize("data", [array("d", [1.5, 2]), memoryview(b"abcdef").cast("B", (2, 3)), bytearray(b"ab")])
+@pytest.mark.parametrize("packed", [False, True])
+def test_entry_stores_every_byte_of_a_buffer(tmp_path, data, packed):
+    with wal.WAL.create(tmp_path / "log", packed=packed) as log:
+        log.save(None, [Entry(1, data)])
+    assert wal.WALReader(tmp_path / "log").read_all().entries == [Entry(1, bytes(data))]
+
+
+@pytest.mark.parametrize("data", ["text", None, 3, [1]])
+def test_entry_data_must_be_bytes(tmp_path, data):
+    with wal.WAL.create(tmp_path / "log") as log:
+        with pytest.raises(wal.RecordTypeError, match="data of an Entry must be bytes"):
+            log.save(None, [Entry(1, b"a"), Entry(2, data)])
+        assert log.last_index == 0

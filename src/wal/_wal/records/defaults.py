@@ -7,6 +7,7 @@ import sys
 from dataclasses import dataclass
 from typing import Self
 
+from ..._errors import RecordTypeError
 from ..._segment.protobuf import data_field, decode_message, read_varint, varint
 from .base import HardState, LogEntry, Snapshot
 
@@ -32,6 +33,11 @@ class Entry(LogEntry):
     def marshal(self) -> bytes:
         """Return the protobuf message ``{1: index, 2: type, 3: data}``, without fields that are zero or empty."""
         data = self.data
+        if type(data) is not bytes:
+            try:
+                data = memoryview(data).tobytes()  # the len() of an array counts items, not bytes
+            except TypeError:
+                raise RecordTypeError(f"the data of an Entry must be bytes, not {type(data).__name__}") from None
         message = b"\x08" + varint(self.index) if self.index != 0 else b""
         if self.type != 0:
             message += b"\x10" + varint(self.type)
