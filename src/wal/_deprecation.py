@@ -130,6 +130,23 @@ _FLAGS = {
     "verify": "--etcd --raw --records",
 }
 
+_MOVED_MODULES = {
+    "wal": "_doors",
+    "wal._doors": "jobs",
+    "wal._log": "inspection observer records repair replay retention",
+}
+
+
+class _MovedModuleFinder:
+    """Finds the modules that pickles of commit 2ee3873 name. Python asks it only after a normal import has failed."""
+
+    def find_spec(self, name: str, path: object = None, target: object = None) -> Any:
+        package, _, module = name.rpartition(".")
+        return _adapter("pickles.stand_in")(name) if module in _MOVED_MODULES.get(package, "").split() else None
+
+
+sys.meta_path.append(_MovedModuleFinder())
+
 
 def legacy(target: _T) -> _T:
     """Give a public class or function the deprecated arguments and attributes that the tables list for its name."""
@@ -171,7 +188,8 @@ def run_legacy_command(arguments: Sequence[str]) -> int | None:
     names_archive = command == "restore" and any(
         os.path.isdir(os.path.join(path, part)) for path in rest[:1] for part in ("manifest", "merged")
     )
-    if command in ("archive", "stat") or has_flag or names_archive:
+    has_options = any(word.startswith("--") and word != "--" for word in rest)
+    if command in ("archive", "stat") or has_flag or (names_archive and not has_options):
         return int(_adapter("cli.main")(arguments))
     return None
 

@@ -3,6 +3,7 @@
 import logging
 import re
 import runpy
+import subprocess
 import sys
 from pathlib import Path
 from types import ModuleType
@@ -71,3 +72,11 @@ def test_ledger_on_etcd(etcd):
             assert (second.transfers, second.balances) == (10, {"ada": -50, "bob": 50})
         with pytest.raises(wal.FencedError):
             first.transfer("ada", "bob", 1)
+
+
+def test_current_restore_flags_do_not_select_the_deprecated_parser(tmp_path):
+    (tmp_path / "merged").mkdir()
+    command = [sys.executable, "-m", "wal", "restore", tmp_path, tmp_path / "new", "--to-index", "1"]
+    done = subprocess.run(command, capture_output=True, text=True)
+    assert done.returncode == 2
+    assert "file://" in done.stderr

@@ -126,6 +126,10 @@ class RecordRegistry(Generic[EntryT, StateT]):
         for codec in self.entry_codec, self.state_codec, self.snapshot_codec:
             codec.check_fields()
 
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        for name, value in state.items():
+            setattr(self, name, value)  # pickles of version 0.1 hold the classes, which go through the properties
+
     @property
     def entry(self) -> type[EntryT]:
         """The class of entries, or a union of classes."""

@@ -1,0 +1,47 @@
+"""Applications pickle public objects into snapshots and values, and send them to other processes."""
+
+import json
+import pickle
+import subprocess
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+import wal
+
+PICKLES = json.loads((Path(__file__).parent / "data/2ee3873/pickles.json").read_bytes())
+REGISTRY = PICKLES.pop("wal.etcd.registry()")
+
+
+@dataclass
+class Put(wal.JSONRecord, wal.LogEntry):
+    index: int
+
+
+@pytest.mark.parametrize("expression", PICKLES)
+def test_released_pickle_loads(expression):
+    loaded, expected = pickle.loads(bytes.fromhex(PICKLES[expression])), eval(expression)
+    assert (type(loaded), loaded) == (type(expected), expected)
+
+
+def test_released_pickle_loads_before_wal_is_imported():
+    script = "import pickle, sys; print(pickle.loads(bytes.fromhex(sys.argv[1])))"
+    output = subprocess.check_output([sys.executable, "-c", script, PICKLES["wal.CommitState(3)"]], text=True)
+    assert output == "CommitState(committed=3)\n"
+
+
+def test_released_registry_is_usable(tmp_path):
+    with wal.WAL.create(tmp_path / "log", registry=pickle.loads(bytes.fromhex(REGISTRY))) as log:
+        log.save(None, [wal.etcd.Entry(term=7, index=1)])
+        assert log.entry(1).term == 7
+
+
+def test_registry_pickles_after_use(tmp_path):
+    registry = wal.RecordRegistry(entry=Put)
+    with wal.WAL.create(tmp_path / "log", registry=registry) as log:
+        log.save(None, [Put(1)])
+    for _ in range(2):
+        registry = pickle.loads(pickle.dumps(registry))
+        assert wal.WALReader(tmp_path / "log", registry=registry).entry(1) == Put(1)
