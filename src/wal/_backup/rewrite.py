@@ -40,7 +40,12 @@ def _start_log(segments: _Segments, survey: Survey, section: Section) -> None:
         segments.state = survey.markers[section.base][1] if section.base else section.state
     if section.spans:
         segments.marked = next(section.spans[0].saves())[0].mark is not UNMARKED
-    if before in survey.markers:
+    is_truncated = section.marker is not None and not section.may_rewind
+    if before and before in survey.markers and is_truncated and segments.state is None:
+        # Without a hard state, a marker does not restart the log, so a truncation could not end at its index.
+        empty = encode_truncation(Truncation(before + 1, before), survey.markers[before][0])
+        segments.write_head(SegmentName(1, before), (RecordType.TRUNCATE, empty))
+    elif before in survey.markers:
         segments.write_head(SegmentName(min(before, 1), before), (RecordType.SNAPSHOT, survey.markers[before][0]))
     elif section.marker is not None and section.floor == before and not section.may_rewind:
         empty = encode_truncation(Truncation(before + 1, before), section.marker)

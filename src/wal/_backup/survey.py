@@ -116,7 +116,8 @@ class Survey:
         if self.damage and not self._section.entries:  # the end is lost, and ``last`` is an upper bound
             known = [section.last for section in self.sections if section.entries]
             self.last_index = max([live.value if live else 0, *known[-1:], self.first_index - 1])
-            self.is_end_known = live is not None
+            # If the lost saves did not extend the log, they may have replaced or dropped intact entries.
+            self.is_end_known = live is not None and not (known and live.value <= known[-1])
 
     def survivor(self) -> Section | None:
         """Apply rule 3."""

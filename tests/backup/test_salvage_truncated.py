@@ -1,0 +1,38 @@
+"""Salvaging a log whose entries were truncated or replaced."""
+
+import subprocess
+import sys
+
+import pytest
+
+import wal
+from wal import Entry
+
+
+def damage_and_salvage(path, target):
+    for segment in path.glob("*.wal"):
+        segment.write_bytes(segment.read_bytes().replace(b"victim", b"damage"))
+    done = subprocess.run([sys.executable, "-m", "wal", "salvage", path, target], capture_output=True, check=True)
+    return done.stdout + done.stderr
+
+
+@pytest.mark.parametrize("packed", [False, True])
+def test_a_snapshot_without_a_hard_state_covers_damage_before_a_truncation(path, tmp_path, packed):
+    with wal.open_storage(path, packed=packed)[0] as storage:
+        storage.save_entry([Entry(1), Entry(2), Entry(3, b"victim")])
+        storage.truncate_before(3)
+        storage.save_snap(wal.SnapshotData(3, b"state"))
+        storage.save_entry([Entry(4)])
+    damage_and_salvage(path, tmp_path / "new")
+    storage, recovered = wal.open_storage(tmp_path / "new")
+    with storage:
+        assert recovered.snapshot == wal.SnapshotData(3, b"state")
+        assert recovered.entries == storage.entries(storage.first_index, 5) == [Entry(4)]
+
+
+@pytest.mark.parametrize("index", [2, 3])
+def test_a_lost_replacement_is_reported(path, tmp_path, index):
+    with wal.WAL.create(path) as log:
+        log.save_entry([Entry(1), Entry(2), Entry(3)])
+        log.save_entry([Entry(index, b"victim")])
+    assert b"which indexes are lost is unknown" in damage_and_salvage(path, tmp_path / "new")
