@@ -8,9 +8,15 @@ from typing import Any
 
 
 def flag(name: str, value: object, *, default: bool) -> bool:
-    """Return a Boolean option. ``None`` selects the default. Text is rejected, because ``"false"`` is truthy."""
+    """
+    Return a Boolean option. ``None`` selects the default.
+
+    Text is accepted only if it means true. ``"false"`` is truthy and ``""`` is falsy, so either could be misread.
+    """
     if value is None:
         return default
+    if isinstance(value, str) and value.strip().lower() in ("1", "on", "true", "yes"):
+        return True
     if value not in (True, False):
         raise TypeError(f"{name} must be True or False, not {value!r:.80}")
     return bool(value)

@@ -19,13 +19,14 @@ class Syncs(wal.Observer):
         self.count += commit.sync_s > 0
 
 
-def test_sync_none_is_durable(backend):
+@pytest.mark.parametrize("sync", [None, "True", "1"])
+def test_sync_from_a_configuration_is_durable(backend, sync):
     syncs = Syncs()
-    with wal.open(backend(), sync=None, observer=syncs) as log:
+    with wal.open(backend(), sync=sync, observer=syncs) as log:
         log.append(b"")
 
     async def main():
-        async with wal.aio.open(backend(), sync=None, observer=syncs) as log:
+        async with wal.aio.open(backend(), sync=sync, observer=syncs) as log:
             await log.append(b"")
 
     run(main)
