@@ -179,22 +179,26 @@ if TYPE_CHECKING:
     from ._codec.json import JSON
     from ._engine.inspection import LogReport, RawRecord, SegmentReport, inspect, salvage, verify
     from ._log.consumer import Consumer, consumer, remove_consumer
-    from ._log.local.retention import Keep
     from ._log.log import Log, Pending
     from ._log.opening import open
     from ._log.reader import LogReader
+    from ._log.retention import Keep
     from ._log.state_machine.machine import StateMachine
     from ._queue.jobs import FailedJob
     from ._queue.queue import Queue
+    from ._storage.entry_source import EntrySource
     from ._storage.file_storage import FileStorage
     from ._storage.memory import MemoryStorage
     from ._storage.opening import exists, open_reader, open_storage
-    from ._storage.protocol import EntrySource, Recovered, Retention, SnapshotData, Storage
     from ._storage.purge import purge
+    from ._storage.recovered import Recovered
     from ._storage.remote.reader import RemoteReader
     from ._storage.remote.storage import RemoteStorage
+    from ._storage.retention import Retention
     from ._wal.follower import Follower
+    from ._wal.protocol import Storage
     from ._wal.reader import WALReader, valid_snapshots
+    from ._wal.snapshots import SnapshotData
 else:
     from importlib import import_module as _import_module
 
@@ -206,22 +210,26 @@ else:
         "_codec.json": ["JSON"],
         "_engine.inspection": ["LogReport", "RawRecord", "SegmentReport", "inspect", "salvage", "verify"],
         "_log.consumer": ["Consumer", "consumer", "remove_consumer"],
-        "_log.local.retention": ["Keep"],
         "_log.log": ["Log", "Pending"],
         "_log.opening": ["open"],
         "_log.reader": ["LogReader"],
+        "_log.retention": ["Keep"],
         "_log.state_machine.machine": ["StateMachine"],
         "_queue.jobs": ["FailedJob"],
         "_queue.queue": ["Queue"],
+        "_storage.entry_source": ["EntrySource"],
         "_storage.file_storage": ["FileStorage"],
         "_storage.memory": ["MemoryStorage"],
         "_storage.opening": ["exists", "open_reader", "open_storage"],
-        "_storage.protocol": ["EntrySource", "Recovered", "Retention", "SnapshotData", "Storage"],
         "_storage.purge": ["purge"],
+        "_storage.recovered": ["Recovered"],
         "_storage.remote.reader": ["RemoteReader"],
         "_storage.remote.storage": ["RemoteStorage"],
+        "_storage.retention": ["Retention"],
         "_wal.follower": ["Follower"],
+        "_wal.protocol": ["Storage"],
         "_wal.reader": ["WALReader", "valid_snapshots"],
+        "_wal.snapshots": ["SnapshotData"],
     }
 
     def __dir__() -> list[str]:

@@ -133,7 +133,8 @@ _FLAGS = {
 _MOVED_MODULES = {
     "wal": "_doors",
     "wal._doors": "jobs",
-    "wal._log": "inspection observer records repair replay retention",
+    "wal._log": "inspection observer records repair replay",
+    "wal._storage": "protocol",
 }
 
 

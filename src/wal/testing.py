@@ -29,7 +29,7 @@ from typing import Any
 
 from ._disk.simulated import Crash, SimulatedDisk
 from ._errors import FencedError, IndexOrderError, RecordTypeError, WALClosedError, WALLockedError
-from ._storage.protocol import Storage
+from ._wal.protocol import Storage
 from ._wal.records import CommitState, Entry, HardState, LogEntry, SnapshotMarker
 
 __all__ = ["Crash", "SimulatedDisk", "StorageConformance"]

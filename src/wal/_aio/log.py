@@ -16,8 +16,8 @@ from .._engine.observer import Observer
 from .._locations import is_url
 from .._log import log as blocking
 from .._log.capacity import KEEP_ALL, Capacity
-from .._log.local.retention import Keep
 from .._log.opening import open as open_blocking
+from .._log.retention import Keep
 from .batcher import Batcher
 from .groups import Append, append_group
 from .opening import Opening

@@ -16,8 +16,8 @@ from typing import Protocol
 
 from .._disk.files import OPERATING_SYSTEM
 from .._engine.locks import retention_lock
-from .._log.local.retention import trim
 from .._log.local.shared_writer import SharedWriter
+from .._log.local.trimming import trim
 from .._log.log import SEGMENT_BYTES
 from .._segment.batch import Batch
 

@@ -13,8 +13,8 @@ from .._engine.observer import Observer
 from .._locations import check_not_a_store, is_url, local_path
 from .checkpoint import Start
 from .local.location import LocalLocation
-from .local.retention import Keep
 from .protocols import Backend, Position, Source
+from .retention import Keep
 
 if TYPE_CHECKING:
     from .._remote.store import Store

@@ -15,8 +15,8 @@ from .._disk.files import is_from_handler
 from .._disk.threads import RLock
 from .._engine.commit import GroupCommit
 from .._errors import FencedError, LogFullError, WALClosedError, WALError
-from .local.retention import Keep
 from .protocols import Backend
+from .retention import Keep
 
 KEEP_ALL = Keep()
 

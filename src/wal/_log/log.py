@@ -26,8 +26,8 @@ from .._segment.batch import LOG
 from .backends import select
 from .capacity import KEEP_ALL, Capacity
 from .encoding import LENGTH_BYTES, ValueEncoder, save_size
-from .local.retention import Keep
 from .reader import LogReader
+from .retention import Keep
 
 if TYPE_CHECKING:
     from .._remote.store import Store

@@ -11,9 +11,9 @@ from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._engine.observer import Observer
 from .backends import select
 from .capacity import KEEP_ALL
-from .local.retention import Keep
 from .log import Log
 from .reader import LogReader
+from .retention import Keep
 
 if TYPE_CHECKING:
     from .._remote.store import Store

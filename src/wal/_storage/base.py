@@ -13,7 +13,7 @@ from .._wal.snapshots import SnapshotData, marker_of
 from .._wal.state import LogState
 from .._wal.truncation import Bounds
 from .._wal.wal import WAL
-from .protocol import Retention
+from .retention import Retention
 
 
 class BaseStorage(WAL[EntryT, StateT]):

@@ -37,7 +37,8 @@ from .._wal.wal import WAL
 from .base import BaseStorage
 from .layout import find_layout
 from .marshal import StorageMarshaller
-from .protocol import Recovered, Retention
+from .recovered import Recovered
+from .retention import Retention
 
 
 @legacy

@@ -19,7 +19,7 @@ from .._wal.records import EntryT, RecordRegistry, StateT, resolve_registry
 from .._wal.snapshots import SnapshotData
 from .._wal.state import LogState
 from .._wal.truncation import Bounds, keep_from, keep_nothing, keep_through
-from .protocol import limited
+from .entry_source import limited
 
 
 @legacy

@@ -16,7 +16,8 @@ from .._options import flag
 from .._wal.options import Options, Settings
 from .._wal.records import NewEntryT, NewStateT, RecordRegistry, resolve_registry
 from .file_storage import FileStorage, open_file_storage
-from .protocol import DEFAULT_RETENTION, Recovered, Retention
+from .recovered import Recovered
+from .retention import DEFAULT_RETENTION, Retention
 
 if TYPE_CHECKING:
     from .._remote.store import Store

@@ -19,10 +19,11 @@ from ..._engine.removal import first_uncopied
 from ..._errors import WALError, WALFailedError
 from ..capacity import FRAMING_BYTES, KEEP_ALL, describe_slowest, removal_errors_logged
 from ..encoding import LENGTH_BYTES
+from ..retention import Keep
 from .position import committed_positions, slowest_consumer
-from .retention import Keep, first_to_keep, size_on_disk, trim
 from .shared_writer import SharedWriter
 from .source import LocalSource
+from .trimming import first_to_keep, size_on_disk, trim
 
 REMOVAL_S = 1.0
 """How often an append removes consumed values, in addition to once per rotation."""

@@ -13,9 +13,9 @@ from ..._wal.snapshots import Snapshotter
 from ..capacity import KEEP_ALL
 from ..checkpoint import Start
 from ..protocols import Source
+from ..retention import Keep
 from .backend import LocalBackend
 from .position import LocalPosition, remove_position
-from .retention import Keep
 from .shared_writer import SharedWriter
 from .source import LocalSource
 

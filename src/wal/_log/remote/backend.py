@@ -21,7 +21,7 @@ from ..._engine.observer import log_afterwards
 from ..._errors import IndexOrderError, WALError
 from ..._remote.values import Extent, ValueWriter
 from ..capacity import describe_slowest, removal_errors_logged
-from ..local.retention import Keep
+from ..retention import Keep
 from .registry import Registered, Registry
 from .source import WriterSource
 

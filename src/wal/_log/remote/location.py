@@ -10,8 +10,8 @@ from ..._remote.store import Store
 from ..._remote.values import KINDS, StoredValues, ValueWriter
 from ..._storage.remote.snapshots import StoredSnapshots
 from ..checkpoint import Start
-from ..local.retention import Keep
 from ..protocols import Source
+from ..retention import Keep
 from .backend import RemoteBackend
 from .position import RemotePosition
 from .registry import Registry

@@ -39,7 +39,7 @@ from ..._errors import (
 )
 from ..._options import flag
 from ..._segment.batch import STATE_MACHINE
-from ..._storage.protocol import SnapshotData
+from ..._wal.snapshots import SnapshotData
 from ..backends import Location, select
 from ..log import Log, Pending
 from ..reader import LogReader

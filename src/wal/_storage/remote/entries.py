@@ -14,7 +14,7 @@ from ..._segment.batch import unpack
 from ..._segment.index import SegmentIndex
 from ..._wal.records import RecordCodec
 from ..._wal.runs import decode_error
-from ..protocol import limited
+from ..entry_source import limited
 
 SINGLE_READS = 8
 """A lookup fetches this many objects individually. After that it pays for a listing, and the store prefetches."""

@@ -11,7 +11,7 @@ from ..._remote.store import Store
 from ..._remote.values import StoredCursor, StoredValues
 from ..._times import Duration, timeout
 from ..._wal.records import EntryT, RecordRegistry, StateT, resolve_registry
-from ..protocol import Recovered
+from ..recovered import Recovered
 from .follower import RemoteFollower
 from .format import KIND, Marker, find_markers
 from .recovery import Recovery

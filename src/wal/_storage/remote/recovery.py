@@ -14,7 +14,7 @@ from ..._segment.truncation import decode_truncation
 from ..._wal.records import RecordRegistry
 from ..._wal.snapshots import SnapshotData
 from ..._wal.state import LogState
-from ..protocol import Recovered
+from ..recovered import Recovered
 from .entries import RemoteEntries
 from .format import Marker, decode_record, find_markers, read_payloads
 from .snapshots import StoredSnapshots

@@ -27,8 +27,7 @@ from ..._remote.requests import RepeatedRequests
 from ..._remote.store import Store
 from ..._remote.values import StoredValues
 from ..._segment.checksum import extend
-from ..._wal.snapshots import Snapshotter
-from ..protocol import SnapshotData
+from ..._wal.snapshots import SnapshotData, Snapshotter
 
 PART_BITS = 16
 PART_BYTES = 8 << 20

@@ -15,7 +15,8 @@ from ..._wal.options import Settings
 from ..._wal.records import EntryT, RecordRegistry, Snapshot, StateT
 from ..._wal.snapshots import SnapshotData
 from ..base import BaseStorage
-from ..protocol import Recovered, Retention
+from ..recovered import Recovered
+from ..retention import Retention
 from .backend import RemoteBackend, RemoteMarshaller
 from .format import KIND
 from .recovery import Recovery

@@ -1,0 +1,47 @@
+# SPDX-License-Identifier: Apache-2.0
+"""``Recovered``: what ``open_storage`` returns with the storage."""
+
+from __future__ import annotations
+
+from typing import Any, Generic, NamedTuple, Self
+
+from .._deprecation import legacy
+from .._engine.repair import RepairReport
+from .._errors import CorruptionError
+from .._wal.records import EntriesT, EntryT, StateT
+from .._wal.snapshots import SnapshotData
+
+
+class _RecoveredItems(NamedTuple, Generic[EntryT, StateT, EntriesT]):
+    snapshot: SnapshotData | None
+    metadata: bytes
+    state: StateT
+    entries: EntriesT
+    repaired: RepairReport | None
+    skipped: tuple[CorruptionError, ...]
+
+
+@legacy
+class Recovered(_RecoveredItems[EntryT, StateT, EntriesT]):
+    """
+    The contents of a storage when it was opened: a named tuple of the first six attributes.
+
+    Attributes:
+        snapshot: The newest intact snapshot, or ``None``.
+        metadata: The bytes that the storage was created with.
+        state: The last hard state, or the registered class's ``empty()``.
+        entries: The entries after the snapshot: a list, or a read-only sequence with ``lazy=True``.
+        repaired: The torn write that was removed, or ``None``.
+        skipped: The errors for newer snapshots that are damaged, newest first.
+        marker: The snapshot's marker, an instance of the registered class, or ``None`` without a snapshot.
+    """
+
+    marker: Any = None
+
+    def _with_marker(self, marker: object) -> Self:
+        self.marker = marker
+        return self
+
+    def _replace(self, **changes: Any) -> Self:
+        marker = changes.pop("marker", self.marker)
+        return super()._replace(**changes)._with_marker(marker)
