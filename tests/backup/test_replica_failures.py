@@ -60,7 +60,7 @@ def test_what_the_store_has_lost_is_reported(tmp_path: Path) -> None:
                     assert sorted(os.listdir(tmp_path)) == ["events"]
                 else:
                     assert (series, number) == ("log", last) or values(tmp_path / "new") == everything
-                    subprocess.run(["rm", "-r", tmp_path / "new"], check=True)
+                    shutil.rmtree(tmp_path / "new")
             objects.delete([number])
             objects.create(number, data)
 

@@ -194,7 +194,7 @@ def test_values_of_wal_open_are_shown_one_by_one(tmp_path: Path) -> None:
 def test_nothing_reaches_the_terminal_unescaped(tmp_path: Path) -> None:
     """Neither from records nor from the names of files, also in errors."""
     evil = "\x1b[31m\u202e\udcff"
-    path = tmp_path / evil
+    path = tmp_path / (evil if sys.platform == "linux" else "\u202e")  # others restrict file names
     data = evil[:-1].encode()
     with wal.WAL.create(path, data) as log:
         log.save_entry([wal.Entry(1, data), wal.Entry(2, b"two\r\nlines")])
@@ -258,6 +258,7 @@ def test_follow_continues_if_a_segment_is_removed_before_it_was_read(tmp_path: P
         ("2>&- >/dev/null", Exit.OK, ""),
     ],
 )
+@pytest.mark.posix("bash")
 def test_output_that_cannot_be_written(log: Path, redirection: str, code: Exit, error: str) -> None:
     with wal.WAL.open(log, sync=False) as writer:
         writer.save_entry([wal.Entry(index) for index in range(8, 5000)])  # more than a pipe holds
@@ -270,6 +271,14 @@ def test_output_that_cannot_be_written(log: Path, redirection: str, code: Exit, 
 def test_without_the_extra_the_error_says_what_to_install(missing: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, missing, None)
     assert run("dump") == (5, "wal: the command line needs typer and rich: pip install typer rich\n")
+
+
+def test_top_prints_to_a_pipe_until_it_is_closed(tmp_path):
+    wal.open(tmp_path).close()
+    with subprocess.Popen([*PROGRAM, "top", tmp_path], stdout=subprocess.PIPE, stderr=subprocess.PIPE) as top:
+        assert top.stdout.readline().startswith(b"wal top")
+        top.stdout.close()
+        assert (top.stderr.read(), top.wait(HANG)) == (b"", Exit.BROKEN_PIPE)
 
 
 def test_the_documentation_has_every_command_and_exit_code() -> None:

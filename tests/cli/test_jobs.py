@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 import wal
-from support.commands import run
+from support.commands import process_label, run
 from support.damage import overwrite
 from wal._cli.exits import Exit
 from wal._cli.monitoring.meter import Meter
@@ -76,7 +76,10 @@ def test_dump_shows_jobs(queue: wal.Queue[bytes]) -> None:
 
 def test_ls_knows_what_is_in_progress(queue: wal.Queue[bytes]) -> None:
     with wal.Queue(queue.path) as taking, taking.take():
-        assert f"jobs: 1 waiting, 1 in progress, 2 failed, taken by {os.getpid()} (" in run("ls", queue.path)[1]
+        assert (
+            f"jobs: 1 waiting, 1 in progress, 2 failed, taken by {process_label(os.getpid())}"
+            in run("ls", queue.path)[1]
+        )
 
 
 def test_a_job_that_is_tried_again_is_not_hidden(tmp_path: Path) -> None:

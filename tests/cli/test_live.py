@@ -16,14 +16,14 @@ from pathlib import Path
 import pytest
 
 import wal
-from support.commands import run
+from support.commands import process_label, run
 from support.damage import overwrite
 from wal._cli.exits import Exit
 from wal._disk.processes import open_files
 
 DAY_S = 86_400
 
-Start = Callable[[str], int]
+Start = Callable[[str], subprocess.Popen]
 
 
 @pytest.fixture(autouse=True)
@@ -37,11 +37,11 @@ def start(tmp_path: Path) -> Iterator[Start]:
     """Run a program in another process until the end of the test. It prints a line when it is ready."""
     children = []
 
-    def start(program: str) -> int:
+    def start(program: str) -> subprocess.Popen:
         child = subprocess.Popen([sys.executable, "-c", program, str(tmp_path)], stdout=subprocess.PIPE)
         children.append(child)
         assert child.stdout and child.stdout.readline()
-        return child.pid
+        return child
 
     yield start
     for child in children:
@@ -63,26 +63,27 @@ log.append(b"one")
 def hang(fd):
     print("ready", flush=True)
     time.sleep(600)
-os.fdatasync = hang
+wal._disk.files.OPERATING_SYSTEM.fdatasync = hang
 log.append(b"two")
 """
 
 
-@pytest.mark.posix("sending signals")
+@pytest.mark.linux("/proc")
 def test_a_process_that_keeps_the_lock_is_named(tmp_path: Path, start: Start) -> None:
     process = start(HANGING)
     output = ls(tmp_path)
-    assert f"!! Process {process} (" in output
-    assert f"kill -9 {process}" in output
-    os.kill(process, signal.SIGSTOP)
-    assert f"kill -CONT {process}" in ls(tmp_path)
+    assert f"!! Process {process.pid} (" in output
+    assert f"kill -9 {process.pid}" in output
+    process.send_signal(signal.SIGSTOP)
+    assert f"kill -CONT {process.pid}" in ls(tmp_path)
 
 
 SLOW = """
 import os, sys, time, wal
 log = wal.open(sys.argv[1] + "/log")
-sync = os.fdatasync
-os.fdatasync = lambda fd: (time.sleep(0.15), sync(fd))
+fs = wal._disk.files.OPERATING_SYSTEM
+sync = fs.fdatasync
+fs.fdatasync = lambda fd: (time.sleep(0.15), sync(fd))
 print("ready", flush=True)
 while True:
     log.append(b"value")
@@ -94,7 +95,7 @@ def test_slow_syncs_are_noticed(tmp_path: Path, start: Start, monkeypatch: pytes
     process = start(SLOW)
     output = ls(tmp_path)
     assert "!! Syncs are slow" in output
-    assert f"  open in {process} (" in output
+    assert f"  open in {process_label(process.pid)}" in output
 
 
 FAILED = """
@@ -103,7 +104,7 @@ log = wal.open(sys.argv[1] + "/log")
 log.append(b"one")
 def fail(*_):
     raise OSError(errno.ENOSPC, "No space left on device")
-os.fdatasync = fail
+wal._disk.files.OPERATING_SYSTEM.fdatasync = fail
 try:
     log.append(b"two")
 except wal.WALFailedError:
@@ -112,13 +113,12 @@ time.sleep(600)
 """
 
 
-@pytest.mark.posix("sending signals")
 def test_a_failed_write_is_reported_until_the_program_is_restarted(tmp_path: Path, start: Start) -> None:
     process = start(FAILED)
     assert "!! A write or sync failed" in ls(tmp_path)
     assert run("dump", tmp_path / "log")[1].endswith("  one\n"), "the failed append is shown, too"
-    os.kill(process, signal.SIGKILL)
-    os.waitpid(process, 0)
+    process.kill()
+    process.wait()
     with wal.open(tmp_path / "log") as log:
         log.append(b"three")
     assert "!!" not in ls(tmp_path)
@@ -127,7 +127,7 @@ def test_a_failed_write_is_reported_until_the_program_is_restarted(tmp_path: Pat
 def test_damage_to_the_last_value_of_a_killed_program_is_reported(tmp_path: Path, start: Start) -> None:
     """It looks like a torn write, but the program had published that the value was durable."""
     process = start(SLOW.replace("while True", "for _ in range(2)"))
-    os.waitpid(process, 0)
+    process.wait()
     with wal.open(tmp_path / "log", "r") as log:
         last = log.last_index
     assert "!!" not in ls(tmp_path)
@@ -146,6 +146,7 @@ def test_damage_to_the_last_value_of_a_killed_program_is_reported(tmp_path: Path
         assert log.last_index == last - 1
 
 
+@pytest.mark.posix("pseudo-terminals")
 def test_top_shows_the_worst_problem_on_a_small_screen(tmp_path: Path, start: Start) -> None:
     """Although many logs with lesser problems come before it by name."""
     for number in range(12):
@@ -170,8 +171,7 @@ def test_top_shows_the_worst_problem_on_a_small_screen(tmp_path: Path, start: St
 def test_a_full_disk_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     wal.open(tmp_path / "log").close()
     assert "!!" not in ls(tmp_path)
-    real = os.statvfs(tmp_path)
-    monkeypatch.setattr(os, "statvfs", lambda _: os.statvfs_result((*real[:4], 0, *real[5:])))
+    monkeypatch.setattr("wal._cli.monitoring.meter.disk_space", lambda _: (10**9, 0))
     assert "!! The disk is almost full: 0 B free" in ls(tmp_path)
 
 
@@ -255,9 +255,10 @@ def test_a_consumer_is_told_that_its_values_were_removed(tmp_path: Path) -> None
     assert "!!" not in ls(tmp_path)
 
 
+@pytest.mark.linux("/proc")
 def test_logs_are_found_by_the_processes_that_have_them_open(tmp_path, start, monkeypatch):
     process = start(FAILED)
-    files = {name: pids for name, pids in open_files().items() if process in pids}  # leave unrelated logs alone
+    files = {name: pids for name, pids in open_files().items() if process.pid in pids}  # leave unrelated logs alone
     monkeypatch.setattr("wal._cli.monitoring.monitor.open_files", lambda: files)
     wal.open(tmp_path / "closed").close()
     found = [json.loads(line)["path"] for line in run("ls", "--json")[1].splitlines()]
@@ -274,7 +275,6 @@ time.sleep(600)
 
 
 @pytest.mark.parametrize("program", [HANGING, CONSUMER])
-@pytest.mark.posix("sending signals")
 def test_a_log_that_is_in_use_is_not_salvaged(tmp_path: Path, start: Start, program: str) -> None:
     """What the program appends or commits meanwhile would be missing in the new log."""
     path, new = tmp_path / "log", tmp_path / "new"
@@ -282,10 +282,10 @@ def test_a_log_that_is_in_use_is_not_salvaged(tmp_path: Path, start: Start, prog
     process = start(program)
     code, output = run("salvage", path, new)
     assert code == Exit.SYSTEM
-    assert f"the log is open in {process} (" in output
+    assert f"the log is open in {process_label(process.pid)}" in output
     assert "Stop it first" in output
-    os.kill(process, signal.SIGKILL)
-    os.waitid(os.P_PID, process, os.WEXITED | os.WNOWAIT)
+    process.kill()
+    process.wait()
     assert run("salvage", path, new)[0] == Exit.OK
 
 
@@ -301,8 +301,8 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.linux("/proc")
 @pytest.mark.parametrize("method", ["spawn", "forkserver"])
-@pytest.mark.posix("process groups")
 def test_a_worker_process_has_the_name_of_its_program(tmp_path: Path, method: str) -> None:
     program = tmp_path / "shop.py"
     program.write_text(WORKERS)
@@ -316,7 +316,7 @@ def test_a_worker_process_has_the_name_of_its_program(tmp_path: Path, method: st
 
 
 def test_prometheus_gets_the_live_numbers(tmp_path: Path) -> None:
-    with wal.open(tmp_path / 'a "log"\n') as log, wal.consumer(log.path, "mail"):
+    with wal.open(tmp_path / ('a "log"\n' if os.name == "posix" else "a log")) as log, wal.consumer(log.path, "mail"):
         log.extend([b"value"] * 3)
         program = [sys.executable, "-m", "wal", "metrics", str(tmp_path), "--port", "0"]
         with subprocess.Popen(
@@ -328,7 +328,7 @@ def test_prometheus_gets_the_live_numbers(tmp_path: Path) -> None:
                     text = answer.read().decode()
             finally:
                 server.kill()
-    name = str(log.path).replace('"', r"\"").replace("\n", r"\n")
+    name = str(log.path).replace("\\", "\\\\").replace('"', r"\"").replace("\n", r"\n")
     assert f'wal_last_index{{log="{name}"}} 3.0\n' in text
     assert f'wal_consumer_lag{{consumer="mail",log="{name}"}} 3.0\n' in text
     assert f'wal_fsync_duration_seconds_bucket{{le="+Inf",log="{name}"}} 1.0\n' in text

@@ -40,7 +40,7 @@ def test_a_salvaged_queue_has_all_waiting_jobs(tmp_path: Path) -> None:
             with queue.take():
                 pass
     new, output = salvage(queue.path, b"job 05")
-    assert f'Open it with wal.Queue("{new}"' in output
+    assert f"Open it with wal.Queue({json.dumps(str(new))}" in output
     assert "delivered again" in output
     with wal.Queue(new) as queue:
         assert len(queue) == 20

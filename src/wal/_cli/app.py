@@ -17,7 +17,7 @@ import wal
 from .._deprecation import run_legacy_command
 from .commands import bench, copy, dump, follow, jobs, ls, metrics, repair, replicate, restore, salvage, top, verify
 from .exits import Exit, attempt
-from .output import complain, discard_output, say
+from .output import complain, discard_output, say, write_output
 
 _P = ParamSpec("_P")
 
@@ -89,7 +89,7 @@ def _register(function: Callable[_P, Exit]) -> Callable[_P, None]:
     def run(*args: _P.args, **kwargs: _P.kwargs) -> None:
         def call() -> Exit:
             code = function(*args, **kwargs)
-            sys.stdout.flush()
+            write_output(flush=True)
             return code
 
         try:

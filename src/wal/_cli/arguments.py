@@ -98,8 +98,8 @@ SEARCH_HELP = "Logs, or directories to search for logs. Default: all open logs (
 LogPath = Annotated[Path, argument("PATH", "The log directory.", directory)]
 NewPath = Annotated[Path, argument("NEW", "A new or empty directory.", directory)]
 LogLocation = Annotated[str, argument("PATH", "The directory or URL of the log.", location)]
-LogLocations = Annotated[list[str], argument("PATH...", "The directories or URLs of the logs.", location)]
-SearchPaths = Annotated[list[Path] | None, argument("[PATH]...", SEARCH_HELP, directory)]
+LogLocations = Annotated[list[str], argument("PATH", "The directories or URLs of the logs.", location)]
+SearchPaths = Annotated[list[Path] | None, argument("PATH", SEARCH_HELP, directory)]
 ReplicaUrl = Annotated[str, argument("URL", "The replica, such as s3://bucket/events.", url)]
 
 AsJson = Annotated[bool, typer.Option("--json", help="Print JSON, one object per line.")]

@@ -3,10 +3,12 @@
 
 from __future__ import annotations
 
+import errno
 import json
 import os
 import re
 import shutil
+import stat
 import sys
 import textwrap
 from contextlib import suppress
@@ -18,9 +20,21 @@ _COMMAND = re.compile(r"(?<=: )(?:wal[ .]|kill |pip |sudo |iostat |dmesg ).*")
 """A suggested command follows a colon and ends the message."""
 
 
+def write_output(text: str = "", *, flush: bool = False) -> None:
+    """Write to standard output. A closed pipe raises ``BrokenPipeError`` on every platform."""
+    try:
+        sys.stdout.write(text)
+        if flush:
+            sys.stdout.flush()
+    except OSError as error:
+        if error.errno == errno.EINVAL:  # how Windows reports it
+            raise BrokenPipeError from error
+        raise
+
+
 def say(line: str = "") -> None:
     """Write a line to standard output."""
-    sys.stdout.write(visible(line) + "\n")
+    write_output(visible(line) + "\n")
 
 
 def explain(text: str) -> None:
@@ -69,6 +83,14 @@ def visible(text: str) -> str:
 def python_call(function: str, location: object) -> str:
     """Format a call that opens a log."""
     return f"{function}({json.dumps(str(location), ensure_ascii=False)}, ...)"
+
+
+def is_output_to_file() -> bool:
+    """Return whether standard output is redirected to a regular file."""
+    try:
+        return stat.S_ISREG(os.fstat(sys.stdout.fileno()).st_mode)
+    except OSError:
+        return False
 
 
 def discard_output() -> None:

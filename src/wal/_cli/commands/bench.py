@@ -23,7 +23,7 @@ from ..units import duration
 def bench(
     directories: Annotated[
         list[Path],
-        argument("DIRECTORY...", "A directory on each disk.", directory),
+        argument("DIRECTORY", "A directory on each disk.", directory),
     ],
     appends: Annotated[int, typer.Option("--appends", min=1, help="The number of appends.")] = 1000,
     size: Annotated[int, typer.Option("--bytes", min=1, max=1_000_000, help="The size of each value.")] = 100,

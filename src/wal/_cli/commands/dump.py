@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterable, Iterator
 from typing import Annotated
 
@@ -12,6 +11,7 @@ import wal
 from ..._segment.truncation import decode_truncation
 from ..arguments import AsJson, Full, Last, LogLocations, RegistryOption, index_number, option
 from ..exits import Exit, UsageError, for_each, report_damage
+from ..output import is_output_to_file
 from ..progress import progress_bar
 from ..reading.display import show
 from ..reading.opening import open_rows
@@ -46,7 +46,7 @@ def dump(
     def dump_one(path: str) -> Exit:
         code, prefix = Exit.OK, f"{path}: " if len(paths) > 1 else ""
         # A bar would garble a terminal that shows the rows, directly or through a pager.
-        with progress_bar("Reading", enabled=sys.stdout.seekable() and not sys.stdout.isatty()) as progress:
+        with progress_bar("Reading", enabled=is_output_to_file()) as progress:
             log = open_rows(path, registry, progress)
             rows: Iterable[Row | wal.CorruptionError] = log.newest(last) if last else log.read(first)
             if wanted is not None:

@@ -3,11 +3,11 @@
 
 from __future__ import annotations
 
-import sys
 import time
 
 from ..arguments import AsJson, Full, Last, LogLocations, RegistryOption
 from ..exits import Exit
+from ..output import write_output
 from ..reading.display import show
 from ..reading.opening import open_rows
 
@@ -38,6 +38,6 @@ def follow(
         ]
         for row, path, prefix in rows:
             show(row, path, prefix, as_json=as_json, full=full)
-        sys.stdout.flush()
+        write_output(flush=True)
         if not rows:
             time.sleep(_PAUSE_S)

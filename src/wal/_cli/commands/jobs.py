@@ -31,7 +31,7 @@ _REMOTE_ADVICE = "Call queue.retry() or queue.discard() in the process that owns
 
 def jobs(
     path: LogLocation,
-    indexes: Annotated[list[int] | None, argument("[INDEX]...", "The jobs. Default: all.", index_number)] = None,
+    indexes: Annotated[list[int] | None, argument("INDEX", "The jobs. Default: all.", index_number)] = None,
     retry: Annotated[bool, typer.Option("--retry", help="Requeue the jobs.")] = False,
     discard: Annotated[bool, typer.Option("--discard", help="Delete the jobs permanently.")] = False,
     as_json: AsJson = False,

@@ -22,7 +22,7 @@ MEASURED_S = 1.0
 
 
 def ls(
-    paths: Annotated[list[str] | None, argument("[PATH]...", f"{SEARCH_HELP} URLs work too.", location)] = None,
+    paths: Annotated[list[str] | None, argument("PATH", f"{SEARCH_HELP} URLs work too.", location)] = None,
     as_json: AsJson = False,
 ) -> Exit:
     """

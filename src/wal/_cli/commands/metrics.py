@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import sys
 import threading
 from collections.abc import Callable
 from itertools import accumulate
@@ -17,7 +16,7 @@ from ..exits import Exit
 from ..monitoring.findings import findings
 from ..monitoring.monitor import Monitor
 from ..monitoring.status import LogStatus
-from ..output import complain, say
+from ..output import complain, say, write_output
 
 if TYPE_CHECKING:
     from prometheus_client import Metric
@@ -59,7 +58,7 @@ def metrics(
     server, thread = start_http_server(port, host, registry)
     address = f"[{host}]" if ":" in host else host
     say(f"http://{address}:{server.server_port}/metrics")
-    sys.stdout.flush()
+    write_output(flush=True)
     while thread.is_alive():
         thread.join(0.5)  # not every platform runs signal handlers during a wait
     return Exit.OK

@@ -22,7 +22,7 @@ from ..reading.rows import Row
 
 
 def repair(
-    paths: Annotated[list[Path], argument("PATH...", "The log directories.", directory)],
+    paths: Annotated[list[Path], argument("PATH", "The log directories.", directory)],
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what would be done.")] = False,
     force: Annotated[bool, typer.Option("--force", help="Also truncate at other damage in the last segment.")] = False,
     as_json: AsJson = False,

@@ -15,6 +15,7 @@ from ..monitoring.findings import Severity, findings
 from ..monitoring.monitor import SAMPLES, Monitor
 from ..monitoring.status import LogStatus
 from ..monitoring.table import fit_height, table_lines
+from ..output import write_output
 
 
 def top(paths: SearchPaths = None) -> Exit:
@@ -46,7 +47,7 @@ def _display() -> Iterator[Callable[[list[str]], None]]:
 
     console = Console()
     if not sys.stdout.isatty() or console.is_dumb_terminal:
-        yield lambda lines: print(*lines, "", sep="\n", flush=True)
+        yield lambda lines: write_output("\n".join(lines) + "\n\n", flush=True)
         return
     with Live(console=console, screen=True, auto_refresh=False) as live:
 
