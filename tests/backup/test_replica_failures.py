@@ -55,7 +55,7 @@ def test_what_the_store_has_lost_is_reported(tmp_path: Path) -> None:
                 try:
                     wal.restore(store, tmp_path / "new")
                 except wal.CorruptionError as error:
-                    assert series in str(error)
+                    assert str(Path(series)) in str(error)
                     assert str(number) in str(error)
                     assert sorted(os.listdir(tmp_path)) == ["events"]
                 else:

@@ -21,11 +21,13 @@ from ..._engine.directory import SegmentName, list_segments
 from ..._engine.kinds import read_metadata
 from ..._engine.live import read_live
 from ..._engine.locks import has_writer, is_held
-from ..._engine.tail import CONSUMERS, FAILED, FULL, OWNED, Tail, published
+from ..._engine.tail import CONSUMERS, FAILED, FULL, LIVE, OWNED, TAIL, Tail, published, read_tail
 from ..._errors import CompactedError, CorruptionError, WALError, WALNotFoundError
 from ..._log.local.cursor import LocalValues, read_last_index
 from ..._log.local.position import committed_positions, position_files
 from ..._segment.batch import QUEUE
+from ..._segment.ending import footer
+from ..._segment.format import ALIGNMENT
 from .job_meter import JobMeter
 from .processes import OpenFiles, describe_processes
 from .status import ConsumerStatus, LogStatus, QueueStatus
@@ -59,6 +61,7 @@ class Meter:
         self._locks = locks
         tail = published(self.path) or read_live(self.path)
         names, sizes = list_segments(_FS, self.path), {}
+        tail = tail or _matching_hint(self.path, names)
         for name in names:
             with suppress(FileNotFoundError):
                 sizes[name] = tail.end if tail and name == tail[:2] else self._sealed.get(name) or self._size(name)
@@ -143,6 +146,17 @@ class Meter:
             except (CompactedError, WALNotFoundError):  # these jobs were removed before they were read
                 self._jobs = None
         return None
+
+
+def _matching_hint(path: Path, names: list[SegmentName]) -> Tail | None:
+    """Return what the last writer published, whatever its boot id, if the log was closed there."""
+    tail = read_tail(path / TAIL) or read_tail(path / LIVE)
+    if not tail or tail.flags & FAILED or names[-1:] != [tail[:2]]:
+        return None
+    with File(_FS, path / str(names[-1]), READ) as file:
+        expected, offset = footer(tail.end, tail.crc)  # only its position: a WAL does not publish its CRC
+        is_closed_there = not any(file.read(tail.end, ALIGNMENT)) and any(file.read(offset, len(expected)))
+    return tail if is_closed_there else None
 
 
 def _counts(tail: Tail) -> list[int]:
