@@ -26,16 +26,17 @@ def test_a_time_limit_for_close_ends_the_handlers(path: Path) -> None:
     async def main() -> None:
         queue = await wal.aio.Queue(path, attempts=1)
         await queue.put(b"long")
-        ended = asyncio.Event()
+        started, ended = asyncio.Event(), asyncio.Event()
 
         async def work(job: bytes) -> None:
+            started.set()
             try:
                 await asyncio.sleep(HANG)
             finally:
                 ended.set()
 
         running = asyncio.create_task(queue.run(work))
-        await asyncio.sleep(0.05)
+        await started.wait()
         with pytest.raises(TimeoutError):
             await asyncio.wait_for(queue.close(), 0.05)
         await asyncio.wait_for(ended.wait(), 1)

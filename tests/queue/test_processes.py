@@ -70,6 +70,7 @@ queue.put(bytes(100_000))
 """
 
 
+@pytest.mark.posix("RLIMIT_FSIZE")
 def test_a_process_that_waits_for_jobs_survives_a_failure_of_another(path: Path) -> None:
     """The next one that opens the queue continues it, and no other has to close it."""
     with wal.Queue(path) as queue:
@@ -80,6 +81,7 @@ def test_a_process_that_waits_for_jobs_survives_a_failure_of_another(path: Path)
         assert take(queue) == b"1"
 
 
+@pytest.mark.posix("deleting an open file frees its name")
 def test_a_dispatcher_stops_if_another_process_may_take_jobs_too(path: Path) -> None:
     with wal.Queue(path) as queue:
         queue.put(b"a", b"b")

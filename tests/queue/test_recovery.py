@@ -84,7 +84,7 @@ def test_a_job_that_kills_the_process_does_not_use_up_the_attempts_of_others(pat
 def test_a_process_that_is_killed_again_and_again_does_not_use_up_all_attempts(path: Path) -> None:
     script = """
 import os, sys, wal
-with wal.Queue(sys.argv[1], attempts=4) as queue, queue.take(timeout_s=0):
+with wal.Queue(sys.argv[1], attempts=4, retry_delay_s=600) as queue, queue.take(timeout_s=0):
     os._exit(1)
 """
     with wal.Queue(path) as queue:
@@ -92,7 +92,7 @@ with wal.Queue(sys.argv[1], attempts=4) as queue, queue.take(timeout_s=0):
     runs = [subprocess.run([sys.executable, "-c", script, path], capture_output=True, text=True) for _ in range(5)]
     assert [run.returncode for run in runs[:2]] == [1, 1], "the first time, the job comes again at once"
     assert "TimeoutError" in runs[2].stderr
-    with wal.Queue(path) as queue:
+    with wal.Queue(path, retry_delay_s=0) as queue:
         assert queue.failed() == []
         assert take(queue) == b"good"
 
@@ -153,7 +153,7 @@ def test_a_thread_that_holds_a_job_gets_another_one_after_a_crash(path: Path) ->
         assert comes_to_its_end(take_two)
         assert got == [b"a", b"b"]
         assert take(queue) == b"c"
-    assert queue.failed() == []
+        assert queue.failed() == []
 
 
 def test_a_thread_that_takes_what_is_there_gets_one_job_after_a_crash(path: Path) -> None:
@@ -217,7 +217,7 @@ def test_a_killed_owner_repeats_only_what_was_in_progress(
                     started[job] += 1
         returncodes.append(worker.returncode)
     assert started.keys() == {*jobs, b"poison"}
-    assert returncodes == [-9] * started[b"poison"] + [0]
+    assert list(map(abs, returncodes)) == [9] * started[b"poison"] + [0]
     assert started[b"poison"] in (3, 4), "once more, if it was not alone the third time"
     with wal.Queue(url, attempts=3, retry_delay_s=0) as queue:
         assert is_empty(queue)

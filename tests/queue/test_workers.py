@@ -142,12 +142,15 @@ def test_run_reports_at_once_that_it_has_failed(path: Path) -> None:
         old.put(b"a job")
     (segment,) = path.glob("*.wal")
     segment.write_bytes(segment.read_bytes().replace(b"a job", b"a jab"))
-    with wal.Queue(path) as queue, logged() as messages, pytest.raises(wal.CorruptionError):
+    disk = FaultyFileSystem()
+    with wal.Queue(path, fs=disk) as queue, logged() as messages, pytest.raises(wal.CorruptionError):
         queue.run(print)
+    assert not disk.open_descriptors
     assert len(messages) == 1 and "run has failed" in messages[0] and "CorruptionError" in messages[0]
 
 
 @pytest.mark.parametrize("new", [0, 1, 50])
+@pytest.mark.posix("renaming a directory that has open files")
 def test_run_ends_if_the_queue_is_replaced(path: Path, new: int) -> None:
     """Otherwise, nobody would work on the new jobs."""
     done = threading.Semaphore(0)

@@ -43,14 +43,17 @@ class Backlog:
         self._dead_letters: dict[int, Job] = {}  # by name
         self._reloaded: deque[dict[int, bytes]] = deque(maxlen=RELOADED_BATCHES)
         self._cursor: ValueCursor | None = None
+        self._is_positioned = False  # after an interrupted read, the cursor may be ahead of next_index
 
     def read(self, admit: Callable[[Job], None]) -> bool:
         """Read the next records, and pass each deliverable job to ``admit``. Return whether there were any records."""
         if self._log._is_end(self.next_index):
             return False
-        cursor, self._cursor = self._cursor, None  # if this is interrupted, a new cursor resumes at next_index
-        if cursor is None:
-            cursor = self._log._cursor(self.next_index)
+        was_positioned, self._is_positioned = self._is_positioned, False
+        if self._cursor is None or not was_positioned:
+            self.close()
+            self._cursor = self._log._cursor(self.next_index)
+        cursor = self._cursor
         try:
             records = cursor.read_batch(1000)
         except (CompactedError, CorruptionError, WALNotFoundError):
@@ -64,12 +67,12 @@ class Backlog:
             self.next_index += 1
         if records:
             self.offset += self._log._save_bytes
-        self._cursor = cursor
+        self._is_positioned = True
         return bool(records)
 
     def resume(self, admit: Callable[[Job], None]) -> None:
         """Complete an interrupted ``read``. This must happen before any job that it found is finished."""
-        if self._cursor is None:
+        if not self._is_positioned:
             self.read(admit)
 
     def read_ahead(self, indexes: set[int]) -> list[Job]:
