@@ -12,7 +12,7 @@ from wal import stores
 
 from .._backup.staging import new_directory
 from .._deprecation import LegacyFormatError, warn
-from .._disk.files import CREATE, OPERATING_SYSTEM, File, real_path
+from .._disk.files import CREATE, OPERATING_SYSTEM, File
 from .._locations import local_path
 from .._remote.urls import locate
 from .archive_format import Archive, first_index
@@ -82,7 +82,7 @@ def restore(
 ) -> RestoreReport:
     """Deprecated: use ``wal.restore``."""
     warn("wal.archive.restore()", "use wal.restore()")
-    store, path = connect(store, fs), real_path(path)
+    store, path = connect(store, fs), local_path(path)
     archive, orphans = Archive(store), tuple[str, ...]()
     if archive.manifest:
         _import(archive, path, index, registry, progress)

@@ -10,7 +10,8 @@ import wal
 
 from .._backup.replica import ReplicaReader
 from .._deprecation import warn
-from .._disk.files import OPERATING_SYSTEM, real_path
+from .._disk.files import OPERATING_SYSTEM
+from .._locations import local_path
 from .._storage.layout import find_layout
 from .archive import connect
 from .archive_format import Archive, first_index
@@ -37,7 +38,7 @@ class Archiver:
 
     def __init__(self, path: Any, store: Any, *, registry: Any = None, fs: wal.FileSystem = OPERATING_SYSTEM) -> None:
         warn("wal.archive.Archiver", "use wal.Replicator")
-        self._layout = find_layout(real_path(path))
+        self._layout = find_layout(local_path(path))
         self._reader = wal.WALReader(self._layout.segments, registry=registry)
         self._store = connect(store, fs)
         if Archive(self._store).manifest:
@@ -79,7 +80,7 @@ class Archiver:
 
     def holds(self, path: Any) -> bool:
         """Return whether a segment or snapshot of this log was complete in the store at the last ``run``."""
-        file = real_path(path)
+        file = local_path(path)
         if file.suffix == ".wal":
             return file.parent == self._layout.segments and file.name < self._newest_segment
         return file.parent == self._layout.snapshots and file.name in self._snapshots

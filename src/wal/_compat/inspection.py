@@ -11,8 +11,9 @@ from typing import Any
 import wal
 
 from .._deprecation import warn
-from .._disk.files import OPERATING_SYSTEM, READ, File, real_path
+from .._disk.files import OPERATING_SYSTEM, READ, File
 from .._engine.directory import first_needed, list_segments
+from .._locations import local_path
 from .._segment.decoder import find_frames
 
 Progress = Callable[[int, int], None]
@@ -143,7 +144,7 @@ def raw_records(
     fs: wal.FileSystem = OPERATING_SYSTEM,
 ) -> Iterator[wal.RawRecord]:
     salvaged = wal.salvage(path, fs=fs)
-    names = list_segments(fs, real_path(path))
+    names = list_segments(fs, local_path(path))
     first = str(names[first_needed(names, from_index) or 0])
     for found in salvaged:
         if found.path.name < first:

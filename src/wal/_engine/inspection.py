@@ -26,8 +26,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 from .._deprecation import legacy
-from .._disk.files import OPERATING_SYSTEM, READ, File, FileSystem, real_path
+from .._disk.files import OPERATING_SYSTEM, READ, File, FileSystem
 from .._errors import CorruptionError, TornWriteError
+from .._locations import local_path
 from .._segment.batch import is_batch, unpack
 from .._segment.checksum import extend
 from .._segment.decoder import FIRST_HEAD, HEAD, Decoder, Frame, Position, find_frames, read_frame
@@ -155,7 +156,7 @@ def inspect(
     Raises:
         WALNotFoundError: There is no log.
     """
-    directory = real_path(path)
+    directory = local_path(path)
     tail = read_tail(directory / TAIL, fs)
     names = _segments(fs, directory)
     segments = {directory / str(name): SegmentReport(directory / str(name), name.first_index) for name in names}
@@ -239,7 +240,7 @@ def salvage(
     Raises:
         WALNotFoundError: There is no log.
     """
-    directory = real_path(path)
+    directory = local_path(path)
     return _expand_batches(salvage_segments(fs, directory, _segments(fs, directory)))
 
 

@@ -7,10 +7,11 @@ import os
 from typing import Any
 
 from .._deprecation import legacy
-from .._disk.files import OPERATING_SYSTEM, READ_WRITE, File, FileSystem, real_path
+from .._disk.files import OPERATING_SYSTEM, READ_WRITE, File, FileSystem
 from .._engine.removal import remove_segments
 from .._engine.saves import SaveReader, retry_if_purged
 from .._errors import SnapshotNotFoundError, WALNotFoundError
+from .._locations import local_path
 from .._segment.encoder import rewrite_unsynced
 from .._wal.records import RecordRegistry, Snapshot
 from .._wal.replay import Replay
@@ -38,7 +39,7 @@ def purge(
             or the log belongs to a storage whose file for the snapshot is missing or damaged. Nothing was removed.
         CorruptionError: The log is damaged after the snapshot. Nothing was removed.
     """
-    directory = real_path(path)
+    directory = local_path(path)
     snapshots = Snapshotter(directory, fs=fs)
     if snapshots.indexes() and not snapshots.is_intact(snapshot.index):
         reason = f"{directory} has no intact snapshot {snapshot.index}. Save a new snapshot, and purge up to that"

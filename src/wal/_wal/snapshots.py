@@ -32,12 +32,12 @@ from .._disk.files import (
     File,
     FileSystem,
     make_directories,
-    real_path,
     sync_directory,
     sync_parent,
 )
 from .._engine.observer import Observer, SnapshotSave, notify
 from .._errors import CorruptionError, RecordTypeError
+from .._locations import local_path
 from .._segment.checksum import extend
 from .._segment.protobuf import data_field, read_varint, varint
 from .records import RecordRegistry, Snapshot
@@ -103,7 +103,7 @@ class Snapshotter:
     def __init__(
         self, path: str | os.PathLike[str], *, observer: Observer | None = None, fs: FileSystem = OPERATING_SYSTEM
     ) -> None:
-        self.path = real_path(path)
+        self.path = local_path(path)
         self.skipped: tuple[CorruptionError, ...] = ()
         self._observer = observer
         self._fs = fs
