@@ -88,7 +88,9 @@ def path(tmp_path: Path) -> Path:
 def memory(tmp_path: Path) -> Iterator[Path]:
     """An empty directory, in memory where the system has one: for tests that do not depend on the disk."""
     shm = Path("/dev/shm")
-    with tempfile.TemporaryDirectory(prefix="wal-", dir=shm if os.access(shm, os.W_OK) else tmp_path) as path:
+    parent = shm if os.access(shm, os.W_OK) else tmp_path
+    # Windows cannot delete what is still open, as after a simulated crash.
+    with tempfile.TemporaryDirectory(prefix="wal-", dir=parent, ignore_cleanup_errors=os.name == "nt") as path:
         yield Path(path)
 
 

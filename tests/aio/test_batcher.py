@@ -74,6 +74,7 @@ def test_a_codec_that_raises_stop_iteration_fails_its_append(memory):
     run(main)
 
 
+@pytest.mark.posix("fork")
 def test_a_forked_child_gets_an_error_instead_of_waiting_for_a_thread(memory):
     async def append():
         return await log.append(b"")

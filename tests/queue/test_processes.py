@@ -14,6 +14,7 @@ import pytest
 import wal
 from support.logs import Child, comes_to_its_end
 from support.queues import take
+from wal._disk.files import OPERATING_SYSTEM
 from wal._queue.attempts import CHECK_S
 
 
@@ -86,7 +87,7 @@ def test_a_dispatcher_stops_if_another_process_may_take_jobs_too(path: Path) -> 
     with wal.Queue(path) as queue:
         queue.put(b"a", b"b")
         assert take(queue) == b"a"
-        (path / "attempts").unlink()
+        OPERATING_SYSTEM.unlink(path / "attempts")
         time.sleep(CHECK_S)
         with pytest.raises(wal.WALFailedError, match="replaced, or deleted"):
             take(queue)

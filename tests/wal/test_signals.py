@@ -187,5 +187,5 @@ def test_an_interrupted_open_or_close_leaves_no_lock(memory: Path) -> None:
             open_and_close(path)
         gc.collect(1)  # the log that nobody was given
         assert [entry.index for entry in reopened(path).entries] == [1, 2, 3]
-        shutil.rmtree(path)
+        shutil.rmtree(path, ignore_errors=True)  # an interrupt can leak a descriptor
     gc.collect()

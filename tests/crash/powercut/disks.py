@@ -31,7 +31,7 @@ _FORGET_DEVICE = 0x50009405  # BTRFS_IOC_FORGET_DEV
 BLOCK = 4096
 """What a disk writes as a whole. (ext4 itself needs that for its superblock.)"""
 
-_libc = ctypes.CDLL(None, use_errno=True)
+_libc = ctypes.CDLL(None, use_errno=True) if sys.platform == "linux" else None
 
 
 class FileSystemType(NamedTuple):

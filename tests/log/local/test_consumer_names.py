@@ -3,6 +3,7 @@
 import pytest
 
 import wal
+from support.logs import files_in
 
 
 def position(path, name):
@@ -21,7 +22,7 @@ def test_names_that_differ_in_case_never_share_a_file(path):
     names = ["Ship", "ship", "SHIP", "shiP"]
     for start, name in enumerate(names, 1):
         wal.consumer(path, name, start=start).close()
-    assert len({file.name.lower() for file in (path / "consumers").iterdir()}) == 4
+    assert len({file.name.lower() for file in files_in(path / "consumers")}) == 4
     assert [position(path, name) for name in names] == [0, 1, 2, 3]
     with pytest.raises(FileNotFoundError):
         wal.remove_consumer(path, "sHip")
@@ -32,7 +33,7 @@ def test_names_that_differ_in_case_never_share_a_file(path):
 @pytest.mark.parametrize("name", ["nul", "CON", "aux.txt", "com1", "ship."])
 def test_reserved_names_are_escaped_and_hold_back_retention(path, name):
     wal.consumer(path, name, start=4).close()
-    (file,) = (path / "consumers").iterdir()
+    (file,) = files_in(path / "consumers")
     assert file.name[0] == file.name[-1] == "@"
     assert position(path, name) == 3
     with wal.open(path, keep=wal.Keep(consumed=True, bytes=1_000_000)) as log:

@@ -120,6 +120,7 @@ def test_a_shortage_of_descriptors_stops_no_log(path: Path, monkeypatch: pytest.
 
 
 @pytest.mark.parametrize("change", ["moved", "replaced", "deleted", "without segments"])
+@pytest.mark.posix("renaming a directory with open files")
 def test_a_writer_stops_soon_if_its_files_are_gone(path: Path, change: str) -> None:
     """Otherwise it would acknowledge values that nobody finds."""
     log = wal.open(path)

@@ -13,6 +13,7 @@ import pytest
 import wal
 from support.damage import overwrite
 from support.faults import FaultyFileSystem
+from support.logs import files_in
 from support.value_logs import fill, indexes
 from wal._disk.files import File
 from wal._engine import directory
@@ -54,7 +55,7 @@ def test_a_consumer_cannot_start_after_the_end(path: Path) -> None:
     fill(path, 10)
     with pytest.raises(wal.UnavailableError, match="there is no value 12 yet"):
         wal.consumer(path, "shipper", start=12)
-    assert not [*(path / "consumers").iterdir()]
+    assert not files_in(path / "consumers")
 
 
 def test_a_wrong_path_is_an_error(path: Path) -> None:

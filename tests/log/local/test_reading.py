@@ -117,6 +117,7 @@ def test_changes_without_values_do_not_keep_a_follower_waiting(path: Path, monke
         assert comes_to_its_end(lambda: list(log.follow(timeout_s=0.01)))
 
 
+@pytest.mark.posix("deleting an open directory")
 def test_a_reader_notices_that_the_log_was_replaced(path: Path) -> None:
     with wal.open(path) as log:
         log.extend([b"old"] * 10)
