@@ -23,7 +23,7 @@ demo-cluster: $(VENV)/.dev  ## Kill the leader of three etcd members while a log
 	@$(BIN)/python examples/etcd_cluster.py
 
 test: check  ## Check format, style and types, and run the tests: five minutes. OPTIONS='-k torn'
-	$(BIN)/pytest --numprocesses auto --dist worksteal $(OPTIONS)
+	$(PYTEST) --numprocesses auto --dist worksteal $(OPTIONS)
 
 check: $(VENV)/.dev  ## Check format, style and types only.
 	$(BIN)/ruff format --check
@@ -33,7 +33,7 @@ check: $(VENV)/.dev  ## Check format, style and types only.
 	$(BIN)/basedpyright --pythonpath $(BIN)/python
 
 proof: $(VENV)/.dev  ## Run the long tests in full: crashes, power cuts, kills, fuzzing, Go and etcd. Takes hours. OPTIONS='--effort quick'
-	$(BIN)/pytest --effort full -m proof --numprocesses auto --dist worksteal --timeout 0 $(OPTIONS)
+	$(PYTEST) --effort full -m proof --numprocesses auto --dist worksteal --timeout 0 $(OPTIONS)
 
 bench: $(VENV)/.bench  ## Compare speed with etcd's log in Go, sqlite3, LMDB, RocksDB and the bare disk. OPTIONS=--help
 	@$(BIN)/python tests/benchmarks/bench.py $(OPTIONS)
@@ -97,5 +97,8 @@ $(VENV)/.dev $(VENV)/.bench $(VENV)/.docs: $(VENV)/.%: $(VENV)/.installed
 	@$(INSTALL) --group $* $(DRIVERS)
 	@touch $@
 
-# The drivers for etcd and PostgreSQL have no wheels for free-threaded Python, so their tests are skipped there.
-DRIVERS = $(shell $(BIN)/python -c "import sys; print('' if 't' in sys.abiflags else '--group drivers')")
+# Free-threaded Python has no wheels of the etcd and PostgreSQL drivers, so their tests are skipped. It uses crcmod's
+# extension only if the GIL is forced off.
+FREE_THREADED = $(findstring t,$(shell $(BIN)/python -c "import sys; print(sys.abiflags)"))
+DRIVERS = $(if $(FREE_THREADED),,--group drivers)
+PYTEST = $(if $(FREE_THREADED),PYTHON_GIL=0) $(BIN)/pytest

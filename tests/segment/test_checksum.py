@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 import sys
+import sysconfig
 from importlib.util import find_spec
 
 import pytest
@@ -33,7 +34,16 @@ print(extend.__module__, "crcmod" in sys.modules)
     ],
 )
 def test_checksums_are_right_and_only_pure_python_warns(missing: list[str], used: str) -> None:
+    if not missing and not find_spec("google_crc32c._crc32c"):
+        pytest.skip("google-crc32c has no C extension for this interpreter")
     found = subprocess.run([sys.executable, "-c", PROGRAM, *missing], check=False, capture_output=True, text=True)
     assert found.stdout.strip() == used
     is_pure = "crcmod._crcfunext" in missing or (missing and not find_spec("crcmod._crcfunext"))
     assert ["pure Python" in line for line in found.stderr.splitlines()] == ([True] if is_pure else [])
+
+
+@pytest.mark.skipif(not sysconfig.get_config_var("Py_GIL_DISABLED"), reason="needs free-threaded Python")
+def test_importing_does_not_enable_the_gil(monkeypatch):
+    monkeypatch.delenv("PYTHON_GIL", raising=False)
+    command = [sys.executable, "-c", PROGRAM + "assert not sys._is_gil_enabled()", "google_crc32c.cext"]
+    assert "PYTHON_GIL=0" in subprocess.run(command, check=True, capture_output=True, text=True).stderr
