@@ -21,7 +21,7 @@ from support.locks import directory_lock, go_lock, linux, lock_of_another, old_l
 from support.logs import HANG, SMALL, Child, Disk, alias, fork, in_child, indexes, read, segments, tree, untouched
 from support.unsynced import UNSYNCED, Unsynced
 from wal import CommitState, Entry, SnapshotMarker
-from wal._disk.files import OPERATING_SYSTEM, open_directory
+from wal._disk.files import OPERATING_SYSTEM, OperatingSystem, open_directory
 
 pytestmark = BOTH_FORMATS
 
@@ -216,6 +216,7 @@ def test_on_nfs_a_second_creator_fails(memory: Path) -> None:
 
 
 @each_opening
+@pytest.mark.posix("renaming an open directory")
 def test_a_directory_that_is_replaced_while_it_is_locked_is_not_used(
     path: Path, opening: Callable[..., object]
 ) -> None:
@@ -309,7 +310,7 @@ def test_a_log_can_be_opened_again_while_a_forked_child_lives(path: Path) -> Non
             log.save_entry([Entry(index, bytes(SMALL))])
         with Child(signal.pause):
             log.release(SnapshotMarker(3))
-            if sys.platform == "linux":
+            if OperatingSystem.has_proc:  # Linux
                 assert [lock_of_another(segment, go_lock) for segment in segments(path)] == [True, True, False]
             log.save_entry([Entry(4)])
             log.close()

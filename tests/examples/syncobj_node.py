@@ -1,14 +1,16 @@
 """A PySyncObj node with a replicated set: DIRECTORY ADDRESS PEER... Answers each command with one line of JSON."""
 
 import json
+import os
 import sys
 
 import syncobj_journal
-from pysyncobj import SyncObj, SyncObjConf, SyncObjException
+from pysyncobj import SyncObj, SyncObjConf, SyncObjException, serializer
 from pysyncobj.batteries import ReplSet
 
 directory, address, *peers = sys.argv[1:]
 syncobj_journal.install()
+serializer.atomicReplace = os.replace  # on Windows it uses transactional NTFS, which Wine lacks
 values = ReplSet()
 conf = SyncObjConf(
     journalFile=directory,

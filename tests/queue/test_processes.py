@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 import wal
+from support.locks import holder_pattern
 from support.logs import Child, comes_to_its_end
 from support.queues import take
 from wal._disk.files import OPERATING_SYSTEM
@@ -30,7 +31,7 @@ def test_every_process_can_put_and_one_takes(local_queue: wal.Queue[bytes]) -> N
             with wal.Queue(local_queue.path) as other:
                 other.put(b"3")
                 for each in (local_queue, other):
-                    with pytest.raises(wal.WALLockedError, match=rf"process {os.getppid()} \(.*\) takes the jobs"):
+                    with pytest.raises(wal.WALLockedError, match=f"{holder_pattern(os.getppid())} takes the jobs"):
                         take(each)
             local_queue.close()
             status = 0

@@ -20,6 +20,7 @@ import pytest
 
 import wal
 from support.faults import FaultyFileSystem
+from support.locks import holder_pattern
 from support.logs import HANG, logged
 from support.queues import take
 
@@ -211,7 +212,7 @@ def test_run_takes_over_when_another_process_ends(
     os.waitpid(child, 0)
     assert done == [b"job"] * 3
     waits, *failures = [message.removeprefix(f"{local_queue.path}: ") for message in messages]
-    assert re.match(rf"process {child} \(.*\) takes the jobs of this queue", waits)
+    assert re.match(f"{holder_pattern(child)} takes the jobs of this queue", waits)
     assert failures == [
         f"job {index} failed on attempt {attempt}, retrying in 0 seconds: ConnectionError('down')" for attempt in (1, 2)
     ]

@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from wal._disk.files import OperatingSystem
+
 if os.name == "posix":
     import fcntl
 
@@ -40,3 +42,10 @@ def lock_of_another(path: Path, lock: Callable[[int], None]) -> bool:
     finally:
         os.close(fd)
     return True
+
+
+def holder_pattern(pid):
+    """Return a regular expression for how a message names the holder of a lock."""
+    if not OperatingSystem.has_proc:
+        return "another process"
+    return "this process" if pid == os.getpid() else rf"process {pid} \(.*\)"

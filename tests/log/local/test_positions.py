@@ -13,6 +13,7 @@ import pytest
 import wal
 from support.damage import overwrite
 from support.faults import FaultyFileSystem
+from support.locks import holder_pattern
 from support.logs import files_in
 from support.value_logs import fill, indexes
 from wal._disk.files import File
@@ -124,7 +125,7 @@ def test_a_consumer_can_start_while_a_segment_is_purged(path: Path, monkeypatch:
 def test_one_process_per_name(path: Path) -> None:
     fill(path, 3)
     with wal.consumer(path, "shipper") as events, wal.consumer(path, "other"):
-        with pytest.raises(wal.WALLockedError, match="consumer 'shipper' is in use by this process"):
+        with pytest.raises(wal.WALLockedError, match=f"consumer 'shipper' is in use by {holder_pattern(os.getpid())}"):
             wal.consumer(path, "shipper")
         child = os.fork()
         if child == 0:
@@ -132,7 +133,7 @@ def test_one_process_per_name(path: Path) -> None:
             try:
                 with pytest.raises(wal.WALClosedError, match="opened by the parent"):
                     events.poll()
-                with pytest.raises(wal.WALLockedError, match=rf"in use by process {os.getppid()} \("):
+                with pytest.raises(wal.WALLockedError, match=f"in use by {holder_pattern(os.getppid())}"):
                     wal.consumer(path, "shipper")
                 status = 0
             finally:
