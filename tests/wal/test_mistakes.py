@@ -32,3 +32,27 @@ def test_appending_at_last_index_while_a_save_is_in_progress(path):
         with pytest.warns(RuntimeWarning, match="save in progress") as caught:
             log.save(None, [wal.Entry(log.last_index + 1, b"second")])
         assert (caught[0].filename, log.entry(1).data) == (__file__, b"second")
+
+
+@pytest.mark.parametrize("call", [wal.read_wal, wal.WAL.open, wal.WALReader, wal.purge])
+@pytest.mark.parametrize(
+    ("argument", "remedy"),
+    [(wal.RecordRegistry(entry=Put), "registry="), (5, "SnapshotMarker"), ("r", "SnapshotMarker")],
+)
+def test_something_else_in_place_of_a_snapshot(path, call, argument, remedy):
+    wal.WAL.create(path).close()
+    with pytest.raises(TypeError, match=remedy):
+        call(path, argument)
+    wal.WAL.open(path).close()
+
+
+@pytest.mark.parametrize(
+    ("call", "remote"), [(wal.WAL.create, False), (wal.open_storage, False), (wal.open_storage, True)]
+)
+def test_releasing_an_index_in_place_of_a_snapshot(path, call, remote):
+    opened = call(path.as_uri() if remote else path)
+    with opened if isinstance(opened, wal.WAL) else opened[0] as log:
+        log.save_entry([wal.Entry(1)])
+        log.save_snap(wal.SnapshotData(1))
+        with pytest.raises(TypeError, match="SnapshotMarker"):
+            log.release(1)

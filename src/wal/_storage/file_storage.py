@@ -29,7 +29,7 @@ from .._errors import CorruptionError, SnapshotNotFoundError, WALExistsError, WA
 from .._wal.local import LocalBackend
 from .._wal.opening import Opened, create_log, open_log
 from .._wal.options import Settings
-from .._wal.records import EntryT, RecordRegistry, Snapshot, StateT
+from .._wal.records import EntryT, RecordRegistry, Snapshot, StateT, snapshot_index
 from .._wal.replay import Replay
 from .._wal.runs import EntryList
 from .._wal.snapshots import SnapshotData, Snapshotter
@@ -86,7 +86,7 @@ class FileStorage(BaseStorage[EntryT, StateT]):
         with self._snapshot_lock:
             state = self._commits.state  # a restart or a truncation invalidates the snapshots before it
             lowest = max(1, state.restarted_at, min(state.first_entry - 1, state.last_snapshot))
-            older = (index for index in reversed(self._marked) if lowest <= index <= snapshot.index)
+            older = (index for index in reversed(self._marked) if lowest <= index <= snapshot_index(snapshot))
             kept = list(islice(filter(self.snapshotter.is_intact, older), retention.snapshots if retention else 1))
             if not kept:
                 return

@@ -13,7 +13,7 @@ from .._engine.saves import SaveReader, retry_if_purged
 from .._errors import SnapshotNotFoundError, WALNotFoundError
 from .._locations import local_path
 from .._segment.encoder import rewrite_unsynced
-from .._wal.records import RecordRegistry, Snapshot
+from .._wal.records import RecordRegistry, Snapshot, snapshot_index
 from .._wal.replay import Replay
 from .._wal.snapshots import Snapshotter
 
@@ -39,23 +39,23 @@ def purge(
             or the log belongs to a storage whose file for the snapshot is missing or damaged. Nothing was removed.
         CorruptionError: The log is damaged after the snapshot. Nothing was removed.
     """
-    directory = local_path(path)
+    directory, index = local_path(path), snapshot_index(snapshot)
     snapshots = Snapshotter(directory, fs=fs)
-    if snapshots.indexes() and not snapshots.is_intact(snapshot.index):
-        reason = f"{directory} has no intact snapshot {snapshot.index}. Save a new snapshot, and purge up to that"
-        raise SnapshotNotFoundError(snapshot.index, reason)
+    if snapshots.indexes() and not snapshots.is_intact(index):
+        reason = f"{directory} has no intact snapshot {index}. Save a new snapshot, and purge up to that"
+        raise SnapshotNotFoundError(index, reason)
 
     def check() -> None:
-        replay = Replay(fs, directory, snapshot.index, registry)
+        replay = Replay(fs, directory, index, registry)
         for _ in replay:
             pass
-        if not replay.can_start_at(snapshot.index):
-            reason = f"{directory}: snapshot {snapshot.index} covers entries that are not committed"
-            raise SnapshotNotFoundError(snapshot.index, reason)
+        if not replay.can_start_at(index):
+            reason = f"{directory}: snapshot {index} covers entries that are not committed"
+            raise SnapshotNotFoundError(index, reason)
         _make_durable(fs, replay.reader)
 
     retry_if_purged(check)
-    return remove_segments(fs, directory, snapshot.index)
+    return remove_segments(fs, directory, index)
 
 
 def _make_durable(fs: FileSystem, reader: SaveReader) -> None:

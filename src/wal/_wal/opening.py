@@ -17,7 +17,7 @@ from .._segment.encoder import Encoder, rewrite_unsynced
 from .head import extensions, segments_from
 from .marshal import Marshaller
 from .options import Settings
-from .records import Snapshot
+from .records import Snapshot, snapshot_index
 from .replay import Replay
 from .runs import EntryList
 from .state import LogState
@@ -103,7 +103,7 @@ def open_log(
         marshaller: Turns records into bytes.
         entries: Collects the entries, if the caller wants them as objects.
     """
-    fs, start = settings.fs, snapshot.index if snapshot else None
+    fs, start = settings.fs, snapshot_index(snapshot) if snapshot else None
     check_not_shared(fs, path)
     directory = LogDirectory(fs, path)
     try:

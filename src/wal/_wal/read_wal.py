@@ -15,7 +15,7 @@ from .._options import flag
 from .local import LocalBackend
 from .opening import create_log, open_log
 from .options import Options
-from .records import EntryT, NewEntryT, NewStateT, RecordRegistry, Snapshot, StateT
+from .records import EntryT, NewEntryT, NewStateT, RecordRegistry, Snapshot, StateT, snapshot_index
 from .runs import EntryList
 from .wal import WAL, configure
 
@@ -108,7 +108,7 @@ def read_wal(
         RecordDecodeError: The registered classes cannot decode a record.
         CorruptionError: The log is damaged beyond a torn write. Nothing has changed.
     """
-    directory, start = local_path(path), snapshot.index if snapshot else 0
+    directory, start = local_path(path), snapshot_index(snapshot) if snapshot else 0
     settings, marshaller = configure(registry, options)
     entries = None if flag("lazy", lazy, default=False) else EntryList(after=start)
     may_create, created = flag("create", create, default=False) and not start, None

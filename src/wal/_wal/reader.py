@@ -16,7 +16,7 @@ from .._times import Duration
 from .entries import EntryReader
 from .follower import Follower
 from .head import segments_from
-from .records import EntryT, RecordRegistry, Snapshot, StateT
+from .records import EntryT, RecordRegistry, Snapshot, StateT, snapshot_index
 from .replay import LogContents, LogRecord, Replay
 
 
@@ -56,7 +56,7 @@ class WALReader(Generic[EntryT, StateT]):
         self.path = local_path(path)
         self.tail: TornWriteError | None = None
         self._fs = fs
-        self._start = snapshot.index if snapshot else None
+        self._start = snapshot_index(snapshot) if snapshot else None
         self._registry = registry
         self._entries = EntryReader(fs, self.path, self._start, registry)
         segments_from(fs, self.path, self._start)

@@ -26,7 +26,7 @@ from .marshal import Marshaller
 from .opening import create_log, open_log
 from .options import Options, Settings
 from .protocol import Storage
-from .records import EntryT, NewEntryT, NewStateT, RecordRegistry, Snapshot, StateT, resolve_registry
+from .records import EntryT, NewEntryT, NewStateT, RecordRegistry, Snapshot, StateT, resolve_registry, snapshot_index
 from .round_trip import warn_caller
 from .snapshots import SnapshotData, marker_of
 from .state import LogState
@@ -269,7 +269,7 @@ class WAL(Uncopyable, Storage[EntryT, StateT]):
 
     def release(self, snapshot: Snapshot | SnapshotData) -> None:
         """Unlock the segments that are not needed from this snapshot on. This deletes nothing; ``wal.purge`` does."""
-        self._backend.release(snapshot.index)
+        self._backend.release(snapshot_index(snapshot))
 
     # ----------------------------------------------------------------------------------------------- reading
 

@@ -12,7 +12,7 @@ from ..._remote.store import Store
 from ..._remote.values import ValueWriter
 from ..._wal.lazy import LazyEntries
 from ..._wal.options import Settings
-from ..._wal.records import EntryT, RecordRegistry, Snapshot, StateT
+from ..._wal.records import EntryT, RecordRegistry, Snapshot, StateT, snapshot_index
 from ..._wal.snapshots import SnapshotData
 from ..base import BaseStorage
 from ..recovered import Recovered
@@ -64,7 +64,7 @@ class RemoteStorage(BaseStorage[EntryT, StateT]):
         self._commits.call(self._commits.check_open)
         with self._snapshot_lock:
             if self._retention:
-                self._backend.release(snapshot.index, self._retention.snapshots)
+                self._backend.release(snapshot_index(snapshot), self._retention.snapshots)
 
 
 def open_remote_storage(

@@ -9,7 +9,7 @@ Use the default classes, or subclass ``LogEntry``, ``HardState``, or ``Snapshot`
 from .base import HardState, LogEntry, Record, Snapshot, entry_size
 from .defaults import AnyEntryT, CommitState, EntriesT, Entry, EntryT, NewEntryT, NewStateT, SnapshotMarker, StateT
 from .json_record import JSONRecord
-from .registry import DEFAULT_REGISTRY, RecordCodec, RecordRegistry, register_record, resolve_registry
+from .registry import DEFAULT_REGISTRY, RecordCodec, RecordRegistry, register_record, resolve_registry, snapshot_index
 
 __all__ = [
     "DEFAULT_REGISTRY",
@@ -32,4 +32,5 @@ __all__ = [
     "entry_size",
     "register_record",
     "resolve_registry",
+    "snapshot_index",
 ]

@@ -245,3 +245,13 @@ def _check_subclass(cls: object, base: type) -> None:
 DEFAULT_REGISTRY: RecordRegistry[Any, Any] = RecordRegistry()
 register_record = DEFAULT_REGISTRY.register
 """Use a class in every log that is opened without a registry. See ``RecordRegistry.register``."""
+
+
+def snapshot_index(snapshot: Any) -> int:
+    """Return the index of a ``snapshot`` argument, or raise ``TypeError`` if it is something else."""
+    if isinstance(snapshot, RecordRegistry):
+        raise TypeError("expected a snapshot, not a RecordRegistry. Pass the registry by keyword: registry=...")
+    index: int | None = getattr(snapshot, "index", None)
+    if index is None or callable(index):  # str, bytes and list have an index() method
+        raise TypeError(f"expected a snapshot such as wal.SnapshotMarker(index), not {snapshot!r:.80}")
+    return index
