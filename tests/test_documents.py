@@ -74,6 +74,15 @@ def test_the_first_example_of_the_readme_recovers_its_previous_run(tmp_path):
         assert (done.returncode, done.stdout) == (0, f"recovered: {recovered}\n"), done.stderr
 
 
+def test_the_readme_passes_strict_type_checking(tmp_path):
+    pytest.importorskip("mypy")
+    blocks = re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text("utf-8"), re.DOTALL)
+    program = tmp_path / "readme.py"
+    program.write_text("\n".join([*blocks, "import typing", "typing.assert_type(store.log, wal.WAL[Put | Delete])"]))
+    done = subprocess.run([sys.executable, "-m", "mypy", "--strict", program], cwd=ROOT, capture_output=True, text=True)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
 def test_examples_in_docstrings_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     names = {name: getattr(wal, name) for name in wal.__all__} | {"wal": wal}
