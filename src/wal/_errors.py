@@ -52,12 +52,12 @@ def _rebuild(cls: type[WALError], args: tuple[Any, ...], attributes: dict[str, A
     return error
 
 
-def add_place(error: Exception, place: str) -> None:
+def add_context(error: Exception, context: str) -> None:
     """Add context to an error. Our own errors get it in their message, since notes appear only in tracebacks."""
     if isinstance(error, WALError):
-        error.reason += f". {place}"
+        error.reason += f". {context}"
     else:
-        error.add_note(place)
+        error.add_note(context)
 
 
 # ------------------------------------------------------------------- a call was wrong, and nothing has changed

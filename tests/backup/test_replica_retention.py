@@ -286,7 +286,7 @@ def test_a_file_with_the_former_identity_is_replaced(memory):
         for _ in range(5):
             log.append(bytes(SMALL))
         assert log.trim(5) == 1
-        store.place, store._former_place = "db host=east", store.place
+        store.place, store._former_identity = "db host=east", store.place
         replicator(path, store).close()
         assert log.trim(5) == 5
     (file,) = path.glob("copied-*")

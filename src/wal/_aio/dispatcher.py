@@ -97,12 +97,12 @@ class AsyncDispatcher:
             self._retry = asyncio.get_running_loop().call_later(delay_s + 0.001, self._changes.notify)
         return not self._ready.empty()
 
-    def _start_jobs(self, most: int) -> float | None:
+    def _start_jobs(self, max_count: int) -> float | None:
         """Start jobs in the thread. Return when to look again even if nothing comes, since one is to be tried again."""
         self._check_open()
         dispatcher = self._session.open_dispatcher()
         dispatcher.compactor.run_if_due()
-        while len(self._started) < most and (job := dispatcher.poll(nested=self._nested > 0)):
+        while len(self._started) < max_count and (job := dispatcher.poll(nested=self._nested > 0)):
             self._started.append(job)
         if self._started:
             dispatcher.confirm(self._started[-1])

@@ -37,7 +37,7 @@ class _StartupStore(Store):
 
     def __init__(self, store: Store) -> None:
         self.name, self.place = store.name, identity_of(store)
-        self._former_place = former_identity_of(store)
+        self._former_identity = former_identity_of(store)
         self.timeout_s = min(store.timeout_s, START_S)
         self._store = store
 

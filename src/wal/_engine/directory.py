@@ -141,7 +141,7 @@ def has_exclusive_writer(fs: FileSystem, path: Path) -> bool:
     return False
 
 
-def check_place(path: Path, file: File) -> None:
+def check_not_moved(path: Path, file: File) -> None:
     """
     Check whether an open file or directory of a log still is at its path (rule 15 of shared_writer).
 
@@ -266,7 +266,7 @@ class LogDirectory:
         if self.fs.size(file.fd) < end:
             raise shrunk_error(file, end)
         if (now := monotonic()) >= self._check_at:
-            check_place(self.path, file)
+            check_not_moved(self.path, file)
             self._check_at = now + CHECK_S
 
     def remove_temporary_files(self) -> None:

@@ -48,7 +48,7 @@ class SaveReader:
         directory: The directory of the log.
         names: The segments to read. New ones are found.
         start: Where a save starts in the first of them; by default at its beginning.
-        limit: Is called each time, and returns the place up to which to read.
+        limit: Is called each time, and returns the position up to which to read.
 
     Attributes:
         path: The segment that was read last.
@@ -70,8 +70,8 @@ class SaveReader:
         self.limit = limit
         self._enter(0, start or Position(0, None if names[0].sequence else 0))
 
-    def _enter(self, place: int, start: Position) -> None:
-        self._place = place
+    def _enter(self, current: int, start: Position) -> None:
+        self._current = current
         self.path = self.directory / str(self.name)
         head = () if start.offset else HEAD if self.name.sequence else FIRST_HEAD
         self.segment = Decoder(lambda *_: b"", 0, start, head)
@@ -104,7 +104,7 @@ class SaveReader:
                 if not self.is_last and (damage := classify(segment, self.path, is_last=False)):
                     raise damage
             if not self.is_last:
-                self._enter(self._place + 1, Position(0, segment.end.crc))
+                self._enter(self._current + 1, Position(0, segment.end.crc))
             elif segment.end.offset < segment.size or was_listed:
                 return  # there is room, so no other segment was started
             else:
@@ -114,12 +114,12 @@ class SaveReader:
     @property
     def name(self) -> SegmentName:
         """The name of the segment that was read last."""
-        return self.names[self._place]
+        return self.names[self._current]
 
     @property
     def is_last(self) -> bool:
         """Whether that is the last segment, as far as is known."""
-        return self._place == len(self.names) - 1
+        return self._current == len(self.names) - 1
 
     @contextmanager
     def _open(self) -> Iterator[File]:
@@ -143,7 +143,7 @@ class SaveReader:
             if names[:1] != [current]:
                 raise WALNotFoundError(self.path, "the segment was purged while the log was read")
             if names[-1].sequence == current.sequence + len(names) - 1:
-                self.names[self._place :] = names
+                self.names[self._current :] = names
                 return
             if names == last:  # otherwise, the directory has changed while it was listed
                 raise CorruptionError(self.directory, 0, f"a segment after {current} is missing")

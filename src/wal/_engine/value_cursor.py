@@ -31,9 +31,9 @@ class ValueCursor:
         self._error: WALError | None = None
         """What ``read`` has found after the values that it returned last."""
 
-    def read(self, most: int = 1000) -> list[tuple[int, bytes]]:
+    def read(self, max_count: int = 1000) -> list[tuple[int, bytes]]:
         """
-        Return up to ``most`` values with their indexes, or an empty list if there is nothing new now.
+        Return up to ``max_count`` values with their indexes, or an empty list if there is nothing new now.
 
         If they are long, it returns fewer. What is before damage is returned first, and the next call raises.
 
@@ -48,7 +48,9 @@ class ValueCursor:
         found: list[tuple[int, bytes]] = []
         size = 0
         try:
-            while len(found) < most and size < ENOUGH_BYTES and (values := self.read_batch(most - len(found))):
+            while (
+                len(found) < max_count and size < ENOUGH_BYTES and (values := self.read_batch(max_count - len(found)))
+            ):
                 found += enumerate(values, self.next_index - len(values))
                 size += sum(map(len, values))
         except (CompactedError, CorruptionError) as error:
@@ -57,9 +59,9 @@ class ValueCursor:
             self._error = error
         return found
 
-    def read_batch(self, most: int) -> list[bytes]:
+    def read_batch(self, max_count: int) -> list[bytes]:
         """
-        Return up to ``most`` consecutive values. The last one has the index ``next_index - 1``.
+        Return up to ``max_count`` consecutive values. The last one has the index ``next_index - 1``.
 
         The first one may have a later index than expected, since a salvaged log has gaps.
         """
@@ -69,10 +71,10 @@ class ValueCursor:
         first, values = self._batches.popleft()
         self.next_index = max(self.next_index, first)
         start = self.next_index - first
-        if start > 0 or len(values) > most:
-            if start + most < len(values):
+        if start > 0 or len(values) > max_count:
+            if start + max_count < len(values):
                 self._batches.appendleft((first, values))
-            values = values[start : start + most]
+            values = values[start : start + max_count]
         self.next_index += len(values)
         return values
 

@@ -20,7 +20,7 @@ from .._disk.ownership import Uncopyable
 from .._disk.threads import Lock
 from .._engine.calls import raise_interrupt
 from .._engine.value_cursor import ValueCursor
-from .._errors import CompactedError, CorruptionError, UnavailableError, WALClosedError, WALNotFoundError, add_place
+from .._errors import CompactedError, CorruptionError, UnavailableError, WALClosedError, WALNotFoundError, add_context
 from .._options import flag, integer
 from .._times import Duration, timeout
 from .backends import select
@@ -175,7 +175,7 @@ class Consumer(Uncopyable, Generic[V]):
         except Exception as error:
             raise_interrupt(error)
             if not values:
-                add_place(error, f"This is value {index} of {self.path}. To skip it, call seek({index + 1})")
+                add_context(error, f"This is value {index} of {self.path}. To skip it, call seek({index + 1})")
                 raise
         return values
 

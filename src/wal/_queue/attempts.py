@@ -20,7 +20,7 @@ from typing import NamedTuple
 
 from .._disk.clock import monotonic
 from .._disk.files import CREATE, OPERATING_SYSTEM, READ, File, FileSystem
-from .._engine.directory import check_place
+from .._engine.directory import check_not_moved
 from .._engine.owned_file import OwnedFile
 from .._errors import WALFailedError
 from .._log.log import Log, Pending
@@ -164,7 +164,7 @@ class AttemptsFile:
                 self._slots += 1
             job.slot = self._free.pop()
         if monotonic() > self._check_at:
-            check_place(self._file.path, self._file)
+            check_not_moved(self._file.path, self._file)
             self._check_at = monotonic() + CHECK_S
         self.record(job.index, job.slot, job.recorded)
 

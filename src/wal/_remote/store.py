@@ -99,7 +99,7 @@ def former_identity_of(store: Store) -> str:
 
     It may contain a secret, and different stores may share it. Use it only to recognize existing files.
     """
-    return getattr(store, "_former_place", identity_of(store))
+    return getattr(store, "_former_identity", identity_of(store))
 
 
 class SubStore(Store):

@@ -126,17 +126,17 @@ def parse_frame(chunk: bytes, at: int, chunk_offset: int = 0) -> Frame | None:
     try:
         size, kind = _FRAME_START.unpack_from(chunk, at)
         type, mark, padding = FRAME_KINDS[kind]
-        place, end = at + 10, at + 8 + size
+        cursor, end = at + 10, at + 8 + size
         crc = length = 0
-        if place < end and chunk[place] == 0x10:
-            crc, place = read_varint(chunk, place + 1)
-        if place < end and chunk[place] == 0x1A:
-            length, place = read_varint(chunk, place + 1)
+        if cursor < end and chunk[cursor] == 0x10:
+            crc, cursor = read_varint(chunk, cursor + 1)
+        if cursor < end and chunk[cursor] == 0x1A:
+            length, cursor = read_varint(chunk, cursor + 1)
     except (struct.error, KeyError, IndexError, ValueError):
         return None
-    if place + length != end or (size + padding) % ALIGNMENT or crc >> 32:
+    if cursor + length != end or (size + padding) % ALIGNMENT or crc >> 32:
         return None
-    return _make_frame((type, chunk[place:end], chunk_offset + at, chunk_offset + end + padding, crc, mark))
+    return _make_frame((type, chunk[cursor:end], chunk_offset + at, chunk_offset + end + padding, crc, mark))
 
 
 def read_frame(read: Read, size: int, at: int) -> Frame | None:
@@ -232,13 +232,13 @@ def find_frames(read: Read, size: int, at: int) -> Iterator[Frame]:
     while at < size - ALIGNMENT:
         chunk = read(at, CHUNK_BYTES + FRAME_START_BYTES)
         records = chunk[ALIGNMENT : ALIGNMENT + CHUNK_BYTES : ALIGNMENT]  # the first byte of each possible record
-        place = records.find(0x08)
-        while place >= 0:
-            start = place * ALIGNMENT
+        slot = records.find(0x08)
+        while slot >= 0:
+            start = slot * ALIGNMENT
             frame = parse_frame(chunk[start : start + FRAME_START_BYTES], 0, at + start)
             if frame and frame.end <= size:
                 yield frame
-            place = records.find(0x08, place + 1)
+            slot = records.find(0x08, slot + 1)
         at += CHUNK_BYTES
 
 

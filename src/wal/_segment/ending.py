@@ -3,7 +3,7 @@
 How a segment ends: cleanly, with a torn write, or with damage.
 
 After a crash, the end of a log may be half a save, which nobody relies on: truncate it. The same damage to a save that
-was synced means that acknowledged data was lost: report it. Reading stops at the first place without an intact frame,
+was synced means that acknowledged data was lost: report it. Reading stops at the first offset without an intact frame,
 the *stop*. ``classify`` tells what that means. The first row that applies counts:
 
 ======================================================================  =======
@@ -122,10 +122,10 @@ def _read_rest(segment: Decoder) -> tuple[bool, Position | None]:
     at = segment.stop.offset
     while chunk := segment.read(at, min(CHUNK_BYTES - at % CHUNK_BYTES, segment.size - at)):
         if chunk != bytes(len(chunk)):
-            for place in range(-at % PAGE_BYTES, len(chunk), PAGE_BYTES):
-                if footer_here := _parse_footer(chunk[place : place + _FOOTER_BYTES], at + place):
+            for page in range(-at % PAGE_BYTES, len(chunk), PAGE_BYTES):
+                if footer_here := _parse_footer(chunk[page : page + _FOOTER_BYTES], at + page):
                     closed = footer_here
-                    chunk = chunk[:place] + bytes(_FOOTER_BYTES) + chunk[place + _FOOTER_BYTES :]
+                    chunk = chunk[:page] + bytes(_FOOTER_BYTES) + chunk[page + _FOOTER_BYTES :]
             only_zeros = only_zeros and chunk == bytes(len(chunk))
         at += len(chunk)
     return only_zeros, closed

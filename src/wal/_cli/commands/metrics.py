@@ -93,7 +93,7 @@ class Collector:
                     jobs.add_metric([path, state], getattr(log.queue, state))
             if log.latencies:
                 counts = accumulate(log.latencies[1:])  # the first ones are appends without a sync
-                bounds = [*(str((1 << place) / 1e6) for place in range(1, len(log.latencies) - 1)), "+Inf"]
+                bounds = [*(str((1 << bucket) / 1e6) for bucket in range(1, len(log.latencies) - 1)), "+Inf"]
                 syncs.add_metric([path], list(zip(bounds, counts, strict=True)), None)
             for consumer in log.consumers:
                 lag.add_metric([path, consumer.name], consumer.lag)

@@ -54,7 +54,7 @@ class Meter:
         self._end: tuple[int | None, CorruptionError | None] = None, None
         self._is_queue: bool | None = None
         self._jobs: JobMeter | None = None
-        self._places = LocalValues(_FS, path)  # so that only the first look reads up to where a consumer is
+        self._values = LocalValues(_FS, path)  # so that only the first look reads up to where a consumer is
 
     def look(self, locks: dict[str, int] | None = None) -> None:
         """Take a sample. ``locks`` is a current ``lock_table``."""
@@ -128,10 +128,10 @@ class Meter:
     def _removed_before_read(self, name: str, position: int) -> int:
         """Read what a consumer needs next, and return how many values were removed before it has read them."""
         try:
-            with self._places.cursor(position + 1) as cursor:
+            with self._values.cursor(position + 1) as cursor:
                 cursor.read(1)
         except CompactedError:
-            first = self._places.first_index  # before the position: if the consumer runs after all, that moves first
+            first = self._values.first_index  # before the position: if the consumer runs after all, that moves first
             return max(first - 1 - committed_positions(self.path).get(name, first), 0)
         return 0
 
@@ -164,16 +164,16 @@ def _counts(tail: Tail) -> list[int]:
 
 
 def _latency(before: Tail | None, after: Tail | None) -> float | None:
-    """Return how long 99 % of the syncs between two looks took at most, up to a factor of two."""
+    """Return the 99th percentile of sync latency between two samples, within a factor of two."""
     if before is None or after is None:
         return None
     counts = [new - old for old, new in zip(_counts(before), _counts(after), strict=True)]
     counts[0] = 0  # these are commits without a sync
     left = sum(counts) * 0.01
-    for place in reversed(range(len(counts))):
-        left -= counts[place]
+    for bucket in reversed(range(len(counts))):
+        left -= counts[bucket]
         if left < 0:
-            return (1 << place) / 1e6
+            return (1 << bucket) / 1e6
     return None
 
 

@@ -11,7 +11,7 @@ from zlib import crc32
 from ..._disk import processes
 from ..._disk.files import READ_WRITE, File
 from ..._engine.creation import create_temporary, install, seal, write_head
-from ..._engine.directory import SegmentName, check_place, list_unfinished
+from ..._engine.directory import SegmentName, check_not_moved, list_unfinished
 from ..._engine.observer import Rotation
 from ..._engine.repair import RepairReport
 from ..._engine.sizing import fit_segment_bytes
@@ -86,7 +86,7 @@ class ActiveSegment:
         check_failure(self.path, tail)
         self.mirrored = None
         if self._file is None or tail[:2] != self.name:
-            check_place(self.path, self.directory)
+            check_not_moved(self.path, self.directory)
             self.close_segment()  # first, since there may be too many open files
             name = SegmentName(tail.sequence, tail.first_entry)
             self.use(Encoder(File(self.fs, self.path / str(name), READ_WRITE), 0, 0))
@@ -143,7 +143,7 @@ class ActiveSegment:
         with suppress(OSError):
             self.tail_file.file.write(failure, 0)
         with suppress(OSError, WALFailedError):
-            check_place(self.path, self.directory)
+            check_not_moved(self.path, self.directory)
             self.tail_file.reopen()  # rule 8
             self.tail_file.file.write(failure, 0)
 
@@ -160,7 +160,7 @@ class ActiveSegment:
         return self._prepare(name, self.encoder.crc, (RecordType.STATE.value, b"\x08" + varint(value)))
 
     def _prepare(self, name: SegmentName, crc: int, last: Payload) -> Encoder:
-        check_place(self.path, self.directory)
+        check_not_moved(self.path, self.directory)
         for unfinished in list_unfinished(self.fs, self.path):
             self.fs.unlink(self.path / unfinished)  # a writer has died here, or could not write it
         file = create_temporary(self.fs, self.path, str(name), self._file)

@@ -116,7 +116,7 @@ class LocalBackend:
     def check(self, commits: GroupCommit) -> None:
         commits.check_open()
         if writer := self._writer:
-            writer.check_place()
+            writer.check_not_moved()
 
     def trim(self, commits: GroupCommit, before: int) -> None:
         def remove_all() -> None:

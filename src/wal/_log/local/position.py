@@ -15,7 +15,7 @@ from pathlib import Path
 
 from ..._disk.files import CREATE, OPERATING_SYSTEM, READ, File, FileSystem, make_directories, sync_directory
 from ..._disk.names import from_file_name, to_file_name
-from ..._engine.directory import check_place
+from ..._engine.directory import check_not_moved
 from ..._engine.locks import retention_lock
 from ..._engine.owned_file import OwnedFile
 from ..._engine.tail import CONSUMERS
@@ -90,7 +90,7 @@ class LocalPosition:
         pass  # after a failed save, retention still honors the previous checkpoint
 
     def check(self) -> None:
-        check_place(self._path, self._file)
+        check_not_moved(self._path, self._file)
 
     def close(self) -> None:
         self._file.close()

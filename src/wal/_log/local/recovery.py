@@ -8,7 +8,7 @@ All of this runs under the commit lock. Numbered rules are those of ``shared_wri
 from __future__ import annotations
 
 from ..._disk.files import READ, READ_WRITE, File
-from ..._engine.directory import SegmentName, check_place, list_segments, segments_after, shrunk_error
+from ..._engine.directory import SegmentName, check_not_moved, list_segments, segments_after, shrunk_error
 from ..._engine.ending import classify_end
 from ..._engine.repair import truncate_tail
 from ..._engine.tail import NOTHING, UNSYNCED, Tail
@@ -32,7 +32,7 @@ def was_closed_at(active: ActiveSegment, tail: Tail, last: SegmentName) -> bool:
 
 def resync_tail(active: ActiveSegment) -> None:
     """Find out why no zeros follow the published end, or whether there still is a published end."""
-    check_place(active.path, active.directory)
+    check_not_moved(active.path, active.directory)
     active.tail_file.reopen()  # rule 11
     tail = active.follow_tail()
     if tail is None:

@@ -71,7 +71,7 @@ from ..._disk.files import (
 )
 from ..._disk.forks import call_in_child
 from ..._engine.commit import Rejected
-from ..._engine.directory import CHECK_S, check_place, list_segments
+from ..._engine.directory import CHECK_S, check_not_moved, list_segments
 from ..._engine.kinds import check_appendable, value_before
 from ..._engine.locks import LOCK_TIMEOUT_S, wait_for_lock
 from ..._engine.sizing import max_file_bytes
@@ -312,12 +312,12 @@ class SharedWriter:
         if not is_at_end:
             resync_tail(active)
         if is_due:
-            check_place(self.path, active.encoder.file)  # rule 15
+            check_not_moved(self.path, active.encoder.file)  # rule 15
             self._check_at = now + CHECK_S
 
-    def check_place(self) -> None:
+    def check_not_moved(self) -> None:
         """Raise ``WALFailedError`` if the log is not at its path any more. Any thread can call this."""
-        check_place(self.path, self._directory)
+        check_not_moved(self.path, self._directory)
 
     def publish_full(self) -> None:
         """Tell others that the log has reached its limit. The next commit takes this back."""

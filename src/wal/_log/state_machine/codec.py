@@ -32,17 +32,17 @@ class StateCodec(Generic[S]):
         self.decode: Callable[[bytes], S] = msgpack.Decoder(type(initial)).decode
         self.same = self._comparison.same
 
-    def encode(self, state: S, /, most_checked: float = inf) -> bytes:
+    def encode(self, state: S, /, max_checked: float = inf) -> bytes:
         """
         Return the bytes to store.
 
         Raises:
-            RecordTypeError: They would not come back as the same state. If there are more than ``most_checked`` bytes,
+            RecordTypeError: They would not come back as the same state. If there are more than ``max_checked`` bytes,
                 this was not checked.
         """
         try:
             data = self._encode(state)
-            if len(data) > most_checked:
+            if len(data) > max_checked:
                 return data
             is_same = self.same(state, self.decode(data))
             shared = self._comparison.shared(state, set())

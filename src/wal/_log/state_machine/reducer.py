@@ -9,7 +9,7 @@ from typing import Any, Generic, TypeVar
 
 from ..._codec.codec import Codec
 from ..._engine.calls import raise_interrupt
-from ..._errors import CorruptionError, RecordTypeError, SnapshotNotFoundError, add_place
+from ..._errors import CorruptionError, RecordTypeError, SnapshotNotFoundError, add_context
 from ..._wal.snapshots import Snapshotter
 from ..reader import LogReader
 from .codec import StateCodec
@@ -68,7 +68,7 @@ class Reducer(Generic[S]):
                 note = f"This happened while replaying event {index} of {log.path}"
                 if not is_complete:
                     note += ". It may need one that is lost. Make apply accept or ignore it"
-                add_place(error, note)
+                add_context(error, note)
                 raise
         return state, start
 

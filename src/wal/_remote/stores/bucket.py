@@ -246,7 +246,7 @@ class ObjectStore(Store):
         with _translated_errors(self.name):
             self._bucket: Any = obstore.store.from_url(url, client_options=client_options, **options)
         endpoint = getattr(self._bucket, "config", {}).get("endpoint") or os.environ.get("AWS_ENDPOINT_URL", "")
-        self._former_place = f"{url.rstrip('/')} {endpoint}".strip()
+        self._former_identity = f"{url.rstrip('/')} {endpoint}".strip()
         self.place = " ".join([self.name, *filter(None, _host_and_account(self._bucket))])
 
     def series(self, name: str) -> ObjectSeries:

@@ -178,7 +178,7 @@ class PostgresStore(Store):
         host, port = parts.get("host", "localhost"), f":{parts['port']}" if "port" in parts else ""
         self.name = f"postgresql://{host}{port}/{parts.get('dbname', '')}?log={name}"
         more = {key: value for key, value in parts.items() if key not in ("host", "port", "dbname", "user", "password")}
-        self._former_place = f"{self.name} {more or ''}".strip()
+        self._former_identity = f"{self.name} {more or ''}".strip()
         self.place = _identity(parts, name)
         self.timeout_s = seconds("timeout_s", timeout_s)
         self.poll_s = seconds("poll_s", poll_s)
