@@ -273,7 +273,7 @@ def test_builtin_classes_can_be_values() -> None:
     codec = wal.JSON(dict, str, Color)
     for value in {"a": [1, None, 0.5]}, "text", Color.RED:
         assert codec.decode(codec.encode(value)) == value
-    with pytest.raises(wal.RecordTypeError, match=r"would come back as \{'1': 2\}"):
+    with pytest.raises(wal.RecordTypeError, match=r"would be read back as \{'1': 2\}"):
         codec.encode({1: 2})
 
 

@@ -196,5 +196,5 @@ def test_an_interrupted_poll_does_not_block_the_consumer(backend) -> None:
 
 @pytest.mark.parametrize("name", ["", "a/b", "..", ".hidden", "x" * 101])
 def test_a_name_that_cannot_be_a_file_is_refused(backend, name: str) -> None:
-    with pytest.raises(ValueError, match="cannot be the name of a consumer"):
+    with pytest.raises(ValueError, match="is not a valid consumer name"):
         wal.consumer(backend(), name)

@@ -1,1 +1,1 @@
-"""The log for asyncio: what ``wal.aio`` shows."""
+"""The implementation of ``wal.aio``."""

@@ -33,7 +33,9 @@ class Opening(Coroutine[Any, Any, _ClosableT]):
     if not TYPE_CHECKING:  # type checkers find this mistake themselves
 
         def __getattr__(self, name: str) -> Any:
-            raise AttributeError(f"there is no {name!r} before this is open. Write `log = await wal.aio.open(...)`")
+            raise AttributeError(
+                f"{name!r} is unavailable until the log is open. Write `log = await wal.aio.open(...)`"
+            )
 
     def send(self, value: Any) -> Any:
         """Resume the coroutine."""

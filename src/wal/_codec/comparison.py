@@ -88,7 +88,7 @@ class Comparison:
                 raise RecordTypeError(f"{type(value).__name__}.{name} is not a field. Give it an annotation")
 
     def shared(self, value: Any, seen: set[int]) -> Any:
-        """Return an object that can change and is in two places of a value, or ``None``. It would come back as two."""
+        """Return a mutable object that a value references twice, or ``None``. It would be restored as two."""
         parts: Iterable[Any]
         if fields := self._fields[type(value)]:
             parts = fields.get(value)

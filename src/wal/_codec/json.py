@@ -110,7 +110,7 @@ class JSON(Generic[V]):
     def __init__(self: JSON[Any], *classes: type[Any]) -> None: ...
     def __init__(self, *classes: type[Any]) -> None:
         if not classes:
-            raise RecordTypeError("name the classes of the values, such as wal.JSON(Deposit, Withdrawal)")
+            raise RecordTypeError("at least one class is required, as in wal.JSON(Deposit, Withdrawal)")
         self._names = [getattr(cls, "__name__", repr(cls)) for cls in classes]
         self._same = Comparison().same
         self._encoders: dict[type, tuple[bytes, Callable[[Any], bytes], Callable[[bytes], Any]]] = {}
@@ -154,7 +154,7 @@ class JSON(Generic[V]):
             why = f"as JSON, it is {data.decode():.200}, which does not fit the class: {error}" if is_unfit else error
             raise RecordTypeError(f"{_describe(value)} cannot be stored: {why}") from error
         if not same:
-            raise RecordTypeError(f"{_describe(value)} cannot be stored: it would come back as {back!r:.200}")
+            raise RecordTypeError(f"{_describe(value)} cannot be stored: it would be read back as {back!r:.200}")
         return b"%b:%b}" % (start, data)
 
     def decode(self, data: bytes, /) -> V:

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-Reading a log's files as one series of saves, again and again.
+Reading the segments of a log as one resumable sequence of saves.
 
 Everything that reads a log builds on ``SaveReader``: replay, followers, entries by index, and repair. It knows nothing
 of what the records mean.

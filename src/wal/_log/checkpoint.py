@@ -58,7 +58,7 @@ def check_name(name: str) -> None:
     """Raise ``ValueError`` unless this is a valid consumer name."""
     if not (isinstance(name, str) and NAME.fullmatch(name)):
         raise ValueError(
-            f"{name!r:.120} cannot be the name of a consumer: use up to 100 ASCII letters, digits and any of _.-, and"
+            f"{name!r:.120} is not a valid consumer name: use up to 100 ASCII letters, digits and any of _.-, and"
             " start with a letter or a digit"
         )
 

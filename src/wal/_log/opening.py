@@ -89,7 +89,9 @@ def open(
         StoreUnavailableError, StoreRefusedError: The store is unreachable, or refused the request.
     """
     if not isinstance(mode, str):
-        raise TypeError(f"mode must be 'a' or 'r', not {mode!r:.80}. Name other arguments: wal.open(path, codec=...)")
+        raise TypeError(
+            f"mode must be 'a' or 'r', not {mode!r:.80}. Pass the rest by keyword: wal.open(path, codec=...)"
+        )
     if mode not in ("a", "r"):
         raise ValueError(f"mode must be 'a' or 'r', not {mode!r}")
     check_codec(codec)

@@ -1,1 +1,1 @@
-"""The same storage on S3, etcd, PostgreSQL, or a shared directory."""
+"""Remote stores: their protocol, its implementations, and a fenced log of immutable objects."""

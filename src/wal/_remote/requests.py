@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-Requests that are repeated until the store answers.
+Retrying requests to a store.
 
 Reading again is harmless. Creating again needs care, since the first request may have been carried out, or may be
 carried out at any later time:

@@ -190,4 +190,4 @@ def rewrite_unsynced(file: File, segment: Decoder) -> None:
         pass
     file.sync()
     if written.end != end:
-        raise CorruptionError(file.path, written.end.offset, "the log has changed while it was opened; open it again")
+        raise CorruptionError(file.path, written.end.offset, "the log changed while it was being opened; open it again")

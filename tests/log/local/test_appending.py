@@ -33,7 +33,7 @@ def test_mistakes_are_explained(path: Path) -> None:
             reversed(reader)
         with pytest.raises(TypeError, match="b'4' is one value"):
             log.extend(b"4")
-    with pytest.raises(TypeError, match=r"Name other arguments: wal\.open\(path, codec=\.\.\.\)"):
+    with pytest.raises(TypeError, match=r"Pass the rest by keyword: wal\.open\(path, codec=\.\.\.\)"):
         wal.open(path, wal.JSON(dict))
     with pytest.raises(TypeError, match=r"path must be a directory, .* not None"):
         wal.open(None)

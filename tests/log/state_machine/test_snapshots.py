@@ -45,7 +45,7 @@ class Orders:
 
 
 def test_a_state_with_an_object_in_two_places_gets_no_snapshot(path: Path) -> None:
-    """It would come back as two objects, and the next event would change only one of them."""
+    """It would be read back as two objects, and the next event would change only one of them."""
 
     def add(orders: Orders, event: bytes) -> None:
         order = Order()
@@ -60,7 +60,7 @@ def test_a_state_with_an_object_in_two_places_gets_no_snapshot(path: Path) -> No
         with logged() as messages:
             for _ in range(2):
                 orders.update(b"shared")
-    assert "Order(paid=False) is in two places" in messages[0]
+    assert "Order(paid=False) is referenced twice" in messages[0]
     assert wal.Snapshotter(path).indexes() == [2]
 
 
@@ -75,7 +75,7 @@ def test_a_bytearray_in_two_places_gets_no_snapshot(path: Path) -> None:
 
     with wal.StateMachine(path, share, Buffers(), snapshot_every=1) as buffers, logged() as messages:
         buffers.update(b"")
-    assert "bytearray(b'') is in two places" in messages[0]
+    assert "bytearray(b'') is referenced twice" in messages[0]
 
 
 def fill(path: Path, number: int) -> None:
@@ -151,7 +151,7 @@ def test_a_state_that_a_snapshot_cannot_hold_is_refused_or_logged(path: Path) ->
             machine.update(b"a")
         assert machine.state == {"last": (b"a",)}
     assert len(messages) == 3  # after events 2 and 4, and already after the first one, long before most snapshots
-    assert "cannot save a snapshot" in messages[0] and "would come back as" in messages[0]
+    assert "cannot save a snapshot" in messages[0] and "would be read back as" in messages[0]
     assert not snapshots(path)
 
 

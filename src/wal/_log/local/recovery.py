@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-Finding the end of a shared log when its tail cannot be taken at its word.
+Finding the end of a shared log when its tail cannot be trusted.
 
 All of this runs under the commit lock. Numbered rules are those of ``shared_writer``.
 """

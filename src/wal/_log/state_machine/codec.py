@@ -50,9 +50,9 @@ class StateCodec(Generic[S]):
             raise_interrupt(error)
             raise RecordTypeError(f"the state cannot be stored: {error}") from error
         if shared is not None:
-            reason = "is in two places, and would come back as two objects. Keep it in one place, and its key in others"
+            reason = "is referenced twice, and would be restored as two objects. Store it once and refer to it by key"
             raise RecordTypeError(f"the state cannot be stored: {shared!r:.200} {reason}")
         if not is_same:
             back = self.decode(data)
-            raise RecordTypeError(f"the state cannot be stored: {state!r:.200} would come back as {back!r:.200}")
+            raise RecordTypeError(f"the state cannot be stored: {state!r:.200} would be read back as {back!r:.200}")
         return data

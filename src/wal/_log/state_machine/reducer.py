@@ -67,7 +67,7 @@ class Reducer(Generic[S]):
             except Exception as error:
                 note = f"This happened while replaying event {index} of {log.path}"
                 if not is_complete:
-                    note += ". It may need one that is lost. Make apply accept or ignore it"
+                    note += ". It may depend on a lost event. Make apply accept or ignore it"
                 add_context(error, note)
                 raise
         return state, start
