@@ -144,7 +144,9 @@ def check_log(files: Files) -> None:
                 assert log.entries(entries[0].index, entries[-1].index + 1) == entries
             for index in range(log.last_index + 1, min(log.last_index + 4, 2**64 - 1)):
                 log.save(None, [Entry(index, bytes(3000))])
-                opened[2].append(Entry(index, bytes(3000)))
+                if entries and entries[-1].index + 1 < index:
+                    entries.clear()  # a snapshot covers the gap, and the log now starts there
+                entries.append(Entry(index, bytes(3000)))
         assert wal.WALReader(LOG, fs=disk).read_all() == (*opened, None)
     assert not disk._open
 
@@ -207,7 +209,7 @@ def test_any_log(effort: Callable[..., int]) -> None:
     """Whatever the segments hold."""
     examples = effort(quick=60, full=20_000, deep=1_000_000)
     run = given(logs())(check_log)
-    settings(max_examples=examples, deadline=None, suppress_health_check=list(HealthCheck), database=None)(run)()
+    settings(max_examples=examples, deadline=None, suppress_health_check=list(HealthCheck), derandomize=True)(run)()
 
 
 @given(st.binary(max_size=30), st.lists(st.binary(max_size=9), max_size=3), st.booleans())

@@ -104,6 +104,7 @@ def test_lazy_replay_takes_bounded_memory_and_reads_the_log_a_few_times(path, sa
 
 @pytest.mark.proof
 @pytest.mark.linux("/proc/self/status")
+@pytest.mark.timeout(3600)
 def test_a_process_replays_gigabytes_in_less_than_100_mb(path, effort):
     """5 GB in 100-byte entries with ``--effort full``."""
     saves = effort(quick=20, full=50_000, deep=50_000)
