@@ -65,7 +65,15 @@ def test_a_new_log_is_empty_and_ready(memory: Path) -> None:
 
 def test_other_files_are_left_alone(path: Path) -> None:
     """Also if their names look like ours, and if a directory has the name of a temporary file."""
-    others = ["0.tmp", "wal.tmp", "0-0.wal.tmp", f"{FIRST}.TMP", "notes.txt", f"archive/{FIRST}", "a.broken"]
+    others = [
+        "0.tmp",
+        "wal.tmp",
+        "0-0.wal.tmp",
+        f"{9:016x}-{9:016x}.wal.TMP",
+        "notes.txt",
+        f"archive/{FIRST}",
+        "a.broken",
+    ]
     for name in [*others, "0000000000000001-0000000000000002.wal.tmp/precious"]:
         (path / name).parent.mkdir(exist_ok=True, parents=True)
         (path / name).write_bytes(b"mine")

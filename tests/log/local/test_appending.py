@@ -15,7 +15,7 @@ import pytest
 import wal
 from support.damage import overwrite
 from support.frames import frames
-from support.logs import comes_to_its_end, segments
+from support.logs import comes_to_its_end, files_in, segments
 from support.value_logs import small, values
 from wal._disk.files import OPERATING_SYSTEM, OperatingSystem, open_directory
 from wal._engine import locks, observer
@@ -39,7 +39,7 @@ def test_mistakes_are_explained(path: Path) -> None:
         wal.open(None)
     with pytest.raises(ValueError, match='start must be "oldest", "newest", or an index of at least 1, not \'latest\''):
         wal.consumer(path, "shipper", start="latest")
-    assert not [*(path / "consumers").iterdir()]
+    assert not files_in(path / "consumers")
 
 
 def test_a_long_extend_is_one_save(path: Path) -> None:
