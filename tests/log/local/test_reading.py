@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import threading
 import time
 from pathlib import Path
@@ -15,6 +14,7 @@ from support.faults import FaultyFileSystem
 from support.logs import HANG, Child, comes_to_its_end
 from support.value_logs import small, values
 from wal._disk import watch
+from wal._disk.files import OPERATING_SYSTEM
 from wal._log.local.cursor import LocalValues
 
 
@@ -117,15 +117,18 @@ def test_changes_without_values_do_not_keep_a_follower_waiting(path: Path, monke
         assert comes_to_its_end(lambda: list(log.follow(timeout_s=0.01)))
 
 
-@pytest.mark.posix("deleting an open directory")
-def test_a_reader_notices_that_the_log_was_replaced(path: Path) -> None:
+@pytest.mark.parametrize("in_place", [True, pytest.param(False, marks=pytest.mark.posix("deleting an open directory"))])
+def test_a_reader_notices_that_the_log_was_replaced(path: Path, in_place: bool) -> None:
     with wal.open(path) as log:
         log.extend([b"old"] * 10)
         for _ in range(70):
             log.append(bytes(900))
     with wal.open(path, "r") as reader:
         assert reader[80] == bytes(900)
-        shutil.rmtree(path)
+        for file in path.iterdir():
+            OPERATING_SYSTEM.unlink(file)
+        if not in_place:
+            path.rmdir()
         with wal.open(path) as log:
             for number in range(1, 101):
                 log.append(b"new %d" % number)

@@ -13,7 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Self
 
-from ..._disk.files import OPERATING_SYSTEM, File, FileSystem, open_directory
+from ..._disk.files import OPERATING_SYSTEM, READ, File, FileSystem, open_directory
 from ..._engine.directory import SegmentName, segments_after
 from ..._engine.ending import classify_end
 from ..._engine.kinds import value_before
@@ -42,16 +42,22 @@ class LocalValues:
         self._known: tuple[File, Locator] | None = None
 
     def __reduce__(self) -> tuple[type[Self], tuple[FileSystem, Path]]:
-        return type(self), (self._fs, self._path)  # a copy must not share the open directory
+        return type(self), (self._fs, self._path)  # a copy must not share the open file
 
     def locator(self) -> Locator:
         """Return the locator, or a new one if the log was replaced."""
         known = self._known
-        if known is None or not self._fs.is_at(known[0].fd, self._path):
+        if known is None or not self._fs.is_at(known[0].fd, known[0].path):
             locator = Locator(self._fs, self._path)
-            # While the directory is open, a replacement cannot reuse its inode number.
-            known = self._known = open_directory(self._fs, self._path), locator
+            known = self._known = self._open_identity(), locator
         return known[1]
+
+    def _open_identity(self) -> File:
+        """Open a file that lasts as long as the log. While it is open, a replacement cannot reuse its inode number."""
+        try:
+            return File(self._fs, self._path / TAIL, READ)  # the directory may be emptied and used again
+        except (FileNotFoundError, PermissionError):
+            return open_directory(self._fs, self._path)
 
     @property
     def first_index(self) -> int:
@@ -95,7 +101,7 @@ class LocalValues:
             return cursor.next_index
 
     def close(self) -> None:
-        """Close the directory. The next call opens it again."""
+        """Release the locator and its file. The next call opens them again."""
         self._known = None
 
 
