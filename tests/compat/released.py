@@ -6,6 +6,7 @@ import pkgutil
 import re
 import tarfile
 from contextlib import redirect_stdout
+from enum import EnumType
 from functools import cache
 from io import StringIO
 from pathlib import Path
@@ -42,7 +43,7 @@ def breaks(name, parameters):
         if not _is_instance_attribute(name):
             yield f"{name} is gone"
         return
-    if parameters is not None:
+    if parameters is not None and not isinstance(value, EnumType):  # its signature is that of the interpreter
         yield from signature_breaks(name, parameters, value)
 
 
