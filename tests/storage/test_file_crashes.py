@@ -11,8 +11,8 @@ import pytest
 
 import wal
 from crash.crashes import Watch
-from storage.stores import Held, entry, grow, open_storage, reopened, snapshot
 from support.formats import BOTH_FORMATS
+from support.storages import Held, entry, grow, open_storage, reopened, snapshot
 from wal import CommitState, Entry, FileStorage, Retention, SnapshotData, SnapshotMarker
 from wal.testing import SimulatedDisk
 

@@ -14,10 +14,10 @@ from types import FrameType
 import pytest
 
 import wal
-from storage.stores import Held, entries, entry, grow, grown, open_storage, reopened, snapshot, snapshot_file
 from support.damage import append, truncate
 from support.formats import BOTH_FORMATS
 from support.logs import Disk
+from support.storages import Held, entries, entry, grow, grown, open_storage, reopened, snapshot, snapshot_file
 from wal import Retention
 
 pytestmark = BOTH_FORMATS

@@ -15,7 +15,10 @@ from typing import Any
 import pytest
 
 import wal
-from storage.stores import (
+from support.damage import flip_bit, truncate, zero
+from support.formats import BOTH_FORMATS, REPLACES_COMMITTED
+from support.logs import Disk, files_in, in_child, segments, tree, untouched
+from support.storages import (
     Held,
     entries,
     entry,
@@ -26,9 +29,6 @@ from storage.stores import (
     snapshot,
     snapshot_file,
 )
-from support.damage import flip_bit, truncate, zero
-from support.formats import BOTH_FORMATS, REPLACES_COMMITTED
-from support.logs import Disk, files_in, in_child, segments, tree, untouched
 from wal import CommitState, FileStorage, Retention, SnapshotMarker, Snapshotter
 from wal.testing import SimulatedDisk
 

@@ -16,11 +16,11 @@ import pytest
 
 import wal
 from crash.crashes import Watch
-from storage.stores import entries, entry, first_indexes, grown, reopened, snapshot, snapshot_file
 from storage.test_release import locked
 from support.damage import flip_bit, truncate
 from support.formats import BOTH_FORMATS
 from support.logs import Child, Disk, segments, tree
+from support.storages import entries, entry, first_indexes, grown, reopened, snapshot, snapshot_file
 from support.unsynced import UNSYNCED, Unsynced
 from wal import SnapshotMarker
 from wal.testing import SimulatedDisk

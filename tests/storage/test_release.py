@@ -16,7 +16,10 @@ from hypothesis import strategies as st
 
 import wal
 from crash.crashes import Watch
-from storage.stores import (
+from support.damage import truncate
+from support.formats import BOTH_FORMATS
+from support.logs import Disk, segments, tree
+from support.storages import (
     entries,
     first_indexes,
     grow,
@@ -27,9 +30,6 @@ from storage.stores import (
     snapshot_file,
     snapshot_indexes,
 )
-from support.damage import truncate
-from support.formats import BOTH_FORMATS
-from support.logs import Disk, segments, tree
 from support.unsynced import Unsynced
 from wal import CommitState, Entry, FileStorage, Retention, SnapshotData, SnapshotMarker
 from wal._disk.files import OPERATING_SYSTEM, File

@@ -19,9 +19,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import wal
-from storage.stores import snapshot, snapshot_file
 from support.damage import truncate
 from support.logs import Disk, tree, untouched
+from support.storages import snapshot, snapshot_file
 from support.unsynced import UNSYNCED
 from wal import SnapshotData, Snapshotter
 from wal.testing import SimulatedDisk

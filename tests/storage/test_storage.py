@@ -16,8 +16,8 @@ from typing import Any
 import pytest
 
 import wal
-from storage.stores import Held, entries, entry, grow, reopened, snapshot
 from support.logs import Disk, refused_in_child
+from support.storages import Held, entries, entry, grow, reopened, snapshot
 from wal import CommitState, Entry, SnapshotData, SnapshotMarker
 
 

@@ -5,9 +5,9 @@ from random import Random
 import pytest
 
 import wal
-from storage.stores import entries, snapshot
 from support.failing_store import FailingStore
 from support.formats import REPLACES_COMMITTED
+from support.storages import entries, snapshot
 from wal import CommitState, Entry, RecordType
 from wal.stores import MemoryStore
 
