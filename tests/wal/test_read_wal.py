@@ -37,6 +37,8 @@ def fill(path, saves, each, size):
 
 @pytest.mark.parametrize("lazy", [False, True])
 def test_create_makes_a_log_once(path, lazy):
+    with pytest.raises(wal.WALNotFoundError, match="create=True"):
+        wal.read_wal(path)
     log, *contents = wal.read_wal(path, create=True, metadata=b"first", lazy=lazy)
     with log:
         assert contents == [b"first", CommitState(), []]

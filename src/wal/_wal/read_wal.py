@@ -111,17 +111,19 @@ def read_wal(
     directory, start = local_path(path), snapshot_index(snapshot) if snapshot else 0
     settings, marshaller = configure(registry, options)
     entries = None if flag("lazy", lazy, default=False) else EntryList(after=start)
-    may_create, created = flag("create", create, default=False) and not start, None
-    if not exists(directory, fs=settings.fs):
-        if not may_create:
-            advice = "" if start else ". To create one, pass create=True"
-            raise WALNotFoundError(directory, f"there is no log{advice}")
+    created = None
+    if flag("create", create, default=False) and not start and not exists(directory, fs=settings.fs):
         try:
             created = create_log(directory, metadata, settings, marshaller)
         except WALExistsError:
             if not exists(directory, fs=settings.fs):  # otherwise, another process was faster
                 raise
-    opened = created or open_log(directory, snapshot, settings, marshaller, entries)
+    try:
+        opened = created or open_log(directory, snapshot, settings, marshaller, entries)
+    except WALNotFoundError as error:
+        if error.path == directory and not start:
+            error.reason += ". To create a log, pass create=True"
+        raise
     try:
         backend = LocalBackend(opened)
         log: WAL[Any, Any] = WAL(backend)
