@@ -11,7 +11,15 @@ from wal import Entry
 from wal._segment.crc_digits import crcs_match, encode_crc, encode_crcs
 from wal._segment.decoder import Decoder, parse_frame
 from wal._segment.encoder import encode
-from wal._segment.entries import batch_range, batch_records, decode_batch, decode_plain, encode_batch, encode_plain
+from wal._segment.entries import (
+    batch_range,
+    batch_records,
+    decode_batch,
+    decode_plain,
+    encode_batch,
+    encode_one_plain,
+    encode_plain,
+)
 from wal._segment.format import flatten
 
 pytestmark = pytest.mark.proof
@@ -80,6 +88,7 @@ def test_a_run_of_plain_entries_means_the_same_as_each_entry(rngs):
         first, values = max(1, 128 ** rng.randrange(10) - rng.randrange(40)), random_values(rng, 30)
         records = [Entry(index, value).marshal() for index, value in enumerate(values, first)]
         assert encode_plain(first, values) == batch_records(encode_batch(first, values, True)) == records
+        assert [encode_one_plain(*pair) for pair in enumerate(values, first)] == records
         assert decode_plain(first, records) in (None, values)
         records[1] = damaged(rng, records[1], 0, 16)
         if found := decode_plain(first, records):

@@ -87,6 +87,16 @@ def test_an_endless_source_of_empty_entries_is_stopped(path, type, monkeypatch):
         log.save(None, map(Entry, range(1, 101)))
 
 
+@pytest.mark.parametrize("odd", [Entry(31), Entry(30.0), Entry(30, bytes(2000)), CommitState(30)], ids=range(4))
+def test_a_long_list_gets_the_same_checks(path, odd):
+    entries = [Entry(index, b"x") for index in range(1, 30)]
+    with wal.WAL.create(path, max_record_bytes=1000) as log:
+        with pytest.raises(wal.WALError):
+            log.save(None, [*entries, odd])
+        log.save(None, [*entries, Entry(30, type=1)])
+    assert read(path).entries == [*entries, Entry(30, type=1)]
+
+
 def test_a_reused_buffer_is_saved_as_it_was(path):
     def source(buffer):
         yield Entry(1, b"\1")

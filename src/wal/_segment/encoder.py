@@ -51,13 +51,13 @@ def encode(
         left = len(save)
         for type, data in save:
             left -= 1
-            if isinstance(data, list):
-                frame, crc = _encode_run(type, data, crc, synced, not left, marked)
-            else:
+            if isinstance(data, bytes):
                 frame, crc = encode_frame(type, data, crc, synced, not left, marked)
+            else:
+                frame, crc = _encode_run(type, data, crc, synced, not left, marked)
             frames.append(frame)
             synced = False
-    return b"".join(frames), crc
+    return frame if len(frames) == 1 else b"".join(frames), crc
 
 
 def encode_frame(

@@ -13,6 +13,7 @@ an ``ENTRY`` record with the message ``{1: index, 3: data}``. In a packed log, a
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import lru_cache
 from itertools import repeat
 from struct import Struct
 
@@ -28,6 +29,13 @@ _BATCH_HEADER = Struct("<QQ")
 
 _SHORT_INDEXES = [b"\x08" + varint(index) for index in range(128)]
 _LOW_DIGITS = [b"\x08" + digit for digit in VARINT_DIGITS]
+_high_digits = lru_cache(64)(varint)
+
+
+def encode_one_plain(index: int, value: bytes) -> bytes:
+    """Return ``Entry(index, value).marshal()``."""
+    start = _LOW_DIGITS[index & 127] + _high_digits(index >> 7) if index > 127 else _SHORT_INDEXES[index]
+    return start + data_field(len(value)) + value
 
 
 def encode_plain(first: int, values: Sequence[bytes]) -> list[bytes]:

@@ -101,7 +101,8 @@ class LocalBackend:
                 synced = time.perf_counter()
             self._readable_end = self._readable_end[0], encoder.offset
             if saves:
-                self._live.commit(encoder.offset, max(after.last_entry, after.last_snapshot), synced - written)
+                last = after.last_entry if after.last_entry > after.last_snapshot else after.last_snapshot
+                self._live.commit(encoder.offset, last, synced - written)
         except BaseException as error:
             self._live.fail()
             report_failure(self.path, observer, error)

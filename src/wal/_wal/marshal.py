@@ -14,9 +14,8 @@ from itertools import chain, islice
 from typing import Any
 
 from .._errors import EntryTooLargeError, IndexOrderError, RecordTypeError
-from .._segment.entries import encode_batches, encode_plain
+from .._segment.entries import encode_batches, encode_one_plain, encode_plain
 from .._segment.format import Payload, Records, RecordType
-from .._segment.protobuf import data_field, varint
 from .options import MAX_RECORD_BYTES
 from .records import CommitState, Entry, HardState, RecordCodec, RecordRegistry, Snapshot, SnapshotMarker
 from .restart import must_restart
@@ -27,6 +26,7 @@ MAX_SAVE_BYTES = 256_000_000
 MAX_SAVE_ENTRIES = 10_000_000
 """The limits of a save, which is held in memory as a whole when it is written and when it is read."""
 
+_MIN_BULK_ENTRIES = 16
 _MAX_PLAIN_OVERHEAD = 17  # the index and the length of a plain entry, with their tags
 
 _ENTRY, _STATE, _SNAPSHOT = RecordType.ENTRY.value, RecordType.STATE.value, RecordType.SNAPSHOT.value
@@ -61,11 +61,18 @@ class Marshaller:
         Return the records of the entries, their size, their indexes, and the marshalled state.
 
         Plain entries (see ``_segment.entries``) need no ``marshal`` call, so the loop only collects their data. It
-        hands over to ``_marshal_entries`` at the first entry that is not plain, or that may be invalid.
+        hands over to ``_marshal_entries`` at the first entry that is not plain, or that may be invalid. A long list
+        is first tried in bulk.
         """
-        remaining = islice(entries or (), MAX_SAVE_ENTRIES + 1)
         values: list[bytes] = []
         plain, plain_class, safe_size, size, last = True, self._plain_class, self._max_plain_bytes, 0, 0
+        remaining: Iterable[Any] = ()
+        if type(entries) is not list or len(entries) > MAX_SAVE_ENTRIES:
+            remaining = islice(entries or (), MAX_SAVE_ENTRIES + 1)
+        elif len(entries) >= _MIN_BULK_ENTRIES and plain_class and (bulk := _collect_plain(entries, safe_size)):
+            values, size, last = bulk
+        else:
+            remaining = iter(entries)
         for entry in remaining:
             if type(entry) is plain_class and entry.type == 0:
                 index, data = entry.index, entry.data
@@ -94,7 +101,7 @@ class Marshaller:
         elif count > 1:
             records = [(_ENTRY, encode_plain(first, values) if plain else values)]
         else:
-            records = [(_ENTRY, b"\x08" + varint(first) + data_field(size) + data if plain else values[0])]
+            records = [(_ENTRY, encode_one_plain(first, values[0]) if plain else values[0])]
         return records, size, range(first, last + 1), None if state is None else self.marshal_state(state)
 
     def _marshal_entries(self, entries: Iterable[Any], values: list[bytes], last: int) -> tuple[int, int]:
@@ -197,6 +204,20 @@ class Marshaller:
         if state.state_data is None:
             return 0
         return getattr(self.registry.state_codec.unmarshal(state.state_data), "committed", 0)
+
+
+def _collect_plain(entries: list[Any], max_size: int) -> tuple[list[bytes], int, int] | None:
+    """Return the data, its size, and the last index of a list, if all its entries are plain and valid."""
+    if type(entries[0]) is not Entry or type(first := entries[0].index) is not int or first < 1:
+        return None
+    values = [
+        entry.data
+        for index, entry in enumerate(entries, first)
+        if type(entry) is Entry and entry.type == 0 and type(entry.data) is bytes
+        if type(entry.index) is int and entry.index == index
+    ]
+    size = sum(map(len, values))
+    return (values, size, first + len(values) - 1) if len(values) == len(entries) and size <= max_size else None
 
 
 def _check_class(record: object, codec: RecordCodec) -> None:

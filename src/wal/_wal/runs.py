@@ -12,7 +12,7 @@ import re
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from itertools import compress
+from itertools import chain, compress, repeat
 from pathlib import Path
 from typing import Any
 
@@ -62,9 +62,19 @@ class EntryRun:
 
     def decode(self, codec: RecordCodec, lo: int, hi: int) -> list[Any]:
         """Return the entries from ``lo`` up to, but not including, ``hi``. The run must contain them."""
+        data = self.plain_data(codec, lo, hi)
+        return list(map(Entry, range(lo, hi), data)) if data else self.unmarshal(codec, lo, hi)
+
+    def plain_data(self, codec: RecordCodec, lo: int, hi: int) -> list[bytes] | None:
+        """Return the ``data`` of some entries if they are plain, or ``None`` if they need ``unmarshal``."""
+        if codec.classes[0] is not Entry:
+            return None
         values, plain = self._values(lo, hi)
-        if codec.classes[0] is Entry and (data := values if plain else decode_plain(lo, values)):
-            return list(map(Entry, range(lo, hi), data))
+        return values if plain else decode_plain(lo, values)
+
+    def unmarshal(self, codec: RecordCodec, lo: int, hi: int) -> list[Any]:
+        """Like ``decode``, but always through the registered class."""
+        values, plain = self._values(lo, hi)
         records = encode_plain(lo, values) if plain else values
         entries: list[Any] = []
         unmarshal = codec.unmarshal
@@ -202,6 +212,9 @@ class EntryList:
     """
     Collects the entries of a replay as objects.
 
+    Plain entries are built at the end, all at once. Allocating them triggers full garbage collections, which are much
+    cheaper while the objects are still empty.
+
     Args:
         after: Entries up to this index are not decoded.
     """
@@ -210,21 +223,42 @@ class EntryList:
         self._skipped = after
         self._first = 0
         self._entries: list[Any] = []
+        self._unbuilt: list[tuple[bytes, ...]] = []  # the data of plain entries that follow those
+        self._unbuilt_stop = 0
 
     def add(self, run: EntryRun, codec: RecordCodec) -> None:
         """Add a run, which replaces all entries from its first index on."""
         first = max(run.first, self._skipped + 1)
-        if not self._first <= first <= self._first + len(self._entries):
-            self._first = first
-        self._entries[first - self._first :] = run.decode(codec, first, run.stop) if first < run.stop else ()
+        data = run.plain_data(codec, first, run.stop) if first < run.stop else None
+        if not (data and self._unbuilt and first == self._unbuilt_stop):
+            self._build()
+            if not self._first <= first <= self._first + len(self._entries):
+                self._first = first
+            del self._entries[first - self._first :]
+        if data:
+            self._unbuilt.append(tuple(data))
+            self._unbuilt_stop = run.stop
+        elif first < run.stop:
+            self._entries += run.unmarshal(codec, first, run.stop)
+
+    def _build(self) -> None:
+        if self._unbuilt:
+            indexes = range(self._first + len(self._entries), self._unbuilt_stop)
+            entries = list(map(object.__new__, repeat(Entry, len(indexes))))
+            for entry, index, data in zip(entries, indexes, chain.from_iterable(self._unbuilt), strict=True):
+                entry.index, entry.data, entry.type = index, data, 0
+            self._entries += entries
+            self._unbuilt = []
 
     def truncate(self, first: int, last: int) -> None:
         """Drop the entries outside a range."""
+        self._build()
         del self._entries[max(last + 1 - self._first, 0) :]
         self.after(first - 1)
 
     def after(self, index: int) -> list[Any]:
         """Drop the entries up to an index, and return the rest."""
+        self._build()
         del self._entries[: max(index + 1 - self._first, 0)]
         self._first = max(self._first, index + 1)
         return self._entries
