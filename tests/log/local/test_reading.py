@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import threading
 import time
 from pathlib import Path
@@ -125,10 +126,10 @@ def test_a_reader_notices_that_the_log_was_replaced(path: Path, in_place: bool) 
             log.append(bytes(900))
     with wal.open(path, "r") as reader:
         assert reader[80] == bytes(900)
-        for file in path.iterdir():
+        for file in filter(Path.is_file, path.iterdir()):
             OPERATING_SYSTEM.unlink(file)
         if not in_place:
-            path.rmdir()
+            shutil.rmtree(path)
         with wal.open(path) as log:
             for number in range(1, 101):
                 log.append(b"new %d" % number)
