@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import logging
 from contextlib import suppress
-from hashlib import sha256
 from pathlib import Path
 
 from .._disk.files import CREATE, READ, READ_WRITE, File, FileSystem, sync_directory
@@ -57,6 +56,8 @@ def forget_copy(fs: FileSystem, directory: Path, store: str) -> None:
 
 
 def _file_of_copy(directory: Path, store: str) -> Path:
+    from hashlib import sha256  # loads OpenSSL, which a log without replicas never needs
+
     return directory / f"{COPIED}{sha256(store.encode()).hexdigest()[:16]}"
 
 

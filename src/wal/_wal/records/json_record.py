@@ -7,12 +7,13 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Self
 
 from ..._codec.classes import field_names, import_msgspec, is_model
-from ..._codec.json import JSON
 from ..._errors import RecordTypeError
-from .base import LogEntry, Record
+from .base import Record
 from .inheritance import find_method, unless_field
 
 if TYPE_CHECKING:
+    from ..._codec.json import JSON
+
     _Base = Record
 else:
     _Base = object  # a msgspec Struct cannot inherit from an abstract base class
@@ -71,19 +72,14 @@ def is_plain_json(cls: type) -> bool:
     return marshal is find_method(JSONRecord, "marshal") and unmarshal is find_method(JSONRecord, "unmarshal").__func__
 
 
-class _RecordJSON(JSON[Any]):
-    def _declaration(self, name: str) -> str:
-        if issubclass(next(iter(self._encoders)), LogEntry):
-            return f"RecordRegistry(entry={' | '.join(self._names)} | {name})"
-        return f"a registry with {name} in place of {self._names[0]}"
-
-
 @lru_cache(maxsize=1024)
 def json_codec(*classes: type) -> JSON[Any]:
     """Return the codec for records of these classes."""
+    from .json_codec import RecordJSON
+
     for cls in classes:
         if field_names(cls) is None:
             raise RecordTypeError(f"{cls.__name__} has no fields to store. Decorate it with @dataclass")
         if not is_model(cls):
             import_msgspec("wal.JSONRecord")
-    return _RecordJSON(*classes)
+    return RecordJSON(*classes)
