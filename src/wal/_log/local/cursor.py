@@ -48,6 +48,7 @@ class LocalValues:
         """Return the locator, or a new one if the log was replaced."""
         known = self._known
         if known is None or not self._fs.is_at(known[0].fd, known[0].path):
+            known = self._known = None  # or a traceback would keep the old file open
             locator = Locator(self._fs, self._path)
             known = self._known = self._open_identity(), locator
         return known[1]
