@@ -42,9 +42,9 @@ LATENCIES = 24
 
 FIELDS = struct.Struct(f"<8s11Q{8 * LATENCIES}s")
 NUMBER = struct.Struct("<Q")
-_CHECK = struct.Struct("<I")
+CHECK = struct.Struct("<I")
 MAGIC = b"waltail1"
-TAIL_BYTES = FIELDS.size + _CHECK.size
+TAIL_BYTES = FIELDS.size + CHECK.size
 
 
 class Tail(NamedTuple):
@@ -86,12 +86,12 @@ NOTHING = Tail(0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, bytes(8 * LATENCIES))
 def encode_tail(tail: Tail) -> bytes:
     """Return the content of a tail file."""
     fields = FIELDS.pack(MAGIC, *tail)
-    return fields + _CHECK.pack(zlib.crc32(fields))
+    return fields + CHECK.pack(zlib.crc32(fields))
 
 
 def decode_tail(data: bytes) -> Tail | None:
     """Parse a tail file. Return ``None`` if it is empty or torn."""
-    if len(data) < TAIL_BYTES or _CHECK.unpack_from(data, FIELDS.size)[0] != zlib.crc32(data[: FIELDS.size]):
+    if len(data) < TAIL_BYTES or CHECK.unpack_from(data, FIELDS.size)[0] != zlib.crc32(data[: FIELDS.size]):
         return None
     magic, *fields = FIELDS.unpack_from(data)
     return Tail._make(fields) if magic == MAGIC else None

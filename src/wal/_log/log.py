@@ -21,6 +21,7 @@ from .._disk.ownership import Uncopyable
 from .._disk.watch import Watch
 from .._engine.commit import MAX_GROUP_BYTES, GroupCommit, PendingSave, Rejected, Report
 from .._engine.observer import SLOW_SYNC_S, Commit, Observer, report_commit, report_failure
+from .._errors import WALClosedError
 from .._options import flag, integer
 from .._segment.batch import LOG
 from .backends import select
@@ -129,12 +130,15 @@ class Log(Uncopyable, LogReader[V]):
         data = self._encoder.encode(value)
         if expected_index is not None:
             return self._submit([data], expected_index).wait().start
-        current_process()  # first, since a forked child replaces _commits
-        size = len(data) + LENGTH_BYTES
-        if self._capacity is not None:
-            self._capacity.admit(size)
-        indexes: range = self._commits.commit([data], size, True, None)
-        return indexes.start
+        commits, size = self._commits, len(data) + LENGTH_BYTES
+        if self._capacity is None:
+            try:
+                indexes: range = commits.commit([data], size, True, None)
+                return indexes.start
+            except WALClosedError:
+                if self._commits is commits:  # otherwise that call has noticed a fork, and written nothing
+                    raise
+        return self._commit([data], size).start
 
     def extend(self, values: Iterable[V], *, expected_index: int | None = None) -> range:
         """

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterable, Sequence
+from functools import lru_cache
 from operator import countOf
 from typing import NamedTuple
 
@@ -48,12 +49,22 @@ class Batch(NamedTuple):
 def pack(entry: int, first: int, time_ns: int, values: Sequence[bytes]) -> bytes:
     """Return the entry that holds these values, of which there is at least one."""
     count, length = len(values), len(values[0])
-    if count == 1 or countOf(map(len, values), length) == count:
+    start = _entry_starts(entry >> 7)[entry & 0x7F]
+    if count == 1:
+        head = _UNIFORM_HEAD.pack(first, time_ns, 1, length)
+        return b"".join((start, data_field(len(head) + length), head, values[0]))
+    if len(values[-1]) == length and countOf(map(len, values), length) == count:
         head, size = _UNIFORM_HEAD.pack(first, time_ns, count, length), count * length
     else:
         head, size = _HEAD.pack(first, time_ns) + pack_lengths(values), sum(map(len, values))
-    field = data_field(len(head) + size)
-    return b"".join([b"\x08", varint(entry), _TYPE, field, head, *values])
+    return b"".join([start, data_field(len(head) + size), head, *values])
+
+
+@lru_cache(256)
+def _entry_starts(high: int) -> list[bytes]:
+    """Return the index and type fields of 128 consecutive entries, which differ only in one byte."""
+    rest = (varint(high) if high else b"") + _TYPE
+    return [b"\x08%c%b" % (low | 0x80 if high else low, rest) for low in range(128)]
 
 
 def unpack(data: bytes) -> Batch:

@@ -16,6 +16,7 @@ from ..._engine.observer import Rotation
 from ..._engine.repair import RepairReport
 from ..._engine.sizing import fit_segment_bytes
 from ..._engine.tail import (
+    CHECK,
     FAILED,
     FIELDS,
     FULL,
@@ -117,11 +118,15 @@ class ActiveSegment:
         if sync_s is not None:
             bucket = int(sync_s * 1e6).bit_length()
             at = 8 * (bucket if bucket < LATENCIES else LATENCIES - 1)
-            NUMBER.pack_into(latencies, at, NUMBER.unpack_from(latencies, at)[0] + 1)
+            if latencies[at] < 0xFF:  # the low byte of the count
+                latencies[at] += 1
+            else:
+                NUMBER.pack_into(latencies, at, NUMBER.unpack_from(latencies, at)[0] + 1)
+        sequence, first_entry = self.name
         fields = FIELDS.pack(  # ``encode_tail`` without a ``Tail``
             MAGIC,
-            self.name.sequence,
-            self.name.first_index,
+            sequence,
+            first_entry,
             encoder.offset,
             encoder.crc,
             self.entry,
@@ -133,7 +138,7 @@ class ActiveSegment:
             self._boot,
             latencies,
         )
-        self.mirrored = data = fields + crc32(fields).to_bytes(4, "little")
+        self.mirrored = data = fields + CHECK.pack(crc32(fields))
         self.fs.pwrite(file.fd, data, 0)  # not through mapped memory: this wakes followers
 
     def publish_failure(self, last: bytes | None) -> None:
