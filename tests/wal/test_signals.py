@@ -164,7 +164,7 @@ def test_after_an_interrupt_a_log_knows_what_it_has_or_has_stopped(memory: Path,
 
 
 @pytest.mark.filterwarnings("ignore:.*was not closed:ResourceWarning")
-@pytest.mark.filterwarnings("ignore:Exception ignored in. <generator")  # Python loses an interrupt while it frees one
+@pytest.mark.filterwarnings("ignore:Exception ignored.*<generator")  # Python loses an interrupt while it frees one
 def test_an_interrupted_open_or_close_leaves_no_lock(memory: Path) -> None:
     """At the latest when the log is dropped. A torn write makes opening as long as it can be."""
     log = create(memory / "log")

@@ -47,7 +47,7 @@ def _command(pid: int) -> str:
     """Return the command line of a process. A ``multiprocessing`` worker gets that of its parent."""
     program, *arguments = command_line(pid) or [""]
     command = " ".join([os.path.basename(program), *arguments]).strip()
-    if " -c from multiprocessing." in command and (state := process_state(pid)):
+    if " -c " in command and " from multiprocessing." in command and (state := process_state(pid)):
         parent = state[1]
         if any("python" in word.lower() for word in command_line(parent)[:1]):
             return _command(parent)  # otherwise the parent has exited, and another process has adopted the worker
