@@ -1,17 +1,15 @@
 """No command costs more than its job: each runs on a log and on one with ten times the segments."""
 
-import os
-import tracemalloc
 from collections import Counter
 
 import pytest
 
 import wal
 from support.commands import run
+from support.costs import measure
 from support.logs import SMALL
 from wal._cli.monitoring.monitor import Monitor
 from wal._disk import processes
-from wal._disk.files import File
 
 pytestmark = pytest.mark.proof
 
@@ -24,34 +22,6 @@ def build(root, count):
     with storage:
         for index in range(1, count + 1):
             storage.save(None, [wal.Entry(index, bytes(80_000))])
-
-
-def measure(call):
-    """Count the bytes read, the names listed, and the peaks of descriptors and memory."""
-    cost, read, listdir = Counter(), File.read, os.listdir
-
-    def counting_read(*arguments):
-        data = read(*arguments)
-        cost["bytes"] += len(data)
-        cost["descriptors"] = max(cost["descriptors"], arguments[0].fd)
-        return data
-
-    def counting_listdir(path):
-        names = listdir(path)
-        cost["names"] += len(names)
-        return names
-
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(File, "read", counting_read)
-        patch.setattr(os, "listdir", counting_listdir)
-        patch.setattr("sys.intern", str)  # pathlib interns names, and the table grows by megabytes at a time
-        tracemalloc.start()
-        try:
-            call()
-            cost["memory"] = tracemalloc.get_traced_memory()[1]
-        finally:
-            tracemalloc.stop()
-    return cost
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,70 @@
+"""Opening, checking and shortening a log are at most linear in its segments, and hold none of their data."""
+
+import shutil
+from functools import partial
+
+import wal
+from support.costs import measure
+from support.formats import BOTH_FORMATS
+from support.logs import SMALL, segments
+
+DATA = bytes(30_000)
+
+
+def check_growth(name, small, large, *, scans):
+    assert large["bytes"] <= (12 if scans else 1.5) * small["bytes"], name
+    assert large["calls"] <= 12 * small["calls"], name
+    assert large["names"] <= 12 * small["names"], name
+    assert large["descriptors"] <= small["descriptors"] + 16, name  # a writer locks its newest segments
+    assert large["memory"] <= small["memory"] + 300_000, name
+
+
+def build(path, count):
+    with wal.open_storage(path, sync=False, segment_bytes=SMALL)[0] as storage:
+        for index in range(1, count + 1):
+            storage.save_entry([wal.Entry(index, DATA)])
+        storage.save_snap(wal.SnapshotData(count))
+    return path
+
+
+@BOTH_FORMATS
+def test_scans_are_linear(memory):
+    logs = [build(memory / str(count), count) for count in (5, 50)]
+    scans = {
+        "open": lambda path: wal.WAL.open(path).close(),
+        "open_storage": lambda path: wal.open_storage(path)[0].close(),
+        "verify": wal.verify,
+        "repair": wal.repair,
+    }
+    for name, scan in scans.items():
+        check_growth(name, *(measure(partial(scan, path)) for path in logs), scans=True)
+
+
+@BOTH_FORMATS
+def test_segments_are_removed_without_being_read(memory):
+    def costs(count):
+        path, marker, found = build(memory / str(count), count), wal.SnapshotMarker(count), {}
+        for name, argument in {"release": marker, "truncate_before": count, "reset": count + 9}.items():
+            with wal.open_storage(shutil.copytree(path, memory / f"{name}{count}"))[0] as storage:
+                found[name] = measure(partial(getattr(storage, name), argument))
+            assert len(segments(storage.path)) < 5
+        found["purge"] = measure(lambda: wal.purge(path, marker))
+        assert len(segments(path)) < 5
+        return found
+
+    small, large = costs(5), costs(50)
+    for name in small:
+        check_growth(name, small[name], large[name], scans=False)
+
+
+def test_trim_reads_only_the_heads_of_segments(memory):
+    def cost(count):
+        with wal.Log(memory / str(count), None, sync=False, segment_bytes=SMALL) as log:
+            for _ in range(count):
+                log.append(DATA)
+            found = measure(lambda: log.trim(count))
+            assert log.first_index == count
+        assert found["bytes"] < 1000 * count
+        return found
+
+    check_growth("trim", cost(5), cost(50), scans=True)
