@@ -9,6 +9,7 @@ from support.commands import run
 from support.costs import measure
 from support.logs import SMALL
 from wal._cli.monitoring.monitor import Monitor
+from wal._cli.reading.opening import open_rows
 from wal._disk import processes
 
 pytestmark = pytest.mark.proof
@@ -80,3 +81,32 @@ def test_the_lock_table_is_read_once_for_all_logs(memory, monkeypatch):
     monkeypatch.setattr(processes, "_read", lambda name: reads.update([name]) or read(name))
     assert len(Monitor([memory]).measure(0, 2)) == 10
     assert reads["locks"] == 2
+
+
+@pytest.mark.parametrize("scheme", ["", "file"])
+def test_follow_does_not_hold_a_backlog_in_memory(memory, scheme):
+    location, indexes = memory.as_uri() if scheme else str(memory), []
+    with wal.open(location) as log:
+        follower = open_rows(location).follow(0)
+        assert next(follower) == []
+        for _ in range(100):
+            log.append(bytes(100_000))
+        cost = measure(lambda: indexes.extend(row.log_index for page in iter(follower.__next__, []) for row in page))
+    assert indexes == list(range(1, 101))
+    assert cost["memory"] < 4_000_000
+
+
+def test_follow_decodes_only_the_entries_that_it_shows(memory):
+    with wal.WAL.create(memory, packed=True) as log:
+        for first in range(1, 20_000, 200):
+            log.save_entry(map(wal.Entry, range(first, first + 200)))
+    assert measure(lambda: next(open_rows(str(memory)).follow(3)))["calls"] < 10_000
+
+
+def test_follow_starts_with_the_last_rows_across_segments(memory, packed):
+    build(memory, 3)
+    for name in "log", "wal":
+        log = open_rows(str(memory / name))
+        rows = list(log.read())
+        for count in range(1, len(rows) + 2):
+            assert next(log.follow(count)) == rows[-count:]

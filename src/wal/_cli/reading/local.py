@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from functools import partial
-from itertools import chain
+from itertools import chain, starmap
 from pathlib import Path
 from typing import Any
 
@@ -24,9 +24,10 @@ from ..._errors import CorruptionError, WALNotFoundError
 from ..._locations import local_path
 from ..._segment.batch import QUEUE, unpack
 from ..._segment.decoder import Frame
+from ..._segment.entries import batch_range
 from ..._segment.format import RecordType
 from ..._wal.records.registry import RecordRegistry
-from .rows import Row, record_rows, value_rows
+from .rows import Row, paginate, record_rows, value_rows
 
 _FS = OPERATING_SYSTEM
 _CHECK_S = 1.0
@@ -79,24 +80,40 @@ class LocalRows:
         return list(rows)
 
     def follow(self, count: int) -> Iterator[list[Row]]:
-        """Yield the last rows, and then repeatedly those written since."""
+        """Yield the last rows, and then repeatedly those written since, a page at a time."""
         path, names = self._scan.path, self._scan.names
         start = next((row for row in self.newest(count) if isinstance(row, Row)), None)
         reader = read_durable(path, [name for name in names if start and str(name) >= start.segment] or names[-1:])
-        rows: deque[Row] = deque(maxlen=count)
         next_check = time.monotonic()
-        while True:
+
+        def new_records() -> Iterator[tuple[Path, Frame]]:
+            nonlocal reader, next_check
+            is_idle = True
             try:
                 for frame in chain.from_iterable(reader):
-                    if rows.maxlen != 0:
-                        rows.extend(self._rows(reader.path, frame))
-                if not rows and time.monotonic() >= next_check:
+                    if self._has_rows(frame):
+                        is_idle = False
+                        yield reader.path, frame
+                if is_idle and time.monotonic() >= next_check:
                     reader.check_end()  # damage looks like silence
                     next_check = time.monotonic() + _CHECK_S
             except WALNotFoundError:  # the next segment was purged: continue with the oldest one
                 reader = read_durable(path, segments_after(_FS, path, None))
-            yield list(rows)
-            rows = deque()
+
+        records, rows = deque(new_records(), count), deque[Row]()
+        while records and len(rows) < count:  # newest first, to decode only what is shown
+            rows.extendleft(reversed(deque(self._rows(*records.pop()), count - len(rows))))
+        records.clear()
+        yield list(rows)
+        while True:
+            yield from paginate(chain.from_iterable(starmap(self._rows, new_records())))
+
+    def _has_rows(self, frame: Frame) -> bool:
+        if self.has_values:
+            return frame.type is RecordType.ENTRY
+        if frame.type is RecordType.BATCH:
+            return bool(batch_range(frame.data))  # the flag of a packed log is an empty batch
+        return frame.type is not RecordType.CRC
 
     def _expand(self, records: Iterable[RawRecord | CorruptionError]) -> Iterator[Row | CorruptionError]:
         for found in records:

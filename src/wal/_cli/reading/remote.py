@@ -27,7 +27,7 @@ from ..._storage.remote.format import KIND, Marker, read_payloads
 from ..._storage.remote.snapshots import StoredSnapshots
 from ..._wal.records.registry import RecordRegistry
 from .read_only_store import ReadOnlyStore
-from .rows import Row, record_rows, value_rows
+from .rows import Row, paginate, record_rows, value_rows
 
 
 @dataclass(slots=True)
@@ -115,7 +115,7 @@ class RemoteRows:
         yield list(deque(read(), count))
         while True:
             next_look = time.monotonic() + self._values.poll_s
-            yield list(read())
+            yield from paginate(read())
             while time.monotonic() < next_look:
                 yield []
 
