@@ -1,6 +1,7 @@
 """No command costs more than its job: each runs on a log and on one with ten times the segments."""
 
 from collections import Counter
+from functools import partial
 
 import pytest
 
@@ -110,3 +111,41 @@ def test_follow_starts_with_the_last_rows_across_segments(memory, packed):
         rows = list(log.read())
         for count in range(1, len(rows) + 2):
             assert next(log.follow(count)) == rows[-count:]
+
+
+def test_the_end_of_a_remote_log_takes_few_requests(memory):
+    def requests(count):
+        urls = [(memory / f"{name}{count}").as_uri() for name in ("log", "storage")]
+        with wal.open(urls[0]) as log, wal.open_storage(urls[1])[0] as storage:
+            for index in range(1, count + 1):
+                log.append(b"")
+                storage.save_entry([wal.Entry(index)])
+        uses = [lambda log: log.status(), lambda log: log.newest(3), lambda log: next(log.follow(0))]
+        return [measure(partial(use, open_rows(url)))["requests"] for url in urls for use in uses]
+
+    for small, large in zip(requests(10), requests(100), strict=True):
+        assert 0 < large <= small + 5
+
+
+def test_the_last_rows_of_a_remote_storage_match_a_full_scan(memory):
+    url = memory.as_uri()
+    for change in (
+        lambda storage: None,
+        lambda storage: storage.save(wal.CommitState(3), map(wal.Entry, range(1, 4))),
+        lambda storage: storage.save_entry(map(wal.Entry, range(4, 9))),
+        lambda storage: storage.save_snap(wal.SnapshotData(3)),
+        lambda storage: storage.release(wal.SnapshotData(3)),
+        lambda storage: storage.truncate_after(7),
+        lambda storage: storage.truncate_before(6),
+        lambda storage: storage.reset(20),
+    ):
+        with wal.open_storage(url)[0] as storage:
+            follower = open_rows(url).follow(0)
+            assert next(follower) == []
+            before = list(open_rows(url).read())
+            change(storage)
+        log = open_rows(url)
+        rows = list(log.read())
+        assert next(follower) == [row for row in rows if row not in before]
+        for count in range(1, len(rows) + 3):
+            assert log.newest(count) == next(log.follow(count)) == rows[-count:]

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import time
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property, partial
@@ -99,19 +99,23 @@ class RemoteRows:
 
         If the owner deletes what comes next, this continues with what is left.
         """
-        is_end = False
-        while not is_end:
+        self._check_kind()
+        while True:
             with suppress(wal.CompactedError):
-                yield from self._reader(first)()
-                is_end = True
+                yield from self._rows(self._cursor_from(first))
+                return
 
     def newest(self, count: int) -> list[Row]:
         """Return the last ones."""
-        return list(deque(self.read(self._first_of(count)), count))
+        self._check_kind()
+        while True:
+            with suppress(wal.CompactedError):
+                return list(deque(self._rows(self._cursor_for_last(count)), count))
 
     def follow(self, count: int) -> Iterator[list[Row]]:
-        """Yield the last ones, and then again and again those that were written since."""
-        read = self._reader(self._first_of(count))
+        """Yield the last ones, and then repeatedly those written since, a page at a time."""
+        self._check_kind()
+        read = partial(self._rows, self._cursor_for_last(count))
         yield list(deque(read(), count))
         while True:
             next_look = time.monotonic() + self._values.poll_s
@@ -119,15 +123,22 @@ class RemoteRows:
             while time.monotonic() < next_look:
                 yield []
 
-    def _first_of(self, count: int) -> int:
-        return self._values.last_index - count + 1 if self.has_values else 0
-
-    def _reader(self, first: int) -> Callable[[], Iterator[Row]]:
-        """Return a function that yields what is new since the last call."""
-        self._check_kind()
+    def _cursor_from(self, first: int) -> StoredCursor:
         if self.has_values:
-            return partial(self._value_rows, self._values.cursor(max(first, self._values.first_index)))
-        return partial(self._records, Marker.of(self._values.look()).cursor(self._values))
+            return self._values.cursor(max(first, self._values.first_index))
+        return Marker.of(self._values.look()).cursor(self._values)
+
+    def _cursor_for_last(self, count: int) -> StoredCursor:
+        """Return a cursor at or shortly before the last rows."""
+        extent = self._values.look()
+        first = max(extent.last_index - count + 1, extent.first_index)
+        if self.has_values or isinstance(found := self._values.find(first), Extent):
+            return self._values.cursor(first)
+        # Each record of a storage is one value. Its offset is known only if the whole object is read.
+        return self._values.cursor_at(max(found.number, Marker.of(extent).start))
+
+    def _rows(self, cursor: StoredCursor) -> Iterator[Row]:
+        return self._value_rows(cursor) if self.has_values else self._records(cursor)
 
     def _check_kind(self) -> None:
         if self.kind == replica.KIND:
