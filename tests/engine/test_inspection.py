@@ -18,6 +18,7 @@ from support.unsynced import UNSYNCED
 from wal import CommitState, CorruptionError, Entry, LogReport, RawRecord, RecordType, SnapshotMarker
 from wal._disk.files import OPERATING_SYSTEM, OperatingSystem
 from wal._segment.entries import batch_records
+from wal._segment.truncation import decode_truncation
 
 pytestmark = BOTH_FORMATS
 
@@ -97,6 +98,37 @@ def test_an_undamaged_log_is_returned_as_it_is(path: Path) -> None:
             assert segment.entries == sum(record.type is RecordType.ENTRY for record in mine)
         assert report.bytes == sum(segment.bytes for segment in report.segments)
         assert untouched(directory) == before
+
+
+@pytest.mark.filterwarnings("ignore:.*last_index")
+@pytest.mark.parametrize(
+    ("method", "index", "bounds", "starts", "entries"),
+    [
+        ("truncate_before", 2, (2, 9), [0, 4, 7, 10], [3, 3, 3, 0]),
+        ("truncate_before", 6, (6, 9), [4, 7, 10], [3, 3, 0]),
+        ("truncate_before", 10, (10, 9), [7, 9], [3, 0]),
+        ("truncate_after", 0, (1, 0), [7, 0], [3, 0]),
+        ("reset", 5, (5, 4), [7, 4], [3, 0]),
+        ("reset", 100, (100, 99), [7, 99], [3, 0]),
+    ],
+)
+def test_index_ranges_are_reported_after_a_truncation(path, method, index, bounds, starts, entries):
+    with wal.WAL.create(path, segment_bytes=SMALL, fs=UNSYNCED) as log:
+        for first in 1, 4, 7:
+            log.save_entry(Entry(each, bytes(SMALL)) for each in range(first, first + 3))
+        getattr(log, method)(index)
+    report = wal.verify(path)
+    assert report == wal.inspect(path)
+    assert (report.tail, report.last_index) == (None, bounds[1])
+    assert [segment.first_index for segment in report.segments] == starts
+    assert [segment.entries for segment in report.segments] == entries
+    truncations = [record.data for record in salvage(path)[0] if record.type is RecordType.TRUNCATE]
+    assert [decode_truncation(data)[0] for data in truncations] == [bounds]
+
+    with wal.WAL.open(path, fs=UNSYNCED) as log:
+        log.save_entry([Entry(bounds[1] + 1)])
+    report = wal.verify(path)
+    assert (report.entries, report.last_index) == (sum(entries) + 1, bounds[1] + 1)
 
 
 def test_a_torn_write_is_no_damage(path: Path) -> None:

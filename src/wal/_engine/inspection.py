@@ -82,7 +82,8 @@ class SegmentReport:
 
     Attributes:
         path: The file.
-        first_index: The log's last index plus one when the segment was started; 0 for the first segment.
+        first_index: The log's last index plus one when the segment was started; 0 for the first segment. If it was
+            started by a snapshot or a truncation that left no entries, the last index itself.
         size: The file size, including preallocated space.
         bytes: Where the last intact save ends.
         records: The number of intact records.
