@@ -86,12 +86,12 @@ class LocalRows:
         reader = read_durable(path, [name for name in names if start and str(name) >= start.segment] or names[-1:])
         next_check = time.monotonic()
 
-        def new_records() -> Iterator[tuple[Path, Frame]]:
+        def new_records(*, skip: bool = False) -> Iterator[tuple[Path, Frame]]:
             nonlocal reader, next_check
             is_idle = True
             try:
                 for frame in chain.from_iterable(reader):
-                    if self._has_rows(frame):
+                    if not skip and self._has_rows(frame):
                         is_idle = False
                         yield reader.path, frame
                 if is_idle and time.monotonic() >= next_check:
@@ -100,7 +100,7 @@ class LocalRows:
             except WALNotFoundError:  # the next segment was purged: continue with the oldest one
                 reader = read_durable(path, segments_after(_FS, path, None))
 
-        records, rows = deque(new_records(), count), deque[Row]()
+        records, rows = deque(new_records(skip=not count), count), deque[Row]()
         while records and len(rows) < count:  # newest first, to decode only what is shown
             rows.extendleft(reversed(deque(self._rows(*records.pop()), count - len(rows))))
         records.clear()
