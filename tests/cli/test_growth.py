@@ -149,3 +149,13 @@ def test_the_last_rows_of_a_remote_storage_match_a_full_scan(memory):
         assert next(follower) == [row for row in rows if row not in before]
         for count in range(1, len(rows) + 3):
             assert log.newest(count) == next(log.follow(count)) == rows[-count:]
+
+
+def test_jobs_reads_a_queue_once_and_does_not_hold_its_backlog(memory):
+    with wal.Queue(memory) as queue:
+        for _ in range(80):
+            queue.put(*[bytes(10_000)] * 10)
+    assert run("jobs", memory)[0] == 0
+    cost = measure(lambda: run("jobs", memory))
+    assert cost["bytes"] < 1.6 * 8_000_000
+    assert cost["memory"] < 4_000_000

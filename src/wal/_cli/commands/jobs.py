@@ -18,7 +18,7 @@ from ..._queue.jobs import FailedJob, find_failed
 from ..arguments import AsJson, Full, LogLocation, argument, index_number
 from ..exits import Exit, UsageError, report_damage
 from ..monitoring.findings import retries
-from ..monitoring.meter import Meter
+from ..monitoring.job_meter import RetriedJobs
 from ..output import complain, explain, say, say_json
 from ..progress import progress_bar
 from ..reading.display import shorten, text_or_hex
@@ -50,7 +50,7 @@ def jobs(
     """
     if retry and discard:
         raise UsageError("--retry and --discard are mutually exclusive")
-    found, damage = _read_failed(path)
+    found, retried, damage = _read_failed(path, count_retried=not (as_json or retry or discard))
     if damage:
         report_damage(damage)
         if retry or discard:
@@ -68,22 +68,24 @@ def jobs(
         _show(path, job, as_json=as_json, full=full)
     if not as_json:
         explain(f"{path}: {plural(len(failed), 'dead-lettered job')}{' in the intact records' if damage else ''}")
-        if not is_url(path) and not damage and (status := Meter(Path(path), 1).queue_status()) and status.retried:
-            explain(f"{path}: {retries(status)}")
+        if retried and not damage:
+            explain(f"{path}: {retries(retried)}")
         if failed and not damage:
             advice = f"Delete them with --discard, or requeue them: {command} --retry"
             explain(f"  -> {_REMOTE_ADVICE if is_url(path) else advice}")
     return Exit.FOUND if failed or damage else Exit.OK
 
 
-def _read_failed(path: str) -> tuple[list[FailedJob[bytes]], wal.CorruptionError | None]:
-    """Return the dead-lettered jobs, and the first damage."""
+def _read_failed(path: str, *, count_retried: bool) -> tuple[list[FailedJob[bytes]], int, wal.CorruptionError | None]:
+    """Return the dead-lettered jobs, the number of jobs being retried, and the first damage."""
     damage: list[wal.CorruptionError] = []
 
     def records() -> Iterator[tuple[int, bytes]]:
         for row in log.read():
             if isinstance(row, Row):
                 assert row.log_index is not None
+                if retried:
+                    retried.add(row.log_index, row.data)
                 yield row.log_index, row.data
             elif not isinstance(row, wal.TornWriteError):
                 damage.append(row)
@@ -92,8 +94,9 @@ def _read_failed(path: str) -> tuple[list[FailedJob[bytes]], wal.CorruptionError
         log = open_rows(path, progress=progress)
         if not log.is_queue:
             raise UsageError(f"{path} is not a queue", f"To see its contents, run: wal dump {shell_quote(path)}")
+        retried = RetriedJobs(log.path) if count_retried and isinstance(log.path, Path) else None
         failed: list[FailedJob[bytes]] = find_failed(None, records())
-    return failed, next(iter(damage), None)
+    return failed, len(retried.indexes) if retried else 0, next(iter(damage), None)
 
 
 def _check_can_modify(path: str, command: str) -> None:

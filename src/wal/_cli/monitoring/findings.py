@@ -12,7 +12,7 @@ from ..._disk.shell import shell_quote
 from ..exits import describe, next_step
 from ..units import duration, plural, size
 from .processes import process_names
-from .status import LogStatus, QueueStatus
+from .status import LogStatus
 
 LOW_SPACE_BYTES = 64_000_000
 """Less than this is low, unless it is more than a tenth of the disk."""
@@ -131,6 +131,6 @@ def _of_queue(log: LogStatus) -> Iterator[Finding]:
         yield Finding(Severity.BEHIND, problem, "Start the worker.")
 
 
-def retries(queue: QueueStatus) -> str:
+def retries(count: int) -> str:
     """Describe the jobs that have failed and have attempts left."""
-    return f"{plural(queue.retried, 'job')} being retried after an error or a crash. The worker logs each error."
+    return f"{plural(count, 'job')} being retried after an error or a crash. The worker logs each error."

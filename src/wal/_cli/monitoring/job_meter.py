@@ -10,7 +10,7 @@ from ..._disk.processes import locking_pid
 from ..._engine.locks import is_held
 from ..._log.local.cursor import Cursor, first_index, last_index
 from ..._queue.attempts import AttemptsFile
-from ..._queue.jobs import JobCounts
+from ..._queue.jobs import JOB, JobCounts, Replaced
 from .processes import describe_processes
 from .status import QueueStatus
 
@@ -47,3 +47,31 @@ class JobMeter:
             processes=processes,
             has_worker=has_worker,
         )
+
+
+class RetriedJobs(Replaced):
+    """
+    Finds the jobs that are being retried, without tracking the backlog. Call ``add`` with all records, in order.
+
+    Attributes:
+        indexes: Those jobs.
+    """
+
+    def __init__(self, path: Path) -> None:
+        super().__init__()
+        self.indexes: set[int] = set()
+        self._candidates: set[int] = set()  # the file also lists finished jobs
+        with suppress(FileNotFoundError):  # nobody has taken a job yet
+            has_worker = is_held(path / "attempts")
+            for index, recorded in AttemptsFile.look(path / "attempts").items():
+                if recorded.attempts > (recorded.in_progress and has_worker):
+                    self._candidates.add(index)
+
+    def add(self, index: int, record: bytes) -> None:
+        """Read the next record."""
+        if index in self._candidates and record.startswith(JOB):
+            self.indexes.add(index)
+        super().add(index, record)
+
+    def _replace(self, index: int) -> None:
+        self.indexes.discard(index)

@@ -62,7 +62,7 @@ def _log(status: LogStatus, width: int) -> list[str]:
         text = f"{queue.waiting:,} waiting, {queue.in_progress:,} in progress, {queue.failed:,} failed"
         text += f", taken by {process_names(queue.processes)}" if queue.has_worker else ""
         rows += wrap("  jobs: ", text, width)
-        rows += wrap("  retries: ", retries(queue), width) if queue.retried else []
+        rows += wrap("  retries: ", retries(queue.retried), width) if queue.retried else []
     return rows
 
 
