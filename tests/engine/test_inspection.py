@@ -122,6 +122,8 @@ def test_index_ranges_are_reported_after_a_truncation(path, method, index, bound
     assert (report.tail, report.last_index) == (None, bounds[1])
     assert [segment.first_index for segment in report.segments] == starts
     assert [segment.entries for segment in report.segments] == entries
+    with pytest.deprecated_call():
+        assert wal.survey(path).last_index == bounds[1]
     truncations = [record.data for record in salvage(path)[0] if record.type is RecordType.TRUNCATE]
     assert [decode_truncation(data)[0] for data in truncations] == [bounds]
 

@@ -89,6 +89,8 @@ def survey(
                 last_marker = max(last_marker, record.value.index)
             elif record.type is wal.RecordType.STATE:
                 state = record.value
+            elif record.type is wal.RecordType.TRUNCATE:
+                last_entry = record.value.last_index
             records[record.path] += 1
             last_indexes[record.path] = max(last_entry, last_marker)
     except wal.CorruptionError as error:
