@@ -3,6 +3,7 @@
 import asyncio
 import copy
 import pickle
+from dataclasses import dataclass
 from random import Random
 
 import pytest
@@ -110,3 +111,29 @@ def test_tasks_that_race_for_the_next_index_are_warned(path):
                 await asyncio.gather(*(log.save_entry([Entry(log.last_index + 1)]) for _ in range(2)))
 
     run(main)
+
+
+def test_a_snapshot_saves_its_arguments_as_they_were_at_the_call(path):
+    @dataclass
+    class State(wal.JSONRecord, wal.HardState):
+        committed: int = 0
+
+    @dataclass
+    class Marker(wal.JSONRecord, wal.Snapshot):
+        index: int = 0
+        term: int = 0
+
+    registry = wal.RecordRegistry(state=State, snapshot=Marker)
+
+    async def main():
+        async with wal.aio.AsyncWAL.create(path, registry=registry) as log:
+            data, state, marker = bytearray(b"old"), State(5), Marker(5, term=1)
+            saving = log.save_snap(wal.SnapshotData(5, data, memoryview(data)), state, marker=marker)
+            data[:], state.committed, marker.term = b"new", 50, 2
+            await saving
+
+    run(main)
+    storage, recovered = wal.open_storage(path, registry=registry)
+    storage.close()
+    assert recovered.snapshot == wal.SnapshotData(5, b"old", b"old")
+    assert (recovered.state, recovered.marker) == (State(5), Marker(5, term=1))

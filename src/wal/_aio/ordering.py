@@ -13,7 +13,8 @@ from functools import partial
 from typing import Any
 
 from .._engine.commit import PendingSave
-from .._wal.records import HardState
+from .._wal.records import HardState, Snapshot
+from .._wal.snapshots import SnapshotData, marker_of
 from .._wal.wal import WAL
 from .groups import wait_for
 
@@ -35,6 +36,18 @@ class OrderedWrites:
         if self._called == self._deferred:
             return self._log._submit(*marshalled)
         return self.defer(partial(self._log._submit, *marshalled))
+
+    def save_snap(self, snapshot: Snapshot | SnapshotData, state: HardState | None, marker: Snapshot | None) -> Write:
+        """Defer a snapshot with copies of its arguments, which tasks may change before the worker reads them."""
+        registry, marshaller = self._log.registry, self._log._marshaller
+        _, marker_data = marshaller.marshal_snapshot(marker_of(registry, snapshot, marker))
+        marker_copy = registry.snapshot_codec.unmarshal(marker_data)
+        if state is not None:
+            state = registry.state_codec.unmarshal(marshaller.marshal_state(state))
+        if not isinstance(snapshot, SnapshotData):
+            return self.defer(partial(self._log.save_snap, marker_copy, state))
+        snapshot = SnapshotData(snapshot.index, bytes(snapshot.data), bytes(snapshot.metadata))  # bytes are not copied
+        return self.defer(partial(self._log.save_snap, snapshot, state, marker=marker_copy))
 
     def defer(self, call: Callable[[], PendingSave | None]) -> Write:
         """Leave a call to the worker."""

@@ -104,7 +104,7 @@ class AsyncWAL(Uncopyable, Generic[EntryT, StateT]):
         self, snapshot: Snapshot | SnapshotData, state: StateT | None = None, *, marker: Snapshot | None = None
     ) -> Coroutine[Any, Any, None]:
         """Record a snapshot durably. See ``WAL.save_snap``."""
-        return self._saves.save(self._writes.defer, partial(self.log.save_snap, snapshot, state, marker=marker))
+        return self._saves.save(partial(self._writes.save_snap, snapshot, state), marker)
 
     def truncate_after(self, index: int) -> Coroutine[Any, Any, None]:
         """Durably drop the entries after ``index``. See ``WAL.truncate_after``."""
