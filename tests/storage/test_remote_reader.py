@@ -9,6 +9,7 @@ import pytest
 
 import wal
 from wal import CommitState, Entry, RecordType, SnapshotData
+from wal._remote.values import StoredCursor
 from wal.stores import DirectoryStore, MemoryStore
 
 
@@ -112,3 +113,20 @@ def test_another_thread_can_close_a_follower(store: MemoryStore) -> None:
     closer.start()
     assert list(records) == []
     closer.join()
+
+
+@pytest.mark.parametrize(("timeout_s", "list_s"), [(0, 60), (0.01, 60), (20, 0.2), (None, 0.2)])
+def test_a_follower_does_not_mistake_deleted_saves_for_the_end(store, monkeypatch, timeout_s, list_s) -> None:
+    def overtake(cursor: StoredCursor, timeout_s: float) -> bool:
+        monkeypatch.setattr(StoredCursor, "wait", wait)
+        storage.save_entry([Entry(11)])
+        storage.reset(20)
+        storage.save_entry([Entry(20)])
+        assert timeout_s <= list_s
+        return wait(cursor, timeout_s)
+
+    wait = StoredCursor.wait
+    monkeypatch.setattr("wal._remote.values.cursor.LIST_S", list_s)
+    monkeypatch.setattr(StoredCursor, "wait", overtake)
+    with wal.open_storage(store)[0] as storage, pytest.raises(wal.CompactedError):
+        list(wal.open_reader(store).follow(timeout_s=timeout_s))

@@ -136,6 +136,10 @@ class StoredCursor(ValueCursor):
                     return True
         return not self.next_number
 
+    def expire_listing(self) -> None:
+        """Make the next read list the objects, which reveals whether the awaited one was created and trimmed."""
+        self._left = 0
+
     def wake(self) -> None:
         self._woken.put(None)
 

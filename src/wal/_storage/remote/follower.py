@@ -4,8 +4,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from math import inf
 from typing import Any, Self
 
+from ..._disk.clock import monotonic
 from ..._disk.ownership import Uncopyable
 from ..._errors import CompactedError
 from ..._remote.values import StoredCursor
@@ -38,7 +40,7 @@ class RemoteFollower(Uncopyable):
         self._find_start = find_start
         self._index = index
         self._registry = registry
-        self._timeout_s = timeout_s
+        self._timeout_s = inf if timeout_s is None else timeout_s
         self._cursor: StoredCursor | None = None
         self._skip_to = 0
         self._batch: Iterator[LogRecord] = iter(())
@@ -70,6 +72,7 @@ class RemoteFollower(Uncopyable):
     def _next_record(self) -> LogRecord | None:
         if self._cursor is None and not self._is_closed:
             self._cursor, self._skip_to = self._find_start(self._index)
+        deadline, has_timed_out = monotonic() + self._timeout_s, False
         while (cursor := self._cursor) and not self._is_closed:
             for record in self._batch:
                 if record.type is RecordType.ENTRY:
@@ -79,10 +82,12 @@ class RemoteFollower(Uncopyable):
                 return record
             if found := list(read_records(cursor, self._registry)):
                 self._batch = iter(found)
-            elif self._timeout_s is None:
-                cursor.wait(cursor.recheck_s)
-            elif not cursor.wait(self._timeout_s):
+                deadline, has_timed_out = monotonic() + self._timeout_s, False
+            elif has_timed_out:
                 break
+            elif not cursor.wait(min(deadline - monotonic(), cursor.recheck_s)):
+                cursor.expire_listing()  # to ``wait``, a deleted save looks like the end of the log
+                has_timed_out = monotonic() >= deadline
         return None
 
     def close(self) -> None:
