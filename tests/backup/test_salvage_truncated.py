@@ -1,5 +1,6 @@
 """Salvaging a log whose entries were truncated or replaced."""
 
+import json
 import subprocess
 import sys
 
@@ -9,10 +10,12 @@ import wal
 from wal import Entry
 
 
-def damage_and_salvage(path, target):
+def damage_and_salvage(path, target, *flags):
     for segment in path.glob("*.wal"):
         segment.write_bytes(segment.read_bytes().replace(b"victim", b"damage"))
-    done = subprocess.run([sys.executable, "-m", "wal", "salvage", path, target], capture_output=True, check=True)
+    done = subprocess.run(
+        [sys.executable, "-m", "wal", "salvage", path, target, *flags], capture_output=True, check=True
+    )
     return done.stdout + done.stderr
 
 
@@ -36,3 +39,17 @@ def test_a_lost_replacement_is_reported(path, tmp_path, index):
         log.save_entry([Entry(1), Entry(2), Entry(3)])
         log.save_entry([Entry(index, b"victim")])
     assert b"which indexes are lost is unknown" in damage_and_salvage(path, tmp_path / "new")
+
+
+@pytest.mark.parametrize("packed", [False, True])
+@pytest.mark.parametrize("last", [3, 4, 7])
+def test_entries_replaced_after_the_damage_are_not_reported_as_saved(path, tmp_path, packed, last):
+    with wal.WAL.create(path, packed=packed) as log:
+        for index in range(1, 7):
+            log.save_entry([Entry(index, b"victim" if index == 5 else b"old")])
+        log.save_entry([Entry(index, b"new") for index in range(3, last + 1)])
+    report, _ = json.JSONDecoder().raw_decode(damage_and_salvage(path, tmp_path / "new", "--json").decode())
+    assert report["saved"] == [{"from": 1, "to": 2}]
+    assert report["lost"] == [{"from": 3, "to": last}]
+    assert report["stale"] == [{"from": 3, "to": 4}]
+    assert b"stale  3 to 4" in damage_and_salvage(path, tmp_path / "again")

@@ -34,10 +34,11 @@ class Salvaged:
     Attributes:
         damage: The gaps in the old log.
         count: How many values or entries the new log has.
-        saved, lost: Their indexes, and those that it lacks; ``None`` if they are unknown.
+        saved, lost: The indexes that it has up to date, and those that it lacks; ``None`` if they are unknown.
         omitted: How many intact entries follow a gap, and so could not be kept.
         snapshot: The snapshot that stands in for damaged entries, or 0.
         has_metadata: Whether the metadata of a ``WAL`` survived.
+        stale: The entries of the new log that were rewritten or truncated after the damage.
     """
 
     damage: list[CorruptionError]
@@ -47,6 +48,7 @@ class Salvaged:
     omitted: int = 0
     snapshot: int = 0
     has_metadata: bool = True
+    stale: range = range(0)
 
 
 class UnsalvageableError(WALError):
@@ -79,11 +81,13 @@ def salvage_wal(scan: LogScan, target: Path, registry: RecordRegistry[Any] | Non
         raise UnsalvageableError(f"{scan.path}: no intact snapshot marker was found at which a new log could start")
     rewrite_section(survey, section, target, SegmentProgress(scan.path, scan.names, scan.progress))
     copy_snapshots(scan.snapshots.path, target)
-    saved = range(max(section.before, section.floor) + 1, section.last + 1)
-    lost = range(section.last + 1, survey.last_index + 1)
+    kept = range(max(section.before, section.floor) + 1, section.last + 1)
+    stale_from = max(section.superseded_from, kept.start) if section.superseded_from and survey.is_exact else kept.stop
+    saved = range(kept.start, stale_from)
+    lost = range(stale_from, survey.last_index + 1)
     return Salvaged(
         survey.damage,
-        count=len(saved) if survey.is_exact else section.entries,
+        count=len(kept) if survey.is_exact else section.entries,
         saved=([saved] if saved else []) if survey.is_exact else None,
         lost=([lost] if lost else [])
         if (survey.is_exact and survey.is_end_known) or section is survey.sections[-1]
@@ -91,6 +95,7 @@ def salvage_wal(scan: LogScan, target: Path, registry: RecordRegistry[Any] | Non
         omitted=sum(len(range(max(run.start, saved.stop), run.stop)) for _, run in survey.current),
         snapshot=0 if section is survey.sections[0] else section.base or 0,
         has_metadata=survey.metadata is not None,
+        stale=range(stale_from, kept.stop),
     )
 
 

@@ -64,6 +64,7 @@ class Section:
         floor: It no longer has the entries up to this index, because of a restart or a truncation.
         marker: The snapshot marker in its first truncation record.
         may_rewind: Whether it may hold entries up to ``before``, by an overwrite or because that is an upper bound.
+        superseded_from: The lowest of its indexes that a later section replaced or truncated, if any.
     """
 
     before: int
@@ -75,6 +76,7 @@ class Section:
     floor: int = 0
     marker: bytes | None = None
     may_rewind: bool = False
+    superseded_from: int | None = None
 
 
 class Survey:
@@ -249,6 +251,10 @@ class Survey:
         return True
 
     def _drop_after(self, last: int) -> None:
+        if last < self._section.last or not self._section.entries:  # otherwise this is an append
+            for section in self.sections[:-1]:
+                if last + 1 <= (section.superseded_from or section.last):
+                    section.superseded_from = last + 1
         while self.current and self.current[-1][1][-1] > last:
             ordinal, run = self.current.pop()
             if run.start <= last:

@@ -69,7 +69,8 @@ def salvage(
     for damage in result.damage:
         complain(describe(damage))
     if as_json:
-        say_json({"path": new, "saved": _bounds(result.saved), "lost": _bounds(result.lost)})
+        stale = {"stale": _bounds([result.stale])} if result.stale else {}
+        say_json({"path": new, "saved": _bounds(result.saved), "lost": _bounds(result.lost), **stale})
     else:
         runs = [(run, "saved") for run in result.saved or ()] + [(run, "lost ") for run in result.lost or ()]
         for run, fate in sorted(runs, key=lambda found: found[0].start):
@@ -98,6 +99,9 @@ def _explain_values(result: Salvaged, new: Path, kind: bytes) -> None:
 
 
 def _explain_wal(result: Salvaged, path: Path, new: Path) -> None:
+    if result.stale:
+        say(f"stale  {index_range(result.stale)}")
+        explain("Stale entries were rewritten or truncated after the damage. The new log has their earlier versions.")
     if result.snapshot:
         explain(f"The new log starts at snapshot {result.snapshot:,}.")
     if result.lost is None:
