@@ -203,3 +203,9 @@ def test_a_forgotten_close_is_a_warning(backend) -> None:
     with pytest.warns(ResourceWarning, match=r"the log '.+' was not closed"):
         del log
         gc.collect()
+
+
+@pytest.mark.parametrize("buffer", [bytearray, memoryview])
+def test_the_error_for_a_buffer_suggests_bytes_rather_than_json(path, buffer) -> None:
+    with wal.open(path) as log, pytest.raises(TypeError, match=r"Pass bytes\(value\)$"):
+        log.append(buffer(b"x"))

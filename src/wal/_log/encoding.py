@@ -80,6 +80,8 @@ class ValueEncoder(Generic[V]):
             if self._codec is not None:
                 raise TypeError(f"the result of the codec's encode() must be bytes, not {name}")
             check_not_a_class(data)
+            if isinstance(data, (bytes, bytearray, memoryview)):
+                raise TypeError(f"a value must be bytes, not {name}. Pass bytes(value)")
             raise TypeError(
                 f"a value must be bytes, not {name}. Encode it, or open the log with codec=wal.JSON({name})"
             )
