@@ -53,3 +53,12 @@ def test_entries_replaced_after_the_damage_are_not_reported_as_saved(path, tmp_p
     assert report["lost"] == [{"from": 3, "to": last}]
     assert report["stale"] == [{"from": 3, "to": 4}]
     assert b"stale  3 to 4" in damage_and_salvage(path, tmp_path / "again")
+
+
+def test_entries_dropped_by_a_reset_after_the_damage_are_stale(path, tmp_path):
+    with wal.WAL.create(path) as log:
+        for index in range(1, 5):
+            log.save_entry([Entry(index, b"victim" if index == 3 else b"old")])
+        log.reset(1)
+        log.save_entry([Entry(1, b"new")])
+    assert b"stale  1 to 2" in damage_and_salvage(path, tmp_path / "new")

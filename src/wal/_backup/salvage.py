@@ -82,7 +82,7 @@ def salvage_wal(scan: LogScan, target: Path, registry: RecordRegistry[Any] | Non
     rewrite_section(survey, section, target, SegmentProgress(scan.path, scan.names, scan.progress))
     copy_snapshots(scan.snapshots.path, target)
     kept = range(max(section.before, section.floor) + 1, section.last + 1)
-    stale_from = max(section.superseded_from, kept.start) if section.superseded_from and survey.is_exact else kept.stop
+    stale_from = max(survey.stale_from(section), kept.start) if kept and survey.is_exact else kept.stop
     saved = range(kept.start, stale_from)
     lost = range(stale_from, survey.last_index + 1)
     return Salvaged(

@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from itertools import islice, pairwise
+from itertools import islice, pairwise, takewhile
 from pathlib import Path
 from typing import NamedTuple
 
@@ -64,7 +64,7 @@ class Section:
         floor: It no longer has the entries up to this index, because of a restart or a truncation.
         marker: The snapshot marker in its first truncation record.
         may_rewind: Whether it may hold entries up to ``before``, by an overwrite or because that is an upper bound.
-        superseded_from: The lowest of its indexes that a later section replaced or truncated, if any.
+        supersedes_from: The lowest index from which it wrote or dropped entries, if any.
     """
 
     before: int
@@ -76,7 +76,7 @@ class Section:
     floor: int = 0
     marker: bytes | None = None
     may_rewind: bool = False
-    superseded_from: int | None = None
+    supersedes_from: int | None = None
 
 
 class Survey:
@@ -130,6 +130,11 @@ class Survey:
         if newest > (best.last if best else 0):
             return Section(newest, newest, self.markers[newest][1], base=newest)
         return best
+
+    def stale_from(self, section: Section) -> int:
+        """Return the first index of a section that a later one replaced or truncated, or else ``last + 1``."""
+        later = takewhile(lambda other: other is not section, reversed(self.sections))
+        return min([section.last + 1, *(other.supersedes_from for other in later if other.supersedes_from)])
 
     @property
     def _section(self) -> Section:
@@ -251,10 +256,7 @@ class Survey:
         return True
 
     def _drop_after(self, last: int) -> None:
-        if last < self._section.last or not self._section.entries:  # otherwise this is an append
-            for section in self.sections[:-1]:
-                if last + 1 <= (section.superseded_from or section.last):
-                    section.superseded_from = last + 1
+        self._section.supersedes_from = min(self._section.supersedes_from or last + 1, last + 1)
         while self.current and self.current[-1][1][-1] > last:
             ordinal, run = self.current.pop()
             if run.start <= last:
