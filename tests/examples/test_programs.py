@@ -26,6 +26,8 @@ def test_a_program_runs(program: str, messages: str, tmp_path: Path) -> None:
     """It ends without other messages than these, and leaves no files."""
     if program == "etcd_cluster" and shutil.which("etcd") is None:
         pytest.skip("etcd is missing (on Debian: apt-get install etcd-server)")
+    if program == "etcd_cluster":
+        pytest.importorskip("grpc")
     command = [sys.executable, "-W", "error", str(EXAMPLES / f"{program}.py")]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
 

@@ -13,7 +13,7 @@ import pytest
 
 import wal
 from support.locks import holder_pattern
-from support.logs import Child, comes_to_its_end
+from support.logs import Child, comes_to_its_end, fork
 from support.queues import take
 from wal._disk.files import OPERATING_SYSTEM
 from wal._queue.attempts import CHECK_S
@@ -23,7 +23,7 @@ from wal._queue.attempts import CHECK_S
 def test_every_process_can_put_and_one_takes(local_queue: wal.Queue[bytes]) -> None:
     local_queue.put(b"1")
     assert take(local_queue) == b"1"
-    child = os.fork()
+    child = fork()
     if child == 0:
         status = 1
         try:

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 import wal
-from support.logs import comes_to_its_end
+from support.logs import comes_to_its_end, fork
 from support.queues import is_empty, take
 from support.servers import Postgres
 
@@ -23,7 +23,7 @@ def test_a_crash_counts_as_an_attempt(path: Path) -> None:
     taken = []
     for _ in range(3):
         reader, writer = os.pipe()
-        child = os.fork()
+        child = fork()
         if child == 0:
             with wal.Queue(path, attempts=2) as queue, queue.take(timeout_s=30) as job:
                 os.write(writer, job)

@@ -21,7 +21,7 @@ import pytest
 import wal
 from support.faults import FaultyFileSystem
 from support.locks import holder_pattern
-from support.logs import HANG, logged
+from support.logs import HANG, fork, logged
 from support.queues import take
 
 
@@ -123,7 +123,7 @@ def test_a_child_that_a_handler_forks_can_exit(path: Path) -> None:
 import os, sys, wal
 
 def work(job):
-    child = os.fork()
+    child = fork()
     if not child:
         sys.exit()
     os.waitpid(child, 0)
@@ -189,7 +189,7 @@ def test_run_takes_over_when_another_process_ends(
     monkeypatch.setattr("wal._queue.workers.STANDBY_S", 0.01)
     caplog.set_level("INFO", "wal")
     reading, writing = os.pipe()
-    child = os.fork()
+    child = fork()
     if child == 0:
         with wal.Queue(local_queue.path) as other:
             other._session.open_dispatcher()

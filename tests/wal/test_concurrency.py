@@ -230,10 +230,11 @@ def test_the_lock_is_never_dropped_in_a_rotation(path: Path, effort: Effort) -> 
                 if os.read(reading, 1) == b"":
                     return attempts
             except BlockingIOError:
-                continue
+                if attempts == 1:
+                    os.write(announce, b"!")
         return 0
 
-    reading, writing = os.pipe()
+    (reading, writing), (started, announce) = os.pipe(), os.pipe()
     with wal.WAL.create(path, segment_bytes=SMALL, fs=UNSYNCED) as log:
 
         def watch() -> int:
@@ -241,6 +242,9 @@ def test_the_lock_is_never_dropped_in_a_rotation(path: Path, effort: Effort) -> 
             return try_until_told(reading)
 
         children = [Child(watch) for _ in range(2)]
+        os.close(announce)
+        with open(started, "rb") as pipe:
+            assert pipe.read(2) == b"!!"
         for index in range(1, rotations + 1):
             log.save_entry([Entry(index, bytes(SMALL))])
         os.close(writing)

@@ -14,7 +14,7 @@ import wal
 from support.damage import overwrite
 from support.faults import FaultyFileSystem
 from support.locks import holder_pattern
-from support.logs import files_in
+from support.logs import files_in, fork
 from support.value_logs import fill, indexes
 from wal._disk.files import File
 from wal._engine import directory
@@ -127,7 +127,7 @@ def test_one_process_per_name(path: Path) -> None:
     with wal.consumer(path, "shipper") as events, wal.consumer(path, "other"):
         with pytest.raises(wal.WALLockedError, match=f"consumer 'shipper' is in use by {holder_pattern(os.getpid())}"):
             wal.consumer(path, "shipper")
-        child = os.fork()
+        child = fork()
         if child == 0:
             status = 1
             try:
@@ -147,7 +147,7 @@ def test_a_forked_child_does_not_keep_the_lock_of_its_parent(path: Path) -> None
     fill(path, 3)
     events = wal.consumer(path, "shipper")
     here, there = socket.socketpair()
-    child = os.fork()
+    child = fork()
     if child == 0:
         here.close()
         there.send(b"started")

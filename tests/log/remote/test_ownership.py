@@ -16,7 +16,7 @@ import pytest
 
 import wal
 from support.failing_store import FailingStore
-from support.logs import HANG, refused_in_child
+from support.logs import HANG, fork, refused_in_child
 from support.servers import S3
 from wal._log.remote import source
 from wal._remote import log as remote_log
@@ -185,7 +185,7 @@ def test_a_forked_child_does_not_disturb_its_parent(open_store: Callable[[], Sto
             assert reader[index] == b"%d" % index
 
     read()
-    child = os.fork()
+    child = fork()
     if not child:
         signal.alarm(HANG)
         with suppress(wal.StoreRefusedError):
@@ -201,7 +201,7 @@ def test_a_forked_child_cannot_use_object_storage_after_its_parent(s3: S3) -> No
     """Otherwise both would hang."""
     with wal.open(s3.store("parent")) as log:
         log.append(b"one")
-        child = os.fork()
+        child = fork()
         if not child:
             signal.alarm(20)
             with suppress(wal.StoreRefusedError):
