@@ -77,6 +77,7 @@ def test_another_event_loop_is_rejected_but_can_close(path: Path) -> None:
     assert values(path) == [b"1"]
 
 
+@pytest.mark.posix("fork")
 def test_a_forked_child_can_close_and_open_again(path: Path) -> None:
     async def open() -> Log[bytes]:
         return await wal.aio.open(path)

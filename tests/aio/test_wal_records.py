@@ -54,6 +54,7 @@ def test_the_data_of_a_snapshot_is_stored(path):
     assert wal.Snapshotter(path).load() == wal.SnapshotData(1, b"state")
 
 
+@pytest.mark.posix("fork")
 def test_neither_a_copy_nor_a_forked_child_can_use_the_log(path):
     async def main():
         async with wal.aio.AsyncWAL.create(path, sync=None) as log:

@@ -88,6 +88,7 @@ def test_links_are_not_followed(tmp_path: Path) -> None:
     assert (tmp_path / "secret").read_bytes() == b"secret"
 
 
+@pytest.mark.posix("fork")
 def test_a_lock_excludes_every_other_descriptor_also_in_other_processes(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     fs = OPERATING_SYSTEM

@@ -288,6 +288,7 @@ def test_an_interrupt_ends_the_waiting_and_not_the_save(held: tuple[wal.WAL, Hel
     assert read(log.path).entries == [entry(1), entry(2), entry(3)]
 
 
+@pytest.mark.posix("fork")
 def test_a_forked_child_does_not_wait_for_the_leader(held: tuple[wal.WAL, HeldDisk]) -> None:
     """The leader is a thread of the parent, and does not exist in the child."""
     log, _ = held

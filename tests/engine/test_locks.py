@@ -56,6 +56,7 @@ def log(path: Path) -> Iterator[wal.WAL]:
 # --------------------------------------------------------------------------------------------- a second writer
 
 
+@pytest.mark.posix("fork")
 @each_opening
 def test_a_second_writer_is_rejected_and_changes_nothing(
     log: wal.WAL, path: Path, opening: Callable[[Path], object]
@@ -93,6 +94,7 @@ def test_the_error_names_the_process_that_has_locked_the_log(log: wal.WAL, path:
     assert f"{path}: the log is locked by process {os.getpid()} ({name}). Stop that process" in done.stdout
 
 
+@pytest.mark.posix("fork")
 def test_readers_need_no_lock(log: wal.WAL, path: Path) -> None:
     assert [entry.index for entry in read(path).entries] == [1, 2, 3]
     assert in_child(partial(indexes, path)) == "[1, 2, 3]"
@@ -261,6 +263,7 @@ CALLS: dict[str, Callable[[wal.WAL], object]] = {
 }
 
 
+@pytest.mark.posix("fork")
 def test_a_forked_child_cannot_use_the_log(log: wal.WAL, path: Path) -> None:
     """It can look at it and close it, which changes nothing for the parent."""
     before = untouched(path)

@@ -148,6 +148,7 @@ def test_an_interrupt_in_an_observer_ends_the_call_and_not_the_log(path: Path) -
     assert indexes(path) == [1, 2]
 
 
+@pytest.mark.posix("fork")
 def test_a_forked_child_reports_nothing(path: Path) -> None:
     observer = Recorder()
     with wal.WAL.create(path, observer=observer) as log:

@@ -108,6 +108,7 @@ def test_a_new_log_never_hides_old_data(path: Path) -> None:
         assert tree(directory) == before
 
 
+@pytest.mark.posix("fork")
 def test_only_one_process_opens_a_storage(path: Path) -> None:
     storage, _ = open_storage(path)
     with storage:

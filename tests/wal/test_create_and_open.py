@@ -316,6 +316,7 @@ class Killed(Disk):
         return super()._run(name, call, *args)
 
 
+@pytest.mark.posix("fork")
 @pytest.mark.proof
 def test_a_create_killed_at_any_call_is_no_obstacle(memory: Path) -> None:
     outcomes = set()
@@ -333,6 +334,7 @@ def test_a_create_killed_at_any_call_is_no_obstacle(memory: Path) -> None:
     assert outcomes == {(True, False), (True, True), (False, True)}
 
 
+@pytest.mark.posix("fork")
 def test_a_rotation_killed_at_any_call_loses_nothing(memory: Path) -> None:
     def save_and_die(path: Path, number: int) -> None:
         fs = Killed(0)
