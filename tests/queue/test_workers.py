@@ -123,7 +123,7 @@ def test_a_child_that_a_handler_forks_can_exit(path: Path) -> None:
 import os, sys, wal
 
 def work(job):
-    child = fork()
+    child = os.fork()
     if not child:
         sys.exit()
     os.waitpid(child, 0)
