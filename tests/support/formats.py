@@ -20,3 +20,9 @@ def packed(request, monkeypatch):
     if request.param:
         monkeypatch.setattr(Settings, "__init__", partialmethod(Settings.__init__, packed=True))
     return request.param
+
+
+def write_in_pieces_above(size, monkeypatch):
+    """Make a ``WAL`` treat any save above this size as a large one."""
+    for name in "_segment.encoder.PIECE_BYTES", "_wal.local.PIECE_BYTES", "_segment.entries.BATCH_BYTES":
+        monkeypatch.setattr(f"wal.{name}", size)

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from io import BytesIO
 from itertools import accumulate, repeat
 from struct import Struct
@@ -18,6 +18,7 @@ from .ending import footer
 from .format import ALIGNMENT, Payload, Run
 from .layout import template
 from .protobuf import varint
+from .values import split_values
 
 ZEROS_AHEAD = 64 << 10
 MAX_ZEROS_AHEAD = 512 << 10
@@ -28,6 +29,9 @@ A sync takes longer if the file has grown, because the file system must store it
 find the file long enough. More zeros at once would leave large pages in the cache, which make each later sync slower.
 """
 
+PIECE_BYTES = 1 << 20
+"""A larger save is framed and written in pieces of about this size, so that its frames are never all in memory."""
+
 _MIN_COLUMN_RUN = 12
 """A shorter run is faster frame by frame."""
 
@@ -35,7 +39,7 @@ _pack_digits = Struct(f"{DIGITS}B").pack
 
 
 def encode(
-    saves: Iterable[Sequence[Payload | Run]], crc: int, *, synced: bool, marked: bool = True
+    saves: Iterable[Sequence[Payload | Run]], crc: int, *, synced: bool, marked: bool = True, whole: bool = True
 ) -> tuple[bytes, int]:
     """
     Return the frames of some saves, and the CRC after them.
@@ -45,10 +49,11 @@ def encode(
         crc: The CRC before them.
         synced: Whether everything before them in the segment is synced.
         marked: Whether to write save marks.
+        whole: ``False`` for a piece of a save that has more records to come.
     """
     frames: list[bytes] = []
     for save in saves:
-        left = len(save)
+        left = len(save) if whole else len(save) + 1
         for type, data in save:
             left -= 1
             if isinstance(data, bytes):
@@ -100,6 +105,21 @@ def _encode_run(
     return b"".join(templates) % tuple(values), crcs[last]
 
 
+def _split_save(save: Sequence[Payload | Run]) -> Iterator[list[Payload | Run]]:
+    """Divide the records of a save into pieces of at most ``PIECE_BYTES``. A longer record is a piece by itself."""
+    piece: list[Payload | Run] = []
+    size = 0
+    for type, data in save:
+        for run in split_values([data] if isinstance(data, bytes) else data, PIECE_BYTES):
+            length = sum(map(len, run))
+            if piece and size + length > PIECE_BYTES:
+                yield piece
+                piece, size = [], 0
+            piece.append((type, run[0]) if len(run) == 1 else (type, list(run)))
+            size += length
+    yield piece
+
+
 def zeros_after(length: int, limit: int) -> int:
     """Return how many zeros to add to a write of this length that extends its segment."""
     if length >= MAX_ZEROS_AHEAD:
@@ -132,9 +152,11 @@ class Encoder:
         self._marked = marked
         self.zeros_end = offset
 
-    def write(self, saves: Iterable[Sequence[Payload | Run]], max_zeros: int = MAX_ZEROS_AHEAD) -> None:
+    def write(
+        self, saves: Iterable[Sequence[Payload | Run]], max_zeros: int = MAX_ZEROS_AHEAD, whole: bool = True
+    ) -> None:
         """Append saves. They are durable after the next ``sync``. ``max_zeros`` may follow them."""
-        data, self.crc = encode(saves, self.crc, synced=self.synced, marked=self._marked)
+        data, self.crc = encode(saves, self.crc, synced=self.synced, marked=self._marked, whole=whole)
         if not data:
             return
         self.synced = False
@@ -147,6 +169,13 @@ class Encoder:
         if (written := file.fs.pwrite(file.fd, data, self.offset)) < len(data):
             file.write(data[written:], self.offset + written)
         self.offset = end
+
+    def write_in_pieces(self, save: Sequence[Payload | Run], max_zeros: int) -> None:
+        """Append one large save. Only its last piece ends the save, so recovery returns all of it or nothing."""
+        *pieces, last = _split_save(save)
+        for piece in pieces:
+            self.write([piece], max_zeros, whole=False)
+        self.write([last], max_zeros)
 
     def sync(self) -> None:
         """Make everything that was written durable."""

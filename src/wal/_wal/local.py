@@ -23,7 +23,7 @@ from .._engine.observer import SLOW_SYNC_S, Commit, Rotation, notify, report_com
 from .._engine.removal import remove_before
 from .._engine.sizing import fit_segment_bytes, max_file_bytes
 from .._errors import WALClosedError, WALFailedError
-from .._segment.encoder import MAX_ZEROS_AHEAD
+from .._segment.encoder import MAX_ZEROS_AHEAD, PIECE_BYTES
 from .._segment.ending import PAGE_BYTES
 from .._segment.entries import batch_range, encode_batch
 from .._segment.format import Payload, Records, RecordType, flatten
@@ -94,7 +94,10 @@ class LocalBackend:
                 rotation = self._rotate_full_segment()
             encoder = self._encoder
             started, offset = time.perf_counter() if observer else 0.0, encoder.offset
-            encoder.write(unwritten, self._max_zeros)
+            if size > PIECE_BYTES and len(unwritten) == 1:
+                encoder.write_in_pieces(unwritten[0], self._max_zeros)
+            else:
+                encoder.write(unwritten, self._max_zeros)
             written = synced = time.perf_counter()
             if sync:
                 encoder.sync()

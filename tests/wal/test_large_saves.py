@@ -1,0 +1,62 @@
+"""A large save is written in pieces: with little memory, and still atomically."""
+
+import random
+import tracemalloc
+
+import pytest
+
+import wal
+from support.formats import BOTH_FORMATS, write_in_pieces_above
+from support.logs import segments
+from support.unsynced import UNSYNCED
+from wal import CommitState, Entry
+from wal.testing import SimulatedDisk
+
+pytestmark = BOTH_FORMATS
+
+
+def test_a_large_save_is_copied_only_once(path):
+    entries = [Entry(index, b"%10000d" % index) for index in range(1, 2001)]
+    with wal.WAL.create(path, fs=UNSYNCED) as log:
+        tracemalloc.start()
+        try:
+            log.save(CommitState(7), entries)
+            peak = tracemalloc.get_traced_memory()[1]
+        finally:
+            tracemalloc.stop()
+        assert peak < 1.3 * 20_000_000
+        assert log.entries(1, 2001) == entries
+
+
+@pytest.mark.parametrize("state", [None, CommitState(1)])
+@pytest.mark.parametrize("sizes", [[5000], [100] * 100, [0, 5000, 1, 1, 5000], [900, 900, 0]])
+def test_pieces_add_up_to_the_same_bytes(tmp_path, monkeypatch, state, sizes):
+    def written(name):
+        with wal.WAL.create(tmp_path / name, fs=UNSYNCED) as log:
+            log.save(state, [Entry(index, b"x" * size) for index, size in enumerate(sizes, 1)])
+        return segments(log.path)[0].read_bytes().rstrip(b"\0")
+
+    monkeypatch.setattr("wal._segment.entries.BATCH_BYTES", 1000)
+    whole = written("whole")
+    write_in_pieces_above(1000, monkeypatch)
+    assert written("pieces") == whole
+
+
+def test_a_crash_between_pieces_leaves_all_of_a_save_or_nothing(monkeypatch, caplog):
+    caplog.set_level("CRITICAL", "wal")
+    write_in_pieces_above(1000, monkeypatch)
+    disk, rng, crashes = SimulatedDisk(), random.Random(1), []
+    path, entries = disk.top / "log", [Entry(index, b"x" * 700) for index in range(1, 12)]
+    with wal.WAL.create(path, fs=disk) as log:
+        log.save(CommitState(1), entries[:1])
+    with wal.WAL.open(path, fs=disk) as log:  # the first piece meets the footer
+        disk.before_change = lambda _: crashes.extend(disk.crashes(rng))
+        log.save(CommitState(11), entries[1:])
+
+    outcomes = set()
+    for crash in crashes:
+        log, _, state, found = wal.read_wal(path, fs=SimulatedDisk(crash.files))
+        log.close()
+        assert found == entries[: state.committed]
+        outcomes.add(state.committed)
+    assert outcomes == {1, 11}
