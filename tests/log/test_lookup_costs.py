@@ -8,7 +8,8 @@ import pytest
 import wal
 from support.unsynced import UNSYNCED, Unsynced
 from wal._log.local.cursor import LocalValues
-from wal._segment.batch import pack, unpack_run
+from wal._log.local.shared_writer import SharedWriter
+from wal._segment.batch import LOG, pack, unpack_run
 
 
 class Counting(Unsynced):
@@ -85,3 +86,18 @@ def test_lookups_agree_with_a_list(path, seed, monkeypatch):
 def test_runs_of_single_values_are_unpacked_at_every_varint_boundary(entry, sizes):
     values = [b"v" * size for size in sizes]
     assert unpack_run([pack(entry + number, 7 + number, 1, [value]) for number, value in enumerate(values)]) == values
+
+
+@pytest.mark.parametrize("gap", [0, 100_000])
+def test_index_at_does_not_reread_a_large_save_at_each_step(path, gap):
+    writer = SharedWriter(UNSYNCED, path, segment_bytes=64_000_000, sync=False, metadata=LOG)
+    writer.commit([b"before"], 6, 10)
+    if gap:
+        writer.rotate(2 + gap)
+    writer.commit([bytes(1000)] * 8000, 8_000_000, 20)
+    writer.commit([b"after"], 5, 30)
+    writer.close()
+    for moment, index in (10, 1), (11, gap + 2), (20, gap + 2), (21, gap + 8002), (31, gap + 8003):
+        fs = Counting()
+        assert LocalValues(fs, path).index_at(moment) == index
+        assert fs.bytes_read < 3 * 8_000_000

@@ -89,17 +89,20 @@ class LocalValues:
                 return retry_if_purged(lambda: self._bisect(time_ns))
 
     def _bisect(self, time_ns: int) -> int:
+        times: dict[range, int] = {}
+
         def is_late(index: int) -> bool:
-            with self.cursor(index) as cursor:
-                return not cursor.read_batch(1) or cursor.time_ns >= time_ns
+            with _Probe(self._path, index, values=self, fs=self._fs) as probe:
+                return not probe.find_time(times) or probe.time_ns >= time_ns
 
         stop, locator = self.last_index + 1, self.locator()
         names = locator.segments(None)
         late = bisect_left(names, True, lo=1, key=lambda name: is_late(locator.start_of(name)))
         indexes = range(locator.start_of(names[late - 1]), locator.start_of(names[late]) if names[late:] else stop)
-        with self.cursor(indexes.start + bisect_left(indexes, True, key=is_late)) as cursor:
-            cursor.read_batch(0)  # skips a gap
-            return cursor.next_index
+        index = indexes.start + bisect_left(indexes, True, key=is_late)
+        with _Probe(self._path, index, values=self, fs=self._fs) as probe:
+            probe.find_time(times)  # skips a gap
+            return probe.next_index
 
     def close(self) -> None:
         """Release the locator and its file. The next call opens them again."""
@@ -197,7 +200,11 @@ class Cursor(ValueCursor):
             first, time_ns, count = read_header(block.data[start])
         if first + count > self.next_index:
             self.time_ns = time_ns
-            self._batches.append((first, unpack_run(block.data[start:])))
+            self._add_batches(first, block, start)
+
+    def _add_batches(self, first: int, block: Block, start: int) -> None:
+        """Queue the values of the frames from ``start`` on. The first of them has the index ``first``."""
+        self._batches.append((first, unpack_run(block.data[start:])))
 
     def _find(self) -> SaveReader:
         """Return a reader that starts at or before the next value."""
@@ -222,6 +229,38 @@ class Cursor(ValueCursor):
     def close(self) -> None:
         """Free everything."""
         self._blocks = self._reader = None
+
+
+class _Probe(Cursor):
+    """One step of a search by time. It unpacks no values."""
+
+    _save = range(0)
+    """The indexes of the save with the next value, once that was read."""
+
+    def find_time(self, times: dict[range, int]) -> bool:
+        """
+        Move past any gap to the next value and set ``time_ns``, or return ``False`` if there is none.
+
+        Args:
+            times: The timestamps of the saves that earlier steps have read; this adds to them. A save has one
+                timestamp but can only be read as a whole, so without them each step would read a large one again.
+        """
+        while not (save := next((save for save in times if self.next_index in save), None)):
+            if not self._read_save():
+                return False
+            if self._save:
+                times[self._save] = self.time_ns
+        self.time_ns = times[save]
+        return True
+
+    def _add_batches(self, first: int, block: Block, start: int) -> None:
+        self.next_index, end = max(self.next_index, first), start
+        while start and not block.marks[start - 1].ends_save:
+            start -= 1
+        while not block.marks[end].ends_save:
+            end += 1
+        last_first, _, count = read_header(block.data[end])
+        self._save = range(read_header(block.data[start])[0], last_first + count)
 
 
 def first_index(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> int:
