@@ -6,6 +6,7 @@ import random
 import pytest
 
 import wal
+from support.costs import measure
 from wal.stores import DirectoryStore
 
 
@@ -85,3 +86,32 @@ def test_consumer_names_do_not_collide_on_any_file_system(url, memory):
             with wal.consumer(url, name, start=start) as consumer:
                 assert consumer.lag == 4 - start
     assert sorted(os.listdir(memory / "consumers")) == ["@+Ship@", "@nul@", "ship"]
+
+
+def test_retention_does_not_list_the_consumers_once_per_consumer(url):
+    wal.open(url).close()
+    for number in range(40):
+        wal.consumer(url, f"c{number}").close()
+    with wal.open(url, keep=wal.Keep(consumed=True)) as log:
+        assert 40 <= measure(lambda: log.append(b""))["names"] < 5 * 40
+
+
+def test_a_consumer_that_an_earlier_listing_missed_is_found(memory):
+    store, directory = DirectoryStore(memory), memory / "consumers"
+    store.series("consumers/other").create(1, b"other")
+    store.series("consumers/other")
+    before = directory.stat()
+    for name in "ship", "Ship":
+        DirectoryStore(memory).series(f"consumers/{name}").create(1, name.encode())
+    os.utime(directory, ns=(before.st_atime_ns, before.st_mtime_ns))  # as within one tick of the clock
+    assert store.series("consumers/Ship").read(1) == b"Ship"
+
+
+def test_a_listing_of_consumers_does_not_outlive_its_log(memory):
+    store = DirectoryStore(memory)
+    store.series("consumers/Ship").create(1, b"old")
+    store.series("consumers/Ship")
+    (memory / "consumers").rename(memory / "old")
+    for name in "ship", "Ship":
+        DirectoryStore(memory).series(f"consumers/{name}").create(1, name.encode())
+    assert store.series("consumers/Ship").read(1) == b"Ship"

@@ -164,12 +164,27 @@ class DirectoryStore(Store):
         self.name = str(local_path(path))
         self.timeout_s = 30.0
         self._poll_s = seconds("poll_s", poll_s)
+        self._consumers: tuple[object, frozenset[str]] = None, frozenset()  # the directory's version, and its listing
 
     def series(self, name: str) -> DirectorySeries:
         parent, _, consumer = name.partition("/")
         if parent == "consumers":
-            path, existing = Path(self.name, parent), []
-            with _translated_errors(path), suppress(FileNotFoundError):
-                existing = os.listdir(path)
-            name = f"{parent}/{to_file_name(consumer, existing)}"
+            name = f"{parent}/{to_file_name(consumer, self._list_consumers(consumer))}"
         return DirectorySeries(Path(self.name), name, self._poll_s)
+
+    def _list_consumers(self, wanted: str) -> frozenset[str]:
+        """
+        List ``consumers/``, or reuse the last listing if it has the wanted name. Retention asks for every name.
+
+        A listing is no snapshot and timestamps are coarse, so an old listing never proves that a name is absent.
+        """
+        path = Path(self.name, "consumers")
+        with _translated_errors(path), suppress(FileNotFoundError):
+            status = os.stat(path)
+            version = status.st_ino, status.st_mtime_ns  # the log may have been replaced
+            listed, names = self._consumers
+            if listed != version or wanted not in names:
+                names = frozenset(os.listdir(path))
+                self._consumers = version, names
+            return names
+        return frozenset()
