@@ -176,20 +176,20 @@ class ReplicaWriter:
             if not self._is_synced:
                 # Nothing on disk says whether the last saves of a WAL are synced. Its writer stops if a sync fails.
                 file.sync()
-            records = file.read(copied.size, read.size - copied.size)
-        if len(records) < read.size - copied.size:
-            raise CorruptionError(file.path, copied.size, "the segment was truncated while it was copied")
-        is_long = len(records) > self._max_bytes
-        newest = self._newest.extent()
-        count = newest.last_index + 1 - newest.first_index
-        if is_long or not copied.size or count >= MAX_PIECES or self._newest.size + len(records) > self._max_bytes:
-            self._merge()
-        parts = [records[at : at + self._max_bytes] for at in range(0, len(records), self._max_bytes)]
-        log = self._newest if len(parts) == 1 and copied.size else self._merged
-        for part in parts[:-1]:
-            log.commit([PIECE.pack(0, 0, 0) + part])
-        log.commit([PIECE.pack(time.time(), copied.size, len(parts) - 1) + parts[-1]], read)
+            self._upload(file, copied.size, read)
         self._copied = read
+
+    def _upload(self, file: File, start: int, end: CopiedSegment) -> None:
+        """Upload a range of a segment as one piece. Only one part of it is in memory at a time."""
+        size, newest = end.size - start, self._newest.extent()
+        count = newest.last_index + 1 - newest.first_index
+        if not start or count >= MAX_PIECES or self._newest.size + size > self._max_bytes:
+            self._merge()
+        *offsets, last = range(start, end.size, self._max_bytes)
+        log = self._newest if start and not offsets else self._merged
+        for offset in offsets:  # readers ignore these parts unless the last one follows
+            log.commit([PIECE.pack(0, 0, 0) + _read_exactly(file, offset, self._max_bytes)])
+        log.commit([PIECE.pack(time.time(), start, len(offsets)) + _read_exactly(file, last, end.size - last)], end)
 
     def _merge(self) -> None:
         """Move the newest pieces to the others."""
@@ -251,3 +251,10 @@ class ReplicaWriter:
                 start = CopiedSegment.of(first).first_index - 1
                 older = [index for index in self._snapshots.indexes() if index <= start]
                 self._snapshots.remove_before(max(older, default=start))  # a truncated log still needs that one
+
+
+def _read_exactly(file: File, offset: int, length: int) -> bytes:
+    data = file.read(offset, length)
+    if len(data) < length:
+        raise CorruptionError(file.path, offset, "the segment was truncated while it was copied")
+    return data

@@ -22,11 +22,13 @@ from ..._engine.tail import TAIL, Tail, check_tail, published, read_tail
 from ..._engine.value_cursor import ValueCursor
 from ..._errors import CompactedError, CorruptionError, TornWriteError, WALNotFoundError
 from ..._segment.advice import salvage_advice
-from ..._segment.batch import read_header, unpack_run
+from ..._segment.batch import read_header, unpack, unpack_run
 from ..._segment.decoder import Block, Position
 from ..._segment.format import RecordType
 from ..._segment.protobuf import read_varint
 from .locator import Locator
+
+_LARGE_BLOCK_BYTES = 1 << 20
 
 
 class LocalValues:
@@ -204,7 +206,16 @@ class Cursor(ValueCursor):
 
     def _add_batches(self, first: int, block: Block, start: int) -> None:
         """Queue the values of the frames from ``start`` on. The first of them has the index ``first``."""
-        self._batches.append((first, unpack_run(block.data[start:])))
+        batches = block.data[start:]
+        if block.offsets[-1] - block.offsets[0] <= _LARGE_BLOCK_BYTES:
+            values = unpack_run(batches)
+        else:  # free each batch as it is unpacked, or a large save would be in memory twice
+            block.data.clear()  # the decoder still refers to the block
+            batches.reverse()
+            values = []
+            while batches:
+                values += unpack(batches.pop()).values
+        self._batches.append((first, values))
 
     def _find(self) -> SaveReader:
         """Return a reader that starts at or before the next value."""

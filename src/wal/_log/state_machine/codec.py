@@ -32,9 +32,9 @@ class StateCodec(Generic[S]):
         self.decode: Callable[[bytes], S] = msgpack.Decoder(type(initial)).decode
         self.same = self._comparison.same
 
-    def encode(self, state: S, /, max_checked: float = inf) -> bytes:
+    def encode(self, state: S, /, max_checked: float = inf, expected: bytes = b"") -> bytes:
         """
-        Return the bytes to store.
+        Return the bytes to store. If they equal ``expected``, return that object, so that only one copy is in memory.
 
         Raises:
             RecordTypeError: They would not come back as the same state. If there are more than ``max_checked`` bytes,
@@ -42,6 +42,8 @@ class StateCodec(Generic[S]):
         """
         try:
             data = self._encode(state)
+            if data == expected:
+                data = expected
             if len(data) > max_checked:
                 return data
             is_same = self.same(state, self.decode(data))

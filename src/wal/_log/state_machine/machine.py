@@ -338,7 +338,7 @@ class StateMachine(Uncopyable, Generic[S, E]):
         """Return the state after an event, encoded. If it is not what was in memory, forget that."""
         state, _ = self._reducer.replay(self._log, self._snapshotter, index)
         codec = self._state_codec
-        correct = codec.encode(state)
+        correct = codec.encode(state, expected=data) if isinstance(codec, StateCodec) else codec.encode(state)
         is_same = codec.same if isinstance(codec, StateCodec) else eq
         if correct != data and not is_same(state, codec.decode(data)):
             with self._lock:
