@@ -48,17 +48,17 @@ def resync_tail(active: ActiveSegment) -> None:
 
 def restart_in_new_segment(active: ActiveSegment) -> None:
     """Recover without a tail, and rotate, which makes other writers reopen their files (rules 6 and 11)."""
-    recover_last_segment(active, NOTHING)
+    recover_last_segment(active, tail=None)
     active.rotate(active.prepare_next(active.value), active.value)
 
 
-def recover_last_segment(active: ActiveSegment, tail: Tail) -> None:
-    """Read the whole last segment, and publish its end. The tail serves only to detect lost saves (rule 5)."""
+def recover_last_segment(active: ActiveSegment, tail: Tail | None) -> None:
+    """Read the whole last segment, and publish its end. A tail, if there is one, reveals lost saves (rule 5)."""
     name = segments_after(active.fs, active.path, None)[-1]
     file = File(active.fs, active.path / str(name), READ_WRITE)
     start, head = (Position(0, None), HEAD) if name.sequence else (START, FIRST_HEAD)
     active.mirrored, active.entry, active.value = None, max(name.first_index - 1, 0), 0
-    _adopt_saves(active, file, Decoder(file.read, file.size(), start, head), tail)
+    _adopt_saves(active, file, Decoder(file.read, file.size(), start, head), tail or NOTHING)
 
 
 def _recover_after_dead_writer(active: ActiveSegment, tail: Tail) -> None:
