@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from typing import TypeVar
 
 from ..._disk.clock import monotonic
 from ..._errors import (
@@ -16,6 +17,8 @@ from ..objects import LogObject, LogObjects
 from ..store import Store
 from .cursor import LIST_S, StoredCursor
 from .extent import KINDS, Extent
+
+_T = TypeVar("_T")
 
 
 class StoredValues:
@@ -109,33 +112,33 @@ class StoredValues:
         Raises:
             CompactedError: The value was trimmed.
         """
-        extent = self.extent()
-        while True:
-            if index < extent.first_index:
-                reason = f"{self.objects.name}: value {index} was trimmed. The log starts at {extent.first_index}"
-                raise CompactedError(index, reason)
-            if index > extent.last_index:
-                return extent
-            try:
-                found = self.search(extent, lambda at: -1 if at.last_index < index else int(at.index_before >= index))
-                if found:
-                    return found
-                raise CorruptionError(self.objects.path, 0, f"no object has value {index}")
-            except CorruptionError:
-                before, extent = extent, self.look()
-                if extent.start == before.start:  # otherwise the object was trimmed meanwhile
-                    raise
+        return self._retry_if_trimmed(lambda extent: self._search_index(extent, index))
 
     def index_at(self, time_ns: int) -> int:
         """Return the first index appended at or after a time, or ``last_index + 1``. Assumes ascending timestamps."""
+        return self._retry_if_trimmed(lambda extent: self._search_time(extent, time_ns))
+
+    def _retry_if_trimmed(self, search: Callable[[Extent], _T]) -> _T:
+        """Run a search, and repeat it if a trim has overtaken it, which looks like damage."""
         extent = self.extent()
         while True:
             try:
-                return self._search_time(extent, time_ns)
+                return search(extent)
             except CorruptionError:
                 before, extent = extent, self.look()
-                if extent.start == before.start:  # otherwise a trim has overtaken the search
+                if extent.start == before.start:
                     raise
+
+    def _search_index(self, extent: Extent, index: int) -> LogObject | Extent:
+        if index < extent.first_index:
+            reason = f"{self.objects.name}: value {index} was trimmed. The log starts at {extent.first_index}"
+            raise CompactedError(index, reason)
+        if index > extent.last_index:
+            return extent
+        found = self.search(extent, lambda at: -1 if at.last_index < index else int(at.index_before >= index))
+        if found is None:
+            raise CorruptionError(self.objects.path, 0, f"no object has value {index}")
+        return found
 
     def _search_time(self, extent: Extent, time_ns: int) -> int:
         low, high, index = extent.start, extent.number, extent.last_index + 1
