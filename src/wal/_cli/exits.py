@@ -102,6 +102,11 @@ def next_step(error: Exception) -> str:
             return (
                 "A restore, copy or salvage into this directory has not finished. Run it again if it was interrupted."
             )
+        case wal.CorruptionError() if error.path.suffix == ".snap" and not error.path.is_dir():
+            return (
+                "Recovery uses the newest intact snapshot that the log continues. If the log still opens, save a new"
+                " snapshot. Otherwise, restore a backup."
+            )
         case wal.CorruptionError() if not os.path.exists(
             error.path.parent if error.path.suffix == ".wal" else error.path
         ):
