@@ -1,5 +1,7 @@
 """No command costs more than its job: each runs on a log and on one with ten times the segments."""
 
+import json
+import random
 from collections import Counter
 from functools import partial
 
@@ -11,6 +13,7 @@ from support.costs import measure
 from support.logs import SMALL
 from wal._cli.monitoring.monitor import Monitor
 from wal._cli.reading.opening import open_rows
+from wal._cli.reading.remote import RemoteRows
 from wal._disk import processes
 
 pytestmark = pytest.mark.proof
@@ -149,6 +152,69 @@ def test_the_last_rows_of_a_remote_storage_match_a_full_scan(memory):
         assert next(follower) == [row for row in rows if row not in before]
         for count in range(1, len(rows) + 3):
             assert log.newest(count) == next(log.follow(count)) == rows[-count:]
+
+
+@pytest.mark.parametrize("saves_state", [False, True])
+def test_dump_from_seeks_in_a_remote_storage(memory, saves_state):
+    url, outputs = memory.as_uri(), []
+    with wal.open_storage(url)[0] as storage:
+        for index in range(1, 1001):
+            storage.save_entry([wal.Entry(index)])
+            if saves_state:
+                storage.save(wal.CommitState(index), [])
+    for first, expected in (999, [999, 1000]), (5000, []):
+        cost = measure(lambda first=first: outputs.append(run("dump", url, "--from", first, "--json")[1]))
+        assert [json.loads(line)["index"] for line in outputs.pop().splitlines()] == expected
+        assert cost["requests"] < (200 if saves_state else 30)
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_seeking_in_a_remote_storage_loses_no_history(memory, monkeypatch, seed):
+    monkeypatch.setattr("wal._cli.reading.remote._SEARCH_REQUESTS", 0)
+    url, choose, last, covered = memory.as_uri(), random.Random(seed), 0, 0
+    for change in "none", "snapshot", "truncate", "reset", "restart":
+        with wal.open_storage(url)[0] as storage:
+            if change == "reset":
+                covered = last = last + 20
+                storage.reset(last + 1)
+            elif change == "truncate":
+                covered = (covered + last) // 2
+                storage.truncate_before(covered + 1)
+            elif change != "none":
+                covered = last + 20 if change == "restart" else last // 2
+                last = max(last, covered)
+                storage.save_state(wal.CommitState(covered))
+                storage.save_snap(wal.SnapshotData(covered))
+            for _ in range(15):
+                if choose.random() < 0.2:
+                    last = max(last - choose.randrange(10), covered)
+                    if choose.random() < 0.5:
+                        storage.truncate_after(last)
+                first, last = last + 1, last + choose.randint(1, 4)
+                storage.save(choose.choice([None, wal.CommitState(covered)]), map(wal.Entry, range(first, last + 1)))
+        commands = [("dump", url, "--json", "--from", first) for first in range(max(covered - 1, 1), last + 10, 3)]
+        found = [run(*command) for command in commands]
+        with monkeypatch.context() as patch:
+            patch.setattr(RemoteRows, "_seek_entry", lambda *_: None)
+            assert found == [run(*command) for command in commands]
+        assert {code for code, _ in found} == {0}
+
+
+def test_the_last_values_are_found_without_reading_their_segment(memory):
+    with wal.open(memory) as log:
+        for _ in range(3000):
+            log.append(bytes(1000))
+    rows = list(open_rows(str(memory)).read())
+    assert measure(lambda: run("dump", memory, "--last", "1"))["bytes"] < 200_000
+    for count in 0, 1:
+        assert measure(lambda count=count: next(open_rows(str(memory)).follow(count)))["bytes"] < 200_000
+    for count in 1, 100, 2000, 4000:
+        assert open_rows(str(memory)).newest(count) == next(open_rows(str(memory)).follow(count)) == rows[-count:]
+    follower = open_rows(str(memory)).follow(0)
+    assert next(follower) == []
+    with wal.open(memory) as log:
+        log.append(b"new")
+        assert [row.data for row in next(follower)] == [b"new"]
 
 
 def test_jobs_reads_a_queue_once_and_does_not_hold_its_backlog(memory):

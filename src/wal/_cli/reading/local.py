@@ -20,8 +20,11 @@ from ..._disk.files import OPERATING_SYSTEM
 from ..._engine.directory import first_needed, segments_after
 from ..._engine.inspection import Progress, RawRecord
 from ..._engine.kinds import value_before
-from ..._errors import CorruptionError, WALNotFoundError
+from ..._engine.saves import SaveReader
+from ..._engine.tail import published
+from ..._errors import CompactedError, CorruptionError, WALNotFoundError
 from ..._locations import local_path
+from ..._log.local.locator import Locator
 from ..._segment.batch import QUEUE, unpack
 from ..._segment.decoder import Frame
 from ..._segment.entries import batch_range
@@ -70,6 +73,8 @@ class LocalRows:
 
     def newest(self, count: int) -> list[Row | CorruptionError]:
         """Return the last rows."""
+        if end := self._read_end(count):
+            return list(end[0])
         rows: deque[Row | CorruptionError] = deque()
         for name in reversed(self._scan.names):
             if len(rows) == count:
@@ -82,8 +87,7 @@ class LocalRows:
     def follow(self, count: int) -> Iterator[list[Row]]:
         """Yield the last rows, and then repeatedly those written since, a page at a time."""
         path, names = self._scan.path, self._scan.names
-        start = next((row for row in self.newest(count) if isinstance(row, Row)), None)
-        reader = read_durable(path, [name for name in names if start and str(name) >= start.segment] or names[-1:])
+        reader: SaveReader
         next_check = time.monotonic()
 
         def new_records(*, skip: bool = False) -> Iterator[tuple[Path, Frame]]:
@@ -100,13 +104,34 @@ class LocalRows:
             except WALNotFoundError:  # the next segment was purged: continue with the oldest one
                 reader = read_durable(path, segments_after(_FS, path, None))
 
-        records, rows = deque(new_records(skip=not count), count), deque[Row]()
-        while records and len(rows) < count:  # newest first, to decode only what is shown
-            rows.extendleft(reversed(deque(self._rows(*records.pop()), count - len(rows))))
-        records.clear()
+        if end := self._read_end(count):
+            rows, reader = end
+        else:
+            start = next((row for row in self.newest(count) if isinstance(row, Row)), None)
+            reader = read_durable(path, [name for name in names if start and str(name) >= start.segment] or names[-1:])
+            records, rows = deque(new_records(skip=not count), count), deque[Row]()
+            while records and len(rows) < count:  # newest first, to decode only what is shown
+                rows.extendleft(reversed(deque(self._rows(*records.pop()), count - len(rows))))
+            records.clear()
         yield list(rows)
         while True:
             yield from paginate(chain.from_iterable(starmap(self._rows, new_records())))
+
+    def _read_end(self, count: int) -> tuple[deque[Row], SaveReader] | None:
+        """Return the last values and a reader positioned after them, if they can be found by seeking from the tail."""
+        path = self._scan.path
+        if not self.has_values or not (tail := published(path)):
+            return None
+        with suppress(CompactedError, CorruptionError, FileNotFoundError):
+            names, start = Locator(_FS, path).find(tail.value + 1 - max(count, 1), tail)
+            if start:
+                reader = SaveReader(_FS, path, names, start=start, limit=read_durable(path, names).limit)
+                rows = deque(
+                    (row for save in reader for frame in save for row in self._rows(reader.path, frame)), count
+                )
+                if len(rows) == count:  # a salvaged log has gaps
+                    return rows, reader
+        return None
 
     def _has_rows(self, frame: Frame) -> bool:
         if self.has_values:

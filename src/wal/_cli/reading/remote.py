@@ -29,6 +29,12 @@ from ..._wal.records.registry import RecordRegistry
 from .read_only_store import ReadOnlyStore
 from .rows import Row, paginate, record_rows, value_rows
 
+_MAX_PROBES = 100
+"""Seeking fetches objects one by one. Where it makes little progress, a scan that prefetches is faster."""
+
+_SEARCH_REQUESTS = 16
+"""Roughly what it costs to find an object by binary search."""
+
 
 @dataclass(slots=True)
 class StoredStatus:
@@ -95,8 +101,9 @@ class RemoteRows:
 
     def read(self, first: int = 0) -> Iterator[Row]:
         """
-        Yield the values from an index on; of a storage, everything since its newest snapshot.
+        Yield the values from an index on.
 
+        Of a storage, yield the records since its newest snapshot, but skip most that precede entry ``first``.
         If the owner deletes what comes next, this continues with what is left.
         """
         self._check_kind()
@@ -126,7 +133,38 @@ class RemoteRows:
     def _cursor_from(self, first: int) -> StoredCursor:
         if self.has_values:
             return self._values.cursor(max(first, self._values.first_index))
-        return Marker.of(self._values.look()).cursor(self._values)
+        extent = self._values.look()
+        marker = Marker.of(extent)
+        with suppress(wal.CorruptionError):  # the scan reports it, after the rows that precede it
+            if first > marker.next_entry and (number := self._seek_entry(first, marker.start or extent.start, extent)):
+                return self._values.cursor_at(number)
+        return marker.cursor(self._values)
+
+    def _seek_entry(self, first: int, number: int, extent: Extent) -> int | None:
+        """
+        Return an object shortly before the earliest entry with index ``first``, searching from object ``number``.
+
+        Replacements rule out bisection. But after the newest snapshot, a record raises the last index by at most one.
+        So the ``first - i - 1`` records after entry ``i`` can be skipped unread.
+        """
+        start = None
+        for _ in range(_MAX_PROBES):
+            if number > extent.number:
+                break
+            found, number = self._objects.read(number), number + 1
+            if found.fence or not found.records:
+                continue
+            start, records, gap = found.number, unpack(found.records).values, 0
+            for record in records:
+                for row in record_rows("", 0, RecordType(record[0]), record[1:], self._indexes):
+                    if row.type == "ENTRY":
+                        if row.log_index is None or row.log_index >= first:
+                            return start
+                        gap = first - row.log_index
+            if gap > _SEARCH_REQUESTS * len(records):
+                target = self._values.find(min(Extent.of(found).last_index + gap, extent.last_index))
+                number = max(number, target.number)
+        return start
 
     def _cursor_for_last(self, count: int) -> StoredCursor:
         """Return a cursor at or shortly before the last rows."""
