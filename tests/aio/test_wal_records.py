@@ -77,6 +77,7 @@ def test_neither_a_copy_nor_a_forked_child_can_use_the_log(path):
         lambda log: log.save_snap(wal.SnapshotMarker(1), CommitState(1)),
     ],
 )
+@pytest.mark.filterwarnings("ignore:a snapshot that is saved with a state")
 def test_a_save_does_not_overtake_a_call_that_drops_entries(path, drop):
     async def main():
         async with wal.aio.AsyncWAL.create(path) as log:

@@ -46,7 +46,8 @@ class TestWAL(StorageConformance):
         with self.opened(tmp_path) as log:
             log.save(None, [Entry(1), Entry(2), Entry(3)])
             log.save_snap(SnapshotMarker(2))
-            log.save_entry([Entry(2, b"new")])
+            with pytest.warns(RuntimeWarning, match="snapshot 2 covers them"):
+                log.save_entry([Entry(2, b"new")])
 
         assert wal.WALReader(tmp_path).read_all().entries == [Entry(1), Entry(2, b"new")]
 

@@ -18,7 +18,7 @@ import pytest
 
 import wal
 from support.damage import overwrite
-from support.formats import BOTH_FORMATS
+from support.formats import BOTH_FORMATS, REPLACES_COMMITTED
 from support.frames import FIRST_HEAD, SNAPSHOT, frames, segment, varint
 from support.logs import SMALL, Disk, Interrupt, in_child, indexes, read, segments, tree, untouched
 from support.unsynced import UNSYNCED
@@ -434,6 +434,7 @@ def test_a_log_with_many_segments_opens(path: Path) -> None:
         assert log.last_index == 300
 
 
+@REPLACES_COMMITTED
 def test_a_segment_keeps_growing_if_the_next_one_could_have_no_name(path: Path) -> None:
     """Only other programs write a marker with the greatest index that there is."""
     path.mkdir()

@@ -15,7 +15,7 @@ import wal
 from support import frames
 from support.damage import append, remove_footer, truncate, zero
 from support.faults import FaultyFileSystem
-from support.formats import BOTH_FORMATS
+from support.formats import BOTH_FORMATS, REPLACES_COMMITTED
 from support.logs import SMALL, alias, segments, untouched
 from support.sample_logs import READERS, create, create_segments, forge, forged_entry, numbered
 from support.unsynced import UNSYNCED
@@ -144,6 +144,7 @@ def test_a_snapshot_that_is_not_in_the_log_is_an_error(path: Path) -> None:
             assert caught.value.index == index
 
 
+@REPLACES_COMMITTED
 def test_replaced_entries_do_not_come_back_at_any_snapshot(path: Path) -> None:
     """Go returns the replaced entry 5 if it opens such a log at snapshot 4."""
     model: list[Entry] = numbered(1, 9)
@@ -160,6 +161,7 @@ def test_replaced_entries_do_not_come_back_at_any_snapshot(path: Path) -> None:
             assert wal.WALReader(path).read_all().entries == model
 
 
+@REPLACES_COMMITTED
 def test_every_entry_comes_that_replaces_a_returned_one(path: Path) -> None:
     with create(path) as log:
         log.save_entry(numbered(1, 3))

@@ -188,6 +188,7 @@ def test_a_full_segment_is_followed_by_another_one(log: wal.WAL) -> None:
     assert [frame.data for frame in frames(third)[1:3]] == [b"node", CommitState(50).marshal()]
 
 
+@REPLACES_COMMITTED
 def test_a_segment_is_named_after_its_number_and_the_next_index(log: wal.WAL) -> None:
     for index in (1, 2, 1):
         log.save_entry([Entry(index, bytes(SMALL))])

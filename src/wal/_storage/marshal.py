@@ -43,5 +43,7 @@ class StorageMarshaller(Marshaller):
                 f"entries are committed up to {committed}, but snapshot {covered} covers more."
                 f" {self.registry.state_codec.name}.committed must be at least {covered}"
             )
+            if not is_new_state:
+                reason += ". Save such a state with save_state before the snapshot"
             found, expected = (committed, covered) if is_new_state else (covered, committed)
             raise IndexOrderError(found, expected, reason)

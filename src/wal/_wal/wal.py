@@ -147,8 +147,8 @@ class WAL(Uncopyable, Storage[EntryT, StateT]):
             KeyboardInterrupt: The save was interrupted, and may or may not be in the log.
 
         Warns:
-            RuntimeWarning: The save replaces committed entries, or races with another one for ``last_index + 1``; or a
-                record will be read back as its parent class.
+            RuntimeWarning: The save replaces entries that are committed or covered by a snapshot, or races with another
+                one for ``last_index + 1``; or a record will be read back as its parent class.
         """
         marshaller, commits = self._marshaller, self._commits
         records, size, indexes, state_data = marshaller.marshal_save(state, entries)
@@ -174,6 +174,11 @@ class WAL(Uncopyable, Storage[EntryT, StateT]):
         before = self._commits.submitted_state
         if indexes.start <= self._marshaller.committed(before):
             message = "this save replaces committed entries. To append, start at last_index + 1"
+        elif indexes.start <= before.last_snapshot:
+            message = (
+                f"this save replaces committed entries: snapshot {before.last_snapshot} covers them, so recovery from"
+                " it skips the new ones. To append, start at last_index + 1"
+            )
         elif (stale := self._stale_read) and stale is self._commits.state and indexes.start == stale.last_index + 1:
             message = (
                 "this save replaces the entries of a save in progress, which last_index does not count yet."
@@ -209,11 +214,15 @@ class WAL(Uncopyable, Storage[EntryT, StateT]):
 
         Raises:
             IndexOrderError: The snapshot would restart the log, but the state does not commit all that it covers.
+
+        Warns:
+            RuntimeWarning: The log's first hard state comes with a snapshot that drops later entries.
         """
         marshaller, commits = self._marshaller, self._commits
         record = marshaller.marshal_snapshot(marker_of(self.registry, snapshot, marker))
         state_data = None if state is None else marshaller.marshal_state(state)
         advance, arguments = marshaller.advance_to_snapshot, (record, snapshot.index, state_data)
+        self._warn_if_restart_is_unintended(snapshot.index, state)
         if isinstance(snapshot, SnapshotData):
             commits.call(commits.check_open)
             advance(commits.submitted_state, [], *arguments)  # a rejected snapshot must leave no file
@@ -221,6 +230,14 @@ class WAL(Uncopyable, Storage[EntryT, StateT]):
         records: Records = []
         size, may_restart = len(record[1]) + len(state_data or b""), state is not None
         commits.submit(records, size, self._backend.sync, advance, records, *arguments, alone=may_restart).wait()
+
+    def _warn_if_restart_is_unintended(self, index: int, state: StateT | None) -> None:
+        before = self._commits.submitted_state  # a Raft node saves a hard state before it gets a leader's snapshot
+        if before.state_data is None and 0 < index <= getattr(state, "committed", 0) and index < before.last_entry:
+            warn_caller(
+                f"a snapshot that is saved with a state restarts the log, which drops entries {index + 1} to"
+                f" {before.last_entry}. To keep them, call save_state first, and then save_snap without a state"
+            )
 
     def sync(self) -> None:
         """Make every save so far durable. This is needed only with ``sync=False`` or after ``submit``."""

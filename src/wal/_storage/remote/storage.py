@@ -50,6 +50,7 @@ class RemoteStorage(BaseStorage[EntryT, StateT]):
 
     def _save_snapshot(self, snapshot: SnapshotData, marker: Snapshot, state: StateT | None) -> None:
         state_data = None if state is None else self._marshaller.marshal_state(state)
+        self._warn_if_restart_is_unintended(snapshot.index, state)
         self._backend.commit_snapshot(snapshot, self._marshaller.marshal_snapshot(marker), state_data)
 
     def release(self, snapshot: Snapshot | SnapshotData) -> None:
