@@ -117,3 +117,16 @@ def test_an_error_names_the_argument_and_the_cause(parse, text, cause):
     with pytest.raises((TypeError, ValueError), match=f"target.*{cause}") as caught:
         parse(text, "target")
     assert "secret" not in str(caught.value)
+
+
+@pytest.mark.parametrize("create", [wal.open, wal.Queue, wal.WAL.create, lambda path: wal.read_wal(path, create=True)])
+def test_a_new_log_does_not_hide_a_split_storage(path, create):
+    with wal.WAL.create(path / "wal") as log:
+        log.save_entry([wal.Entry(1)])
+    (path / "snap").mkdir()
+    with pytest.raises(wal.WALExistsError, match="open_storage"):
+        create(path)
+    assert sorted(os.listdir(path)) == ["snap", "wal"]
+    storage, recovered = wal.open_storage(path)
+    storage.close()
+    assert recovered.entries == [wal.Entry(1)]

@@ -41,10 +41,19 @@ def check_not_shared(fs: FileSystem, path: Path) -> None:
             raise wrong_kind(path, found)
 
 
+def check_not_split(fs: FileSystem, path: Path) -> None:
+    """Raise ``WALExistsError`` if a new log in this directory would hide a storage in ``wal/`` and ``snap/``."""
+    segments = path / "wal"
+    if fs.is_directory(path / "snap") and fs.is_directory(segments) and list_segments(fs, segments):
+        reason = "this is a storage with the directories wal/ and snap/. Open it with wal.open_storage"
+        raise WALExistsError(path, reason)
+
+
 def check_appendable(fs: FileSystem, path: Path, wanted: bytes) -> bytes:
     """Return the metadata with which a shared writer continues a log. Raise ``WALExistsError`` for another kind."""
     found = read_metadata(fs, path)
     if found is None:
+        check_not_split(fs, path)
         return wanted
     if found != wanted and (found, wanted) != (LOG, STATE_MACHINE):  # any log of events can get a state
         raise wrong_kind(path, found)

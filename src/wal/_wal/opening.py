@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 from .._disk.files import make_directories, remove_directories, sync_parent
 from .._engine.directory import LogDirectory, SegmentName, list_segments
-from .._engine.kinds import check_not_shared
+from .._engine.kinds import check_not_shared, check_not_split
 from .._engine.repair import RepairReport, truncate_tail
 from .._engine.saves import SaveReader
 from .._errors import RecordTypeError, WALExistsError, WALLockedError
@@ -79,6 +79,7 @@ def create_log(path: Path, metadata: bytes, settings: Settings, marshaller: Mars
     try:
         if list_segments(fs, path):
             raise WALExistsError(path, "a log already exists here. Open it with WAL.open or read_wal")
+        check_not_split(fs, path)
         directory.remove_temporary_files()
         sync_parent(fs, path)
         encoder = directory.start_segment(SegmentName(0, 0), 0, metadata, head, marked=marked)
