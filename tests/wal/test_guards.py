@@ -1,12 +1,14 @@
 """A WAL neither misreads its options nor acknowledges a save that cannot be read back."""
 
 import os
+import time
 
 import pytest
 
 import wal
 from support.formats import BOTH_FORMATS
 from wal import Entry
+from wal._engine.live import read_live
 from wal.testing import SimulatedDisk
 
 pytestmark = BOTH_FORMATS
@@ -44,3 +46,16 @@ def test_a_log_whose_segment_shrank_stops(size, path):
             with pytest.raises(wal.WALFailedError, match="truncated"):
                 log.save(None, [Entry(2)])
     assert segment.stat().st_size == 0
+
+
+@pytest.mark.parametrize("option", ["force", "dry_run"])
+def test_the_flags_of_a_repair_must_be_boolean(option, path):
+    wal.WAL.create(path).close()
+    with pytest.raises(TypeError, match=option):
+        wal.repair(path, **{option: "false"})
+
+
+def test_a_new_log_does_not_report_an_append_in_1970(path):
+    before = time.time_ns()
+    with wal.WAL.create(path):
+        assert read_live(path).time_ns >= before

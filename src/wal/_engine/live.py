@@ -52,7 +52,8 @@ class LiveNumbers:
                 old = read_tail(path / LIVE) or NOTHING
                 self._file = File(fs, path / LIVE, os.O_CREAT | READ_WRITE)
         boot = processes.boot_id()
-        new = Tail(*segment, end, 0, index, index, end, OWNED, self._process, old.time_ns, boot, old.latencies)
+        time_ns = old.time_ns or time.time_ns()
+        new = Tail(*segment, end, 0, index, index, end, OWNED, self._process, time_ns, boot, old.latencies)
         self._counts = [count for (count,) in NUMBER.iter_unpack(old.latencies)]
         self._data = memoryview(bytearray(encode_tail(new)))
         self._fields = self._data[:_CHECK_AT]
