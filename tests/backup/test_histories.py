@@ -72,7 +72,8 @@ def test_a_salvaged_storage_is_in_a_state_that_it_once_had(memory, packed, class
                 assert found == states[-1] or attempt, seed
                 assert last == snapshot or any(is_view_of(state, found) for state in states), (seed, attempt)
                 assert result.lost != [] or last >= states[-1][2], (seed, attempt)
-                assert not (result.saved and entries) or result.saved[-1][-1] == last, (seed, attempt)
+                if result.saved and entries:
+                    assert (result.stale or result.saved[-1])[-1] == last, (seed, attempt)
                 with wal.WAL.open(new, registry=registry) as log:
                     assert log.metadata == (b"node" if result.has_metadata else b"")
                     assert log.packed == packed or not result.count  # every trace of the format may be lost
