@@ -3,7 +3,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from itertools import chain
 from pathlib import Path
 
 from .._disk.files import CREATE, OPERATING_SYSTEM, READ, READ_WRITE, File, make_directories
@@ -19,6 +20,8 @@ from .._segment.batch import MAKERS
 from .._segment.decoder import Frame
 from .._segment.encoder import Encoder
 from .._storage.layout import find_backup_layout
+from .._wal.snapshots import Snapshotter
+from .log_start import LogStart
 from .progress import SegmentProgress
 from .staging import clear_directory, new_directory
 
@@ -37,7 +40,7 @@ def copy_log(source: Path, target: Path, progress: Progress | None = None) -> No
     The copy holds everything that was durable at the time of the call. It is verified and durable on return.
 
     Raises:
-        CorruptionError: The log is damaged.
+        CorruptionError: The log is damaged, or has lost the snapshot that it needs.
         WALNotFoundError: There is no log.
     """
     with new_directory(target, source) as staging:
@@ -63,11 +66,12 @@ def _copy(source: Path, target: Path, progress: Progress | None) -> None:
         Encoder(last, end.offset, end.crc or 0, marked=reader.segment.marked).write_footer()
     if is_wal:  # a restart or a truncation during the copy may depend on a newer snapshot
         copy_snapshots(snapshots, target)
+    LogStart.read(target).check(Snapshotter(snapshots))
 
 
-def copy_snapshots(source: Path, target: Path) -> None:
-    """Copy the snapshot files that ``target`` does not have yet."""
-    for file in source.glob("*.snap"):
+def copy_snapshots(source: Path, target: Path, patterns: Iterable[str] = ("*.snap", "*.snap.db")) -> None:
+    """Copy the snapshot files that ``target`` does not have yet, with the databases of earlier releases."""
+    for file in chain.from_iterable(map(source.glob, patterns)):
         if not (target / file.name).exists():
             copy_file(file, target / file.name)
 

@@ -16,6 +16,7 @@ from .._storage.remote.snapshots import StoredSnapshots
 from .._wal.snapshots import Snapshotter
 from .copy import NeedsReplicaError
 from .indexed import write_local_log
+from .log_start import LogStart
 from .replica import KIND
 from .staging import clear_directory, new_directory
 
@@ -54,6 +55,8 @@ def _copy(
     extent = values.look()
     if snapshot and snapshot.index + 1 < extent.first_index:
         raise CompactedError(snapshot.index + 1, "events were removed during the copy. Try again")
+    if not snapshot:
+        LogStart.of_values(metadata, extent.first_index).check(snapshots)
     indexes = range(extent.first_index, extent.last_index + 1)
 
     def batches() -> Iterator[Batch]:

@@ -21,11 +21,15 @@ from contextlib import suppress
 from itertools import chain
 from typing import NamedTuple
 
+from .._engine.directory import SegmentName
 from .._engine.inspection import Progress
 from .._errors import CompactedError, WALNotFoundError
 from .._remote.store import Store, SubStore, identity_of
 from .._remote.values import Extent, StoredCursor, StoredValues
+from .._segment.batch import MAKERS
+from .._segment.decoder import Decoder, Frame, Position
 from .._storage.remote.snapshots import StoredSnapshots
+from .log_start import LogStart
 
 KIND = "copy of a directory"
 """What a store with a copy contains."""
@@ -158,9 +162,28 @@ class ReplicaReader:
             if (name, size) == before:
                 raise self._merged.objects.missing(merged.next_number)
 
+    def verify(self, progress: Progress | None = None) -> int:
+        """Read the pieces of the latest log, check that it has the snapshot it needs, and count its segments."""
+        start, count = LogStart(), 0
+        for piece in self.pieces(lambda segment: True, progress):
+            if not piece.offset:
+                count += 1
+                head = _head_of(piece)
+                if len(head) < 2 or head[1].data not in MAKERS:
+                    start.add_head(SegmentName.parse(piece.segment.name), head)
+                elif count == 1:
+                    start = LogStart.of_values(head[1].data, piece.segment.first_index)
+        start.check(self.snapshots)
+        return count
+
     def _read_newest(self) -> Iterator[Piece]:
         with suppress(CompactedError):  # they were just merged, so they are at the end of the others now
             yield from _read(self._newest.cursor(self._newest.first_index), [])
+
+
+def _head_of(piece: Piece) -> list[Frame]:
+    data = piece.records
+    return next(iter(Decoder(lambda at, length: data[at : at + length], len(data), Position(0, None))), [])
 
 
 def _read(cursor: StoredCursor, parts: list[bytes]) -> Iterator[Piece]:

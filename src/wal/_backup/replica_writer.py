@@ -17,7 +17,7 @@ from .._disk.files import READ, File, FileSystem, sync_directory
 from .._engine.directory import SegmentName, list_segments, segments_after
 from .._engine.expiry import stored_cutoff
 from .._engine.inspection import Progress
-from .._engine.kinds import value_before
+from .._engine.kinds import is_shared, value_before
 from .._engine.removal import forget_copy, keep_uncopied
 from .._engine.saves import SaveReader
 from .._engine.tail import UNSYNCED, published
@@ -31,6 +31,7 @@ from .._segment.format import RecordType
 from .._storage.layout import find_backup_layout
 from .._storage.remote.snapshots import StoredSnapshots
 from .._wal.snapshots import Snapshotter
+from .log_start import LogStart
 from .progress import SegmentProgress
 from .replica import KIND, PIECE, CopiedSegment, ReplicaReader, needed_from
 
@@ -53,6 +54,7 @@ class ReplicaWriter:
         store: Where to copy it to.
         keep_s: Remove from the copy what the log did not have any more this many seconds ago; ``None``: nothing.
         owner: The ``owner`` of the object before, if that has raised. The copy must still be its own.
+        retains: Whether the log must keep its segments until they are copied.
 
     Raises:
         WALNotFoundError: There is no log.
@@ -60,18 +62,20 @@ class ReplicaWriter:
         FencedError, CorruptionError, StoreUnavailableError, StoreRefusedError: See ``open_log``.
     """
 
-    def __init__(self, fs: FileSystem, path: Path, store: Store, keep_s: float | None, owner: str = "") -> None:
-        self._fs = fs
+    def __init__(
+        self, fs: FileSystem, path: Path, store: Store, keep_s: float | None, owner: str = "", *, retains: bool = True
+    ) -> None:
+        self._fs, self._retains = fs, retains
         path, snapshots = find_backup_layout(path, fs)
         self._path, self._local_snapshots = path, Snapshotter(snapshots, fs=fs)
         self._name, self._identity = store.name, identity_of(store)
         self._keep_s = keep_s
-        self._is_synced = self._needs_snapshots = False
+        self._is_synced = self._needs_snapshots = self._is_start_checked = False
         self._listed: list[SegmentName] = []  # the segments that existed when snapshots were last copied
         names = segments_after(fs, path, None)
         if keep_s is not None:
             stored_cutoff(fs, path, keep_s)  # read the clocks before the first upload is timestamped
-        is_new = keep_uncopied(fs, path, names[0], self._identity, replace=False)
+        is_new = retains and keep_uncopied(fs, path, names[0], self._identity, replace=False)
         try:
             self._open(store, owner)
         except StoreUnavailableError:
@@ -82,7 +86,7 @@ class ReplicaWriter:
             raise
         names = [name for name in names if str(name) >= self._copied.name]
         self._oldest = self._copied.oldest or str(names[0])
-        keep_uncopied(fs, path, names[0], self._identity)
+        self._retain(names[0])
         if (former := former_identity_of(store)) != self._identity:
             sync_directory(fs, path)  # the new file must be durable before the one that it replaces is deleted
             with suppress(FileNotFoundError):
@@ -224,21 +228,37 @@ class ReplicaWriter:
         self._copy_saves()
         if name == self._listed[-1] == list_segments(fs, path)[-1]:
             self._oldest = str(self._listed[0])  # the next segment comes after all that these snapshots cover
-        keep_uncopied(fs, path, name, self._identity)
+        self._retain(name)
+
+    def _retain(self, name: SegmentName) -> None:
+        if self._retains:
+            keep_uncopied(self._fs, self._path, name, self._identity)
+        else:
+            with suppress(OSError):  # left by a restore or a replicator; the directory may be read-only
+                forget_copy(self._fs, self._path, self._identity)
 
     def _copy_snapshots(self) -> None:
         """
         Copy new snapshots.
 
         After a restart or a truncation, a log cannot be opened without its newest snapshot. So a snapshot is uploaded
-        before its marker.
+        before its marker. If the snapshot that the log needs is lost, replication pauses until there is a new one.
         """
         snapshotter, self._needs_snapshots = self._local_snapshots, False
-        newest = max(self._snapshots.indexes(), default=0)
-        for index in reversed(snapshotter.indexes()):
+        replicated, local = self._snapshots.indexes(), snapshotter.indexes()
+        newest = max(replicated, default=0)
+        for index in reversed(local):
             if index > newest:
-                with suppress(FileNotFoundError, CorruptionError):  # it was released just now, or is damaged
+                try:
                     self._snapshots.save(snapshotter.read(index))
+                    replicated.append(index)
+                except FileNotFoundError:
+                    continue  # it was released just now
+                except CorruptionError:
+                    self._is_start_checked = False
+        if not self._is_start_checked and (local or is_shared(self._path, fs=self._fs)):
+            LogStart.read(self._path, self._fs).check(snapshotter, replicated)
+        self._is_start_checked = True
 
     def _remove_old(self) -> None:
         """Remove what only a log from before the retained time needs."""

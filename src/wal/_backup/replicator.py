@@ -75,6 +75,8 @@ class Replicator(Uncopyable):
         StoreRefusedError: The store refused a request, for example for lack of permission.
     """
 
+    _retains = True
+
     def __init__(
         self,
         path: str | os.PathLike[str],
@@ -102,7 +104,7 @@ class Replicator(Uncopyable):
         self._thread.start()
 
     def _open(self, store: Store) -> ReplicaWriter:
-        writer = ReplicaWriter(OPERATING_SYSTEM, self.path, store, self._keep_s, self._owner)
+        writer = ReplicaWriter(OPERATING_SYSTEM, self.path, store, self._keep_s, self._owner, retains=self._retains)
         self._owner = writer.owner
         return writer
 
@@ -113,7 +115,7 @@ class Replicator(Uncopyable):
         Raises:
             FencedError: Another replicator took over. This one has stopped.
             WALExistsError: The log no longer matches the replica. This replicator has stopped.
-            CorruptionError: The log or the replica is damaged.
+            CorruptionError: The log or the replica is damaged, or the log has lost the snapshot that it needs.
             StoreUnavailableError, StoreRefusedError: The store did not respond, or refused a request.
         """
         self._calls.call(self._sync)

@@ -68,7 +68,7 @@ def restore(
     """
     point, target = RestorePoint(to_index, to_time, registry), local_path(path)
     with closing(open_store(store)) as source, new_directory(target) as staging:
-        _restore(ReplicaReader(source), staging, point, progress)
+        restore_files(ReplicaReader(source), staging, point, progress)
 
 
 class _Segment(NamedTuple):
@@ -83,7 +83,7 @@ class _Segment(NamedTuple):
     """Whether any of its saves is wanted, other than a head that changes nothing."""
 
 
-def _restore(replica: ReplicaReader, directory: Path, point: RestorePoint, progress: Progress | None) -> None:
+def restore_files(replica: ReplicaReader, directory: Path, point: RestorePoint, progress: Progress | None) -> None:
     """Write the files of a log to a directory, up to the restore point."""
     first, last = CopiedSegment(), None
     pieces = replica.pieces(lambda segment: point.includes(segment.first_index, segment.started), progress)
@@ -157,7 +157,7 @@ def _restore_snapshots(stored: StoredSnapshots, directory: Path, first: CopiedSe
         last = last_index(directory)
         usable = [index for index in usable if index <= last]  # others cover values that were not replicated yet
         if point.metadata == STATE_MACHINE:
-            suffices = is_whole or bool(usable) or not available
+            suffices = first.first_index <= 1 or bool(usable)
         else:
             suffices = is_whole or point.is_latest or last >= first.first_index
     elif point.is_latest or None in point.markers:

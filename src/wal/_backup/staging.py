@@ -166,7 +166,7 @@ def _lock_guard(target: Path) -> Iterator[File]:
 
 
 def _is_log_file(name: str) -> bool:
-    is_data = name.endswith((".wal", ".snap")) and name != _GUARD
+    is_data = name.endswith((".wal", ".snap", ".snap.db")) and name != _GUARD
     return is_data or name.startswith(COPIED) or name in (_STAGING, TAIL, LIVE, CONSUMERS)
 
 

@@ -31,6 +31,7 @@ from .._storage.remote.snapshots import StoredSnapshots
 from .._wal.snapshots import Snapshotter
 from .copy import NeedsReplicaError, read_durable, verified_saves
 from .indexed import write_indexed
+from .log_start import LogStart
 
 _FS = OPERATING_SYSTEM
 
@@ -122,6 +123,7 @@ def _copy(source: Path, store: Store, progress: Progress | None = None) -> str:
     positions, snapshots = committed_positions(source), Snapshotter(source)
     while (snapshot := snapshots.load()) is None and snapshots.indexes():
         pass  # all of them have just been replaced
+    LogStart.of_values(metadata, first).check(snapshots)
     reader = read_durable(source, names)
     writer = UploadWriter(store, KINDS[metadata], first)
     frames = chain.from_iterable(verified_saves(reader, progress))

@@ -19,6 +19,7 @@ from ..exits import Exit, UsageError
 from ..output import complain, python_call, say
 from ..progress import progress_bar
 from ..reading.read_only_store import ReadOnlyStore
+from ..snapshots import explain_external_snapshots
 from ..units import size
 
 
@@ -52,6 +53,8 @@ def copy(
         complain(error, f"Run this instead: wal {command} {shell_quote(path)} {shell_quote(new)}")
         return Exit.SYSTEM
     say(summary)
+    if not is_url(new):
+        explain_external_snapshots(new)
     return Exit.OK
 
 

@@ -23,6 +23,7 @@ from ..arguments import NewPath, RegistryOption, ReplicaUrl, index_number, optio
 from ..exits import Exit
 from ..output import say
 from ..progress import progress_bar
+from ..snapshots import explain_external_snapshots
 
 
 def _time(text: str) -> str:
@@ -73,6 +74,7 @@ def restore(
         say(f"Restored {path} up to index {last:,}" if last else f"Restored {path}, which was empty at that point")
     else:
         say(f"Restored {path}")
+        explain_external_snapshots(path)
     return Exit.OK
 
 

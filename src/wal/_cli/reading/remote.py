@@ -212,14 +212,14 @@ class RemoteRows:
         Raises:
             CorruptionError: Something is damaged or missing.
         """
-        snapshots = StoredSnapshots(self._store, self._values)
+        reader = replica.ReplicaReader(self._store) if self.kind == replica.KIND else None
+        snapshots = reader.snapshots if reader else StoredSnapshots(self._store, self._values)
         for index in snapshots.indexes():
             try:
                 snapshots.read(index)
             except (FileNotFoundError, wal.CorruptionError):
                 if index in snapshots.indexes():  # otherwise the owner has just removed it
                     raise
-        if self.kind == replica.KIND:
-            pieces = replica.ReplicaReader(self._store).pieces(lambda segment: True, self._progress)
-            return len({piece.segment.name for piece in pieces}) + len(snapshots.indexes())
+        if reader:
+            return reader.verify(self._progress) + len(snapshots.indexes())
         return sum(1 for _ in self.read())

@@ -1,0 +1,22 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Point out a backup that depends on a snapshot which it does not contain."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from .._backup.log_start import LogStart
+from .._locations import local_path
+from .._wal.snapshots import Snapshotter
+from .output import explain
+
+
+def explain_external_snapshots(path: str | Path) -> None:
+    """This is normal for a ``WAL``, but a storage that has lost its snapshot files looks the same."""
+    if not Snapshotter(path).indexes():
+        start = LogStart.read(local_path(path))
+        if start.index and not start.is_truncated:
+            explain(
+                f"{path} has no snapshot files, and needs a snapshot at index {start.index:,} or later. It opens with"
+                " wal.read_wal, but not with wal.open_storage. Back up your snapshots separately."
+            )
