@@ -17,9 +17,10 @@ from typing import Any
 from .._engine.directory import SegmentName
 from .._engine.inspection import RawRecord
 from .._errors import CorruptionError, RecordTypeError
-from .._segment.entries import batch_range
+from .._segment.entries import batch_range, decode_batch
 from .._segment.format import RecordType
 from .._segment.protobuf import decode_message, varint
+from .._segment.truncation import decode_truncation
 from .._wal.records.defaults import Entry, SnapshotMarker
 from .._wal.records.registry import RecordCodec, RecordRegistry
 
@@ -66,6 +67,23 @@ class RecordIndexes:
     def marker(self, data: bytes) -> int | None:
         """Return the index of a snapshot marker."""
         return _unmarshal_index(self.registry.snapshot_codec, data) if self.registry else _recognize_marker(data)
+
+
+def empty_marker(registry: RecordRegistry[Any] | None, records: Iterable[RawRecord | CorruptionError]) -> bytes | None:
+    """Return the marker of snapshot 0. Without a registry, the log must look as if it had the default marker class."""
+    if registry:
+        return registry.snapshot_codec.marshal(registry.snapshot_codec.empty())
+    is_default = False
+    for found in records:
+        if isinstance(found, RawRecord) and found.type in (RecordType.SNAPSHOT, RecordType.TRUNCATE):
+            data = found.data if found.type is RecordType.SNAPSHOT else decode_truncation(found.data)[1]
+            is_default = _recognize_marker(data) is not None and _json_index(data) is None
+            break
+        if isinstance(found, RawRecord) and found.type is RecordType.ENTRY:
+            is_default = _recognize_entry(found.data) is not None and _json_index(found.data) is None
+        elif isinstance(found, RawRecord) and found.type is RecordType.BATCH and found.data and not is_default:
+            is_default = decode_batch(found.data)[2]
+    return SnapshotMarker(0).marshal() if is_default else None
 
 
 def _unmarshal_index(codec: RecordCodec, data: bytes) -> int:

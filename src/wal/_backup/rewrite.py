@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from contextlib import closing
 from pathlib import Path
 
@@ -11,6 +12,7 @@ from .._engine.directory import SegmentName
 from .._segment.encoder import Encoder, encode
 from .._segment.format import UNMARKED, Payload, RecordType
 from .._segment.truncation import Truncation, decode_truncation, encode_truncation
+from .._wal.options import SEGMENT_BYTES
 from .progress import SegmentProgress
 from .survey import Section, Survey
 
@@ -21,7 +23,9 @@ def rewrite_section(survey: Survey, section: Section, target: Path, meter: Segme
     """Copy the saves of a section with a new CRC chain, and sync the files."""
     spans = section.spans
     with closing(_Segments(target, survey)) as segments:
-        if section is not survey.sections[0] or not spans or spans[0].start:
+        # A log opens at a snapshot only if it has the segment with that index.
+        starts_at_base = section.base == section.before > 0 and section.marker is None
+        if section is not survey.sections[0] or not spans or spans[0].start or starts_at_base:
             _start_log(segments, survey, section)
         for span in spans:
             if not span.start:  # a span whose head is lost continues the previous segment
@@ -30,6 +34,25 @@ def rewrite_section(survey: Survey, section: Section, target: Path, meter: Segme
                 segments.marked = save[0].mark is not UNMARKED
                 segments.write([(frame.type, frame.data) for frame in save])
                 meter.advance(span.path, save[-1].end)
+        segments.finish()
+
+
+def rewrite_truncated(
+    survey: Survey, first: int, entries: Iterable[tuple[int, bytes]], marker: bytes, target: Path
+) -> None:
+    """Write consecutive entries as a log that was truncated before ``first`` and has only the empty marker."""
+    with closing(_Segments(target, survey)) as segments:
+
+        def start_segment(index: int) -> None:
+            bounds = RecordType.TRUNCATE, encode_truncation(Truncation(first, index - 1), marker)
+            segments.write_head(SegmentName(1, index - 1 if index == first else index), bounds)
+
+        segments.state = survey.state
+        start_segment(first)
+        for index, entry in entries:
+            if segments.size >= SEGMENT_BYTES:
+                start_segment(index)
+            segments.write([(RecordType.ENTRY, entry)])
         segments.finish()
 
 
@@ -60,7 +83,7 @@ class _Segments:
     def __init__(self, directory: Path, survey: Survey) -> None:
         self._directory, self._survey = directory, survey
         self._file: File | None = None
-        self._sequence = self._offset = self._crc = 0
+        self._sequence = self.size = self._crc = 0
         self._is_truncated = False
         self.marked = True
         self.state: bytes | None = None
@@ -71,7 +94,7 @@ class _Segments:
             _FS.fsync(self._file.fd)
             self._file.close()
         self._file = File(_FS, self._directory / str(SegmentName(self._sequence, name.first_index)), CREATE)
-        self._offset = 0
+        self.size = 0
 
     def write_head(self, name: SegmentName, *records: Payload) -> None:
         state = [] if self.state is None else [(RecordType.STATE, self.state)]
@@ -86,19 +109,19 @@ class _Segments:
         self.state = records.get(RecordType.STATE, self.state)
         if RecordType.TRUNCATE in records and not self._is_truncated:
             self._is_truncated = True
-            if self._offset:  # readers expect the first truncation in a segment head
+            if self.size:  # readers expect the first truncation in a segment head
                 (first, last), _ = decode_truncation(records[RecordType.TRUNCATE])
                 self.write_head(SegmentName(1, last + 1 if first <= last else last), *save)
                 return
         assert self._file
         data, self._crc = encode([save], self._crc, synced=True, marked=self.marked)
-        self._file.write(data, self._offset)
-        self._offset += len(data)
+        self._file.write(data, self.size)
+        self.size += len(data)
 
     def finish(self) -> None:
         assert self._file
         _FS.fsync(self._file.fd)
-        Encoder(self._file, self._offset, self._crc, marked=self.marked).write_footer()
+        Encoder(self._file, self.size, self._crc, marked=self.marked).write_footer()
 
     def close(self) -> None:
         if self._file:

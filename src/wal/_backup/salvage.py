@@ -19,9 +19,10 @@ from .._wal.records.defaults import Entry
 from .._wal.records.registry import RecordRegistry
 from .copy import copy_positions, copy_snapshots
 from .indexed import missing_ranges, write_local_log
+from .log_start import LogStart, LostSnapshotError
 from .progress import SegmentProgress
-from .record_indexes import RecordIndexes
-from .rewrite import rewrite_section
+from .record_indexes import RecordIndexes, empty_marker
+from .rewrite import rewrite_section, rewrite_truncated
 from .scan import LogScan
 from .survey import Survey
 
@@ -39,6 +40,7 @@ class Salvaged:
         snapshot: The snapshot that stands in for damaged entries, or 0.
         has_metadata: Whether the metadata of a ``WAL`` survived.
         stale: The entries of the new log that were rewritten or truncated after the damage.
+        has_start: False if the first entries of a ``WAL`` are lost, and no snapshot stands in for them.
     """
 
     damage: list[CorruptionError]
@@ -49,6 +51,7 @@ class Salvaged:
     snapshot: int = 0
     has_metadata: bool = True
     stale: range = range(0)
+    has_start: bool = True
 
 
 class UnsalvageableError(WALError):
@@ -67,6 +70,9 @@ def salvage_values(scan: LogScan, target: Path) -> Salvaged:
                 yield found
 
     expected = scan.expected_values()
+    if lost_snapshot := _lost_snapshot(scan, LogStart.of_values(scan.kind or LOG, expected.start)):
+        damage.append(lost_snapshot)  # the events that it covered become a gap, which replay skips
+        expected = range(next(filter(scan.snapshots.is_intact, scan.snapshots.indexes()), 0) + 1, expected.stop)
     saved = write_local_log(target, scan.kind or LOG, expected, intact())
     copy_snapshots(scan.snapshots.path, target)
     copy_positions(scan.path, target)
@@ -76,6 +82,8 @@ def salvage_values(scan: LogScan, target: Path) -> Salvaged:
 def salvage_wal(scan: LogScan, target: Path, registry: RecordRegistry[Any] | None) -> Salvaged:
     """Salvage a ``WAL`` or a storage. ``survey`` explains what survives."""
     survey = _survey(scan, registry)
+    if len(survey.sections) == 1 and (lost_start := _lost_start(scan, survey)):
+        return _salvage_truncated(scan, survey, target, registry, lost_start)
     section = survey.survivor()
     if section is None:
         raise UnsalvageableError(f"{scan.path}: no intact snapshot marker was found at which a new log could start")
@@ -99,21 +107,52 @@ def salvage_wal(scan: LogScan, target: Path, registry: RecordRegistry[Any] | Non
     )
 
 
+def _lost_snapshot(scan: LogScan, start: LogStart) -> CorruptionError | None:
+    try:
+        start.check(scan.snapshots)
+    except LostSnapshotError as error:
+        return error
+    return None
+
+
+def _lost_start(scan: LogScan, survey: Survey) -> CorruptionError | None:
+    """Return why a log without gaps does not open, if it does not."""
+    if survey.has_unknown_markers:
+        return _lost_snapshot(scan, LogStart.read(scan.path))
+    if survey.sections[0].base is not None or survey.survivor() not in (None, survey.sections[0]):
+        return None
+    reason = f"the entries before {survey.first_index} are missing, and no intact snapshot covers them"
+    return CorruptionError(scan.path, 0, reason)
+
+
+def _salvage_truncated(
+    scan: LogScan, survey: Survey, target: Path, registry: RecordRegistry[Any] | None, damage: CorruptionError
+) -> Salvaged:
+    """Apply rule 4 of ``survey``."""
+    marker = empty_marker(registry, scan.records())
+    if marker is None or not survey.is_exact:
+        raise UnsalvageableError(f"{damage}. A new log cannot be started without the record classes")
+    kept = range(survey.current[0][1].start if survey.current else survey.last_index + 1, survey.last_index + 1)
+    rewrite_truncated(survey, kept.start, _current_entries(scan, survey), marker, target)
+    copy_snapshots(scan.snapshots.path, target, ["*.snap.db"])  # no snapshot is valid in the new log
+    return Salvaged(
+        [damage, *survey.damage],
+        count=len(kept),
+        saved=[kept] if kept else [],
+        lost=[range(1, kept.start)] if kept.start > 1 else [],
+        has_start=False,
+    )
+
+
 def salvage_entries_as_values(scan: LogScan, target: Path, registry: RecordRegistry[Any] | None) -> Salvaged:
     """Export every intact entry of a ``WAL`` or a storage to a log of values, which may have gaps."""
     survey = _survey(scan, registry)
     if not survey.is_exact:
         raise UnsalvageableError(f"{scan.path}: the indexes of the entries are unknown")
 
-    def batches() -> Iterator[Batch]:
-        entries, position = _entries(scan), 0
-        for ordinal, run in survey.current:
-            for index, entry in zip(run, islice(entries, ordinal - position, None), strict=False):
-                yield Batch(0, index, 0, [_payload(entry)])
-            position = ordinal + len(run)
-
+    batches = (Batch(0, index, 0, [_payload(entry)]) for index, entry in _current_entries(scan, survey))
     expected = range(survey.first_index, survey.last_index + 1)
-    saved = write_local_log(target, LOG, expected, batches())
+    saved = write_local_log(target, LOG, expected, batches)
     return Salvaged(survey.damage, sum(map(len, saved)), saved, missing_ranges(saved, expected))
 
 
@@ -121,6 +160,13 @@ def _survey(scan: LogScan, registry: RecordRegistry[Any] | None) -> Survey:
     indexes = RecordIndexes(registry)
     indexes.calibrate(scan.records())
     return Survey(scan, indexes)
+
+
+def _current_entries(scan: LogScan, survey: Survey) -> Iterator[tuple[int, bytes]]:
+    entries, position = _entries(scan), 0
+    for ordinal, run in survey.current:
+        yield from zip(run, islice(entries, ordinal - position, None), strict=False)
+        position = ordinal + len(run)
 
 
 def _entries(scan: LogScan) -> Iterator[bytes]:

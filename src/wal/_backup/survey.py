@@ -8,6 +8,7 @@ Unlike a log of values, these cannot have gaps. Damage splits the log into *sect
 2. A section is usable if it has every entry after some snapshot marker, and that snapshot is intact. Marker 0 needs no
    snapshot.
 3. The last usable section wins, unless a later snapshot alone covers more.
+4. A log that has lost only its start, or the snapshot that covers its start, is kept as a truncated log.
 
 Entries of an unknown class are counted. Since an entry may replace earlier ones, counting gives an upper bound of each
 index. That suffices for rule 2, and the bound is exact if it agrees with the segment names and the last known index.
@@ -94,15 +95,18 @@ class Survey:
         first_index, last_index: What the log spanned before it was damaged.
         is_exact: Whether all indexes are exact rather than upper bounds.
         is_end_known: False if the end of the log is lost without a trace of its last index.
+        has_unknown_markers: Whether it has snapshot markers of an unknown class.
+        state: The last intact hard state.
     """
 
     def __init__(self, scan: LogScan, indexes: RecordIndexes) -> None:
         self._scan, self._indexes = scan, indexes
         self._has_snapshot_files = bool(scan.snapshots.indexes())
-        self._state: bytes | None = None
+        self.state: bytes | None = None
         self._is_state_stale = False
         self._uncommitted: list[int] = []  # markers that need the next hard state, because theirs was lost
         self._ordinal = 0
+        self.has_unknown_markers = False
         self._is_counted, self._counts_agree = False, True
         self.damage: list[CorruptionError] = []
         self.metadata: bytes | None = None
@@ -175,7 +179,7 @@ class Survey:
         if type is RecordType.METADATA:
             self.metadata = data if self.metadata is None else self.metadata
         elif type is RecordType.STATE:
-            self._state, self._is_state_stale = data, False
+            self.state, self._is_state_stale = data, False
             while self._uncommitted:
                 index = self._uncommitted.pop()
                 self.markers[index] = self.markers[index][0], data
@@ -197,7 +201,7 @@ class Survey:
         elif len(self.sections) > 1 and not section.entries and not section.floor and section.marker is None:
             section.before = indexes.start - 1
         elif indexes.start > section.last + 1 and self.damage:  # the marker that allowed this jump is lost
-            section = Section(indexes.start - 1, indexes.start - 1, self._state, [section.spans.pop()])
+            section = Section(indexes.start - 1, indexes.start - 1, self.state, [section.spans.pop()])
             self.sections.append(section)
         if section.base is None and not section.entries and not section.floor:
             section.base = min((index for index in self.markers if index >= section.before), default=None)
@@ -217,6 +221,7 @@ class Survey:
         is_first = self.first_index == 1 and len(self.sections) == 1 and not self._ordinal and not self.markers
         index = 0 if is_first else self._indexes.marker(data)
         if index is None:
+            self.has_unknown_markers = True
             return
         if index > section.last:  # it covers entries that the log never had
             self._drop_after(index)
@@ -250,7 +255,7 @@ class Survey:
         if index not in self.markers:
             if index and self._has_snapshot_files and not self._scan.snapshots.is_intact(index):
                 return False
-            self.markers[index] = marker, None if self._is_state_stale else self._state
+            self.markers[index] = marker, None if self._is_state_stale else self.state
             if self._is_state_stale:
                 self._uncommitted.append(index)
         return True
@@ -295,7 +300,7 @@ class Survey:
             entries = sum(frame.type is RecordType.ENTRY for frame in lost or ())
             is_countable = lost is not None and not self.is_packed
             last += entries if is_countable else (end - start) // (1 if self.is_packed else _MIN_FRAME_BYTES)
-            self.sections.append(Section(last, last, self._state))
+            self.sections.append(Section(last, last, self.state))
         if not start and not name.sequence and 0 not in self.markers and (registry := self._indexes.registry):
             self._remember(0, registry.snapshot_codec.marshal(registry.snapshot_codec.empty()))
 

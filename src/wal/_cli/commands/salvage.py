@@ -23,6 +23,7 @@ from ..exits import Exit, describe
 from ..monitoring.processes import process_names, users
 from ..output import complain, explain, python_call, say, say_json
 from ..progress import progress_bar
+from ..snapshots import explain_external_snapshots
 from ..units import index_range, plural
 
 _REGISTRY_ADVICE = "If the log has custom record classes, pass --registry."
@@ -104,6 +105,8 @@ def _explain_wal(result: Salvaged, path: Path, new: Path) -> None:
         explain("Stale entries were rewritten or truncated after the damage. The new log has their earlier versions.")
     if result.snapshot:
         explain(f"The new log starts at snapshot {result.snapshot:,}.")
+    if not result.has_start:
+        explain("The new log is truncated and has no snapshot, so a replay lacks the effect of the lost entries.")
     if result.lost is None:
         explain(f"The new log ends at the damage; which indexes are lost is unknown. {_REGISTRY_ADVICE}")
     if result.omitted:
@@ -113,6 +116,7 @@ def _explain_wal(result: Salvaged, path: Path, new: Path) -> None:
     if result.damage:
         explain("The hard state may be out of date. A Raft node must rejoin its cluster as a new member.")
     explain(f"{new} has {plural(result.count, 'entry')}. Open it with the same call as the original.")
+    explain_external_snapshots(new)
 
 
 def _export_advice(path: Path, new: Path) -> str:

@@ -1,0 +1,196 @@
+"""Backups and salvage of a log that has lost its start, or the snapshot that covers it."""
+
+import json
+from functools import partial
+
+import pytest
+
+import wal
+from support.commands import run
+from support.histories import REGISTRIES, random_history, recover
+from support.logs import SMALL, segments
+from wal import CommitState, Entry, SnapshotData
+from wal._backup.log_start import LogStart
+from wal._backup.salvage import UnsalvageableError, salvage_wal
+from wal._backup.scan import LogScan
+from wal._cli.exits import Exit
+
+
+@pytest.fixture(autouse=True)
+def _in_scratch_directory(memory, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.chdir(memory)
+        patch.setattr("wal._log.state_machine.machine.Log", partial(wal.Log, segment_bytes=SMALL))
+        yield
+
+
+@pytest.fixture
+def url(memory):
+    return (memory / "replica").as_uri()
+
+
+def entries(first, last):
+    return [Entry(index, b"%d" % index + bytes(2000)) for index in range(first, last + 1)]
+
+
+def build(kind="released", packed=False, snapshots=1):
+    """Return an open storage with entries up to 20 that needs snapshot 18."""
+    retention = wal.Retention(snapshots=snapshots)
+    storage, _ = wal.open_storage("log", segment_bytes=SMALL, retention=retention, packed=packed)
+    if kind == "restarted":
+        storage.save(CommitState(1), entries(1, 1))
+        storage.save_snap(SnapshotData(18, b"state"), CommitState(18))
+    for entry in entries(storage.last_index + 1, 20):
+        storage.save(CommitState(entry.index), [entry])
+        if entry.index in (10, 18):
+            storage.save_snap(SnapshotData(entry.index, b"state"))
+    if kind == "truncated":
+        storage.truncate_before(20)
+    elif kind == "released":
+        storage.release(SnapshotData(18))
+    return storage
+
+
+def damage(directory):
+    newest = max(directory.glob("*.snap"))
+    newest.write_bytes(newest.read_bytes()[:-1] + b"?")
+
+
+def open_machine(path):
+    return wal.StateMachine(path, lambda state, _: state + 1, 0, snapshot_every=5, keep_events=False)
+
+
+KINDS = pytest.mark.parametrize("kind", ["released", "restarted", "truncated"])
+
+
+@KINDS
+def test_a_damaged_snapshot_fails_the_backup_until_there_is_a_new_one(memory, url, kind):
+    with build(kind) as storage:
+        damage(storage.path)
+        code, output = run("copy", "log", "new")
+        assert (code, (memory / "new").exists()) == (Exit.FOUND, False)
+        assert "0000000000000012.snap" in output
+        with wal.Replicator("log", url) as replicator:
+            with pytest.raises(wal.CorruptionError, match="needs a snapshot"):
+                replicator.sync()
+            assert Exit.OK not in (run("verify", url)[0], run("restore", url, "restored")[0])
+            storage.save_snap(SnapshotData(20, b"newer"))
+    assert run("copy", "log", "new")[0] == run("verify", url)[0] == run("restore", url, "restored")[0] == Exit.OK
+    for path in "new", "restored":
+        storage, recovered = wal.open_storage(path)
+        storage.close()
+        assert recovered.snapshot == SnapshotData(20, b"newer")
+
+
+def test_an_older_snapshot_stands_in_for_a_damaged_one(memory, url):
+    build(snapshots=2).close()
+    damage(memory / "log")
+    wal.Replicator("log", url).close()
+    for command, source in ("copy", "log"), ("salvage", "log"), ("restore", url):
+        assert run(command, source, command)[0] == Exit.OK
+        storage, recovered = wal.open_storage(command)
+        storage.close()
+        assert (recovered.snapshot.index, recovered.entries) == (10, entries(11, 20))
+
+
+def test_snapshots_may_be_kept_elsewhere(memory, url):
+    build().close()
+    (memory / "log" / f"{18:016x}.snap").unlink()
+    wal.Replicator("log", url).close()
+    assert run("verify", url)[0] == Exit.OK
+    for command, source in ("copy", "log"), ("salvage", "log"), ("restore", url):
+        code, output = run(command, source, command)
+        assert (code, "has no snapshot files" in output) == (Exit.OK, True)
+        log, _, _, found = wal.read_wal(command, wal.SnapshotMarker(18))
+        log.close()
+        assert found == entries(19, 20)
+
+
+def test_verify_finds_a_replica_that_has_lost_the_snapshot_it_needs(memory, url):
+    with build("restarted"):
+        wal.Snapshotter("log").save(SnapshotData(1, b"outdated"))
+        wal.Replicator("log", url).close()
+    assert run("verify", url)[0] == Exit.OK
+    max((memory / "replica" / "snapshots").iterdir()).unlink()
+    code, output = run("verify", url)
+    assert (code, "snapshot at index 18" in output) == (Exit.FOUND, True)
+
+
+def test_a_state_machine_without_snapshots_is_not_backed_up_but_salvaged(memory, url):
+    with open_machine("log") as machine:
+        for _ in range(20):
+            machine.update(bytes(SMALL))
+    wal.Replicator("log", url).close()
+    for file in [*(memory / "log").glob("*.snap"), *(memory / "replica" / "snapshots").iterdir()]:
+        file.unlink()
+    assert run("copy", "log", "new")[0] == run("copy", "log", f"{url}-1")[0] == run("verify", url)[0] == Exit.FOUND
+    with pytest.raises(wal.CompactedError, match="snapshot"):
+        wal.restore(url, "new")
+    with pytest.raises(wal.CorruptionError, match="needs a snapshot"):
+        wal.Replicator("log", f"{url}-2").close()
+    report, _ = json.JSONDecoder().raw_decode(run("salvage", "log", "new", "--json")[1].splitlines()[-1])
+    (lost,) = report["lost"]
+    with open_machine("new") as machine:
+        assert (lost["from"], machine.state, machine.update(b"")) == (1, 20 - lost["to"], 21)
+
+
+@KINDS
+def test_salvage_keeps_the_entries_after_a_damaged_snapshot(memory, kind, packed, monkeypatch):
+    monkeypatch.setattr("wal._backup.rewrite.SEGMENT_BYTES", 1000)
+    build(kind, packed).close()
+    first = {"restarted": 19, "truncated": 20}.get(kind) or wal.inspect("log").segments[0].first_index
+    damage(memory / "log")
+    code, output = run("salvage", "log", "new")
+    assert (code, f"lost   1 to {first - 1}\n" in output) == (Exit.OK, True)
+    storage, recovered = wal.open_storage("new")
+    with storage:
+        assert (recovered.snapshot, recovered.state, recovered.entries) == (None, CommitState(20), entries(first, 20))
+        assert storage.packed == packed
+        storage.save(CommitState(21), entries(21, 21))
+        storage.save_snap(SnapshotData(21, b"newer"))
+        storage.release(SnapshotData(21))
+    assert run("copy", "new", "copy")[0] == run("verify", "copy")[0] == Exit.OK
+
+
+@pytest.mark.parametrize("has_marker", [False, True])
+def test_salvage_of_a_wal_without_its_first_segment_opens(memory, packed, has_marker):
+    with wal.WAL.create("log", segment_bytes=SMALL, packed=packed) as log:
+        log.save(None, entries(1, 4))
+        log.save(None, entries(5, 5))
+        if has_marker:
+            log.save_snap(wal.SnapshotMarker(4))
+        log.save(None, entries(6, 9))
+    segments(memory / "log")[0].unlink()
+    code, output = run("salvage", "log", "new")
+    assert (code, "lost   1 to 4" in output, "saved  5 to 9" in output) == (Exit.OK, not has_marker, True)
+    log, _, _, found = wal.read_wal("new")
+    log.close()
+    assert found == entries(5, 9)
+
+
+@pytest.mark.proof
+@pytest.mark.parametrize("classes", REGISTRIES)
+def test_the_check_and_salvage_agree_with_recovery(memory, packed, classes, effort):
+    registry = REGISTRIES[classes]
+    for seed in range(effort(quick=4, full=60, deep=600)):
+        path, new = memory / str(seed), memory / f"{seed}.new"
+        with wal.open_storage(path, registry=registry, packed=packed, segment_bytes=SMALL, sync=False)[0] as storage:
+            for _ in random_history(storage, seed, 20 + seed % 50):
+                LogStart.read(path).check(storage.snapshotter)
+        if not storage.snapshotter.indexes():
+            continue
+        last = recover(path, registry)[2]
+        damage(path)
+        try:
+            recover(path, registry)
+        except (wal.CorruptionError, wal.SnapshotNotFoundError):
+            with pytest.raises(wal.CorruptionError):
+                LogStart.read(path).check(storage.snapshotter)
+        else:
+            LogStart.read(path).check(storage.snapshotter)
+        new.mkdir()
+        try:
+            salvage_wal(LogScan(path), new, None)
+        except UnsalvageableError:
+            salvage_wal(LogScan(path), new, registry)
+        assert recover(new, registry)[2] == last, seed
