@@ -16,6 +16,7 @@ from typing import TypeVar
 import wal
 
 from .._backup.staging import is_unfinished
+from .._deprecation import LegacyFormatError
 from .._disk.shell import shell_quote
 from .._segment.advice import salvage_advice
 from .output import complain, discard_output, visible
@@ -98,6 +99,8 @@ def next_step(error: Exception) -> str:
                 "Usually no action is needed: the write was never acknowledged, and the next writer moves it to a"
                 " .broken file. Damage to the last append before a crash looks the same, though."
             )
+        case LegacyFormatError():
+            return "For an archive, run: wal restore URL NEW"
         case wal.CorruptionError() if is_unfinished(error.path) or is_unfinished(error.path.parent):
             return (
                 "A restore, copy or salvage into this directory has not finished. Run it again if it was interrupted."

@@ -31,6 +31,11 @@ class _ReadOnlySeries:
     def __getattr__(self, name: str) -> Any:
         return getattr(self._series, name)
 
+    def check_vacant(self) -> None:
+        """Forward it explicitly, since callers look it up on the class."""
+        if check := getattr(type(self._series), "check_vacant", None):
+            check(self._series)
+
     def create(self, number: int, data: bytes, after: bytes = b"") -> NoReturn:
         raise AssertionError("this command must not change anything")
 
