@@ -1,5 +1,6 @@
 """Directories and archives that commit 1920e17 wrote."""
 
+import json
 import shutil
 from pathlib import Path
 
@@ -145,3 +146,69 @@ def test_archiver_reports_databases_that_it_cannot_upload():
     with wal.archive.Archiver("shop", "backup") as archiver:
         with pytest.raises(wal.archive.ArchiveStoreError, match="SnapshotData"):
             archiver.run()
+
+
+@pytest.mark.parametrize("command", ["copy", "salvage"])
+def test_databases_are_copied(command):
+    Path("new").mkdir()
+    assert main([command, "shop", "new"]) == 0
+    assert [path.read_bytes() for path in Path("new").glob("*.snap.db")] == [b"a database"]
+
+
+@pytest.mark.parametrize("command", ["verify", "ls", "copy"])
+def test_commands_recognize_an_archive(command, capsys):
+    assert main([command, url("shop-archive"), *["new"] * (command == "copy")]) == 3
+    assert "wal restore URL NEW" in capsys.readouterr().err
+
+
+@allow_deprecated
+@pytest.mark.parametrize("snapshot_at", [0, 20])
+def test_overruled_entries_are_not_restored_from_a_replica(snapshot_at):
+    committed = [wal.Entry(index, b"committed".ljust(200)) for index in range(1, 151)]
+    with wal.open_storage("node", segment_bytes=4096, sync=False)[0] as storage:
+        for entry in committed:
+            storage.save(wal.CommitState(entry.index), [entry])
+            if entry.index == snapshot_at:
+                storage.save_snap(snapshot(snapshot_at))
+                storage.release(snapshot(snapshot_at))
+            if entry.index == 45:
+                storage.save(None, [wal.Entry(index, b"overruled") for index in range(46, 60)])
+    wal.archive.Archiver("node", "backup").close()
+    assert wal.archive.restore("backup", "new", index=50).last_index == 50
+    recovered = recover("new")
+    assert (recovered.state, recovered.entries) == (wal.CommitState(50), committed[snapshot_at:50])
+    with pytest.raises(wal.CompactedError if snapshot_at else wal.UnavailableError):
+        wal.archive.restore("backup", "other", index=5 if snapshot_at else 151)
+
+
+@allow_deprecated
+def test_archives_do_not_hold_back_retention():
+    before = tree("storage")
+    with wal.archive.Archiver("storage", "backup") as archiver:
+        archiver.run()
+        assert tree("storage") == before
+    wal.archive.restore("backup", "new")
+    assert not list(Path("new").glob("copied-*"))
+
+
+@allow_deprecated
+def test_archiver_reports_the_loss_of_the_snapshot_that_the_log_needs():
+    files = sorted(Path("storage/snap").glob("*.snap"))
+    for file in files:
+        flip_bit(file, 5)
+    min(Path("storage/wal").glob("*.wal")).unlink()
+    with wal.archive.Archiver("storage", "backup") as archiver:
+        report = archiver.run()
+    assert ([error.path.name for error in report.damaged], report.last_index) == ([file.name for file in files], 0)
+
+
+@allow_deprecated
+def test_reports_count_values_rather_than_batches(capsys):
+    with wal.open("values") as log:
+        log.extend([b"a"] * 100)
+    with wal.archive.Archiver("values", "backup") as archiver:
+        assert archiver.run().last_index == 100
+    assert wal.archive.verify("backup").last_index == wal.archive.restore("backup", "new").last_index == 100
+    assert wal.archive.restore("backup", "earlier", index=7).last_index == 7
+    assert main(["stat", "values", "--json"]) == 0
+    assert json.loads(capsys.readouterr().out)["last_index"] == 100

@@ -2,7 +2,11 @@
 """``wal.archive.restore`` and ``verify``, for archives in the earlier format and for replicas."""
 
 import os
+from collections.abc import Callable
+from contextlib import closing, suppress
 from dataclasses import dataclass
+from functools import partial
+from itertools import groupby
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Protocol, runtime_checkable
@@ -10,10 +14,17 @@ from typing import Any, Protocol, runtime_checkable
 import wal
 from wal import stores
 
-from .._backup.staging import new_directory
+from .._backup.log_start import LogStart
+from .._backup.replica import ReplicaReader
+from .._backup.restore import restore_files
+from .._backup.restore_point import RestorePoint
+from .._backup.staging import clear_directory, new_directory
 from .._deprecation import LegacyFormatError, warn
 from .._disk.files import CREATE, OPERATING_SYSTEM, File
+from .._engine.kinds import is_shared
+from .._engine.removal import forget_copy
 from .._locations import local_path
+from .._log.local.cursor import last_index as last_value
 from .._remote.urls import locate
 from .archive_format import Archive, first_index
 from .history import History
@@ -88,8 +99,8 @@ def restore(
         _import(archive, path, index, registry, progress)
         last_index, orphans = index or archive.manifest["segments"][-1]["last_index"], archive.orphans()
     else:
-        wal.restore(store, path, to_index=index, registry=registry)
-        last_index = wal.WALReader(path, registry=registry).last_index
+        _restore_replica(store, path, index, registry, progress)
+        last_index = last_index_of(wal.WALReader(path, registry=registry))
     report, snapshot = wal.verify(path), max(wal.Snapshotter(path).indexes(), default=None)
     return RestoreReport(path, last_index, snapshot, len(report.segments), _size(report), orphans)
 
@@ -134,8 +145,13 @@ def verify(store: Any, *, progress: Progress | None = None, registry: Any = None
         path = Path(directory, "log")
         wal.restore(store, path, registry=registry)
         report, snapshots = wal.verify(path, progress=progress), wal.Snapshotter(path).indexes()
-        indexes = report.segments[0].first_index, wal.WALReader(path, registry=registry).last_index
+        indexes = report.segments[0].first_index, last_index_of(wal.WALReader(path, registry=registry))
         return ArchiveVerifyReport(len(report.segments), len(snapshots), _size(report), *indexes, None, None, ())
+
+
+def last_index_of(reader: wal.WALReader[Any, Any]) -> int:
+    """In a log of values, ``reader.last_index`` would count batches."""
+    return last_value(reader.path) if is_shared(reader.path) else reader.last_index
 
 
 def _size(report: wal.LogReport) -> int:
@@ -143,25 +159,77 @@ def _size(report: wal.LogReport) -> int:
 
 
 def _import(archive: Archive, path: Any, index: int | None, registry: Any, progress: Progress | None) -> None:
+    _check_index(index)
+    with new_directory(local_path(path)) as new:
+
+        def download(limit: int | None) -> wal.LogReport:
+            return _download(archive, archive.needed_for(limit), new, progress)
+
+        report = download(index)
+        if index is not None:
+            _rewrite_up_to(index, report, download, registry)
+
+
+def _restore_replica(store: Any, path: Path, index: int | None, registry: Any, progress: Progress | None) -> None:
+    """Unlike ``wal.restore``, which stops at the first version of an entry, restore the version written last."""
+    _check_index(index)
+    with closing(store), new_directory(path) as new:
+        replica = ReplicaReader(store)
+        if index is not None:
+            download = partial(_download_replica, replica, new, progress)
+            report = download(index)
+            if _can_rewrite(new):
+                return _rewrite_up_to(index, report, download, registry)
+            clear_directory(new)
+        restore_files(replica, new, RestorePoint(index, None, registry), progress)
+        with suppress(FileNotFoundError):
+            forget_copy(OPERATING_SYSTEM, new, replica.identity)  # an archive does not hold back retention
+
+
+def _can_rewrite(path: Path) -> bool:
+    """Values are never replaced, and ``History`` knows no truncation, which 1920e17 did not have."""
+    return not is_shared(path) and not LogStart.read(path).is_truncated
+
+
+def _check_index(index: int | None) -> None:
     if index is not None and index < 1:
         raise ValueError(f"the index must be at least 1, not {index}")
-    with new_directory(local_path(path)) as new:
-        report = _download(archive, archive.needed_for(index), new, progress)
-        if index is None:
-            return
-        history = _history_up_to(index, new, registry)
-        if history.state is not None:
-            # A snapshot is only valid once it is committed.
-            while (snapshot := max(wal.Snapshotter(new).indexes(), default=0)) > (committed := history.state.committed):
-                for file in new.iterdir():
-                    OPERATING_SYSTEM.unlink(file)
-                report = _download(archive, archive.needed_for(snapshot - 1), new, progress)
-                history = _history_up_to(index, new, registry)
-            history.markers = {at: marker for at, marker in history.markers.items() if at <= committed}
-        for segment in report.segments:
-            OPERATING_SYSTEM.unlink(segment.path)
-        with wal.WAL.create(new, report.metadata or b"", registry=registry, max_record_bytes=256_000_000) as log:
-            history.write(log, log.save_snap)
+
+
+def _rewrite_up_to(index: int, report: wal.LogReport, download: Callable[[int], wal.LogReport], registry: Any) -> None:
+    """Replace a downloaded log with one that ends at ``index``. ``download`` takes a limit for the snapshot."""
+    new = report.path
+    history = _history_up_to(index, new, registry)
+    if history.state is not None:
+        # A snapshot is only valid once it is committed.
+        while (snapshot := max(wal.Snapshotter(new).indexes(), default=0)) > (committed := history.state.committed):
+            clear_directory(new)
+            report = download(snapshot - 1)
+            history = _history_up_to(index, new, registry)
+        history.markers = {at: marker for at, marker in history.markers.items() if at <= committed}
+    for segment in report.segments:
+        OPERATING_SYSTEM.unlink(segment.path)
+    with wal.WAL.create(new, report.metadata or b"", registry=registry, max_record_bytes=256_000_000) as log:
+        history.write(log, log.save_snap)
+
+
+def _download_replica(replica: ReplicaReader, directory: Path, progress: Progress | None, limit: int) -> wal.LogReport:
+    """Download the newest snapshot up to ``limit``, and all segments from there on."""
+    available = replica.snapshots.indexes()
+    snapshot = max((index for index in available if index <= limit), default=0)
+    pieces = replica.pieces(lambda segment: segment.first_index <= (snapshot if available else limit), progress)
+    for name, some in groupby(pieces, lambda piece: piece.segment.name):
+        with File(OPERATING_SYSTEM, directory / name, CREATE) as file:
+            for piece in some:
+                file.write(piece.records, piece.offset)
+    report = wal.verify(directory)
+    if report.tail:
+        raise report.tail
+    if _can_rewrite(directory) and report.segments[0].first_index > (snapshot if available else limit):
+        raise wal.CompactedError(limit, f"{replica.path}: the replica does not reach back that far")
+    if snapshot:
+        wal.Snapshotter(directory).save(replica.snapshots.read(snapshot))
+    return report
 
 
 def _download(archive: Archive, objects: list[Any], directory: Path, progress: Progress | None) -> wal.LogReport:

@@ -8,12 +8,13 @@ from typing import Any, Self
 
 import wal
 
+from .._backup.log_start import LostSnapshotError
 from .._backup.replica import ReplicaReader
 from .._deprecation import warn
 from .._disk.files import OPERATING_SYSTEM
 from .._locations import local_path
 from .._storage.layout import find_layout
-from .archive import connect
+from .archive import connect, last_index_of
 from .archive_format import Archive, first_index
 from .inspection import Progress
 
@@ -31,6 +32,12 @@ class ArchiveReport:
     last_index: int
 
 
+class _Uploader(wal.Replicator):
+    """An archiver never holds back retention. Programs opt into that with ``Retention(archived=archiver.holds)``."""
+
+    _retains = False
+
+
 class Archiver:
     """Deprecated: use ``wal.Replicator``."""
 
@@ -46,14 +53,17 @@ class Archiver:
             raise wal.WALExistsError(Path(self._store.name), reason)
         self._newest_segment, self._snapshots = self._contents()
         self.last_index = max(first_index(self._newest_segment) - 1, 0) if self._newest_segment else 0
-        self._replicator = wal.Replicator(path, self._store, interval_s=_INTERVAL_S)
+        self._replicator = _Uploader(path, self._store, interval_s=_INTERVAL_S)
 
     def run(self, *, progress: Progress | None = None) -> ArchiveReport:
         """Upload everything that was saved, and report the segments and snapshots that are newly complete."""
         files = [*self._layout.segments.glob("*.wal"), *self._layout.snapshots.glob("*.snap")]
         pending = [file for file in sorted(files) if not self.holds(file)]
-        last_index = self._reader.last_index
-        self._replicator.sync()
+        last_index, lost = last_index_of(self._reader), None
+        try:
+            self._replicator.sync()
+        except LostSnapshotError as error:
+            last_index, lost = self.last_index, error
         self._newest_segment, self._snapshots = self._contents()
         self.last_index = last_index
         size, damaged = 0, []
@@ -67,6 +77,8 @@ class Archiver:
                 continue  # released in the meantime
             except wal.CorruptionError as error:
                 damaged.append(error)
+        if lost and not damaged:
+            damaged.append(lost)
         if progress:
             progress(size, size)
         segments, snapshots = (
@@ -90,7 +102,7 @@ class Archiver:
         raise AttributeError("wal.Replicator has no epochs; catch wal.FencedError to detect a takeover")
 
     def close(self) -> None:
-        with suppress(wal.FencedError):
+        with suppress(wal.FencedError, LostSnapshotError):
             self._replicator.close()
 
     def __enter__(self) -> Self:

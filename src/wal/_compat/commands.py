@@ -15,7 +15,9 @@ import wal
 from .._cli.app import main
 from .._cli.exits import Exit
 from .._cli.output import complain, say, say_json
+from .._engine.kinds import is_shared
 from .._errors import StoreError
+from .._log.local.cursor import last_index
 from .._storage.layout import find_layout
 from . import archive as archives
 from .archiver import Archiver
@@ -32,7 +34,7 @@ def stat(options: Namespace) -> int:
         "path": found.path,
         "metadata": found.metadata,
         "state": found.state,
-        "last_index": found.last_index,
+        "last_index": last_index(found.path) if is_shared(found.path) and not found.damage else found.last_index,
         "snapshots": found.markers,
         "segments": [
             {"name": each.path.name, "from_index": each.first_index, "size": each.size}
