@@ -86,7 +86,7 @@ def test_verify_reports_a_state_machine_that_has_lost_its_snapshots(memory):
         open_machine(memory)
     code, output = run("verify", memory)
     assert code == Exit.FOUND
-    assert "the snapshot that covers them is missing" in output
+    assert "has no intact one" in output
 
 
 def test_verify_accepts_a_log_whose_snapshots_are_kept_elsewhere(memory):

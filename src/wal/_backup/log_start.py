@@ -77,17 +77,17 @@ class LogStart:
         self.metadata = head.get(RecordType.METADATA, b"")
         self.is_truncated = RecordType.TRUNCATE in head
 
-    def check(self, snapshots: Snapshotter, replicated: Collection[int] = ()) -> None:
-        """Raise ``LostSnapshotError`` unless the log opens with these snapshots, or with the replicated ones."""
+    def check(self, snapshots: Snapshotter, intact: Collection[int] = ()) -> None:
+        """Raise ``LostSnapshotError`` unless the log opens with these snapshots, or with one known to be ``intact``."""
         if not self.index:
             return
         checked, usable = None, []
         # List again after a failure, since the writer may have replaced the snapshots meanwhile.
-        while (indexes := sorted({*snapshots.indexes(), *replicated}, reverse=True)) != checked:
+        while (indexes := sorted({*snapshots.indexes(), *intact}, reverse=True)) != checked:
             if not indexes and self.metadata != STATE_MACHINE:
                 return
             usable = indexes[: max(sum(index >= self.index for index in indexes), self.is_truncated)]
-            if any(index in replicated or snapshots.is_intact(index) for index in usable):
+            if any(index in intact or snapshots.is_intact(index) for index in usable):
                 return
             checked = indexes
         reason = f"the log needs a snapshot at index {self.index} or later, and has no intact one"

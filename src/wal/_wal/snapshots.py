@@ -178,14 +178,18 @@ class Snapshotter:
     def is_intact(self, index: int) -> bool:
         """Read a snapshot, and return whether it exists and is intact."""
         try:
-            with File(self._fs, self._file(index), READ) as file:
-                _check(file, index)
+            self._verify(index)
         except FileNotFoundError:
             return False
         except CorruptionError as error:
             _log_damage(error)
             return False
         return True
+
+    def _verify(self, index: int) -> None:
+        """Like ``read``, but in bounded memory, and without a result."""
+        with File(self._fs, self._file(index), READ) as file:
+            _check(file, index)
 
     def indexes(self) -> list[int]:
         """Return the indexes of all snapshots, the newest first."""

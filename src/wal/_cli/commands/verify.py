@@ -3,8 +3,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import suppress
 from dataclasses import asdict
 from functools import partial
 from pathlib import Path
@@ -12,14 +10,11 @@ from pathlib import Path
 import wal
 
 from ..._backup.indexed import add_range, missing_ranges
+from ..._backup.log_start import LogStart, LostSnapshotError
 from ..._backup.scan import LogScan
-from ..._disk.files import OPERATING_SYSTEM, READ, File
-from ..._engine.directory import SegmentName
-from ..._engine.kinds import value_before
 from ..._locations import check_not_a_store, is_url, local_path
-from ..._segment.batch import STATE_MACHINE
 from ..._storage.layout import find_backup_layout, find_layout
-from ..._wal.snapshots import Snapshotter, _check
+from ..._wal.snapshots import Snapshotter
 from ..arguments import AsJson, LogLocations
 from ..exits import Exit, for_each, report_damage
 from ..monitoring.monitor import find_logs
@@ -73,7 +68,7 @@ def _verify_local(path: Path, *, as_json: bool) -> Exit:
     with progress_bar("Verifying") as progress:
         report = wal.inspect(find_layout(path).segments, progress=progress)
     snapshotter = Snapshotter(find_backup_layout(local_path(path)).snapshots)
-    snapshot_damage = [*_damaged_snapshots(snapshotter), *_missing_snapshot(report, snapshotter)]
+    snapshot_damage = _check_snapshots(report.path, snapshotter)
     if as_json:
         say_json(asdict(report) | {"snapshot_damage": snapshot_damage})
     found = [damage for damage in (*(segment.damage for segment in report.segments), report.tail) if damage]
@@ -87,31 +82,22 @@ def _verify_local(path: Path, *, as_json: bool) -> Exit:
     return Exit.FOUND if found else Exit.OK
 
 
-def _damaged_snapshots(snapshotter: Snapshotter) -> Iterator[wal.CorruptionError]:
-    """Check each snapshot file in chunks, newest first."""
-    for index in snapshotter.indexes():
+def _check_snapshots(segments: Path, snapshotter: Snapshotter) -> list[wal.CorruptionError]:
+    """Return the damage in each snapshot file, or else the lack of a snapshot that the log needs."""
+    found, indexes = [], snapshotter.indexes()
+    for index in indexes:
         try:
-            with File(OPERATING_SYSTEM, snapshotter._file(index), READ) as file:
-                _check(file, index)
+            snapshotter._verify(index)
         except FileNotFoundError:
             continue  # the writer has just removed it
         except wal.CorruptionError as error:
-            yield error
-
-
-def _missing_snapshot(report: wal.LogReport, snapshotter: Snapshotter) -> Iterator[wal.CorruptionError]:
-    """
-    Check that a state machine has a snapshot for the events that it has removed.
-
-    A storage cannot be checked: without its snapshots, it looks like a ``WAL`` whose user keeps them elsewhere.
-    """
-    if report.metadata != STATE_MACHINE or not report.segments:
-        return
-    with suppress(wal.CorruptionError, FileNotFoundError):  # the segment is reported as damaged, or was just removed
-        removed = value_before(OPERATING_SYSTEM, report.path, SegmentName.parse(report.segments[0].path.name))
-        if max(snapshotter.indexes(), default=0) < removed:
-            reason = f"events up to {removed} were removed, and the snapshot that covers them is missing"
-            yield wal.CorruptionError(snapshotter.path / "*.snap", 0, reason)
+            found.append(error)
+    try:
+        if not found:
+            LogStart.read(segments).check(snapshotter, intact=indexes)
+    except LostSnapshotError as error:
+        found.append(error)
+    return found
 
 
 def _explain_loss(path: Path) -> None:
