@@ -43,7 +43,7 @@ def encode_crcs(crcs: Sequence[int]) -> bytearray:
     for n in range(4):
         column = table[n::4]
         own = column.translate(_OWN[n])
-        digits[n::DIGITS] = bytes(map(or_, own, carry)) if n else own
+        digits[n::DIGITS] = bytearray(map(or_, own, carry)) if n else own
         carry = column.translate(_CARRY[n])
     digits[4::DIGITS] = carry
     return digits

@@ -35,7 +35,7 @@ PIECE_BYTES = 1 << 20
 _MIN_COLUMN_RUN = 12
 """A shorter run is faster frame by frame."""
 
-_pack_digits = Struct(f"{DIGITS}B").pack
+_pack_digits, _pack_four_digits = Struct(f"{DIGITS}B").pack, Struct("4B").pack
 
 
 def encode(
@@ -73,7 +73,7 @@ def encode_frame(
     if high := crc >> 28:
         digits = _pack_digits(crc & 127 | 128, crc >> 7 & 127 | 128, crc >> 14 & 127 | 128, crc >> 21 & 127 | 128, high)
     else:
-        digits = varint(crc) if crc else b""
+        digits = _short_varint(crc)
     return template(type, len(data), len(digits), synced, ends_save, marked) % (digits, data), crc
 
 
@@ -91,18 +91,25 @@ def _encode_run(
 
     crcs, lengths = list(accumulate(records, extend, initial=crc))[1:], list(map(len, records))
     by_length = {length: template(type, length, DIGITS, False, False, marked) for length in set(lengths)}
-    templates = list(map(by_length.__getitem__, lengths))
+    templates = list(map(by_length.__getitem__, lengths)) if len(by_length) > 1 else [*by_length.values()] * count
     digits = encode_crcs(crcs)
     values = [b""] * (2 * count)
     values[::2], values[1::2] = map(BytesIO(digits).read, repeat(DIGITS, count)), records
 
     # The exceptions are the frames with a short CRC, and the two that can have a flag.
     for number in 0, last, *map(re.Match.start, re.finditer(b"\0", digits[DIGITS - 1 :: DIGITS])):
-        values[2 * number] = exact = varint(crcs[number]) if crcs[number] else b""
+        values[2 * number] = exact = _short_varint(crcs[number])
         templates[number] = template(
             type, lengths[number], len(exact), synced and not number, ends_save and number == last, marked
         )
     return b"".join(templates) % tuple(values), crcs[last]
+
+
+def _short_varint(crc: int) -> bytes:
+    """Return ``varint(crc)``, without a loop for the usual short one. Protobuf omits a field that is 0."""
+    if 1 << 21 <= crc < 1 << 28:
+        return _pack_four_digits(crc & 127 | 128, crc >> 7 & 127 | 128, crc >> 14 & 127 | 128, crc >> 21)
+    return varint(crc) if crc else b""
 
 
 def _split_save(save: Sequence[Payload | Run]) -> Iterator[list[Payload | Run]]:
