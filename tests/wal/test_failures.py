@@ -199,10 +199,11 @@ def test_a_disk_that_accepts_no_byte_is_a_failure(memory: Path) -> None:
     fs = Disk()
     log = create(memory / "wal", fs)
     fs.short_writes = 0
-    fs.fail("pwrite", number=100, error=AssertionError("it tries forever"))
+    fs.fail("pwrite", number=2, error=AssertionError("it tries again"))
     with pytest.raises(wal.WALFailedError, match="accepted no data") as caught:
         log.save_entry([Entry(1)])
     fs.short_writes = None
+    fs.faults.clear()
     assert caught.value.__cause__
     check_that_it_has_stopped(log, fs, caught.value.__cause__)
 

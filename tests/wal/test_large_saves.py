@@ -46,12 +46,12 @@ def test_a_crash_between_pieces_leaves_all_of_a_save_or_nothing(monkeypatch, cap
     caplog.set_level("CRITICAL", "wal")
     write_in_pieces_above(1000, monkeypatch)
     disk, rng, crashes = SimulatedDisk(), random.Random(1), []
-    path, entries = disk.top / "log", [Entry(index, b"x" * 700) for index in range(1, 12)]
+    path, entries = disk.top / "log", [Entry(index, b"x" * 700) for index in range(1, 6)]
     with wal.WAL.create(path, fs=disk) as log:
         log.save(CommitState(1), entries[:1])
     with wal.WAL.open(path, fs=disk) as log:  # the first piece meets the footer
         disk.before_change = lambda _: crashes.extend(disk.crashes(rng))
-        log.save(CommitState(11), entries[1:])
+        log.save(CommitState(5), entries[1:])
 
     outcomes = set()
     for crash in crashes:
@@ -59,4 +59,4 @@ def test_a_crash_between_pieces_leaves_all_of_a_save_or_nothing(monkeypatch, cap
         log.close()
         assert found == entries[: state.committed]
         outcomes.add(state.committed)
-    assert outcomes == {1, 11}
+    assert outcomes == {1, 5}

@@ -174,7 +174,7 @@ class Encoder:
             self.zeros_end = end + zeros
         file = self.file
         if (written := file.fs.pwrite(file.fd, data, self.offset)) < len(data):
-            file.write(data[written:], self.offset + written)
+            file.finish_write(data, self.offset, written)
         self.offset = end
 
     def write_in_pieces(self, save: Sequence[Payload | Run], max_zeros: int) -> None:

@@ -277,7 +277,7 @@ class SharedWriter:
                     encoder.zeros_end = offset + len(data)
                 encoder.offset, encoder.crc, encoder.synced = end, crc, False
                 if (count := fs.pwrite(file.fd, data, offset)) < len(data):
-                    file.write(data[count:], offset + count)
+                    file.finish_write(data, offset, count)
             written = synced = perf_counter()
             if self._sync:
                 fs.fdatasync(file.fd)
