@@ -98,3 +98,18 @@ def test_help_shows_the_same_arguments_for_asyncio() -> None:
     for name in "open", "consumer", "Queue":
         arguments = [inspect.signature(getattr(module, name)).parameters for module in (wal, wal.aio)]
         assert arguments[0] == arguments[1], name
+
+
+@pytest.mark.posix("setuid")
+def test_saving_imports_nothing_that_a_process_may_lose_access_to(tmp_path):
+    """A server may drop its privileges between its imports and its first save."""
+    script = """
+import sys, portalocker, wal
+from wal import open, read_wal
+before = set(sys.modules)
+with open("values") as log, read_wal("records", create=True).wal as records:
+    log.append(b"value")
+    records.save(None, [wal.Entry(1)])
+print(*sorted(name for name in set(sys.modules) - before if not name.startswith("wal.")))
+"""
+    assert subprocess.check_output([sys.executable, "-c", script], text=True, cwd=tmp_path).split() == []

@@ -11,6 +11,7 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
+import resource
 import stat
 import sys
 from contextlib import suppress
@@ -193,7 +194,5 @@ def disk_space(path: Path) -> tuple[int, int]:
 
 def file_size_limit() -> int | None:
     """Return the largest file that this process may write (``ulimit -f``) in bytes, or ``None`` if unlimited."""
-    import resource
-
     limit, _ = resource.getrlimit(resource.RLIMIT_FSIZE)
     return None if limit == resource.RLIM_INFINITY else limit
