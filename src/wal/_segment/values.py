@@ -12,7 +12,6 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterator, Sequence
 from io import BytesIO
-from itertools import repeat
 
 MAX_VALUES = 8_000_000
 """More than any writer puts in a list. Empty values take no space, so the list's size does not bound their number."""
@@ -21,6 +20,7 @@ LENGTH_BYTES = 4
 
 _HEADER = struct.Struct("<II")
 _MIXED = 0xFFFFFFFF
+_UNPACKED_AT_ONCE = 1024  # struct caches its compiled formats, so they must stay small
 
 
 def pack_lengths(values: Sequence[bytes]) -> bytes:
@@ -53,12 +53,14 @@ def unpack_values(data: bytes, at: int) -> list[bytes]:
     at += _HEADER.size
     if count == 1 and length != _MIXED:
         return [data[at:]]
-    stream = BytesIO(data)  # shares the buffer, and cuts it up faster than slicing does
     if length == _MIXED:
+        stream = BytesIO(data)  # shares the buffer, and cuts it up faster than slicing does
         stream.seek(at + count * LENGTH_BYTES)
         return list(map(stream.read, struct.unpack_from(f"<{count}I", data, at)))
-    stream.seek(at)
-    return list(map(stream.read, repeat(length, count)))
+    values: list[bytes] = []
+    for start in range(0, count, _UNPACKED_AT_ONCE):
+        values += struct.unpack_from(f"{length}s" * min(_UNPACKED_AT_ONCE, count - start), data, at + start * length)
+    return values
 
 
 def split_values(values: Sequence[bytes], max_bytes: int) -> Iterator[Sequence[bytes]]:
