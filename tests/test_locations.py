@@ -126,7 +126,7 @@ def test_a_new_log_does_not_hide_a_split_storage(path, create):
     (path / "snap").mkdir()
     with pytest.raises(wal.WALExistsError, match="open_storage"):
         create(path)
-    assert sorted(os.listdir(path)) == ["snap", "wal"]
+    assert {*os.listdir(path)} - {".lock"} == {"snap", "wal"}  # Windows locks a directory through a file
     storage, recovered = wal.open_storage(path)
     storage.close()
     assert recovered.entries == [wal.Entry(1)]

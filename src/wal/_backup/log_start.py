@@ -91,4 +91,4 @@ class LogStart:
                 return
             checked = indexes
         reason = f"the log needs a snapshot at index {self.index} or later, and has no intact one"
-        raise LostSnapshotError(snapshots.path / (f"{usable[0]:016x}.snap" if usable else "*.snap"), 0, reason)
+        raise LostSnapshotError(snapshots.path / f"{usable[0] if usable else self.index:016x}.snap", 0, reason)
