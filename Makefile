@@ -22,7 +22,7 @@ demo: $(VENV)/.installed  ## Kill a small key-value store while it writes, and r
 demo-cluster: $(VENV)/.dev  ## Kill the leader of three etcd members while a log is written to them. Needs etcd.
 	@$(BIN)/python examples/etcd_cluster.py
 
-test: check  ## Check format, style and types, and run the tests: five minutes. OPTIONS='-k torn'
+test: check  ## Check format, style and types, and run the tests: about seven minutes with every server. OPTIONS='-k torn'
 	$(PYTEST) --numprocesses auto --dist worksteal $(OPTIONS)
 
 check: $(VENV)/.dev  ## Check format, style and types only.
