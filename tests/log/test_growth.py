@@ -25,14 +25,19 @@ def count_calls(call):
 
 
 def measure(location, size):
-    """Return the cost of each operation on a log of ``size`` values that were appended singly."""
+    """
+    Return the cost of each operation on a log of ``size`` values that were appended singly.
+
+    No value is empty or ends in zeros. Without a boot id, a reader cannot tell those from unwritten space, and scans
+    the last segment. Whether it does depends on the padding, and so on the timestamps.
+    """
     with wal.Log(location, None, segment_bytes=100_000) as log:  # a first lookup may scan one segment
         for index in range(size):
-            log.append(bytes(300))
+            log.append(b"x" * 300)
             if index == size // 3:
                 moment = time.time()
     with wal.StateMachine(location, max, b"", snapshot_every=1) as machine:
-        machine.update(b"")
+        machine.update(b"x")
     wal.consumer(location, "current", start="newest").close()
 
     def cold(open, use=bool):
@@ -57,11 +62,11 @@ def measure(location, size):
         "tail": reading(lambda log: log[-10:]),
         "index_at": reading(lambda log: log.index_at(moment)),
         "follow": reading(lambda log: list(log.follow(size, timeout_s=0))),
-        "append": cold(lambda: wal.open(location), lambda log: log.append(b"")),
+        "append": cold(lambda: wal.open(location), lambda log: log.append(b"x")),
         "trim": cold(lambda: wal.open(location), lambda log: log.trim(1)),
         "poll": consuming(lambda events: (events.lag, events.poll(), events.commit())),
         "seek": consuming(lambda events: (events.seek(size // 2), events.poll(10))),
-        "update": cold(lambda: wal.StateMachine(location, max, b""), lambda machine: machine.update(b"")),
+        "update": cold(lambda: wal.StateMachine(location, max, b""), lambda machine: machine.update(b"x")),
         "remove": count_calls(lambda: wal.remove_consumer(location, "current")),
     }
 
