@@ -10,7 +10,7 @@ that restoring the log takes few requests::
     log/6  segment 1: a piece    merged/log/3  segment 0: 400 pieces
                                  merged/log/4  segment 1: the first piece
 
-The snapshots are stored as those of a state machine (see ``snapshots``). ``replica_writer`` writes all this.
+For the snapshots, see ``replica_snapshots``. ``replica_writer`` writes all this.
 """
 
 from __future__ import annotations
@@ -28,8 +28,8 @@ from .._remote.store import Store, SubStore, identity_of
 from .._remote.values import Extent, StoredCursor, StoredValues
 from .._segment.batch import MAKERS
 from .._segment.decoder import Decoder, Frame, Position
-from .._storage.remote.snapshots import StoredSnapshots
 from .log_start import LogStart
+from .replica_snapshots import ReplicaSnapshots
 
 KIND = "copy of a directory"
 """What a store with a copy contains."""
@@ -108,7 +108,7 @@ class ReplicaReader:
         self._merged = StoredValues(SubStore(store, "merged"), [KIND])
         self.identity = identity_of(store)
         self.path = self._newest.objects.path.parent
-        self.snapshots = StoredSnapshots(store, self._newest)
+        self.snapshots = ReplicaSnapshots(store, self._newest)
 
     def look(self) -> tuple[CopiedSegment, Extent, Extent]:
         """

@@ -29,11 +29,11 @@ from .._segment.batch import MAKERS
 from .._segment.decoder import FRAME_START_BYTES, Frame, Position, parse_frame
 from .._segment.format import RecordType
 from .._storage.layout import find_backup_layout
-from .._storage.remote.snapshots import StoredSnapshots
 from .._wal.snapshots import Snapshotter
 from .log_start import LogStart
 from .progress import SegmentProgress
 from .replica import KIND, PIECE, CopiedSegment, ReplicaReader, needed_from
+from .replica_snapshots import ReplicaSnapshots
 
 MAX_OBJECT_BYTES = 4 << 20
 """The longest object. Readers may have 32 of them in memory."""
@@ -72,6 +72,7 @@ class ReplicaWriter:
         self._keep_s = keep_s
         self._is_synced = self._needs_snapshots = self._is_start_checked = False
         self._listed: list[SegmentName] = []  # the segments that existed when snapshots were last copied
+        self._fingerprints: dict[int, bytes] = {}  # of the snapshot files that the replica is known to have
         names = segments_after(fs, path, None)
         if keep_s is not None:
             stored_cutoff(fs, path, keep_s)  # read the clocks before the first upload is timestamped
@@ -96,12 +97,16 @@ class ReplicaWriter:
 
     def _open(self, store: Store, owner: str) -> None:
         """Take over the copy, or create it."""
+        end = CopiedSegment()
         with suppress(WALNotFoundError):
             # Look at all of it first, since taking over stops another replicator, which may be the right one.
-            self._check_history(ReplicaReader(store).look()[0])
+            end = ReplicaReader(store).look()[0]
+        self._check_history(end)
 
         def check(last: LogObject) -> None:
-            self._check_history(CopiedSegment.of(Extent.of(last)))
+            # One of the two logs may end earlier, in a segment that was replicated and has since been deleted.
+            if (copied := CopiedSegment.of(Extent.of(last))) > end:
+                self._check_history(copied)
 
         def check_owner(last: LogObject) -> None:
             if owner and owner != last.owner:
@@ -110,7 +115,7 @@ class ReplicaWriter:
 
         self._newest = ValueWriter(store, KIND, owner=owner, check=check_owner)
         self._merged = ValueWriter(SubStore(store, "merged"), KIND, check=check)
-        self._snapshots = StoredSnapshots(store, self._newest)
+        self._snapshots = ReplicaSnapshots(store, self._newest)
         self.owner = self._newest.log.fence.owner
         self._max_bytes = min(MAX_OBJECT_BYTES, self._merged.max_bytes - PIECE.size - 4)
         self._copied, merged = (CopiedSegment.of(log.extent()) for log in (self._newest, self._merged))
@@ -239,7 +244,7 @@ class ReplicaWriter:
 
     def _copy_snapshots(self) -> None:
         """
-        Copy new snapshots.
+        Copy new snapshots, and recent ones that the log has replaced.
 
         After a restart or a truncation, a log cannot be opened without its newest snapshot. So a snapshot is uploaded
         before its marker. If the snapshot that the log needs is lost, replication pauses until there is a new one.
@@ -247,17 +252,25 @@ class ReplicaWriter:
         snapshotter, self._needs_snapshots = self._local_snapshots, False
         replicated, local = self._snapshots.indexes(), snapshotter.indexes()
         newest = max(replicated, default=0)
+        recent = max((index for index in local if index < self._copied.first_index), default=0)
+        known, self._fingerprints = self._fingerprints, {}
         for index in reversed(local):
-            if index > newest:
+            if index > newest or index >= recent:  # retention may have removed older ones from the replica
                 try:
-                    self._snapshots.save(snapshotter.read(index))
-                    replicated.append(index)
+                    fingerprint = snapshotter._fingerprint(index)
+                    if index > newest or index not in replicated:
+                        self._snapshots.add(snapshotter.read(index))
+                        replicated.append(index)
+                    elif fingerprint != known.get(index):
+                        self._snapshots.replace(snapshotter.read(index))
+                    self._fingerprints[index] = fingerprint
                 except FileNotFoundError:
                     continue  # it was released just now
                 except CorruptionError:
                     self._is_start_checked = False
-        if not self._is_start_checked and (local or is_shared(self._path, fs=self._fs)):
-            LogStart.read(self._path, self._fs).check(snapshotter, replicated)
+        if not self._is_start_checked:
+            is_elsewhere = not local and not is_shared(self._path, fs=self._fs)
+            LogStart.read(self._path, self._fs).check(snapshotter, () if is_elsewhere else replicated)
         self._is_start_checked = True
 
     def _remove_old(self) -> None:

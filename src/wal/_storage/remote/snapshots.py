@@ -54,7 +54,10 @@ class StoredSnapshots(Snapshotter):
 
     def save(self, snapshot: SnapshotData) -> Path:
         """See ``Snapshotter``. There must be no snapshot with this index."""
-        number, data, metadata = snapshot.index << PART_BITS, bytes(snapshot.data), bytes(snapshot.metadata)
+        return self._save_at(snapshot.index << PART_BITS, snapshot)
+
+    def _save_at(self, number: int, snapshot: SnapshotData) -> Path:
+        data, metadata = bytes(snapshot.data), bytes(snapshot.metadata)
         size = min(PART_BYTES, self._requests.max_bytes - _END.size)
 
         def part(start: int) -> bytes:
@@ -67,6 +70,12 @@ class StoredSnapshots(Snapshotter):
         self._create(number, part(last) + _END.pack(len(starts), len(metadata), _checksum(number, data, metadata)))
         self._intact.add(snapshot.index)
         return self.path / str(number)
+
+    def _is_at(self, number: int, snapshot: SnapshotData) -> bool:
+        """Return whether the snapshot that ends with this object has the checksum of the given one."""
+        end = self._requests.read(number) or b""
+        crc = _checksum(number, snapshot.data, snapshot.metadata)
+        return len(end) >= _END.size and _END.unpack(end[-_END.size :])[2] == crc
 
     def _create(self, number: int, data: bytes) -> None:
         if not self._requests.create(number, data)[0]:
@@ -89,8 +98,10 @@ class StoredSnapshots(Snapshotter):
         return found
 
     def read(self, index: int) -> SnapshotData:
-        number = index << PART_BITS
-        path, end = self.path / str(number), self._requests.read(number)
+        return self._read_at(index << PART_BITS)
+
+    def _read_at(self, number: int) -> SnapshotData:
+        index, path, end = number >> PART_BITS, self.path / str(number), self._requests.read(number)
         if end is None:
             raise FileNotFoundError(f"{path} does not exist")
         if len(end) < _END.size:

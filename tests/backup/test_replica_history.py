@@ -1,0 +1,121 @@
+"""A replica follows a storage through restarts of the replicator, and through snapshots that the log never adopted."""
+
+import random
+
+import pytest
+
+import wal
+from support.histories import REGISTRIES, random_history, recover
+from support.logs import SMALL, segments
+from wal import CommitState, Entry, SnapshotData
+from wal._backup.replica_writer import ReplicaWriter
+from wal._disk.files import OPERATING_SYSTEM
+from wal.stores import MemoryStore
+
+
+def write(storage, last, data):
+    for index in range(storage.last_index + 1, last + 1):
+        storage.save(CommitState(index), [Entry(index, b"%b %d" % (data, index))])
+
+
+def restored(store, path):
+    wal.restore(store, path)
+    storage, recovered = wal.open_storage(path)
+    storage.close()
+    return recovered.snapshot, recovered.entries
+
+
+@pytest.mark.proof
+@pytest.mark.parametrize("classes", ["default", "opaque"])
+def test_a_replicator_resumes_after_any_history(memory, packed, classes, effort):
+    registry = REGISTRIES[classes]
+    for seed in range(effort(quick=3, full=100, deep=1000)):
+        path, store, chance = memory / str(seed), MemoryStore(), random.Random(seed)
+        with wal.open_storage(path, registry=registry, packed=packed, segment_bytes=SMALL, sync=False)[0] as storage:
+            for _ in random_history(storage, seed, 60):
+                if chance.random() < 0.3:
+                    wal.Replicator(path, store).close()
+        wal.Replicator(path, store).close()
+        wal.restore(store, memory / f"{seed}.new")
+        assert recover(memory / f"{seed}.new", registry) == recover(path, registry), seed
+
+
+def test_a_replicator_resumes_in_a_segment_of_which_it_has_only_the_head(memory, packed):
+    path, store = memory / "log", MemoryStore()
+    with wal.open_storage(path, packed=packed, retention=wal.Retention(snapshots=1))[0] as storage:
+        with wal.Replicator(path, store) as replicator:
+            replicator.sync()
+            write(storage, 2, b"old")
+            storage.save_snap(SnapshotData(2, b"two"))
+            replicator.sync()
+            storage.truncate_before(3)  # starts a segment
+        write(storage, 4, b"new")
+        storage.save_snap(SnapshotData(3, b"three"))
+        storage.release(SnapshotData(3))
+    assert len(segments(path)) == 1
+    wal.Replicator(path, store).close()
+    assert restored(store, memory / "new") == (SnapshotData(3, b"three"), [Entry(4, b"new 4")])
+
+
+@pytest.fixture
+def repaired(memory, packed):
+    """A storage that a forced repair has cut to entry 7. It has a valid snapshot 5, and an orphaned snapshot 10."""
+    path = memory / "log"
+    with wal.open_storage(path, packed=packed)[0] as storage:
+        for index in 5, 10:
+            write(storage, index, b"old")
+            storage.save_snap(SnapshotData(index, b"old state"))
+    (segment,) = segments(path)
+    segment.write_bytes(segment.read_bytes().replace(b"old 8", b"bad 8"))
+    wal.repair(path, force=True)
+    return path
+
+
+@pytest.mark.parametrize("index", [8, 10])
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_an_orphaned_snapshot_does_not_hide_a_new_one(memory, repaired, index, is_restarted):
+    store, snapshot = MemoryStore(), SnapshotData(index, b"new state")
+    with wal.open_storage(repaired)[0] as storage, wal.Replicator(repaired, store) as replicator:
+        replicator.sync()
+        if is_restarted:
+            replicator.close()
+        write(storage, 11, b"new")
+        storage.save_snap(snapshot)
+        storage.truncate_before(11)
+    if is_restarted:
+        wal.Replicator(repaired, store).close()
+    assert restored(store, memory / "new") == (snapshot, [Entry(11, b"new 11")])
+
+
+def test_a_replacement_that_is_interrupted_at_any_request_leaves_a_whole_snapshot(memory, monkeypatch):
+    monkeypatch.setattr("wal._storage.remote.snapshots.PART_BYTES", 10)
+    path, store, series = memory / "log", MemoryStore(), type(MemoryStore().series("snapshots"))
+    left, versions = [], [SnapshotData(1, bytes([version]) * 25) for version in range(1, 12)]
+
+    def failing(method):
+        def request(self, numbers, *arguments):
+            is_snapshot = min(numbers if isinstance(numbers, list) else [numbers], default=0) >= 1 << 16
+            if is_snapshot and left and not left.pop():
+                raise wal.StoreRefusedError("interrupted")
+            return method(self, numbers, *arguments)
+
+        return request
+
+    for name in "create", "delete":
+        monkeypatch.setattr(series, name, failing(getattr(series, name)))
+    with wal.WAL.create(path) as log:
+        write(log, 1, b"")
+        interrupted = 0
+        for count, snapshot in enumerate(versions):
+            log.save_snap(snapshot)
+            left[:] = [False] + [True] * (count - 1) if count else []
+            try:
+                ReplicaWriter(OPERATING_SYSTEM, path, store, None).copy()  # a Replicator would retry
+            except wal.StoreRefusedError:
+                interrupted += 1
+            left.clear()
+            assert restored(store, memory / str(count))[0] in versions[: count + 1]
+    wal.Replicator(path, store).close()
+    assert interrupted >= 5
+    assert restored(store, memory / "last")[0] == versions[-1]
+    assert len(list(store.series("snapshots").numbers(1))) == 3
