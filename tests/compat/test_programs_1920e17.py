@@ -12,6 +12,7 @@ import pytest
 
 import wal
 from compat.released import allow_deprecated
+from support.histories import OPAQUE, Opaque
 
 pytestmark = [allow_deprecated, pytest.mark.usefixtures("samples")]
 
@@ -80,3 +81,13 @@ def test_current_restore_flags_do_not_select_the_deprecated_parser(tmp_path):
     done = subprocess.run(command, capture_output=True, text=True)
     assert done.returncode == 2
     assert "file://" in done.stderr
+
+
+def test_restore_from_a_directory_needs_no_record_classes(tmp_path):
+    with wal.WAL.create(tmp_path / "log", registry=OPAQUE) as log:
+        log.save(None, [Opaque(1, b"one"), Opaque(2, b"two")])
+    wal.Replicator(tmp_path / "log", (tmp_path / "replica").as_uri()).close()
+    command = [sys.executable, "-m", "wal", "restore", tmp_path / "replica", tmp_path / "new"]
+    done = subprocess.run(command, capture_output=True, text=True)
+    assert (done.returncode, "file://" in done.stderr) == (0, True)
+    assert re.search(r"last index +2\n", done.stdout)

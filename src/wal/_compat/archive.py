@@ -15,10 +15,13 @@ import wal
 from wal import stores
 
 from .._backup.log_start import LogStart
+from .._backup.record_indexes import RecordIndexes
 from .._backup.replica import ReplicaReader
 from .._backup.restore import restore_files
 from .._backup.restore_point import RestorePoint
+from .._backup.scan import LogScan
 from .._backup.staging import clear_directory, new_directory
+from .._backup.survey import Survey
 from .._deprecation import LegacyFormatError, warn
 from .._disk.files import CREATE, OPERATING_SYSTEM, File
 from .._engine.kinds import is_shared
@@ -100,7 +103,10 @@ def restore(
         last_index, orphans = index or archive.manifest["segments"][-1]["last_index"], archive.orphans()
     else:
         _restore_replica(store, path, index, registry, progress)
-        last_index = last_index_of(wal.WALReader(path, registry=registry))
+        try:
+            last_index = last_index_of(wal.WALReader(path, registry=registry))
+        except wal.RecordDecodeError:  # the restore needed no classes, so count the entries of the last segment
+            last_index = Survey(LogScan(path), RecordIndexes()).last_index
     report, snapshot = wal.verify(path), max(wal.Snapshotter(path).indexes(), default=None)
     return RestoreReport(path, last_index, snapshot, len(report.segments), _size(report), orphans)
 

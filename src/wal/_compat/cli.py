@@ -25,7 +25,7 @@ _SYNTAX = {
     "dump": ("path --from --to --type --json --raw --full --keep-going --records --etcd", "wal dump PATH"),
     "follow": ("path --from --json --full --records --etcd", "wal follow PATH"),
     "repair": ("path --yes --dry-run --force --etcd", "wal repair PATH"),
-    "restore": ("store target --index --dry-run --json --records --etcd", "wal restore URL NEW"),
+    "restore": ("store target --index --dry-run --json --records --etcd", "wal restore URL NEW, with a file:// URL"),
     "stat": ("path --json --records --etcd", "wal ls or wal verify --json"),
     "verify": ("path --json --raw --records --etcd", "wal verify PATH"),
 }
