@@ -194,3 +194,44 @@ def test_the_check_and_salvage_agree_with_recovery(memory, packed, classes, effo
         except UnsalvageableError:
             salvage_wal(LogScan(path), new, registry)
         assert recover(new, registry)[2] == last, seed
+
+
+def test_an_older_snapshot_does_not_stand_in_for_the_newest_of_a_truncated_log(memory, url, packed):
+    build("truncated", packed, snapshots=2).close()
+    wal.Replicator("log", url).close()
+    max((memory / "log").glob("*.snap")).unlink()
+    max((memory / "replica" / "snapshots").iterdir()).unlink()
+    for command in ("verify", "log"), ("copy", "log", "new"), ("verify", url):
+        code, output = run(*command)
+        assert (code, "snapshot at index 18" in output) == (Exit.FOUND, True)
+    with pytest.raises(wal.CompactedError, match="snapshot"):
+        wal.restore(url, "new")
+
+
+def test_a_wal_without_its_first_segment_or_a_marker_is_not_backed_up(memory, url, packed):
+    with wal.WAL.create("log", segment_bytes=SMALL, packed=packed) as log:
+        for entry in entries(1, 9):
+            log.save(None, [entry])
+    segments(memory / "log")[0].unlink()
+    for command in ("verify", "log"), ("copy", "log", "new"):
+        code, output = run(*command)
+        assert (code, "no snapshot covers them" in output, ".tmp" in output) == (Exit.FOUND, True, False)
+    with pytest.raises(wal.CorruptionError, match="no snapshot covers them"):
+        wal.Replicator("log", url).close()
+
+
+def test_the_loss_of_the_newest_segment_is_reported(memory, packed, caplog):
+    build(packed=packed).close()
+    with wal.open_storage("log", segment_bytes=SMALL)[0] as storage:
+        for entry in entries(21, 30):
+            storage.save(CommitState(entry.index), [entry])
+    last = wal.inspect("log").segments[-1].first_index - 1
+    segments(memory / "log")[-1].unlink()
+    with pytest.raises(wal.CorruptionError, match="had reached index 30"):
+        wal.verify("log")
+    assert run("copy", "log", "new")[0] == Exit.FOUND
+    assert f"lost   {last + 1} to 30" in run("salvage", "log", "new")[1]
+    for path, events in ("new", []), ("log", ["lost_segments"]), ("log", []):
+        caplog.clear()
+        assert recover(path, None) == (18, entries(19, last), last)
+        assert [record.wal_event for record in caplog.records] == events

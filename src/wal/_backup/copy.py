@@ -4,12 +4,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from functools import partial
 from itertools import chain
 from pathlib import Path
 
 from .._disk.files import CREATE, OPERATING_SYSTEM, READ, READ_WRITE, File, make_directories
 from .._engine.directory import SegmentName, segments_after
-from .._engine.ending import classify_end
+from .._engine.ending import classify_end, find_lost_segments
 from .._engine.inspection import Progress
 from .._engine.kinds import is_shared, read_metadata
 from .._engine.saves import SaveReader, retry_if_purged
@@ -21,7 +22,7 @@ from .._segment.decoder import Frame
 from .._segment.encoder import Encoder
 from .._storage.layout import find_backup_layout
 from .._wal.snapshots import Snapshotter
-from .log_start import LogStart
+from .log_start import LogStart, check_marker
 from .progress import SegmentProgress
 from .staging import clear_directory, new_directory
 
@@ -66,7 +67,9 @@ def _copy(source: Path, target: Path, progress: Progress | None) -> None:
         Encoder(last, end.offset, end.crc or 0, marked=reader.segment.marked).write_footer()
     if is_wal:  # a restart or a truncation during the copy may depend on a newer snapshot
         copy_snapshots(snapshots, target)
-    LogStart.read(target).check(Snapshotter(snapshots))
+    start = LogStart.read(target)
+    start.check_marker = partial(check_marker, _FS, segments)  # so that the error names the source
+    start.check(Snapshotter(snapshots))
 
 
 def copy_snapshots(source: Path, target: Path, patterns: Iterable[str] = ("*.snap", "*.snap.db")) -> None:
@@ -112,4 +115,6 @@ def verified_saves(reader: SaveReader, progress: Progress | None) -> Iterator[li
     damage = classify_end(reader.path, reader.segment.end.offset, reader.check_end(), tail)
     if damage and not isinstance(damage, TornWriteError):
         raise damage
+    if lost := find_lost_segments(_FS, reader.path, reader.segment.end.offset):
+        raise lost
     meter.finish()

@@ -3,25 +3,30 @@
 Check that a log has a snapshot for what it has removed. Without one, it does not open, and neither does its backup.
 
 The check needs no record classes. It cannot tell a storage that has lost every snapshot file from a ``WAL`` whose
-application keeps them elsewhere, so both pass.
+application keeps them elsewhere, so both pass if the log has a marker.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
+from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._engine.directory import SegmentName, list_segments
 from .._engine.kinds import value_before
-from .._engine.saves import read_head, retry_if_purged
+from .._engine.saves import SaveReader, read_head, retry_if_purged
 from .._errors import CorruptionError
+from .._segment.advice import salvage_advice
 from .._segment.batch import MAKERS, STATE_MACHINE
 from .._segment.decoder import Frame
 from .._segment.format import RecordType
-from .._wal.head import read_first_entry
+from .._segment.truncation import Truncation, decode_truncation
+from .._wal.head import read_truncation
 from .._wal.snapshots import Snapshotter
+from .record_indexes import RecordIndexes
 
 
 class LostSnapshotError(CorruptionError):
@@ -37,25 +42,29 @@ class LogStart:
         index: The lowest index that it may have, or 0 if the log needs none.
         metadata: The metadata of the log.
         is_truncated: Whether a truncation has dropped entries. The newest snapshot then stays valid at any index.
+        newest: The index of the newest snapshot at the last truncation, or 0 if its marker has an unknown class.
+        check_marker: Raises ``LostSnapshotError`` if the log has no snapshot marker at all.
     """
 
     index: int = 0
     metadata: bytes | None = None
     is_truncated: bool = False
+    newest: int = 0
+    check_marker: Callable[[], None] = lambda: None
 
     @classmethod
     def read(cls, path: Path, fs: FileSystem = OPERATING_SYSTEM) -> LogStart:
         """Read the segment heads of a local log."""
 
         def read() -> LogStart:
-            start, names = cls(), list_segments(fs, path)
+            start, names = cls(check_marker=partial(check_marker, fs, path)), list_segments(fs, path)
             for name in names:
                 head = read_head(fs, path, name, 4)
                 if head[1].data in MAKERS:
                     return cls.of_values(head[1].data, value_before(fs, path, name) + 1)
                 start.add_head(name, head)
-            if first_entry := read_first_entry(fs, path, names[-1]):
-                start.index, start.is_truncated = max(start.index, first_entry - 1), True
+            if found := read_truncation(fs, path, names[-1]):
+                start._truncate(*found)
             return start
 
         try:
@@ -75,7 +84,15 @@ class LogStart:
         is_start = self.metadata is None or RecordType.SNAPSHOT in head  # the first segment, or a restart
         self.index = name.first_index if is_start else min(self.index, name.first_index)
         self.metadata = head.get(RecordType.METADATA, b"")
-        self.is_truncated = RecordType.TRUNCATE in head
+        self.is_truncated = False
+        if RecordType.TRUNCATE in head:
+            with suppress(ValueError):  # whatever reads that record reports it
+                self._truncate(*decode_truncation(head[RecordType.TRUNCATE]))
+
+    def _truncate(self, truncation: Truncation, marker: bytes) -> None:
+        self.index, self.is_truncated = max(self.index, truncation.first_index - 1), True
+        newest = RecordIndexes().marker(marker) or 0
+        self.newest = newest if newest <= truncation.last_index else 0  # a custom class may resemble a known one
 
     def check(self, snapshots: Snapshotter, intact: Collection[int] = ()) -> None:
         """Raise ``LostSnapshotError`` unless the log opens with these snapshots, or with one known to be ``intact``."""
@@ -85,10 +102,32 @@ class LogStart:
         # List again after a failure, since the writer may have replaced the snapshots meanwhile.
         while (indexes := sorted({*snapshots.indexes(), *intact}, reverse=True)) != checked:
             if not indexes and self.metadata != STATE_MACHINE:
+                if not self.is_truncated:
+                    self.check_marker()
                 return
-            usable = indexes[: max(sum(index >= self.index for index in indexes), self.is_truncated)]
+            usable = [index for index in indexes if index >= self.index]
+            if self.is_truncated and not usable:
+                usable = [index for index in indexes[:1] if index >= self.newest]
             if any(index in intact or snapshots.is_intact(index) for index in usable):
                 return
             checked = indexes
-        reason = f"the log needs a snapshot at index {self.index} or later, and has no intact one"
-        raise LostSnapshotError(snapshots.path / f"{usable[0] if usable else self.index:016x}.snap", 0, reason)
+        needed = min(self.index, self.newest or self.index)
+        reason = f"the log needs a snapshot at index {needed} or later, and has no intact one"
+        raise LostSnapshotError(snapshots.path / f"{usable[0] if usable else needed:016x}.snap", 0, reason)
+
+
+def check_marker(fs: FileSystem, path: Path) -> None:
+    """Read a log that has lost its first segment up to the first marker. Without one, nothing can open it."""
+
+    def check() -> None:
+        names = list_segments(fs, path)
+        types = (block.types for block in SaveReader(fs, path, names).blocks())
+        try:
+            if any(RecordType.SNAPSHOT in some or RecordType.TRUNCATE in some for some in types):
+                return
+        except CorruptionError:  # whatever reads that segment reports it
+            return
+        reason = f"the segments before this one are missing, and no snapshot covers them. {salvage_advice(path)}"
+        raise LostSnapshotError(path / str(names[0]), 0, reason)
+
+    retry_if_purged(check)

@@ -27,6 +27,7 @@ from .._storage.remote.snapshots import StoredSnapshots
 from .._times import Time
 from .._wal.records import RecordRegistry
 from .._wal.snapshots import Snapshotter
+from .log_start import LogStart, LostSnapshotError
 from .replica import CopiedSegment, ReplicaReader
 from .restore_point import RestorePoint, UploadTimes
 from .staging import new_directory
@@ -170,6 +171,11 @@ def _restore_snapshots(stored: StoredSnapshots, directory: Path, first: CopiedSe
         suffices = 0 in valid or bool(usable if available else valid)  # a WAL keeps its snapshots elsewhere
     for index in usable:
         Snapshotter(directory).save(stored.read(index))
+    if usable and point.is_latest and point.first_entry:
+        try:
+            LogStart.read(directory).check(Snapshotter(directory), intact=usable)
+        except LostSnapshotError:
+            return False
     return suffices
 
 

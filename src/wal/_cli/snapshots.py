@@ -5,16 +5,22 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from .._backup.log_start import LogStart
+from .._backup.log_start import LogStart, LostSnapshotError
 from .._locations import local_path
 from .._wal.snapshots import Snapshotter
-from .output import explain
+from .exits import describe
+from .output import complain, explain
 
 
 def explain_external_snapshots(path: str | Path) -> None:
     """This is normal for a ``WAL``, but a storage that has lost its snapshot files looks the same."""
     if not Snapshotter(path).indexes():
         start = LogStart.read(local_path(path))
+        try:
+            start.check(Snapshotter(path))
+        except LostSnapshotError as error:
+            complain(describe(error))
+            return
         if start.index and not start.is_truncated:
             explain(
                 f"{path} has no snapshot files, and needs a snapshot at index {start.index:,} or later. It opens with"

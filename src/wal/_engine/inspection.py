@@ -37,7 +37,7 @@ from .._segment.entries import batch_range, batch_records
 from .._segment.format import RecordType
 from .._segment.truncation import decode_truncation
 from .directory import SegmentName, list_segments, segments_after
-from .ending import classify_end
+from .ending import classify_end, find_lost_segments
 from .kinds import metadata_differs
 from .locks import is_held
 from .saves import has_changed
@@ -186,7 +186,8 @@ def inspect(
                     segment.damage = segment.damage or metadata_differs(found.path, found.offset, found.data)
                 report.metadata = found.data
     last = segments[directory / str(names[-1])]
-    if last.records and (missing := classify_end(last.path, last.bytes, None, tail)):
+    missing = classify_end(last.path, last.bytes, None, tail) or find_lost_segments(fs, last.path, last.bytes)
+    if last.records and missing:
         last.damage, report.tail = last.damage or missing, None
     report.segments = [segment for segment in segments.values() if segment.size or segment.damage]  # others were purged
     return report

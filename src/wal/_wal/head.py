@@ -19,7 +19,7 @@ from .._engine.directory import SegmentName, first_needed, segments_after
 from .._engine.saves import SaveReader, read_head
 from .._errors import CorruptionError, SnapshotNotFoundError
 from .._segment.format import Payload, RecordType
-from .._segment.truncation import decode_truncation
+from .._segment.truncation import Truncation, decode_truncation
 from .state import LogState
 
 _MAX_RECORDS = 6
@@ -32,14 +32,20 @@ def extensions(state: LogState, *, packed: bool) -> list[Payload]:
 
 
 def read_first_entry(fs: FileSystem, path: Path, newest: SegmentName) -> int:
-    """Return ``LogState.first_entry``. This reads only the newest segment, and only its head if the answer is 0."""
-    first = 0
+    """Return ``LogState.first_entry``."""
+    found = read_truncation(fs, path, newest)
+    return found[0].first_index if found else 0
+
+
+def read_truncation(fs: FileSystem, path: Path, newest: SegmentName) -> tuple[Truncation, bytes] | None:
+    """Return the last truncation and its marker. This reads the newest segment, or only its head if there is none."""
+    found = None
     with suppress(CorruptionError, FileNotFoundError, ValueError):  # replay reports these when it gets there
         if any(frame.type is RecordType.TRUNCATE for frame in read_head(fs, path, newest, _MAX_RECORDS)):
             for block in SaveReader(fs, path, [newest]).blocks():
                 if (number := block.types.rfind(RecordType.TRUNCATE)) >= 0:
-                    first = decode_truncation(block.data[number])[0].first_index
-    return first
+                    found = decode_truncation(block.data[number])
+    return found
 
 
 def segments_from(fs: FileSystem, path: Path, start: int | None) -> list[SegmentName]:
