@@ -8,12 +8,16 @@ Without a handler, a command would skip its cleanup, and as process 1 of a conta
 from __future__ import annotations
 
 import signal
+import sys
 import threading
+import time
+from _thread import interrupt_main
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from types import FrameType
 
 _TERMINATING = [each for each in signal.Signals if each.name in ("SIGTERM", "SIGHUP", "SIGBREAK")]
+_REPEAT_S = 0.01
 
 
 class _Terminated(BaseException):
@@ -25,16 +29,33 @@ def run_until_terminated(run: Callable[[], int]) -> int:
     received: list[int] = []
 
     def terminate(number: int, _: FrameType | None) -> None:
+        is_first = not received  # before the append, since the next signal can interrupt this handler
         received.append(number)
-        if len(received) == 1:  # a repeated signal must not abort the cleanup
+        if is_first:  # a repeated signal must not abort the cleanup
             raise _Terminated
 
+    def repeat() -> None:
+        time.sleep(_REPEAT_S)
+        number = received[0]
+        received.clear()
+        interrupt_main(signal.Signals(number))
+
+    def report(unraisable: sys.UnraisableHookArgs) -> None:
+        # If the signal interrupted a finalizer, Python has discarded the exception.
+        if isinstance(unraisable.exc_value, _Terminated):
+            threading.Thread(target=repeat, daemon=True).start()
+        else:
+            previous_hook(unraisable)
+
+    previous_hook, sys.unraisablehook = sys.unraisablehook, report
     try:
         with _handling(terminate):
             return run()
     except _Terminated:
         signal.raise_signal(received[0])
         return 128 + received[0]  # process 1 survives its own signal
+    finally:
+        sys.unraisablehook = previous_hook
 
 
 @contextmanager

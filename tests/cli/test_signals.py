@@ -1,0 +1,34 @@
+"""A terminating signal ends a command, wherever it interrupts it."""
+
+import signal
+import subprocess
+import sys
+
+import pytest
+
+from support.logs import HANG
+
+IN_A_FINALIZER = f"""
+import signal, time
+from wal._cli.signals import run_until_terminated
+
+class Garbage:
+    def __del__(self):
+        signal.raise_signal(signal.SIGTERM)
+
+def command():
+    try:
+        Garbage()
+        for _ in range({HANG} * 50):
+            time.sleep(0.01)
+    finally:
+        print("cleaned up", flush=True)
+
+run_until_terminated(command)
+"""
+
+
+@pytest.mark.posix("dying of a signal")
+def test_a_signal_that_interrupts_a_finalizer_is_not_lost():
+    done = subprocess.run([sys.executable, "-c", IN_A_FINALIZER], capture_output=True, text=True)
+    assert (done.returncode, done.stdout, done.stderr) == (-signal.SIGTERM, "cleaned up\n", "")
