@@ -1,6 +1,7 @@
 """A replica follows a storage through restarts of the replicator, and through snapshots that the log never adopted."""
 
 import random
+import time
 
 import pytest
 
@@ -119,3 +120,24 @@ def test_a_replacement_that_is_interrupted_at_any_request_leaves_a_whole_snapsho
     assert interrupted >= 5
     assert restored(store, memory / "last")[0] == versions[-1]
     assert len(list(store.series("snapshots").numbers(1))) == 3
+
+
+@pytest.mark.parametrize("failovers", [1, 2])
+@pytest.mark.parametrize("later", [[], [b"later"]])
+def test_a_failover_does_not_move_a_point_in_time(memory, monkeypatch, failovers, later):
+    store, now = MemoryStore(), time.time_ns()
+    with wal.open(memory / "0") as log, wal.Replicator(memory / "0", store) as replicator:
+        log.append(b"good")
+        replicator.sync()
+        with monkeypatch.context() as patch:
+            patch.setattr("time.time_ns", lambda: now + 7200 * 10**9)
+            log.append(b"bad")
+    for number in range(1, failovers + 1):
+        wal.restore(store, memory / str(number))
+        with wal.open(memory / str(number)) as log, wal.Replicator(log.path, store), monkeypatch.context() as patch:
+            patch.setattr("time.time_ns", lambda: now + 9000 * 10**9)
+            log.extend(later if number == failovers else [])
+    wal.restore(store, memory / "new", to_time=now / 1e9 + 3600)
+    with wal.open(memory / "new") as log:
+        assert list(log) == [(1, b"good")]
+        assert log.append(b"next") == 2

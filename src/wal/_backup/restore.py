@@ -83,10 +83,16 @@ class _Segment(NamedTuple):
     has_saves: bool
     """Whether any of its saves is wanted, other than a head that changes nothing."""
 
+    @property
+    def is_cut(self) -> bool:
+        """Whether it ends with saves that are not wanted."""
+        return self.wanted.offset < self.found.end.offset
+
 
 def restore_files(replica: ReplicaReader, directory: Path, point: RestorePoint, progress: Progress | None) -> None:
     """Write the files of a log to a directory, up to the restore point."""
-    first, last = CopiedSegment(), None
+    first, last, segment = CopiedSegment(), None, None
+    unwanted: list[str] = []
     pieces = replica.pieces(lambda segment: point.includes(segment.first_index, segment.started), progress)
     for name, some in groupby(pieces, lambda piece: piece.segment.name):
         with File(_FS, directory / name, CREATE) as file:
@@ -98,14 +104,18 @@ def restore_files(replica: ReplicaReader, directory: Path, point: RestorePoint, 
             _FS.fsync(file.fd)
             if not last and point.index is not None:
                 point.indexes.calibrate(salvage_segments(_FS, directory, [SegmentName.parse(name)]))
-            segment = _check(file, replica.path / name, last, times, point)
-        if last and segment.wanted.offset < segment.found.end.offset and not segment.has_saves and not segment.rest:
-            _FS.unlink(directory / name)  # this segment and all later ones are too late
-            break
-        last = segment
+            segment = _check(file, replica.path / name, segment, times, point)
+        if last and (segment.is_cut or last.is_cut) and not segment.has_saves and not segment.rest:
+            unwanted.append(name)
+            if segment.is_cut:  # this segment and all later ones are too late
+                break
+            continue  # it has only a head, which has no time
+        last, unwanted = segment, []
         if last.rest is not None:
             break
     assert last is not None
+    for name in unwanted:
+        _FS.unlink(directory / name)
     if last.wanted.offset:
         with File(_FS, directory / last.name, READ_WRITE) as file:
             _FS.truncate(file.fd, last.wanted.offset)
