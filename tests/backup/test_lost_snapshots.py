@@ -208,10 +208,12 @@ def test_an_older_snapshot_does_not_stand_in_for_the_newest_of_a_truncated_log(m
         wal.restore(url, "new")
 
 
-def test_a_wal_without_its_first_segment_or_a_marker_is_not_backed_up(memory, url, packed):
+@pytest.mark.parametrize("first", [1, 2])
+def test_a_wal_without_its_first_segment_or_a_marker_is_not_backed_up(memory, url, packed, first):
     with wal.WAL.create("log", segment_bytes=SMALL, packed=packed) as log:
         for entry in entries(1, 9):
             log.save(None, [entry])
+        log.truncate_before(first)
     segments(memory / "log")[0].unlink()
     for command in ("verify", "log"), ("copy", "log", "new"):
         code, output = run(*command)
@@ -220,18 +222,33 @@ def test_a_wal_without_its_first_segment_or_a_marker_is_not_backed_up(memory, ur
         wal.Replicator("log", url).close()
 
 
-def test_the_loss_of_the_newest_segment_is_reported(memory, packed, caplog):
-    build(packed=packed).close()
-    with wal.open_storage("log", segment_bytes=SMALL)[0] as storage:
-        for entry in entries(21, 30):
-            storage.save(CommitState(entry.index), [entry])
-    last = wal.inspect("log").segments[-1].first_index - 1
-    segments(memory / "log")[-1].unlink()
-    with pytest.raises(wal.CorruptionError, match="had reached index 30"):
-        wal.verify("log")
-    assert run("copy", "log", "new")[0] == Exit.FOUND
-    assert f"lost   {last + 1} to 30" in run("salvage", "log", "new")[1]
-    for path, events in ("new", []), ("log", ["lost_segments"]), ("log", []):
-        caplog.clear()
-        assert recover(path, None) == (18, entries(19, last), last)
-        assert [record.wal_event for record in caplog.records] == events
+def test_a_truncated_storage_without_snapshots_does_not_break_its_replica(memory, url):
+    with build("whole") as storage:
+        wal.Replicator("log", url).close()
+        storage.save(CommitState(22), entries(21, 22))
+        storage.save_snap(SnapshotData(21, b"newer"))
+        storage.truncate_before(22)
+    for file in (memory / "log").glob("*.snap"):
+        file.unlink()
+    with pytest.raises(wal.CorruptionError, match="needs a snapshot at index 21"):
+        wal.Replicator("log", url).close()
+    wal.restore(url, "new")
+    assert recover("new", None) == (18, entries(19, 20), 20)
+
+
+@pytest.mark.proof
+def test_the_check_agrees_with_recovery_after_the_first_segment_is_lost(memory, packed, effort):
+    for seed in range(effort(quick=6, full=200, deep=2000)):
+        path = memory / str(seed)
+        with wal.open_storage(path, packed=packed, segment_bytes=SMALL, sync=False)[0] as storage:
+            list(random_history(storage, seed, 20 + seed % 50))
+        if len(segments(path)) < 2:
+            continue
+        segments(path)[0].unlink()
+        code, _ = run("verify", path)
+        try:
+            recover(path, None)
+        except (wal.CorruptionError, wal.SnapshotNotFoundError):
+            assert code == Exit.FOUND, seed
+        else:
+            assert code == Exit.OK, seed

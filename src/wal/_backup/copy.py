@@ -10,9 +10,10 @@ from pathlib import Path
 
 from .._disk.files import CREATE, OPERATING_SYSTEM, READ, READ_WRITE, File, make_directories
 from .._engine.directory import SegmentName, segments_after
-from .._engine.ending import classify_end, find_lost_segments
+from .._engine.ending import classify_end
 from .._engine.inspection import Progress
 from .._engine.kinds import is_shared, read_metadata
+from .._engine.lost_saves import find_lost_segments, log_lost_saves
 from .._engine.saves import SaveReader, retry_if_purged
 from .._engine.tail import CONSUMERS, TAIL, published, read_tail
 from .._errors import TornWriteError, WALExistsError
@@ -117,4 +118,5 @@ def verified_saves(reader: SaveReader, progress: Progress | None) -> Iterator[li
         raise damage
     if lost := find_lost_segments(_FS, reader.path, reader.segment.end.offset):
         raise lost
+    log_lost_saves(_FS, reader.path, reader.segment.end.offset)
     meter.finish()

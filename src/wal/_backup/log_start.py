@@ -42,6 +42,7 @@ class LogStart:
         index: The lowest index that it may have, or 0 if the log needs none.
         metadata: The metadata of the log.
         is_truncated: Whether a truncation has dropped entries. The newest snapshot then stays valid at any index.
+        has_gap: Whether entries that the truncation left were removed too. The snapshot must then cover them.
         newest: The index of the newest snapshot at the last truncation, or 0 if its marker has an unknown class.
         check_marker: Raises ``LostSnapshotError`` if the log has no snapshot marker at all.
     """
@@ -49,6 +50,7 @@ class LogStart:
     index: int = 0
     metadata: bytes | None = None
     is_truncated: bool = False
+    has_gap: bool = False
     newest: int = 0
     check_marker: Callable[[], None] = lambda: None
 
@@ -64,6 +66,7 @@ class LogStart:
                     return cls.of_values(head[1].data, value_before(fs, path, name) + 1)
                 start.add_head(name, head)
             if found := read_truncation(fs, path, names[-1]):
+                start.has_gap = start.index >= found[0].first_index
                 start._truncate(*found)
             return start
 
@@ -98,20 +101,20 @@ class LogStart:
         """Raise ``LostSnapshotError`` unless the log opens with these snapshots, or with one known to be ``intact``."""
         if not self.index:
             return
-        checked, usable = None, []
+        checked, usable, has_all = None, [], self.is_truncated and not self.has_gap
         # List again after a failure, since the writer may have replaced the snapshots meanwhile.
         while (indexes := sorted({*snapshots.indexes(), *intact}, reverse=True)) != checked:
             if not indexes and self.metadata != STATE_MACHINE:
-                if not self.is_truncated:
+                if not has_all:
                     self.check_marker()
                 return
             usable = [index for index in indexes if index >= self.index]
-            if self.is_truncated and not usable:
+            if has_all and not usable:
                 usable = [index for index in indexes[:1] if index >= self.newest]
             if any(index in intact or snapshots.is_intact(index) for index in usable):
                 return
             checked = indexes
-        needed = min(self.index, self.newest or self.index)
+        needed = min(self.index, self.newest) if has_all and self.newest else self.index
         reason = f"the log needs a snapshot at index {needed} or later, and has no intact one"
         raise LostSnapshotError(snapshots.path / f"{usable[0] if usable else needed:016x}.snap", 0, reason)
 
@@ -121,9 +124,8 @@ def check_marker(fs: FileSystem, path: Path) -> None:
 
     def check() -> None:
         names = list_segments(fs, path)
-        types = (block.types for block in SaveReader(fs, path, names).blocks())
         try:
-            if any(RecordType.SNAPSHOT in some or RecordType.TRUNCATE in some for some in types):
+            if any(RecordType.SNAPSHOT in block.types for block in SaveReader(fs, path, names).blocks()):
                 return
         except CorruptionError:  # whatever reads that segment reports it
             return

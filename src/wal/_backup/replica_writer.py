@@ -15,12 +15,14 @@ from pathlib import Path
 
 from .._disk.files import READ, File, FileSystem, sync_directory
 from .._engine.directory import SegmentName, list_segments, segments_after
+from .._engine.ending import classify_end
 from .._engine.expiry import stored_cutoff
 from .._engine.inspection import Progress
 from .._engine.kinds import is_shared, value_before
+from .._engine.lost_saves import find_lost_segments, log_lost_saves
 from .._engine.removal import forget_copy, keep_uncopied
 from .._engine.saves import SaveReader
-from .._engine.tail import UNSYNCED, published
+from .._engine.tail import TAIL, UNSYNCED, published, read_tail
 from .._errors import CorruptionError, FencedError, StoreUnavailableError, WALExistsError, WALNotFoundError
 from .._remote.objects import LogObject, LogObjects
 from .._remote.store import Store, SubStore, former_identity_of, identity_of
@@ -70,7 +72,7 @@ class ReplicaWriter:
         self._path, self._local_snapshots = path, Snapshotter(snapshots, fs=fs)
         self._name, self._identity = store.name, identity_of(store)
         self._keep_s = keep_s
-        self._is_synced = self._needs_snapshots = self._is_start_checked = False
+        self._is_synced = self._needs_snapshots = self._is_start_checked = self._is_end_checked = False
         self._listed: list[SegmentName] = []  # the segments that existed when snapshots were last copied
         self._fingerprints: dict[int, bytes] = {}  # of the snapshot files that the replica is known to have
         names = segments_after(fs, path, None)
@@ -153,7 +155,7 @@ class ReplicaWriter:
             raise StoreUnavailableError(f"{error}, but not the replica") from error  # it was too late for the other log
 
     def _copy(self, meter: SegmentProgress) -> None:
-        before = self._copied
+        before, tail = self._copied, read_tail(self._path / TAIL, self._fs)
         for save in self._reader:
             if str(self._reader.name) != self._copied.name:
                 self._copy_saves()
@@ -169,6 +171,12 @@ class ReplicaWriter:
             # Another log or damage would look as if nothing was written.
             self._check_history(before)
             self._reader.check_end()
+        path, end = self._reader.path, self._reader.segment.end.offset
+        if lost := classify_end(path, end, None, tail) or find_lost_segments(self._fs, path, end):
+            raise lost
+        if not self._is_end_checked:
+            self._is_end_checked = True
+            log_lost_saves(self._fs, path, end)
         meter.finish()
 
     def _remember(self, save: list[Frame]) -> None:
@@ -269,8 +277,10 @@ class ReplicaWriter:
                 except CorruptionError:
                     self._is_start_checked = False
         if not self._is_start_checked:
-            is_elsewhere = not local and not is_shared(self._path, fs=self._fs)
-            LogStart.read(self._path, self._fs).check(snapshotter, () if is_elsewhere else replicated)
+            # A WAL may keep its snapshots elsewhere. But a truncation invalidates the older ones in the replica.
+            start = LogStart.read(self._path, self._fs)
+            is_elsewhere = not local and not start.is_truncated and not is_shared(self._path, fs=self._fs)
+            start.check(snapshotter, () if is_elsewhere else replicated)
         self._is_start_checked = True
 
     def _remove_old(self) -> None:

@@ -13,9 +13,6 @@ part of a save follows                                                  that sav
 the tail has another boot id: this may be a copy of a live log          clean
 anything else                                                           that save is lost
 ======================================================================  =================
-
-A ``WAL`` has no tail, but its file ``live`` never names a segment before that is durable. So it shows if the newest
-segments were deleted, until the next writer overwrites it.
 """
 
 from __future__ import annotations
@@ -23,11 +20,10 @@ from __future__ import annotations
 from pathlib import Path
 
 from .._disk import processes
-from .._disk.files import OPERATING_SYSTEM, FileSystem, is_from_handler
 from .._errors import CorruptionError, TornWriteError
 from .._segment.advice import salvage_advice
-from .directory import SegmentName, list_segments
-from .tail import FAILED, LIVE, TAIL, UNSYNCED, Tail, read_tail
+from .directory import SegmentName
+from .tail import FAILED, UNSYNCED, Tail
 
 
 def classify_end(
@@ -56,20 +52,3 @@ def classify_end(
     else:
         return None
     return CorruptionError(path, end, f"{reason}. {salvage_advice(path)}")
-
-
-def find_lost_segments(fs: FileSystem, last: Path, end: int) -> CorruptionError | None:
-    """Return an error if a ``WAL`` once had segments after the one that now ends it at offset ``end``."""
-    try:
-        live = read_tail(last.parent / LIVE) if fs is OPERATING_SYSTEM else None
-    except OSError as error:  # the log works without it
-        if is_from_handler(error):
-            raise
-        return None
-    if live is None or live.sequence <= SegmentName.parse(last.name).sequence or read_tail(last.parent / TAIL, fs):
-        return None
-    if any(name.sequence >= live.sequence for name in list_segments(fs, last.parent)):
-        return None  # a writer has just started it
-    newest = SegmentName(live.sequence, live.first_entry)
-    reason = f"the segments after this one are missing: the log had reached index {live.value} in {newest}"
-    return CorruptionError(last, end, reason)

@@ -37,9 +37,10 @@ from .._segment.entries import batch_range, batch_records
 from .._segment.format import RecordType
 from .._segment.truncation import decode_truncation
 from .directory import SegmentName, list_segments, segments_after
-from .ending import classify_end, find_lost_segments
+from .ending import classify_end
 from .kinds import metadata_differs
 from .locks import is_held
+from .lost_saves import find_lost_segments
 from .saves import has_changed
 from .tail import TAIL, read_tail
 

@@ -2,7 +2,7 @@
 """
 The file ``live``: the statistics of a ``WAL`` for ``wal ls`` and ``wal top``, in the format of ``tail``.
 
-The log works without it, so errors are ignored, and a simulated disk does not get one.
+``lost_saves`` reads it too. The log works without it, so errors are ignored, and a simulated disk does not get one.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from .tail import (
     NOTHING,
     NUMBER,
     OWNED,
+    UNSYNCED,
     Tail,
     encode_tail,
     is_from_this_boot,
@@ -64,7 +65,7 @@ class LiveNumbers:
         _pack_segment(self._data, _SEGMENT_AT, *segment)
 
     def commit(self, end: int, index: int, sync_s: float) -> None:
-        """Publish a commit. This is part of each save, so it updates the encoded tail in place."""
+        """Publish a commit; ``sync_s`` is 0 without a sync. This is part of each save, so it encodes in place."""
         file, data, bucket = self._file, self._data, int(sync_s * 1e6).bit_length()
         if file is None:
             return
@@ -72,7 +73,8 @@ class LiveNumbers:
             bucket = LATENCIES - 1
         self._counts[bucket] = count = self._counts[bucket] + 1
         NUMBER.pack_into(data, _LATENCIES_AT + 8 * bucket, count)
-        _pack_end(data, _END_AT, end, 0, index, index, end, OWNED, self._process, time.time_ns())
+        flags = OWNED if sync_s else OWNED | UNSYNCED
+        _pack_end(data, _END_AT, end, 0, index, index, end, flags, self._process, time.time_ns())
         _pack_check(data, _CHECK_AT, crc32(self._fields))
         try:
             file.fs.pwrite(file.fd, data, 0)

@@ -3,14 +3,13 @@
 
 from __future__ import annotations
 
-import logging
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from .._disk.files import make_directories, remove_directories, sync_parent
 from .._engine.directory import LogDirectory, SegmentName, list_segments
-from .._engine.ending import find_lost_segments
 from .._engine.kinds import check_not_shared, check_not_split
+from .._engine.lost_saves import log_lost_saves
 from .._engine.repair import RepairReport, truncate_tail
 from .._engine.saves import SaveReader
 from .._errors import RecordTypeError, WALExistsError, WALLockedError
@@ -23,8 +22,6 @@ from .records import Snapshot, snapshot_index
 from .replay import Replay
 from .runs import EntryList
 from .state import LogState
-
-_logger = logging.getLogger("wal")
 
 
 class Opened(NamedTuple):
@@ -122,10 +119,7 @@ def open_log(
         covered = replay.find_start()
 
         decoder, (_, file) = replay.reader.segment, directory.newest
-        if lost := find_lost_segments(fs, file.path, decoder.end.offset):
-            # Not an error: the evidence is a disposable file, which may also be left from an earlier log.
-            extra = {"wal_event": "lost_segments", "wal_path": str(path)}
-            _logger.error("%s. Continuing at index %d", lost, replay.last_index, extra=extra)
+        log_lost_saves(fs, file.path, decoder.end.offset)
         repaired = truncate_tail(file, decoder.end.offset, replay.tail.reason) if replay.tail else None
         rewrite_unsynced(file, decoder)
 

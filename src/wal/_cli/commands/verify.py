@@ -12,6 +12,8 @@ import wal
 from ..._backup.indexed import add_range, missing_ranges
 from ..._backup.log_start import LogStart, LostSnapshotError
 from ..._backup.scan import LogScan
+from ..._disk.files import OPERATING_SYSTEM
+from ..._engine.lost_saves import find_lost_saves
 from ..._locations import check_not_a_store, is_url, local_path
 from ..._storage.layout import find_backup_layout, find_layout
 from ..._wal.snapshots import Snapshotter
@@ -69,9 +71,13 @@ def _verify_local(path: Path, *, as_json: bool) -> Exit:
         report = wal.inspect(find_layout(path).segments, progress=progress)
     snapshotter = Snapshotter(find_backup_layout(local_path(path)).snapshots)
     snapshot_damage = _check_snapshots(report.path, snapshotter)
+    last, lost = report.segments[-1], None
+    if not last.damage:
+        lost = find_lost_saves(OPERATING_SYSTEM, last.path, last.bytes)
+    ending = lost or report.tail
     if as_json:
-        say_json(asdict(report) | {"snapshot_damage": snapshot_damage})
-    found = [damage for damage in (*(segment.damage for segment in report.segments), report.tail) if damage]
+        say_json(asdict(report) | {"snapshot_damage": snapshot_damage} | ({"lost_saves": lost} if lost else {}))
+    found = [damage for damage in (*(segment.damage for segment in report.segments), ending) if damage]
     found += snapshot_damage
     for damage in found:
         report_damage(damage)
