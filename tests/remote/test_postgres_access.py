@@ -77,16 +77,26 @@ def test_a_save_is_not_acknowledged_before_a_standby_has_it(postgres, server, re
         def sessions(call: str = "pid") -> list[tuple[object]]:
             return admin.execute(f"SELECT {call} FROM pg_stat_activity WHERE wait_event = 'SyncRep'").fetchall()
 
+        def commits_wait() -> bool:
+            """The setting takes effect only once the checkpointer has read it, so ``SHOW`` proves nothing."""
+            with psycopg.connect(postgres.url, autocommit=True) as other:
+                probe = pool.submit(other.execute, "SELECT pg_logical_emit_message(true, 'probe', '')")
+                wait_until(lambda: probe.done() or sessions())
+                is_waiting = bool(sessions("pg_cancel_backend(pid)"))
+                probe.result()
+                return is_waiting
+
         with wal.open(request.getfixturevalue(server).store("standby")) as log:
             admin.execute("ALTER SYSTEM SET synchronous_standby_names = 'missing'")
             admin.execute("SELECT pg_reload_conf()")
-            wait_until(lambda: admin.execute("SHOW synchronous_standby_names").fetchone() == ("missing",))
             try:
+                wait_until(commits_wait)
                 appending = pool.submit(log.append, b"one")
                 for end in "pg_terminate_backend(pid)", "pg_cancel_backend(pid)":
-                    wait_until(sessions)
+                    wait_until(lambda: appending.done() or sessions())
+                    first = sessions("pid, query_start")
                     sessions(end)
-                    wait_until(sessions)  # another one
+                    wait_until(lambda first=first: appending.done() or sessions("pid, query_start") not in ([], first))
                     assert not appending.done()
             finally:
                 admin.execute("ALTER SYSTEM RESET synchronous_standby_names")
