@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import sys
 import tempfile
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -100,3 +101,12 @@ def _restore_default_registry() -> Iterator[None]:
     before = vars(DEFAULT_REGISTRY).copy()
     yield
     vars(DEFAULT_REGISTRY).update(before)
+
+
+@pytest.fixture(autouse=True)
+def _reset_default_metrics() -> Iterator[None]:
+    """Several guides count their saves in Prometheus's default registry, under the same label."""
+    yield
+    if module := sys.modules.get("wal.prometheus"):
+        for metric in module._metrics.pop(module.REGISTRY, {}).values():
+            module.REGISTRY.unregister(metric)
