@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import os
 import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -172,3 +173,12 @@ def test_a_log_can_give_back_space_when_another_program_has_filled_the_disk(volu
         log.append(b"in another segment")
         volume.fill()
         assert log.trim(3) == 3
+
+
+def test_a_segment_that_does_not_fit_is_closed_at_once(volume: Volume, caplog) -> None:
+    with Log(volume.path / "log", None, segment_bytes=SMALL) as log:
+        log.append(bytes(2 * SMALL))
+        volume.fill()
+        log.append(b"into the zeros after the last save")
+    assert [record.wal_event for record in caplog.records] == ["not_rotated"]  # its error has the traceback
+    assert [name for name in map(os.path.realpath, Path("/proc/self/fd").iterdir()) if str(volume.path) in name] == []

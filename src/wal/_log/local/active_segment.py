@@ -169,13 +169,21 @@ class ActiveSegment:
         for unfinished in list_unfinished(self.fs, self.path):
             self.fs.unlink(self.path / unfinished)  # a writer has died here, or could not write it
         file = create_temporary(self.fs, self.path, str(name), self._file)
-        return write_head(file, crc, self._metadata, [last], zeros=len(ZEROS))  # few, so that it fits on a full disk
+        try:
+            return write_head(file, crc, self._metadata, [last], zeros=len(ZEROS))  # few, to fit on a full disk
+        except BaseException:
+            file.close()  # or the traceback would keep it open, and its space in use
+            raise
 
     def rotate(self, new: Encoder, value: int) -> None:
         """Continue in the segment that ``prepare_next(value)`` returned."""
         started, old = time.perf_counter(), self.encoder
-        seal(old)  # rule 10
-        install(new.file, self.directory)
+        try:
+            seal(old)  # rule 10
+            install(new.file, self.directory)
+        except BaseException:
+            new.file.close()
+            raise
         self.use(new)
         self.value = value
         self.publish()
