@@ -1,4 +1,4 @@
-"""A log that has lost its end is never taken for complete."""
+"""Reporting a log that has lost its end."""
 
 import os
 

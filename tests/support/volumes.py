@@ -12,7 +12,6 @@ import struct
 import subprocess
 import sys
 import tempfile
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import cache
@@ -55,10 +54,6 @@ class Volume:
         raise NotImplementedError
 
     def unmount(self) -> None:
-        for _ in range(100):  # `wal ls` in another test may be looking at the logs here
-            with suppress(OSError):
-                return run("umount", self.path)
-            time.sleep(0.05)
         run("umount", self.path)
 
     def __enter__(self) -> Self:

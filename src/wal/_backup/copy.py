@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from functools import partial
+from dataclasses import replace
 from itertools import chain
 from pathlib import Path
 
@@ -23,7 +23,7 @@ from .._segment.decoder import Frame
 from .._segment.encoder import Encoder
 from .._storage.layout import find_backup_layout
 from .._wal.snapshots import Snapshotter
-from .log_start import LogStart, check_marker
+from .log_start import LogStart
 from .progress import SegmentProgress
 from .staging import clear_directory, new_directory
 
@@ -68,9 +68,7 @@ def _copy(source: Path, target: Path, progress: Progress | None) -> None:
         Encoder(last, end.offset, end.crc or 0, marked=reader.segment.marked).write_footer()
     if is_wal:  # a restart or a truncation during the copy may depend on a newer snapshot
         copy_snapshots(snapshots, target)
-    start = LogStart.read(target)
-    start.check_marker = partial(check_marker, _FS, segments)  # so that the error names the source
-    start.check(Snapshotter(snapshots))
+    replace(LogStart.read(target), path=segments).check(Snapshotter(snapshots))  # errors must name the source
 
 
 def copy_snapshots(source: Path, target: Path, patterns: Iterable[str] = ("*.snap", "*.snap.db")) -> None:

@@ -8,10 +8,9 @@ application keeps them elsewhere, so both pass if the log has a marker.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
 
 from .._disk.files import OPERATING_SYSTEM, FileSystem
@@ -43,23 +42,24 @@ class LogStart:
         metadata: The metadata of the log.
         is_truncated: Whether a truncation has dropped entries. The newest snapshot then stays valid at any index.
         has_gap: Whether entries that the truncation left were removed too. The snapshot must then cover them.
-        newest: The index of the newest snapshot at the last truncation, or 0 if its marker has an unknown class.
-        check_marker: Raises ``LostSnapshotError`` if the log has no snapshot marker at all.
+        last_snapshot: The index of the newest snapshot at the last truncation, or 0 if its marker has an unknown class.
+        path, fs: Where the segments of a local ``WAL`` are. ``check`` may have to search them for a marker.
     """
 
     index: int = 0
     metadata: bytes | None = None
     is_truncated: bool = False
     has_gap: bool = False
-    newest: int = 0
-    check_marker: Callable[[], None] = lambda: None
+    last_snapshot: int = 0
+    path: Path | None = None
+    fs: FileSystem = OPERATING_SYSTEM
 
     @classmethod
     def read(cls, path: Path, fs: FileSystem = OPERATING_SYSTEM) -> LogStart:
         """Read the segment heads of a local log."""
 
         def read() -> LogStart:
-            start, names = cls(check_marker=partial(check_marker, fs, path)), list_segments(fs, path)
+            start, names = cls(path=path, fs=fs), list_segments(fs, path)
             for name in names:
                 head = read_head(fs, path, name, 4)
                 if head[1].data in MAKERS:
@@ -94,33 +94,33 @@ class LogStart:
 
     def _truncate(self, truncation: Truncation, marker: bytes) -> None:
         self.index, self.is_truncated = max(self.index, truncation.first_index - 1), True
-        newest = RecordIndexes().marker(marker) or 0
-        self.newest = newest if newest <= truncation.last_index else 0  # a custom class may resemble a known one
+        index = RecordIndexes().marker(marker) or 0
+        self.last_snapshot = index if index <= truncation.last_index else 0  # a custom class may resemble a known one
 
     def check(self, snapshots: Snapshotter, intact: Collection[int] = ()) -> None:
         """Raise ``LostSnapshotError`` unless the log opens with these snapshots, or with one known to be ``intact``."""
         if not self.index:
             return
-        checked, usable, has_all = None, [], self.is_truncated and not self.has_gap
+        checked, usable, allows_older = None, [], self.is_truncated and not self.has_gap
         # List again after a failure, since the writer may have replaced the snapshots meanwhile.
         while (indexes := sorted({*snapshots.indexes(), *intact}, reverse=True)) != checked:
             if not indexes and self.metadata != STATE_MACHINE:
-                if not has_all:
-                    self.check_marker()
+                if self.path and not allows_older:
+                    _check_marker(self.fs, self.path)
                 return
             usable = [index for index in indexes if index >= self.index]
-            if has_all and not usable:
-                usable = [index for index in indexes[:1] if index >= self.newest]
+            if allows_older and not usable:
+                usable = [index for index in indexes[:1] if index >= self.last_snapshot]
             if any(index in intact or snapshots.is_intact(index) for index in usable):
                 return
             checked = indexes
-        needed = min(self.index, self.newest) if has_all and self.newest else self.index
+        needed = min(self.index, self.last_snapshot) if allows_older and self.last_snapshot else self.index
         reason = f"the log needs a snapshot at index {needed} or later, and has no intact one"
         raise LostSnapshotError(snapshots.path / f"{usable[0] if usable else needed:016x}.snap", 0, reason)
 
 
-def check_marker(fs: FileSystem, path: Path) -> None:
-    """Read a log that has lost its first segment up to the first marker. Without one, nothing can open it."""
+def _check_marker(fs: FileSystem, path: Path) -> None:
+    """Raise unless the log has a snapshot marker. Without one, it does not open once its first segment is gone."""
 
     def check() -> None:
         names = list_segments(fs, path)

@@ -18,7 +18,8 @@ from .._errors import WALExistsError
 from .._storage.remote.snapshots import PART_BITS, StoredSnapshots
 from .._wal.snapshots import SnapshotData
 
-_SLOT = 1 << PART_BITS - 1
+_SLOT = (1 << PART_BITS) // 2
+"""How many object numbers a slot has."""
 
 
 class ReplicaSnapshots(StoredSnapshots):
@@ -41,16 +42,16 @@ class ReplicaSnapshots(StoredSnapshots):
 
     def replace(self, snapshot: SnapshotData) -> None:
         """Upload a snapshot unless the replica has the same data, and delete any other with its index."""
-        first = snapshot.index << PART_BITS
-        slots = {start: range(start, start + _SLOT) for start in (first, first + _SLOT)}
-        listed = self._requests.numbers(first)
-        used = {start: [number for number in listed if number in slot] for start, slot in slots.items()}
-        kept = next((start for start in slots if start in used[start] and self._is_at(start, snapshot)), None)
+        lower = snapshot.index << PART_BITS
+        upper, listed = lower + _SLOT, self._requests.numbers(lower)
+        objects = {slot: [number for number in listed if slot <= number < slot + _SLOT] for slot in (lower, upper)}
+        complete = [slot for slot in (lower, upper) if slot in listed]
+        kept = next((slot for slot in complete if self._is_at(slot, snapshot)), None)
         if kept is None:
-            kept = first + _SLOT if first in used[first] else first
-            self._clear(used[kept])
+            kept = upper if lower in complete else lower
+            self._clear(objects[kept])
             self._save_at(kept, snapshot)
-        self._clear(used[kept ^ _SLOT])
+        self._clear(objects[lower if kept == upper else upper])
 
     def _clear(self, numbers: list[int]) -> None:
         """Delete the objects of a slot. The one that completes it goes first."""

@@ -258,7 +258,7 @@ class ReplicaWriter:
         before its marker. If the snapshot that the log needs is lost, replication pauses until there is a new one.
         """
         snapshotter, self._needs_snapshots = self._local_snapshots, False
-        replicated, local = self._snapshots.indexes(), snapshotter.indexes()
+        replicated, local = set(self._snapshots.indexes()), snapshotter.indexes()
         newest = max(replicated, default=0)
         recent = max((index for index in local if index < self._copied.first_index), default=0)
         known, self._fingerprints = self._fingerprints, {}
@@ -266,9 +266,9 @@ class ReplicaWriter:
             if index > newest or index >= recent:  # retention may have removed older ones from the replica
                 try:
                     fingerprint = snapshotter._fingerprint(index)
-                    if index > newest or index not in replicated:
+                    if index not in replicated:
                         self._snapshots.add(snapshotter.read(index))
-                        replicated.append(index)
+                        replicated.add(index)
                     elif fingerprint != known.get(index):
                         self._snapshots.replace(snapshotter.read(index))
                     self._fingerprints[index] = fingerprint

@@ -17,7 +17,8 @@ from contextlib import ExitStack, contextmanager
 from types import FrameType
 
 _TERMINATING = [each for each in signal.Signals if each.name in ("SIGTERM", "SIGHUP", "SIGBREAK")]
-_REPEAT_S = 0.01
+_RESEND_S = 0.01
+"""How long to wait for an interrupted finalizer to end."""
 
 
 class _Terminated(BaseException):
@@ -34,20 +35,20 @@ def run_until_terminated(run: Callable[[], int]) -> int:
         if is_first:  # a repeated signal must not abort the cleanup
             raise _Terminated
 
-    def repeat() -> None:
-        time.sleep(_REPEAT_S)
+    def resend_signal() -> None:
+        time.sleep(_RESEND_S)
         number = received[0]
         received.clear()
         interrupt_main(signal.Signals(number))
 
-    def report(unraisable: sys.UnraisableHookArgs) -> None:
+    def on_unraisable(unraisable: sys.UnraisableHookArgs) -> None:
         # If the signal interrupted a finalizer, Python has discarded the exception.
         if isinstance(unraisable.exc_value, _Terminated):
-            threading.Thread(target=repeat, daemon=True).start()
+            threading.Thread(target=resend_signal, daemon=True).start()
         else:
             previous_hook(unraisable)
 
-    previous_hook, sys.unraisablehook = sys.unraisablehook, report
+    previous_hook, sys.unraisablehook = sys.unraisablehook, on_unraisable
     try:
         with _handling(terminate):
             return run()

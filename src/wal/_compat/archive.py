@@ -105,7 +105,7 @@ def restore(
         _restore_replica(store, path, index, registry, progress)
         try:
             last_index = last_index_of(wal.WALReader(path, registry=registry))
-        except wal.RecordDecodeError:  # the restore needed no classes, so count the entries of the last segment
+        except wal.RecordDecodeError:  # count the entries instead; the result is too high if some were replaced
             last_index = Survey(LogScan(path), RecordIndexes()).last_index
     report, snapshot = wal.verify(path), max(wal.Snapshotter(path).indexes(), default=None)
     return RestoreReport(path, last_index, snapshot, len(report.segments), _size(report), orphans)

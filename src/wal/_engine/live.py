@@ -2,7 +2,8 @@
 """
 The file ``live``: the statistics of a ``WAL`` for ``wal ls`` and ``wal top``, in the format of ``tail``.
 
-``lost_saves`` reads it too. The log works without it, so errors are ignored, and a simulated disk does not get one.
+It also shows whether the log has lost its end: see ``lost_saves``. The log works without it, so errors are ignored,
+and a simulated disk does not get one.
 """
 
 from __future__ import annotations

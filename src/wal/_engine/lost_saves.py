@@ -36,8 +36,10 @@ def find_lost_segments(fs: FileSystem, last: Path, end: int) -> CorruptionError 
 def find_lost_saves(fs: FileSystem, last: Path, end: int) -> CorruptionError | None:
     """Like ``find_lost_segments``, but also for a last segment that was cut short, which looks like a torn write."""
     live = _read_live(fs, last.parent)
-    if live is None or live.sequence != SegmentName.parse(last.name).sequence:
-        return live and find_lost_segments(fs, last, end)
+    if live is None:
+        return None
+    if live.sequence != SegmentName.parse(last.name).sequence:
+        return find_lost_segments(fs, last, end)
     if live.end <= end or live.flags & (FAILED | UNSYNCED):
         return None
     try:
@@ -57,6 +59,7 @@ def log_lost_saves(fs: FileSystem, last: Path, end: int) -> bool:
 
 
 def _read_live(fs: FileSystem, path: Path) -> Tail | None:
+    """Unlike ``live.read_live``, this accepts a stale file, which is still a lower bound. A value log has none."""
     try:
         live = read_tail(path / LIVE) if fs is OPERATING_SYSTEM else None
         return None if live is None or read_tail(path / TAIL) else live
