@@ -10,8 +10,7 @@ import socket
 import sqlite3
 import subprocess
 import sys
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -23,6 +22,7 @@ import httpx
 import pytest
 
 import wal
+from support.waiting import wait_until
 
 EXAMPLES = Path(__file__).parents[1] / "examples"
 KILLS = pytest.mark.posix("kills a process group")
@@ -49,11 +49,6 @@ def running(*arguments: object, output: str = "output.txt") -> Iterator[subproce
 
 def kill(process: subprocess.Popen[bytes]) -> None:
     os.killpg(process.pid, signal.SIGKILL)
-
-
-def wait_until(condition: Callable[..., bool], *arguments: object) -> None:
-    while not condition(*arguments):  # pytest-timeout ends a test that hangs
-        time.sleep(0.01)
 
 
 class Service(ThreadingHTTPServer):

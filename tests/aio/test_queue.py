@@ -14,6 +14,7 @@ import pytest
 import wal.aio
 from support.logs import HANG
 from support.tasks import run
+from support.waiting import until
 from wal._queue.attempts import AttemptsFile
 
 
@@ -81,9 +82,7 @@ def test_a_job_that_no_task_has_got_loses_no_attempt(path: Path) -> None:
                 taking.cancel()
                 await asyncio.wait([taking])
             await asyncio.sleep(0.1)
-            assert [
-                recorded for recorded in AttemptsFile.look(path / "attempts").values() if recorded.in_progress
-            ] == []
+            await until(lambda: not any(job.in_progress for job in AttemptsFile.look(path / "attempts").values()))
 
     run(main)
 

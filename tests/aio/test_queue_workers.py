@@ -160,7 +160,7 @@ def test_run_works_on_jobs_until_it_is_cancelled(backend) -> None:
                     await part
 
             running = asyncio.create_task(queue.run(work, workers=3))
-            while tried.total() < 27 and not running.done():
+            while (tried.total() < 27 or len(await queue.failed()) < 3) and not running.done():
                 await asyncio.sleep(0.01)
             running.cancel()
             with pytest.raises(asyncio.CancelledError):

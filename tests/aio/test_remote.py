@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
+import time
 from collections import Counter
 from collections.abc import Callable
 from typing import Any
@@ -14,6 +15,7 @@ import wal.aio
 from support.logs import HANG
 from support.tasks import run
 from support.unreliable import UnreliableStore
+from support.waiting import until
 from wal.stores import MemoryStore
 
 
@@ -60,8 +62,9 @@ def test_hundreds_of_followers_share_the_requests(monkeypatch: pytest.MonkeyPatc
                 await asyncio.sleep(0.3)
             for method in "read", "numbers", "objects":
                 monkeypatch.setattr(type(series), method, counted(getattr(type(series), method), asked))
-            await asyncio.sleep(0.3)
-            assert 2 <= asked.total() <= 8
+            started = time.monotonic()
+            await until(lambda: asked.total() >= 6)
+            assert asked.total() <= 3 + (time.monotonic() - started) / series.poll_s
             assert set(asked) == {"read"}
             assert threading.active_count() < 50
             await log.append(b"2")
@@ -126,6 +129,7 @@ def test_close_ends_what_waits() -> None:
         log, events = await wal.aio.open(store), await wal.aio.consumer(store, "a")
         polling = asyncio.create_task(events.poll(timeout_s=None))
         following = asyncio.create_task(read(log.follow(), 1))
+        await until(lambda: log._changes._waiting)
         await asyncio.sleep(0.05)
         await asyncio.gather(log.close(), events.close())
         with pytest.raises(wal.WALClosedError):

@@ -18,6 +18,7 @@ import pytest
 import wal
 from support.commands import process_label, run
 from support.damage import overwrite
+from support.waiting import wait_until
 from wal._cli.exits import Exit
 from wal._disk.processes import open_files
 
@@ -93,9 +94,8 @@ while True:
 def test_slow_syncs_are_noticed(tmp_path: Path, start: Start, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("wal._cli.commands.ls.MEASURED_S", 1.0)
     process = start(SLOW)
-    output = ls(tmp_path)
-    assert "!! Syncs are slow" in output
-    assert f"  open in {process_label(process.pid)}" in output
+    wait_until(lambda: "!! Syncs are slow" in ls(tmp_path))
+    assert f"  open in {process_label(process.pid)}" in ls(tmp_path)
 
 
 FAILED = """

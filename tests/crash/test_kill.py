@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import random
 import signal
@@ -24,7 +25,7 @@ class Writer:
     """A forked process that writes the steps of a plan after ``number`` until it is killed."""
 
     def __init__(self, path: Path, plan: Plan, number: int, *, sync: bool) -> None:
-        self._reports, pipe = os.pipe()
+        reading, pipe = os.pipe()
         self._process = fork()
         if self._process == 0:
             try:
@@ -35,6 +36,14 @@ class Writer:
             finally:
                 os._exit(1)
         os.close(pipe)
+        self._reports = os.fdopen(reading)
+        self._promised = {"begun": number, "done": number}
+
+    def wait_for(self, done: float) -> None:
+        """Read the reports until this many steps are acknowledged, or the process has ended."""
+        while self._promised["done"] < done and (line := self._reports.readline()):
+            what, number = line.split()
+            self._promised[what] = int(number)
 
     def stop(self) -> None:
         """Stop the process without ending it."""
@@ -45,8 +54,9 @@ class Writer:
         os.kill(self._process, signal.SIGKILL)
         _, status = os.waitpid(self._process, 0)
         assert os.WIFSIGNALED(status), "the writer has failed"
-        with os.fdopen(self._reports) as reports:
-            return {what: int(number) for what, number in map(str.split, reports)}
+        with self._reports:
+            self.wait_for(math.inf)
+        return self._promised
 
 
 @pytest.mark.parametrize("sync", [True, False], ids=["sync", "no sync"])
@@ -59,12 +69,14 @@ def test_no_kill_loses_an_acknowledged_save(
     kills = effort(quick=40, full=1000, deep=20_000)
     for kill in range(kills):
         writer = Writer(path, plan, number, sync=sync)
+        if kill % 2:  # the others may still be starting
+            writer.wait_for(number + 3)
         time.sleep(rng.uniform(0, 0.03))
         if kill % 10 == 9:
             writer.stop()
             if wal.exists(path):
                 wal.verify(path)  # reading does not need the writer
-        promised = {"begun": number, "done": number} | writer.kill()
+        promised = writer.kill()
         number = recovered_steps(path, plan, promised)
         plan.branch(max(number, 0))
     assert number > kills

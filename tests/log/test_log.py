@@ -192,10 +192,12 @@ def test_closing_a_log_ends_its_followers(backend, monkeypatch: pytest.MonkeyPat
     with wal.open(location) as log:
         log.append(b"one")
     with wal.open(location, mode) as log, ThreadPoolExecutor(1) as pool:
-        following = pool.submit(list, log.follow())
+        follower = log.follow()
+        assert next(follower) == (1, b"one")
+        following = pool.submit(list, follower)
         time.sleep(0.05)  # until it waits
         log.close()
-        assert following.result(HANG) == [(1, b"one")]
+        assert following.result(HANG) == []
 
 
 def test_a_forgotten_close_is_a_warning(backend) -> None:

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 import wal
-from support.logs import comes_to_its_end, fork
+from support.logs import HANG, comes_to_its_end, fork
 from support.queues import is_empty, take
 from support.servers import Postgres
 
@@ -42,23 +42,19 @@ def test_a_crash_counts_as_an_attempt(path: Path) -> None:
 
 POISON = """
 import os, sys, threading, time, wal
+from contextlib import suppress
 
 def work():
-    try:
-        while True:
-            with queue.take(timeout_s=0.5) as job:
-                started.append(job)
-                if job == b"poison":
-                    deadline = time.monotonic() + 0.3
-                    while len(started) < 3 and time.monotonic() < deadline:
-                        time.sleep(0.01)
-                    os._exit(1)
-                time.sleep(0.5)
+    while len(queue):
+        with suppress(TimeoutError), queue.take(timeout_s=0.05) as job:
+            together.wait()
+            if job == b"poison":
+                os._exit(1)
+            if together.parties > 1:
+                time.sleep(60)  # until the process ends
             print(job.decode(), flush=True)
-    except TimeoutError:
-        pass
 
-queue, started = wal.Queue(sys.argv[1], attempts=5, retry_delay_s=0), []
+queue, together = wal.Queue(sys.argv[1], attempts=5, retry_delay_s=0), threading.Barrier(int(sys.argv[2]))
 threads = [threading.Thread(target=work) for _ in range(3)]
 for thread in threads:
     thread.start()
@@ -71,7 +67,10 @@ for thread in threads:
 def test_a_job_that_kills_the_process_does_not_use_up_the_attempts_of_others(path: Path) -> None:
     with wal.Queue(path) as queue:
         queue.put(b"poison", b"good 1", b"good 2")
-    runs = [subprocess.run([sys.executable, "-c", POISON, path], capture_output=True, text=True) for _ in range(7)]
+    runs = [
+        subprocess.run([sys.executable, "-c", POISON, path, together], capture_output=True, text=True, timeout=HANG)
+        for together in ["3"] * 5 + ["1"] * 2
+    ]
     assert [run.returncode for run in runs] == [1] * 6 + [0]
     assert [run.stdout for run in runs] == [""] * 6 + ["good 1\ngood 2\n"], "each is done once"
     assert "one more attempt, one at a time: 1, 2, 3\n" in runs[5].stderr
@@ -159,7 +158,7 @@ def test_a_thread_that_holds_a_job_gets_another_one_after_a_crash(path: Path) ->
 def test_a_thread_that_takes_what_is_there_gets_one_job_after_a_crash(path: Path) -> None:
     with wal.Queue(path) as queue:
         queue.put(b"a", b"b")
-    subprocess.run([sys.executable, "-c", BATCH.format(timeout_s=1), path])
+    subprocess.run([sys.executable, "-c", BATCH.format(timeout_s=HANG), path])
     with wal.Queue(path, attempts=1) as queue:
         for index, job in (1, b"a"), (2, b"b"):
             with queue.take() as first:

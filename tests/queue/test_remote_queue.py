@@ -23,6 +23,7 @@ from support.logs import HANG, refused_in_child
 from support.queues import fail, is_empty, take
 from support.tasks import run
 from support.unreliable import UnreliableStore
+from support.waiting import Period
 from wal._log.remote import source as remote_log_module
 from wal._remote import log as remote_log
 from wal._remote import requests, values
@@ -233,7 +234,7 @@ class Chaos:
         self.memory = MemoryStore()
         self.store = UnreliableStore(self.memory, seed)
         self.random = self.store.random
-        self.end = time.monotonic() + 1.0
+        self.running = Period(1.0, lambda: self.done)
         self.numbers = itertools.count()
         self.put: set[bytes] = set()
         self.delivered: set[bytes] = set()
@@ -241,7 +242,7 @@ class Chaos:
 
     def run(self) -> None:
         with ThreadPoolExecutor(4) as pool:
-            for thread in [*(pool.submit(self.own) for _ in range(3)), pool.submit(self.disturb)]:
+            for thread in [*(pool.submit(self.own) for _ in range(3)), pool.submit(self.store.disturb, self.running)]:
                 thread.result()
         with wal.Queue(self.memory, attempts=1000, retry_delay_s=0) as queue:
             with suppress(TimeoutError):
@@ -251,7 +252,7 @@ class Chaos:
         assert self.put <= self.delivered
 
     def own(self) -> None:
-        while time.monotonic() < self.end:
+        while self.running:
             with (
                 suppress(wal.FencedError),
                 wal.Queue(self.store, attempts=1000, retry_delay_s=0) as queue,
@@ -279,11 +280,6 @@ class Chaos:
                 if self.random.random() < 0.1:
                     raise ArithmeticError
             self.done.add(job)
-
-    def disturb(self) -> None:
-        while time.monotonic() < self.end + 0.1:
-            self.store.carry_out_a_late_request()
-            time.sleep(0.001)
 
 
 @pytest.mark.proof

@@ -23,6 +23,7 @@ from support.faults import FaultyFileSystem
 from support.locks import holder_pattern
 from support.logs import HANG, fork, logged
 from support.queues import take
+from support.waiting import wait_until
 
 
 def test_run_works_on_jobs_until_the_queue_is_closed(backend) -> None:
@@ -107,12 +108,11 @@ def test_a_handler_that_returns_a_coroutine_does_no_job(backend) -> None:
     async def send(job: bytes) -> None:
         pass
 
-    with wal.Queue(backend(), attempts=1) as queue:
+    with ThreadPoolExecutor(1) as pool, wal.Queue(backend(), attempts=1) as queue:
         queue.put(b"job")
-        closing = threading.Timer(0.2, queue.close)
-        closing.start()
-        queue.run(lambda job: send(job))
-        closing.join()
+        running = pool.submit(queue.run, lambda job: send(job))
+        wait_until(queue.failed)
+    running.result()
     with wal.Queue(backend()) as queue:
         assert ["wal.aio.Queue" in failed.error for failed in queue.failed()] == [True]
 
@@ -200,14 +200,18 @@ def test_run_takes_over_when_another_process_ends(
     [index] = local_queue.put(b"job")
     with pytest.raises(wal.WALLockedError):
         take(local_queue)
-    threading.Timer(0.1, os.kill, (child, 9)).start()
     done = []
+
+    def kill_the_other() -> None:
+        wait_until(lambda: messages)
+        os.kill(child, 9)
 
     def work(job: bytes) -> None:
         done.append(job)
         raise KeyboardInterrupt if len(done) == 3 else ConnectionError("down")
 
     with pytest.raises(KeyboardInterrupt), logged() as messages:
+        threading.Thread(target=kill_the_other).start()
         local_queue.run(work)
     os.waitpid(child, 0)
     assert done == [b"job"] * 3

@@ -12,6 +12,7 @@ import pytest
 
 import wal
 from support.unreliable import UnreliableStore
+from support.waiting import Period
 from wal import stores
 from wal._remote import log, requests
 
@@ -25,7 +26,7 @@ class Chaos:
         self.memory = stores.MemoryStore()
         self.store = UnreliableStore(self.memory, seed)
         self.random = self.store.random
-        self.end = time.monotonic() + RUN_S
+        self.running = Period(RUN_S, lambda: self.acknowledged and self.followed)
         self.acknowledged: dict[int, bytes] = {}
         self.followed: list[tuple[int, bytes]] = []
         self.opened = 0
@@ -33,7 +34,10 @@ class Chaos:
 
     def run(self) -> None:
         threads = [threading.Thread(target=self.own, args=(name,)) for name in "abc"]
-        threads += [threading.Thread(target=self.follow), threading.Thread(target=self.disturb)]
+        threads += [
+            threading.Thread(target=self.follow),
+            threading.Thread(target=self.store.disturb, args=(self.running,)),
+        ]
         for thread in threads:
             thread.start()
         for thread in threads:
@@ -45,7 +49,7 @@ class Chaos:
     def own(self, name: str) -> None:
         try:
             names = (f"{name}{number}".encode() for number in itertools.count(1))
-            while time.monotonic() < self.end:
+            while self.running:
                 with suppress(wal.FencedError):
                     self.save_some(names)
                 time.sleep(self.random.random() * 0.02)
@@ -71,7 +75,7 @@ class Chaos:
     def follow(self) -> None:
         index = 1
         reader = wal.open_reader(self.memory)
-        while time.monotonic() < self.end:
+        while self.running:
             try:
                 for record in reader.follow(index, timeout_s=0.05):
                     if record.type is wal.RecordType.ENTRY:
@@ -85,11 +89,6 @@ class Chaos:
             except BaseException as problem:
                 self.problems.append(problem)
                 return
-
-    def disturb(self) -> None:
-        while time.monotonic() < self.end + 0.1:
-            self.store.carry_out_a_late_request()
-            time.sleep(0.001)
 
     def check(self) -> None:
         recovered = wal.open_reader(self.memory).read_all()

@@ -15,7 +15,9 @@ from contextlib import suppress
 import pytest
 
 import wal
-from support.servers import HOST, Postgres, wait_until
+from support.servers import HOST, Postgres
+from support.waiting import wait_until
+from wal._remote.stores.postgres import REQUEST_S
 from wal.stores import PostgresStore
 
 psycopg = pytest.importorskip("psycopg")
@@ -23,7 +25,7 @@ psycopg = pytest.importorskip("psycopg")
 
 @pytest.mark.posix("sending signals")
 def test_a_server_that_hangs_is_not_waited_for(postgres: Postgres) -> None:
-    store = postgres.store("hanging", timeout_s=0.5)
+    store = postgres.store("hanging", timeout_s=2)
     with wal.open(store) as log:
         ((session,),) = store.run("SELECT pg_backend_pid()")
         os.kill(session, signal.SIGSTOP)
@@ -31,7 +33,7 @@ def test_a_server_that_hangs_is_not_waited_for(postgres: Postgres) -> None:
             started = time.monotonic()
             with pytest.raises(wal.WALFailedError, match="the server does not answer"):
                 log.append(b"maybe")
-            assert time.monotonic() - started < 2.0
+            assert time.monotonic() - started < REQUEST_S
         finally:
             os.kill(session, signal.SIGCONT)
     with wal.open(postgres.store("hanging")) as log:
@@ -62,10 +64,10 @@ def slow_port(postgres: Postgres) -> Iterator[int]:
 
 
 def test_a_long_answer_may_take_longer_than_the_timeout(postgres: Postgres, slow_port: int) -> None:
-    postgres.store("slow").series("log").create(1, bytes(1_500_000))
+    postgres.store("slow").series("log").create(1, bytes(3_000_000))
     url = postgres.url.replace(str(postgres.port), str(slow_port))
-    store = PostgresStore(url, "slow", timeout_s=0.5)
-    assert store.series("log").read(1) == bytes(1_500_000)
+    store = PostgresStore(url, "slow", timeout_s=2)
+    assert store.series("log").read(1) == bytes(3_000_000)
     store.close()
 
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import os
 import signal
-import time
 from collections.abc import Iterator
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -13,6 +13,7 @@ import pytest
 import wal
 from support.failing_store import FailingStore
 from support.formats import REPLACES_COMMITTED
+from support.logs import HANG
 from wal import CommitState, Entry, SnapshotData
 from wal._remote.log import create_claim
 from wal._remote.objects import LogObjects
@@ -231,17 +232,17 @@ def test_an_owner_waits_for_a_process_that_wants_the_log(monkeypatch: pytest.Mon
     """Otherwise, an opener would always be one object late. But that process may have been killed."""
     monkeypatch.setattr("wal._remote.log.OWNER_CHECK_S", 0.0)
     monkeypatch.setattr("wal._remote.log.GIVE_WAY_S", 0.2)
-    store = MemoryStore()
+    store, pauses = MemoryStore(), []
+    monkeypatch.setattr("wal._remote.log.time", SimpleNamespace(sleep=pauses.append))
+    monkeypatch.setattr("wal._remote.log.monotonic", lambda: sum(pauses))
     objects = LogObjects(store)
     with wal.open_storage(store)[0] as storage:
         storage.save_entry(entries(1, 1))
         create_claim(objects, *objects.look())
-        started = time.monotonic()
         storage.save_entry(entries(2, 2))
-        assert time.monotonic() - started > 0.1
-        started = time.monotonic()
+        assert 0.2 <= (waited_s := sum(pauses)) < 0.3
         storage.save_entry(entries(3, 3))
-        assert time.monotonic() - started < 0.1
+        assert sum(pauses) == waited_s
     assert kept(store) == entries(1, 3)
 
 
@@ -278,7 +279,7 @@ def test_a_save_that_was_refused_is_not_kept() -> None:
 
 def test_a_refusal_is_not_final_after_a_request_without_an_answer() -> None:
     store = FailingStore()
-    store.timeout_s = 1.0
+    store.timeout_s = HANG
     storage = wal.open_storage(store)[0]
     errors: Iterator[wal.WALError] = iter([wal.StoreUnavailableError("lost"), wal.StoreRefusedError("full")])
 
@@ -313,7 +314,7 @@ class Life:
 
     def __init__(self) -> None:
         self.store = FailingStore()
-        self.store.timeout_s = 1.0
+        self.store.timeout_s = HANG
         self.saved: list[Entry] = []
 
     def run(self) -> int:

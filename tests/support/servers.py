@@ -19,18 +19,18 @@ import sys
 import time
 import urllib.parse
 import urllib.request
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
 import wal
+from support.waiting import wait_until
 from wal._disk.system import is_root
 from wal._remote.stores.etcd import parse
 from wal.stores import EtcdStore, ObjectStore, PostgresStore
 
-PATIENCE_S = 60.0
 HOST = "127.0.0.1"
 STATUS = "/etcdserverpb.Maintenance/Status"
 
@@ -65,13 +65,6 @@ def free_ports(count: int) -> list[int]:
         for one in free:
             one.bind((HOST, 0))
         return [one.getsockname()[1] for one in free]
-
-
-def wait_until(is_ready: Callable[[], Any]) -> None:
-    deadline = time.monotonic() + PATIENCE_S
-    while not is_ready():
-        assert time.monotonic() < deadline, "the server does not answer"
-        time.sleep(0.02)
 
 
 class Server:

@@ -7,6 +7,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 
+from support.waiting import Period
 from wal import StoreUnavailableError
 from wal.stores import MemoryStore, Series
 
@@ -44,6 +45,13 @@ class UnreliableStore:
             request = self._late.pop(self.random.randrange(len(self._late))) if self._late else None
         if request:
             request()
+
+    def disturb(self, running: Period) -> None:
+        """Carry out late requests during a period, and some after it."""
+        left = 100
+        while running or (left := left - 1):
+            self.carry_out_a_late_request()
+            time.sleep(0.001)
 
 
 class UnreliableSeries:

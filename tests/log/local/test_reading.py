@@ -79,9 +79,11 @@ def test_a_follower_finds_values_although_the_system_reports_nothing(
     monkeypatch.setattr(watch, "_watch_directory", lambda _: None)
     with small(path) as log:
         log.append(b"1")
+        follower = log.follow(timeout_s=HANG)
+        assert next(follower) == (1, b"1")
         writer = threading.Timer(0.02, log.append, (b"2",))
         writer.start()
-        assert list(log.follow(timeout_s=0.2)) == [(1, b"1"), (2, b"2")]
+        assert next(follower) == (2, b"2")
         writer.join()
 
 

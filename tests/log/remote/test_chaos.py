@@ -13,6 +13,7 @@ import pytest
 
 import wal
 from support.unreliable import UnreliableStore
+from support.waiting import Period
 from wal._remote import log as remote_log
 from wal._remote import requests
 from wal.stores import MemoryStore
@@ -25,14 +26,15 @@ class Chaos:
         self.memory = MemoryStore()
         self.store = UnreliableStore(self.memory, seed)
         self.random = self.store.random
-        self.end = time.monotonic() + 1.0
+        self.running = Period(1.0, lambda: self.acknowledged and self.seen)
         self.acknowledged: dict[int, bytes] = {}
         self.seen: dict[int, bytes] = {}
         self.problems: list[BaseException] = []
 
     def run(self) -> None:
         threads = [threading.Thread(target=self.guard, args=(self.own, name)) for name in (b"a", b"b", b"c")]
-        threads += [threading.Thread(target=self.guard, args=(call,)) for call in (self.follow, self.disturb)]
+        threads += [threading.Thread(target=self.guard, args=(self.follow,))]
+        threads += [threading.Thread(target=self.guard, args=(self.store.disturb, self.running))]
         for thread in threads:
             thread.start()
         for thread in threads:
@@ -58,7 +60,7 @@ class Chaos:
 
     def own(self, name: bytes) -> None:
         numbers = itertools.count()
-        while time.monotonic() < self.end:
+        while self.running:
             with suppress(wal.FencedError), wal.open(self.store) as log, ThreadPoolExecutor(2) as pool:
                 for appending in [pool.submit(self.append, log, name, numbers) for _ in range(2)]:
                     appending.result()
@@ -73,7 +75,7 @@ class Chaos:
 
     def follow(self) -> None:
         index: int | None = None
-        while time.monotonic() < self.end:
+        while self.running:
             try:
                 for found, value in wal.open(self.store, "r").follow(index, timeout_s=0.05):
                     assert self.seen.setdefault(found, value) == value
@@ -82,11 +84,6 @@ class Chaos:
                 time.sleep(0.01)
             except wal.CompactedError:
                 index = None
-
-    def disturb(self) -> None:
-        while time.monotonic() < self.end + 0.1:
-            self.store.carry_out_a_late_request()
-            time.sleep(0.001)
 
 
 @pytest.mark.proof

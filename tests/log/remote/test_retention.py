@@ -13,6 +13,7 @@ import pytest
 
 import wal
 from support.unreliable import UnreliableStore
+from support.waiting import Period
 from wal._log.remote import backend as remote_log
 from wal._log.remote import registry
 from wal._remote import log as stored_log
@@ -246,13 +247,15 @@ class Chaos:
         self.memory = MemoryStore()
         self.store = UnreliableStore(self.memory, seed)
         self.random = self.store.random
-        self.end = time.monotonic() + 1.0
+        self.running = Period(1.0, lambda: self.read and self.has_trimmed)
         self.read = 0
+        self.has_trimmed = False
         self.problems: list[BaseException] = []
 
     def run(self) -> None:
         wal.open(self.memory).close()
-        calls = [self.own, self.own, self.disturb, *(lambda name=name: self.consume(name) for name in ("a", "b", "c"))]
+        calls = [self.own, self.own, lambda: self.store.disturb(self.running)]
+        calls += [lambda name=name: self.consume(name) for name in ("a", "b", "c")]
         threads = [threading.Thread(target=self.guard, args=(call,)) for call in calls]
         for thread in threads:
             thread.start()
@@ -268,16 +271,17 @@ class Chaos:
             self.problems.append(problem)
 
     def own(self) -> None:
-        while time.monotonic() < self.end:
+        while self.running:
             with suppress(wal.FencedError), wal.open(self.store, keep=CONSUMED) as log:
                 for _ in range(self.random.randrange(100)):
                     first = log.last_index + 1
                     log.extend([b"%d" % (first + more) for more in range(self.random.randrange(1, 4))])
+                    self.has_trimmed = self.has_trimmed or log.first_index > 1
             time.sleep(self.random.random() * 0.02)
 
     def consume(self, name: str) -> None:
         position: int | None = None
-        while time.monotonic() < self.end:
+        while self.running:
             with wal.consumer(self.store, name) as events:
                 assert position in (None, events.position)
                 for _ in range(self.random.randrange(10)):
@@ -297,11 +301,6 @@ class Chaos:
         if self.random.random() < 0.8:
             events.commit()
             self.read += len(found)
-
-    def disturb(self) -> None:
-        while time.monotonic() < self.end + 0.1:
-            self.store.carry_out_a_late_request()
-            time.sleep(0.001)
 
 
 @pytest.mark.proof

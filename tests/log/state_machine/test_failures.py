@@ -13,6 +13,7 @@ import traceback
 from collections.abc import Callable
 from functools import partial
 from itertools import count as numbers
+from itertools import islice
 from pathlib import Path
 
 import pytest
@@ -279,9 +280,11 @@ def test_no_kill_loses_an_event_or_applies_it_twice(
             finally:
                 os._exit(1)
         os.close(writing)
-        time.sleep(rng.uniform(0.01, 0.15))
-        os.kill(process, 9)
         with os.fdopen(reading) as pipe:
+            if kill % 2:  # the others may still be starting
+                durable |= {line.strip() for line in islice(pipe, 50)}
+            time.sleep(rng.uniform(0.01, 0.15))
+            os.kill(process, 9)
             durable |= {line.strip() for line in pipe if line.endswith("\n")}
         assert os.waitstatus_to_exitcode(os.waitpid(process, 0)[1]) == -9, "the process has failed"
         with wal.StateMachine(path, tally, initial) as machine:

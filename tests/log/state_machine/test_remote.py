@@ -19,6 +19,7 @@ from support.failing_store import FailingStore
 from support.logs import fork, logged
 from support.machines import count, tally
 from support.unreliable import UnreliableStore
+from support.waiting import Period
 from wal.stores import DirectoryStore, MemoryStore, Store
 
 
@@ -189,12 +190,12 @@ def test_nothing_is_lost_whichever_request_is_the_last(hook: str) -> None:
 def compete(seed: int) -> None:
     """Several owners take a state machine from each other."""
     memory, empty = MemoryStore(), dict[str, int]()
-    store, end = UnreliableStore(memory, seed), time.monotonic() + 0.5
     durable, problems = set[str](), list[BaseException]()
+    store, running = UnreliableStore(memory, seed), Period(0.5, lambda: len(durable) > 30)
 
     def own(first: int) -> None:
         names = itertools.count(first)
-        while time.monotonic() < end:
+        while running:
             try:
                 with wal.StateMachine(store, tally, empty, snapshot_every=7, keep_events=False) as machine:
                     for name in itertools.islice(names, 30):
@@ -255,7 +256,7 @@ def test_no_kill_loses_an_event(memory: Path, effort: Callable[..., int]) -> Non
                 os._exit(1)
         os.close(writing)
         with os.fdopen(reading) as pipe:
-            durable.add(pipe.readline().strip())
+            durable |= {line.strip() for line in itertools.islice(pipe, 5)}
             time.sleep(rng.uniform(0, 0.1))
             if kill % 2:
                 os.kill(process, 9)
