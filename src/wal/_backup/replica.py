@@ -173,6 +173,8 @@ class ReplicaReader:
                     start.add_head(SegmentName.parse(piece.segment.name), head)
                 elif count == 1:
                     start = LogStart.of_values(head[1].data, piece.segment.first_index)
+        for log in self._newest, self._merged:
+            log.objects.read(1)  # never deleted. Reading may not need it now, but will once the log has grown
         start.check(self.snapshots)
         return count
 

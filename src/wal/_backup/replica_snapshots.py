@@ -2,8 +2,8 @@
 """
 The snapshots of a replica. Unlike those of a remote log, one can be replaced.
 
-A snapshot is uploaded before its marker, so the replica may hold one that the log never adopts: after a crash, a forced
-repair or a failover. The log may later save different data under the same index.
+The replica of a ``WAL`` may hold a snapshot that the log never adopts: after a crash, a forced repair or a failover
+(see ``snapshot_uploads``). The log may later save different data under the same index.
 
 Objects are immutable, and the replica may depend on the old snapshot until the new one is complete. So each index has
 two slots, the lower and the upper half of its numbers. A replacement goes to the free slot, and then the other is
@@ -13,6 +13,7 @@ deleted. Until then either will do, since the new marker has not been uploaded.
 from __future__ import annotations
 
 from contextlib import suppress
+from pathlib import Path
 
 from .._errors import WALExistsError
 from .._storage.remote.snapshots import PART_BITS, StoredSnapshots
@@ -53,8 +54,16 @@ class ReplicaSnapshots(StoredSnapshots):
             self._save_at(kept, snapshot)
         self._clear(objects[lower if kept == upper else upper])
 
+    def remove_after(self, index: int) -> None:
+        """Delete the snapshots that are newer than this index."""
+        self._clear(self._requests.numbers((index + 1) << PART_BITS))
+
+    def _save_at(self, number: int, snapshot: SnapshotData) -> Path:
+        self._log.look()  # raises if another replicator has taken over
+        return super()._save_at(number, snapshot)
+
     def _clear(self, numbers: list[int]) -> None:
-        """Delete the objects of a slot. The one that completes it goes first."""
+        """Delete objects. The first one, which completes its slot, goes before the others."""
         for some in numbers[:1], numbers[1:]:
             if some:
                 self._log.look()  # raises if another replicator has taken over

@@ -27,15 +27,15 @@ from .._errors import CorruptionError, FencedError, StoreUnavailableError, WALEx
 from .._remote.objects import LogObject, LogObjects
 from .._remote.store import Store, SubStore, former_identity_of, identity_of
 from .._remote.values import Extent, ValueWriter
-from .._segment.batch import MAKERS
+from .._segment.batch import MAKERS, MAX_HEADER_BYTES, read_header
 from .._segment.decoder import FRAME_START_BYTES, Frame, Position, parse_frame
 from .._segment.format import RecordType
 from .._storage.layout import find_backup_layout
 from .._wal.snapshots import Snapshotter
-from .log_start import LogStart
 from .progress import SegmentProgress
 from .replica import KIND, PIECE, CopiedSegment, ReplicaReader, needed_from
 from .replica_snapshots import ReplicaSnapshots
+from .snapshot_uploads import SnapshotUploads
 
 MAX_OBJECT_BYTES = 4 << 20
 """The longest object. Readers may have 32 of them in memory."""
@@ -69,13 +69,14 @@ class ReplicaWriter:
     ) -> None:
         self._fs, self._retains = fs, retains
         path, snapshots = find_backup_layout(path, fs)
-        self._path, self._local_snapshots = path, Snapshotter(snapshots, fs=fs)
+        self._path = path
         self._name, self._identity = store.name, identity_of(store)
         self._keep_s = keep_s
-        self._is_synced = self._needs_snapshots = self._is_start_checked = self._is_end_checked = False
+        self._is_synced = self._needs_snapshots = self._is_end_checked = False
         self._listed: list[SegmentName] = []  # the segments that existed when snapshots were last copied
-        self._fingerprints: dict[int, bytes] = {}  # of the snapshot files that the replica is known to have
+        self._last_value = 0  # in what was read of a value log
         names = segments_after(fs, path, None)
+        self._has_values = is_shared(path, fs=fs)
         if keep_s is not None:
             stored_cutoff(fs, path, keep_s)  # read the clocks before the first upload is timestamped
         is_new = retains and keep_uncopied(fs, path, names[0], self._identity, replace=False)
@@ -96,6 +97,9 @@ class ReplicaWriter:
                 forget_copy(fs, path, former)
         start = Position(self._copied.size, self._copied.crc) if self._copied.name else None
         self._reader = SaveReader(fs, path, names, start=start, limit=self._limit)
+        self._uploads = SnapshotUploads(fs, path, Snapshotter(snapshots, fs=fs), self._snapshots)
+        if self._has_values:
+            self._resume_values()
 
     def _open(self, store: Store, owner: str) -> None:
         """Take over the copy, or create it."""
@@ -126,23 +130,32 @@ class ReplicaWriter:
             self._remove_newest()  # unless the process before this one has done that
         self._read_up_to = self._copied
 
+    def _resume_values(self) -> None:
+        """Find the last value in the replica, and delete the snapshots that earlier releases uploaded ahead of it."""
+        if record := self._check_history(self._copied):
+            self._last_value = self._copied.first_index - 1
+            self._count_values(record)
+            self._needs_snapshots = True  # the replicator before may have ended with deferred ones
+        self._snapshots.remove_after(self._last_value)
+
     def _limit(self) -> tuple[int, int] | None:
         tail = published(self._path, fs=self._fs)
         self._is_synced = tail is not None and not tail.flags & UNSYNCED
         return (tail.sequence, tail.end) if tail else None
 
-    def _check_history(self, copied: CopiedSegment) -> None:
-        """Raise ``WALExistsError`` if the log does not have the last record that was copied."""
+    def _check_history(self, copied: CopiedSegment) -> Frame | None:
+        """Return the start of the last record that was copied. Raise ``WALExistsError`` if the log does not have it."""
+        found = None
         if copied.name:
-            found = None
             with suppress(FileNotFoundError), File(self._fs, self._path / copied.name, READ) as file:
-                found = parse_frame(file.read(copied.last, FRAME_START_BYTES), 0, copied.last)
+                found = parse_frame(file.read(copied.last, FRAME_START_BYTES + MAX_HEADER_BYTES), 0, copied.last)
             if found is None or (found.end, found.crc) != (copied.size, copied.crc):
                 reason = (
                     f"this log does not match the replica in {self._name}: it is another log, or was rolled back,"
                     " repaired or purged by hand. Replicate it to a new location"
                 )
                 raise WALExistsError(self._path, reason)
+        return found
 
     def copy(self, progress: Progress | None = None) -> None:
         """Copy everything that is complete. When this returns, it is durable here and in the store."""
@@ -156,6 +169,8 @@ class ReplicaWriter:
 
     def _copy(self, meter: SegmentProgress) -> None:
         before, tail = self._copied, read_tail(self._path / TAIL, self._fs)
+        if self._needs_snapshots:
+            self._copy_snapshots()
         for save in self._reader:
             if str(self._reader.name) != self._copied.name:
                 self._copy_saves()
@@ -181,6 +196,12 @@ class ReplicaWriter:
 
     def _remember(self, save: list[Frame]) -> None:
         self._read_up_to = self._copied._replace(size=save[-1].end, last=save[-1].offset, crc=save[-1].crc)
+        self._count_values(save[-1])
+
+    def _count_values(self, record: Frame) -> None:
+        if self._has_values and record.type is RecordType.ENTRY:
+            first, _, count = read_header(record.data)
+            self._last_value = first + count - 1
 
     def _copy_saves(self) -> None:
         """Copy what was read."""
@@ -195,6 +216,7 @@ class ReplicaWriter:
                 file.sync()
             self._upload(file, copied.size, read)
         self._copied = read
+        self._uploads.copy_deferred(self._last_value)
 
     def _upload(self, file: File, start: int, end: CopiedSegment) -> None:
         """Upload a range of a segment as one piece. Only one part of it is in memory at a time."""
@@ -237,6 +259,7 @@ class ReplicaWriter:
         first_index = value_before(fs, path, name) + 1 if has_values else name.first_index
         started = max(time.time(), self._copied.started)  # even if the clock was set back
         self._copied = CopiedSegment(str(name), started=started, first_index=first_index, oldest=self._oldest)
+        self._last_value = first_index - 1
         self._remember(head)
         self._copy_saves()
         if name == self._listed[-1] == list_segments(fs, path)[-1]:
@@ -251,37 +274,8 @@ class ReplicaWriter:
                 forget_copy(self._fs, self._path, self._identity)
 
     def _copy_snapshots(self) -> None:
-        """
-        Copy new snapshots, and recent ones that the log has replaced.
-
-        After a restart or a truncation, a log cannot be opened without its newest snapshot. So a snapshot is uploaded
-        before its marker. If the snapshot that the log needs is lost, replication pauses until there is a new one.
-        """
-        snapshotter, self._needs_snapshots = self._local_snapshots, False
-        replicated, local = set(self._snapshots.indexes()), snapshotter.indexes()
-        newest = max(replicated, default=0)
-        recent = max((index for index in local if index < self._copied.first_index), default=0)
-        known, self._fingerprints = self._fingerprints, {}
-        for index in reversed(local):
-            if index > newest or index >= recent:  # retention may have removed older ones from the replica
-                try:
-                    fingerprint = snapshotter._fingerprint(index)
-                    if index not in replicated:
-                        self._snapshots.add(snapshotter.read(index))
-                        replicated.add(index)
-                    elif fingerprint != known.get(index):
-                        self._snapshots.replace(snapshotter.read(index))
-                    self._fingerprints[index] = fingerprint
-                except FileNotFoundError:
-                    continue  # it was released just now
-                except CorruptionError:
-                    self._is_start_checked = False
-        if not self._is_start_checked:
-            # A WAL may keep its snapshots elsewhere. But a truncation invalidates the older ones in the replica.
-            start = LogStart.read(self._path, self._fs)
-            is_elsewhere = not local and not start.is_truncated and not is_shared(self._path, fs=self._fs)
-            start.check(snapshotter, () if is_elsewhere else replicated)
-        self._is_start_checked = True
+        self._needs_snapshots = False
+        self._uploads.copy(self._copied.first_index, self._last_value if self._has_values else None)
 
     def _remove_old(self) -> None:
         """Remove what only a log from before the retained time needs."""

@@ -32,6 +32,9 @@ BATCH = 66
 MAX_BATCH_BYTES = 8_000_000
 """The longest value, and about the most in one batch: readers written in Go accept records of up to 10 MiB."""
 
+MAX_HEADER_BYTES = 64
+"""``read_header`` needs no more of a batch than this."""
+
 _HEAD = struct.Struct("<QQ")
 _UNIFORM_HEAD = struct.Struct("<QQII")  # with the number of values and their common length
 _TYPE = b"\x10" + varint(BATCH)

@@ -1,0 +1,156 @@
+"""After a failover, a restore never uses a snapshot of what the old primary failed to replicate."""
+
+from functools import partial
+from itertools import count
+
+import pytest
+
+import wal
+from support.commands import run
+from support.logs import SMALL, segments
+from wal import CommitState, Entry, SnapshotData
+from wal._backup.replica import ReplicaReader
+from wal._backup.replica_writer import ReplicaWriter
+from wal._cli.exits import Exit
+from wal._disk.files import OPERATING_SYSTEM
+from wal._wal.snapshots import Snapshotter
+from wal.stores import MemoryStore
+
+
+@pytest.fixture(autouse=True)
+def _small_segments(monkeypatch):
+    monkeypatch.setattr("wal._log.state_machine.machine.Log", partial(wal.Log, segment_bytes=SMALL))
+
+
+def machine(path, **options):
+    """The state is the first byte of each event."""
+    return wal.StateMachine(path, lambda state, event: state + event[:1], b"", **{"snapshot_every": 10, **options})
+
+
+def update(path, events, size=500, **options):
+    with machine(path, **options) as opened:
+        for event in events:
+            opened.update(bytes([event]).ljust(size))
+        return opened.state
+
+
+def upload(path, store):
+    ReplicaWriter(OPERATING_SYSTEM, path, store, None).copy()  # a Replicator would retry
+
+
+def restored(store, path, **point):
+    wal.restore(store, path, **point)
+    return update(path, b"")
+
+
+def interrupted_uploads(path, monkeypatch):
+    """Yield a store for each object that an upload creates. The upload has ended just before that object."""
+    series = type(MemoryStore().series("log"))
+    create = series.create
+
+    def refuse_last(left, *arguments):
+        if not next(left, 0):
+            raise wal.StoreRefusedError("interrupted")
+        return create(*arguments)
+
+    for number in count():
+        store, left = MemoryStore(), iter([1] * number)
+        with monkeypatch.context() as patch:
+            patch.setattr(series, "create", lambda *arguments, left=left: refuse_last(left, *arguments))
+            try:
+                return upload(path, store)
+            except wal.StoreRefusedError:
+                pass
+        yield store
+
+
+@pytest.mark.parametrize("keep_events", [True, False])
+@pytest.mark.parametrize("snapshot_every", [10, 1000])
+def test_a_failover_after_any_part_of_an_upload(memory, monkeypatch, keep_events, snapshot_every):
+    update(memory / "old", b"o" * 35, keep_events=keep_events)
+    failovers = 0
+    for number, store in enumerate(interrupted_uploads(memory / "old", monkeypatch)):
+        new = memory / str(number)
+        try:
+            wal.restore(store, new)
+        except (wal.WALNotFoundError, wal.CompactedError):  # the upload had not got that far
+            continue
+        failovers += 1
+        upload(new, store)
+        state = update(new, b"n" * 32, size=1, snapshot_every=snapshot_every)
+        upload(new, store)
+        assert restored(store, memory / f"{number}.last") == state
+        assert restored(store, memory / f"{number}.32", to_index=32) == state[:32]
+    assert failovers >= 2
+
+
+@pytest.mark.parametrize("events", [30, 35])
+def test_a_restarted_replicator_uploads_the_snapshots_that_were_still_waiting(memory, monkeypatch, events):
+    state = update(memory / "log", b"o" * events, keep_events=False)
+    assert wal.open(memory / "log", "r").first_index > 1
+    for number, store in enumerate(interrupted_uploads(memory / "log", monkeypatch)):
+        upload(memory / "log", store)
+        assert ReplicaReader(store).snapshots.indexes() == [30, 20]
+        assert restored(store, memory / str(number)) == state
+    assert number > 5
+
+
+def test_a_state_machine_without_events_is_restored_from_its_snapshot(memory):
+    with wal.open(memory / "log") as log:
+        log.extend([b"o"] * 9)
+    state, store = update(memory / "log", b"o"), MemoryStore()
+    with wal.open(memory / "log") as log:
+        log.trim(11)
+        assert len(log) == 0
+    upload(memory / "log", store)
+    assert restored(store, memory / "new") == state == b"o" * 10
+
+
+@pytest.mark.parametrize("replicated", [0, 9, 10, 15])
+def test_a_snapshot_that_an_earlier_release_uploaded_ahead_of_its_events_is_deleted(memory, replicated):
+    update(memory / "old", b"o" * replicated)
+    upload(memory / "old", store := MemoryStore())
+    update(memory / "old", b"o" * (20 - replicated))
+    ReplicaReader(store).snapshots.add(Snapshotter(memory / "old").read(20))
+    wal.restore(store, memory / "new")
+    state = update(memory / "new", b"n" * 25, snapshot_every=1000)
+    upload(memory / "new", store)
+    assert ReplicaReader(store).snapshots.indexes() == [10] * (replicated >= 10)
+    assert restored(store, memory / "last") == state
+
+
+def test_a_snapshot_of_events_that_a_forced_repair_has_cut_is_never_uploaded(memory):
+    path, store = memory / "log", MemoryStore()
+    update(path, b"oooooXoooo", size=20)
+    (segment,) = segments(path)
+    segment.write_bytes(segment.read_bytes().replace(b"X   ", b"Y   "))
+    wal.repair(path, force=True)
+    with wal.Replicator(path, store) as replicator:
+        replicator.sync()
+        (snapshot,) = path.glob("*.snap")
+        snapshot.unlink()
+        state = update(path, b"n" * 10, size=1, snapshot_every=1000)
+    assert restored(store, memory / "new") == state == b"o" * 5 + b"n" * 10
+
+
+def test_a_fenced_replicator_uploads_no_snapshot(memory):
+    store = MemoryStore()
+    with wal.open_storage(memory / "old")[0] as storage:
+        storage.save(CommitState(1), [Entry(1)])
+        fenced = ReplicaWriter(OPERATING_SYSTEM, memory / "old", store, None)
+        fenced.copy()
+        wal.restore(store, memory / "new")
+        upload(memory / "new", store)
+        storage.save_snap(SnapshotData(1, b"old"))
+        with pytest.raises(wal.FencedError):
+            fenced.copy()
+    assert ReplicaReader(store).snapshots.indexes() == []
+
+
+@pytest.mark.parametrize("series", ["log", "merged/log"])
+def test_verify_finds_that_a_replica_has_lost_its_first_object(memory, series):
+    update(memory / "log", b"o", size=1)
+    wal.Replicator(memory / "log", url := (memory / "replica").as_uri()).close()
+    assert run("verify", url)[0] == Exit.OK
+    (memory / "replica" / series / f"{1:020}").unlink()
+    assert run("verify", url)[0] == Exit.FOUND
