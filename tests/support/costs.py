@@ -7,6 +7,7 @@ from collections import Counter
 
 import pytest
 
+from support.logs import open_descriptors
 from wal._disk.files import File
 from wal._remote.stores.directory import DirectorySeries
 
@@ -33,6 +34,7 @@ def measure(call):
     def counting_requests(method):
         return lambda *arguments, **options: cost.update(requests=1) or method(*arguments, **options)
 
+    taken = set(open_descriptors())
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(File, "read", counting_read)
         patch.setattr(os, "listdir", counting_listdir)
@@ -47,4 +49,5 @@ def measure(call):
         finally:
             sys.setprofile(None)
             tracemalloc.stop()
+    cost["descriptors"] = len(set(range(cost["descriptors"] + 1)) - taken)  # the lowest free number is used first
     return cost
