@@ -1,5 +1,6 @@
-"""After a failover, a restore never uses a snapshot of what the old primary failed to replicate."""
+"""After an interrupted upload or a failover, a restore uses the right snapshot, or fails."""
 
+import shutil
 from functools import partial
 from itertools import count
 
@@ -43,7 +44,7 @@ def restored(store, path, **point):
     return update(path, b"")
 
 
-def interrupted_uploads(path, monkeypatch):
+def interrupted_uploads(path, monkeypatch, prepare=lambda store: None):
     """Yield a store for each object that an upload creates. The upload has ended just before that object."""
     series = type(MemoryStore().series("log"))
     create = series.create
@@ -55,6 +56,7 @@ def interrupted_uploads(path, monkeypatch):
 
     for number in count():
         store, left = MemoryStore(), iter([1] * number)
+        prepare(store)
         with monkeypatch.context() as patch:
             patch.setattr(series, "create", lambda *arguments, left=left: refuse_last(left, *arguments))
             try:
@@ -154,3 +156,66 @@ def test_verify_finds_that_a_replica_has_lost_its_first_object(memory, series):
     assert run("verify", url)[0] == Exit.OK
     (memory / "replica" / series / f"{1:020}").unlink()
     assert run("verify", url)[0] == Exit.FOUND
+
+
+def load(path):
+    storage, recovered = wal.open_storage(path, segment_bytes=SMALL)
+    snapshot = recovered.snapshot.data if recovered.snapshot else b""
+    return storage, snapshot + b"".join(entry.data[:1] for entry in recovered.entries)
+
+
+def write(path, letter, last, how="release"):
+    """Like ``update``, for a storage that takes or receives a snapshot at every tenth index."""
+    storage, state = load(path)
+    with storage:
+        for index in range(storage.last_index + 1, last + 1):
+            state += letter
+            if index % 10 or how != "receive":
+                storage.save(CommitState(index), [Entry(index, letter.ljust(300))])
+            if not index % 10:
+                storage.save_snap(SnapshotData(index, state), CommitState(index) if how == "receive" else None)
+                storage.release(SnapshotData(index))
+                if how == "truncate":
+                    storage.truncate_before(index + 1)
+    return state
+
+
+def restored_storage(store, path, **point):
+    wal.restore(store, path, **point)
+    return write(path, b"", 0)
+
+
+@pytest.mark.parametrize("is_running", [False, True])
+def test_a_foreign_snapshot_does_not_count_if_the_new_primary_has_released_its_own(memory, is_running):
+    write(memory / "old", b"o", 5)
+    upload(memory / "old", store := MemoryStore())
+    ReplicaReader(store).snapshots.add(SnapshotData(10, b"o" * 10))  # and then the old primary dies
+    wal.restore(store, memory / "new")
+    writer = ReplicaWriter(OPERATING_SYSTEM, memory / "new", store, None)
+    if is_running:
+        writer.copy()
+    state = write(memory / "new", b"n", 35)
+    writer.copy()
+    for index in 15, 25, 35:
+        assert restored_storage(store, memory / str(index), to_index=index) == state[:index]
+
+
+@pytest.mark.parametrize("how", ["release", "truncate", "receive"])
+def test_a_storage_is_restored_whole_or_not_at_all_after_any_part_of_a_backlog(memory, monkeypatch, how):
+    def prepare(store):
+        upload(memory / "early", store)
+
+    write(memory / "early", b"o", 15, how)
+    prepare(MemoryStore())  # so that the copy retains its segments
+    state = write(shutil.copytree(memory / "early", memory / "log"), b"n", 55, how)
+    found, refused = [], 0
+    for number, store in enumerate(interrupted_uploads(memory / "log", monkeypatch, prepare)):
+        try:
+            found.append(restored_storage(store, memory / str(number)))
+        except wal.CompactedError:
+            refused += 1
+        assert restored_storage(store, memory / f"{number}.early", to_index=15) == state[:15]
+        upload(memory / "log", store)
+        assert restored_storage(store, memory / f"{number}.last") == state
+    assert all(state.startswith(each) and len(each) >= 15 for each in found)
+    assert len(found) > 5 and bool(refused) == (how != "release")

@@ -97,6 +97,11 @@ class LogStart:
         index = RecordIndexes().marker(marker) or 0
         self.last_snapshot = index if index <= truncation.last_index else 0  # a custom class may resemble a known one
 
+    @property
+    def needs_snapshot(self) -> bool:
+        """Whether the log is known not to open without any snapshot."""
+        return bool(self.index and (not self.is_truncated or self.has_gap or self.last_snapshot))
+
     def check(self, snapshots: Snapshotter, intact: Collection[int] = ()) -> None:
         """Raise ``LostSnapshotError`` unless the log opens with these snapshots, or with one known to be ``intact``."""
         if not self.index:

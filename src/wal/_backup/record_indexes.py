@@ -69,6 +69,12 @@ class RecordIndexes:
         return _unmarshal_index(self.registry.snapshot_codec, data) if self.registry else _recognize_marker(data)
 
 
+def unambiguous_marker(data: bytes) -> int | None:
+    """Return the index of a default or JSON marker. One that looks like etcd's may have its fields in another order."""
+    index = _recognize_marker(data)
+    return index if index is None or data == SnapshotMarker(index).marshal() else _json_index(data)
+
+
 def empty_marker(registry: RecordRegistry[Any] | None, records: Iterable[RawRecord | CorruptionError]) -> bytes | None:
     """Return the marker of snapshot 0. Without a registry, the log must look as if it had the default marker class."""
     if registry:

@@ -54,6 +54,10 @@ class ReplicaSnapshots(StoredSnapshots):
             self._save_at(kept, snapshot)
         self._clear(objects[lower if kept == upper else upper])
 
+    def remove(self, index: int) -> None:
+        """Delete a snapshot."""
+        self._clear([number for number in self._requests.numbers(index << PART_BITS) if number >> PART_BITS == index])
+
     def remove_after(self, index: int) -> None:
         """Delete the snapshots that are newer than this index."""
         self._clear(self._requests.numbers((index + 1) << PART_BITS))

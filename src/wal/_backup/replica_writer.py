@@ -74,6 +74,7 @@ class ReplicaWriter:
         self._keep_s = keep_s
         self._is_synced = self._needs_snapshots = self._is_end_checked = False
         self._listed: list[SegmentName] = []  # the segments that existed when snapshots were last copied
+        self._markers: list[bytes] = []  # in what was read but not copied
         self._last_value = 0  # in what was read of a value log
         names = segments_after(fs, path, None)
         self._has_values = is_shared(path, fs=fs)
@@ -169,6 +170,7 @@ class ReplicaWriter:
 
     def _copy(self, meter: SegmentProgress) -> None:
         before, tail = self._copied, read_tail(self._path / TAIL, self._fs)
+        self._uploads.start_pass()
         if self._needs_snapshots:
             self._copy_snapshots()
         for save in self._reader:
@@ -197,6 +199,7 @@ class ReplicaWriter:
     def _remember(self, save: list[Frame]) -> None:
         self._read_up_to = self._copied._replace(size=save[-1].end, last=save[-1].offset, crc=save[-1].crc)
         self._count_values(save[-1])
+        self._markers += [frame.data for frame in save if frame.type is RecordType.SNAPSHOT]
 
     def _count_values(self, record: Frame) -> None:
         if self._has_values and record.type is RecordType.ENTRY:
@@ -210,6 +213,8 @@ class ReplicaWriter:
             return
         if self._needs_snapshots:
             self._copy_snapshots()
+        self._uploads.confirm(self._markers)
+        self._markers.clear()
         with File(self._fs, self._path / read.name, READ) as file:
             if not self._is_synced:
                 # Nothing on disk says whether the last saves of a WAL are synced. Its writer stops if a sync fails.

@@ -11,25 +11,22 @@ from typing import Any, NamedTuple
 
 from .._deprecation import legacy
 from .._disk.files import CREATE, OPERATING_SYSTEM, READ_WRITE, File
-from .._engine.directory import SegmentName, exists, list_segments
+from .._engine.directory import SegmentName, exists
 from .._engine.inspection import Progress, salvage_segments
 from .._engine.removal import keep_uncopied
 from .._errors import CompactedError, CorruptionError, UnavailableError
 from .._locations import local_path
-from .._log.local.cursor import last_index
 from .._remote.store import Store
 from .._remote.urls import open_store
-from .._segment.batch import STATE_MACHINE
+from .._segment.batch import QUEUE
 from .._segment.decoder import FIRST_HEAD, HEAD, Decoder, Position
 from .._segment.encoder import Encoder
 from .._segment.format import Payload, RecordType
-from .._storage.remote.snapshots import StoredSnapshots
 from .._times import Time
 from .._wal.records import RecordRegistry
-from .._wal.snapshots import Snapshotter
-from .log_start import LogStart, LostSnapshotError
 from .replica import CopiedSegment, ReplicaReader
 from .restore_point import RestorePoint, UploadTimes
+from .restore_snapshots import restore_snapshots
 from .staging import new_directory
 
 _FS = OPERATING_SYSTEM
@@ -64,7 +61,7 @@ def restore(
         WALExistsError: ``path`` is not empty, or the store holds something other than a replica.
         WALNotFoundError: The store is empty.
         CorruptionError: An object of the replica is damaged or missing.
-        CompactedError: The replica does not reach back that far.
+        CompactedError: The replica does not reach back that far, or lacks the snapshot that the log needs.
         UnavailableError: The replica ends before ``to_index``.
     """
     point, target = RestorePoint(to_index, to_time, registry), local_path(path)
@@ -93,12 +90,15 @@ def restore_files(replica: ReplicaReader, directory: Path, point: RestorePoint, 
     """Write the files of a log to a directory, up to the restore point."""
     first, last, segment = CopiedSegment(), None, None
     unwanted: list[str] = []
+    oldest = ""  # the log needed no segment before this one at the restore point
     pieces = replica.pieces(lambda segment: point.includes(segment.first_index, segment.started), progress)
     for name, some in groupby(pieces, lambda piece: piece.segment.name):
         with File(_FS, directory / name, CREATE) as file:
             times: UploadTimes = []
             for piece in some:
                 first = first if first.name else piece.segment
+                if point.includes(piece.segment.first_index, piece.segment.started):
+                    oldest = piece.segment.oldest
                 file.write(piece.records, piece.offset)
                 times.append((piece.time, piece.offset + len(piece.records)))
             _FS.fsync(file.fd)
@@ -129,12 +129,13 @@ def restore_files(replica: ReplicaReader, directory: Path, point: RestorePoint, 
         keep_uncopied(_FS, directory, SegmentName.parse(last.name), replica.identity)
     elif last.rest is None and point.index is not None and point.last_index < point.index:
         raise UnavailableError(point.index, f"{replica.path}: the replica ends with index {point.last_index}")
-    if not exists(directory) or not _restore_snapshots(replica.snapshots, directory, first, point):
-        reason = (
-            "the replica does not reach back that far"
-            if not point.is_latest
-            else "the snapshot that the log needs is missing"
-        )
+    # A queue may have had unfinished jobs in any segment that it still kept.
+    is_partial = not point.is_latest and SegmentName.parse(first.name).sequence > 0 and oldest < first.name
+    lacks_jobs = is_partial and point.metadata == QUEUE
+    if lacks_jobs or not exists(directory) or not restore_snapshots(replica.snapshots, directory, first, point):
+        reason = "the replica does not reach back that far, or lacks the snapshot for that point"
+        if point.is_latest:
+            reason = "the snapshot that the log needs is missing. If an upload was interrupted, restore an earlier time"
         raise CompactedError(point.index or 0, f"{replica.path}: {reason}")
 
 
@@ -157,41 +158,3 @@ def _check(file: File, name: Path, before: _Segment | None, times: UploadTimes, 
         reason = "the replica is damaged: this record does not continue the checksum chain"
         raise CorruptionError(name, segment.end.offset, reason)
     return _Segment(name.name, segment, wanted, rest, has_saves)
-
-
-def _restore_snapshots(stored: StoredSnapshots, directory: Path, first: CopiedSegment, point: RestorePoint) -> bool:
-    """Restore the snapshots that belong to a log, and return whether they suffice to open it."""
-    available = stored.indexes()
-    usable = [index for index in available if index >= first.first_index - 1]
-    is_whole = not SegmentName.parse(first.name).sequence
-    if point.has_values:
-        last = last_index(directory)
-        usable = [index for index in usable if index <= last]  # others cover values that were not replicated yet
-        if point.metadata == STATE_MACHINE:
-            suffices = first.first_index <= 1 or bool(usable)
-        else:
-            suffices = is_whole or point.is_latest or last >= first.first_index
-    elif point.is_latest or None in point.markers:
-        if point.first_entry:  # the newest snapshot stays valid, however many entries after it were dropped
-            usable = available[: len(usable) + 1]
-        suffices = is_whole or bool(usable) or not available
-    else:
-        valid = _valid_markers(directory, point)
-        usable = [index for index in available if index in valid]
-        suffices = 0 in valid or bool(usable if available else valid)  # a WAL keeps its snapshots elsewhere
-    for index in usable:
-        Snapshotter(directory).save(stored.read(index))
-    if usable and point.is_latest and point.first_entry:
-        try:
-            LogStart.read(directory).check(Snapshotter(directory), intact=usable)
-        except LostSnapshotError:
-            return False
-    return suffices
-
-
-def _valid_markers(directory: Path, point: RestorePoint) -> set[int]:
-    """Return the indexes of the snapshots at which a restored ``WAL`` can be opened."""
-    markers = {index for index in point.markers if index is not None}
-    start = min(name.first_index for name in list_segments(_FS, directory))
-    valid = {index for index in markers if index >= max(start, point.first_entry - 1)}
-    return valid | {max(markers)} if point.first_entry > start else valid

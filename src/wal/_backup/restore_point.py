@@ -15,7 +15,7 @@ from .._segment.format import Payload, RecordType
 from .._segment.truncation import decode_truncation
 from .._times import Time, timestamp
 from .._wal.records.registry import DEFAULT_REGISTRY, RecordRegistry
-from .record_indexes import RecordIndexes
+from .record_indexes import RecordIndexes, unambiguous_marker
 
 UploadTimes = list[tuple[float, int]]
 """The Unix time of each upload, and the length of the segment after it."""
@@ -90,9 +90,9 @@ class RestorePoint:
             if not self._take(range(last, last + 1)):
                 return None
             self.first_entry = first
-            self.markers.add(None if self.is_latest else self.indexes.marker(marker))
-        elif frame.type is RecordType.SNAPSHOT and not self.is_latest:
-            index = self.indexes.marker(frame.data)
+            self.markers.add(self._marker(marker))
+        elif frame.type is RecordType.SNAPSHOT:
+            index = self._marker(frame.data)
             if index is not None and not self._take(range(index, index + 1)):
                 return None
             if index is None and self.index is not None:
@@ -109,6 +109,10 @@ class RestorePoint:
                 first, values, plain = decode_batch(frame.data)
                 return encode_batch(first, values[:count], plain)
         return frame.data
+
+    def _marker(self, data: bytes) -> int | None:
+        """Return the index of a marker. Restoring the latest log must never fail on a wrong guess or registry."""
+        return unambiguous_marker(data) if self.is_latest else self.indexes.marker(data)
 
     def _take(self, indexes: range) -> int:
         """Include the indexes that are within the limit, and return their number."""
