@@ -12,7 +12,6 @@ from pathlib import Path
 import pytest
 
 import wal
-from support.logs import HANG
 from support.queues import fail, is_empty, take
 
 
@@ -122,8 +121,8 @@ def test_a_program_that_runs_for_a_moment_tries_a_job_again_in_time(backend) -> 
             with queue.take(timeout_s=0):
                 attempts.append(time.monotonic())
                 raise ConnectionError
-    assert 0.2 <= attempts[1] - attempts[0] < HANG
-    assert 0.4 <= attempts[2] - attempts[1] < HANG
+    assert 0.2 <= attempts[1] - attempts[0] < 10
+    assert 0.4 <= attempts[2] - attempts[1] < 10
 
 
 def test_fewer_attempts_than_before_do_not_put_a_job_aside(backend) -> None:

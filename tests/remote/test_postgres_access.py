@@ -17,7 +17,6 @@ import pytest
 import wal
 from support.servers import HOST, Postgres
 from support.waiting import wait_until
-from wal._remote.stores.postgres import REQUEST_S
 from wal.stores import PostgresStore
 
 psycopg = pytest.importorskip("psycopg")
@@ -25,7 +24,7 @@ psycopg = pytest.importorskip("psycopg")
 
 @pytest.mark.posix("sending signals")
 def test_a_server_that_hangs_is_not_waited_for(postgres: Postgres) -> None:
-    store = postgres.store("hanging", timeout_s=2)
+    store = postgres.store("hanging", timeout_s=0.5)
     with wal.open(store) as log:
         ((session,),) = store.run("SELECT pg_backend_pid()")
         os.kill(session, signal.SIGSTOP)
@@ -33,7 +32,7 @@ def test_a_server_that_hangs_is_not_waited_for(postgres: Postgres) -> None:
             started = time.monotonic()
             with pytest.raises(wal.WALFailedError, match="the server does not answer"):
                 log.append(b"maybe")
-            assert time.monotonic() - started < REQUEST_S
+            assert time.monotonic() - started < 2.0
         finally:
             os.kill(session, signal.SIGCONT)
     with wal.open(postgres.store("hanging")) as log:
@@ -66,7 +65,7 @@ def slow_port(postgres: Postgres) -> Iterator[int]:
 def test_a_long_answer_may_take_longer_than_the_timeout(postgres: Postgres, slow_port: int) -> None:
     postgres.store("slow").series("log").create(1, bytes(3_000_000))
     url = postgres.url.replace(str(postgres.port), str(slow_port))
-    store = PostgresStore(url, "slow", timeout_s=2)
+    store = PostgresStore(url, "slow", timeout_s=1)
     assert store.series("log").read(1) == bytes(3_000_000)
     store.close()
 

@@ -12,7 +12,7 @@ import sys
 import threading
 import time
 import warnings
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from types import FrameType
 from typing import Any
@@ -312,7 +312,7 @@ def refused_in_child(calls: Sequence[Callable[[], object]], close: Callable[[], 
     return in_child(call_all) == "True"
 
 
-def stop_service(command: list[str], signals: Sequence[signal.Signals]) -> subprocess.CompletedProcess[str]:
+def stop_service(command: list[str], signals: Iterable[signal.Signals]) -> subprocess.CompletedProcess[str]:
     """Start a program, and send it signals once it has printed ``started``. Return what it has printed after that."""
     pipe = subprocess.PIPE
     with subprocess.Popen(command, stdout=pipe, stderr=pipe, text=True) as service:
@@ -321,9 +321,5 @@ def stop_service(command: list[str], signals: Sequence[signal.Signals]) -> subpr
         for number in signals:
             service.send_signal(number)
             time.sleep(0.1)  # two that come at the same time are one
-        if len(signals) > 1:
-            with contextlib.suppress(subprocess.TimeoutExpired):
-                service.wait(5)
-            service.send_signal(signals[-1])  # if it still runs, it was too slow to tell them apart
         output, errors = service.communicate(timeout=30)
     return subprocess.CompletedProcess(command, service.returncode, output, errors)

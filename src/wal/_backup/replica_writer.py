@@ -74,8 +74,8 @@ class ReplicaWriter:
         self._keep_s = keep_s
         self._is_synced = self._needs_snapshots = self._is_end_checked = False
         self._listed: list[SegmentName] = []  # the segments that existed when snapshots were last copied
-        self._markers: list[bytes] = []  # in what was read but not copied
-        self._last_value = 0  # in what was read of a value log
+        self._markers: list[bytes] = []  # the snapshot markers that were read but not uploaded
+        self._last_value = 0  # the index of the last value that was read, in a value log
         names = segments_after(fs, path, None)
         self._has_values = is_shared(path, fs=fs)
         if keep_s is not None:
@@ -135,7 +135,7 @@ class ReplicaWriter:
         """Find the last value in the replica, and delete the snapshots that earlier releases uploaded ahead of it."""
         if record := self._check_history(self._copied):
             self._last_value = self._copied.first_index - 1
-            self._count_values(record)
+            self._update_last_value(record)
             self._needs_snapshots = True  # the replicator before may have ended with deferred ones
         self._snapshots.remove_after(self._last_value)
 
@@ -198,10 +198,10 @@ class ReplicaWriter:
 
     def _remember(self, save: list[Frame]) -> None:
         self._read_up_to = self._copied._replace(size=save[-1].end, last=save[-1].offset, crc=save[-1].crc)
-        self._count_values(save[-1])
+        self._update_last_value(save[-1])
         self._markers += [frame.data for frame in save if frame.type is RecordType.SNAPSHOT]
 
-    def _count_values(self, record: Frame) -> None:
+    def _update_last_value(self, record: Frame) -> None:
         if self._has_values and record.type is RecordType.ENTRY:
             first, _, count = read_header(record.data)
             self._last_value = first + count - 1

@@ -23,7 +23,7 @@ def restore_snapshots(stored: Snapshotter, directory: Path, first: CopiedSegment
     is_whole = not SegmentName.parse(first.name).sequence
     if point.has_values:
         last = last_index(directory)
-        usable = [index for index in usable if index <= last]
+        usable = [index for index in usable if index <= last]  # later ones cover values that are not restored
         _download(stored, directory, usable)
         if point.metadata == STATE_MACHINE:
             return first.first_index <= 1 or bool(usable)
