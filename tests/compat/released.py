@@ -18,6 +18,8 @@ from wal.__main__ import main
 
 DATA = Path(__file__).parent / "data"
 
+_FLAGS_OF_OTHER_PROGRAMS = {"$ wal dump -r", "$ wal follow -f"}  # the help mentions jq -r and tail -f
+
 
 def unpack(sample, directory):
     with tarfile.open(DATA / sample) as archive:
@@ -27,7 +29,8 @@ def unpack(sample, directory):
 
 def api(commit):
     """Map each public name to its parameters: ``required`` or ``optional``, and the position if it has one."""
-    return json.loads((DATA / commit / "api.json").read_text())
+    names = json.loads((DATA / commit / "api.json").read_text())
+    return {name: parameters for name, parameters in names.items() if name not in _FLAGS_OF_OTHER_PROGRAMS}
 
 
 def breaks(name, parameters):

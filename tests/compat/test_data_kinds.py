@@ -1,4 +1,4 @@
-"""Every kind of log that commit 2ee3873 wrote opens with all of its contents."""
+"""Every kind of log that commits 2ee3873 and 622676c wrote opens with all of its contents."""
 
 import json
 from dataclasses import dataclass, field
@@ -47,11 +47,11 @@ CODEC = wal.JSON(Opened, Moved)
 VALUES = [b"", b"x", "h\u00e4user".encode(), bytes(range(256)), b"v" * 5000]
 
 
-@pytest.fixture(autouse=True)
-def _samples(memory, monkeypatch):
-    unpack("2ee3873/logs.tar.xz", memory)
+@pytest.fixture(autouse=True, params=["2ee3873", "622676c"])
+def _samples(request, memory, monkeypatch):
+    unpack(f"{request.param}/logs.tar.xz", memory)
     with monkeypatch.context() as patch:
-        patch.chdir(memory)
+        patch.chdir(memory / "logs" if request.param == "622676c" else memory)
         yield
 
 

@@ -1,4 +1,4 @@
-"""Programs written for commit 2ee3873 keep working, without warnings."""
+"""Programs written for commits 2ee3873 and 622676c keep working, without warnings."""
 
 import asyncio
 import sys
@@ -9,11 +9,12 @@ import wal
 from compat.released import api, breaks, signature_breaks
 from wal.__main__ import main
 
-API = api("2ee3873")
+API = api("2ee3873") | api("622676c")
 
 
-def test_every_name_parameter_and_flag_remains():
-    assert [problem for name, parameters in API.items() for problem in breaks(name, parameters)] == []
+@pytest.mark.parametrize("commit", ["2ee3873", "622676c"])
+def test_every_name_parameter_and_flag_remains(commit):
+    assert [problem for name, parameters in api(commit).items() for problem in breaks(name, parameters)] == []
 
 
 def test_star_import_provides_every_name():
