@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import cached_property, partial
 from inspect import isclass
 from operator import methodcaller
@@ -75,6 +75,18 @@ class RecordCodec:
     def unmarshal(self) -> Callable[[bytes], Any]:
         """The function that deserializes a record."""
         return json_codec(*self.classes).decode if self.checks_round_trip else find_method(self.classes[0], "unmarshal")
+
+    def marshal_many(self, records: Sequence[Any]) -> list[bytes]:
+        """Serialize a run of records. Raise what ``marshal`` raises for the first one that it rejects."""
+        if self.checks_round_trip:
+            return json_codec(*self.classes).encode_many(records)
+        return [*map(self.marshal, records)]
+
+    def unmarshal_many(self, datas: Sequence[bytes]) -> list[Any]:
+        """Deserialize a run of records. Raise what ``unmarshal`` raises for the first one that it rejects."""
+        if self.checks_round_trip:
+            return json_codec(*self.classes).decode_many(datas)
+        return [*map(self.unmarshal, datas)]
 
     def empty(self) -> Any:
         """Return the state or the marker of a new log."""
