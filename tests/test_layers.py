@@ -19,6 +19,7 @@ LAYERS = [
     "_log",
     "_queue",
     "_backup",
+    "_rows",
     "_aio",
     "aio etcd prometheus stores testing",
     "wal",

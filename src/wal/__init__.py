@@ -180,8 +180,8 @@ if TYPE_CHECKING:
     from ._engine.inspection import LogReport, RawRecord, SegmentReport, inspect, salvage, verify
     from ._log.consumer import Consumer, consumer, remove_consumer
     from ._log.log import Log, Pending
-    from ._log.opening import open
-    from ._log.reader import LogReader
+    from ._log.log_reader import LogReader
+    from ._log.open import open
     from ._log.retention import Keep
     from ._log.state_machine.machine import StateMachine
     from ._queue.jobs import FailedJob
@@ -211,8 +211,8 @@ else:
         "_engine.inspection": ["LogReport", "RawRecord", "SegmentReport", "inspect", "salvage", "verify"],
         "_log.consumer": ["Consumer", "consumer", "remove_consumer"],
         "_log.log": ["Log", "Pending"],
-        "_log.opening": ["open"],
-        "_log.reader": ["LogReader"],
+        "_log.open": ["open"],
+        "_log.log_reader": ["LogReader"],
         "_log.retention": ["Keep"],
         "_log.state_machine.machine": ["StateMachine"],
         "_queue.jobs": ["FailedJob"],

@@ -132,14 +132,15 @@ _FLAGS = {
 
 _MOVED_MODULES = {
     "wal": "_doors",
+    "wal._aio": "opening reader",
     "wal._doors": "jobs",
-    "wal._log": "inspection observer records repair replay",
+    "wal._log": "inspection observer opening reader records repair replay",
     "wal._storage": "protocol",
 }
 
 
 class _MovedModuleFinder:
-    """Finds the modules that pickles of commit 2ee3873 name. Python asks it only after a normal import has failed."""
+    """Finds the modules that pickles of earlier releases name. Python asks it only after a normal import has failed."""
 
     def find_spec(self, name: str, path: object = None, target: object = None) -> Any:
         package, _, module = name.rpartition(".")

@@ -21,12 +21,12 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
+from ._aio.async_reader import LogReader
+from ._aio.awaitable import Opening
 from ._aio.consumer import Consumer, consumer
 from ._aio.follower import AsyncFollower
 from ._aio.log import Log, open
-from ._aio.opening import Opening
 from ._aio.queue import Queue
-from ._aio.reader import LogReader
 from ._aio.wal import AsyncOpenedLog, AsyncWAL, follow, read_wal
 from ._deprecation import legacy_name
 

@@ -52,7 +52,7 @@ def test_hundreds_of_followers_share_the_requests(monkeypatch: pytest.MonkeyPatc
         store, asked = MemoryStore(), Counter[str]()
         series = store.series("log")
         series.poll_s = 0.05
-        monkeypatch.setattr("wal._remote.values.reader.LIST_S", float("inf"))
+        monkeypatch.setattr("wal._remote.values.stored_values.LIST_S", float("inf"))
         async with wal.aio.open(store) as log, wal.aio.open(store, "r") as reader:
             followers = [asyncio.create_task(read(reader.follow(), 2)) for _ in range(100)]
             await log.append(b"1")

@@ -32,6 +32,19 @@ def test_released_pickle_loads_before_wal_is_imported():
     assert output == "CommitState(committed=3)\n"
 
 
+@pytest.mark.parametrize(
+    ("module", "name", "expected"),
+    [
+        ("wal._log.opening", "open", wal.open),
+        ("wal._log.reader", "LogReader", wal.LogReader),
+        ("wal._aio.reader", "LogReader", wal.aio.LogReader),
+        ("wal._aio.opening", "Opening", wal.aio.Opening),
+    ],
+)
+def test_pickled_function_or_class_loads_from_its_old_module(module, name, expected):
+    assert pickle.loads(f"c{module}\n{name}\n.".encode()) is expected
+
+
 def test_released_registry_is_usable(tmp_path):
     with wal.WAL.create(tmp_path / "log", registry=pickle.loads(bytes.fromhex(REGISTRY))) as log:
         log.save(None, [wal.etcd.Entry(term=7, index=1)])

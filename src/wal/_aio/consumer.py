@@ -15,7 +15,7 @@ from .._disk.ownership import Uncopyable
 from .._log import consumer as blocking
 from .._log.checkpoint import Start
 from .._times import Duration, timeout
-from .opening import Opening
+from .awaitable import Opening
 from .waiting import StoreChanges, Waiting, changes_of
 from .worker import Worker, refuse_in_loop
 

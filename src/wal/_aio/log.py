@@ -16,12 +16,12 @@ from .._engine.observer import Observer
 from .._locations import is_url
 from .._log import log as blocking
 from .._log.capacity import KEEP_ALL, Capacity
-from .._log.opening import open as open_blocking
+from .._log.open import open as open_blocking
 from .._log.retention import Keep
+from .async_reader import LogReader
+from .awaitable import Opening
 from .batcher import Batcher
 from .groups import Append, append_group
-from .opening import Opening
-from .reader import LogReader
 from .worker import Worker
 
 if TYPE_CHECKING:

@@ -18,9 +18,9 @@ from .._wal.records import EntriesT, EntryT, NewEntryT, NewStateT, RecordRegistr
 from .._wal.replay import LogRecord
 from .._wal.snapshots import SnapshotData
 from .._wal.wal import WAL
+from .awaitable import Opening
 from .batcher import Batcher
 from .follower import AsyncFollower
-from .opening import Opening
 from .ordering import OrderedWrites
 from .waiting import Changes
 from .worker import Worker

@@ -38,7 +38,7 @@ _FS = OPERATING_SYSTEM
 _MIN_FRAME_BYTES = 16
 
 
-class Span(NamedTuple):
+class IntactSaves(NamedTuple):
     """Consecutive intact saves in one segment."""
 
     path: Path
@@ -72,7 +72,7 @@ class Section:
     before: int
     last: int
     state: bytes | None
-    spans: list[Span] = field(default_factory=list)
+    spans: list[IntactSaves] = field(default_factory=list)
     entries: int = 0
     base: int | None = None
     floor: int = 0
@@ -161,10 +161,10 @@ class Survey:
                     self._skip(gap.path, end if gap.path == path else 0, start if gap.path == found.path else None)
                 if not start:
                     self._enter_segment(found.path)
-                self._section.spans.append(Span(found.path, start, start))
+                self._section.spans.append(IntactSaves(found.path, start, start))
                 gaps.clear()
             path, end = found.path, found.end
-            self._section.spans[-1] = Span(path, self._section.spans[-1].start, end)
+            self._section.spans[-1] = IntactSaves(path, self._section.spans[-1].start, end)
             self._add(found.type, found.data)
         for gap in gaps:
             self._skip(gap.path, end if gap.path == path else 0, None)

@@ -12,7 +12,7 @@ from types import ModuleType
 class _PublicNames(Loader):
     def exec_module(self, module: ModuleType) -> None:
         def lookup(name: str) -> object:
-            public = import_module("wal")
+            public = import_module("wal.aio" if module.__name__.startswith("wal._aio.") else "wal")
             if name in public.__all__:
                 return getattr(public, name)
             raise AttributeError(f"module {module.__name__!r} has no attribute {name!r}")

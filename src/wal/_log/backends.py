@@ -13,7 +13,7 @@ from .._engine.observer import Observer
 from .._locations import check_not_a_store, is_url, local_path
 from .checkpoint import Start
 from .local.location import LocalLocation
-from .protocols import Backend, Position, Source
+from .protocols import ConsumerPosition, LogBackend, Source
 from .retention import Keep
 
 if TYPE_CHECKING:
@@ -32,10 +32,10 @@ class Location(Protocol):
 
     def open_backend(
         self, *, keep: Keep, sync: bool, observer: Observer | None, segment_bytes: int, owned: bool, metadata: bytes
-    ) -> Backend:
+    ) -> LogBackend:
         """Open the log for appending, creating or recovering it if necessary."""
 
-    def open_position(self, name: str, start: Start, resolve: Callable[[Start], int]) -> Position:
+    def open_position(self, name: str, start: Start, resolve: Callable[[Start], int]) -> ConsumerPosition:
         """Claim a consumer name. ``resolve`` returns the index before a start, or raises if it is out of range."""
 
     def remove_position(self, name: str) -> None:

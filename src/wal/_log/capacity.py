@@ -15,7 +15,7 @@ from .._disk.files import is_from_handler
 from .._disk.threads import RLock
 from .._engine.commit import GroupCommit
 from .._errors import FencedError, LogFullError, WALClosedError, WALError
-from .protocols import Backend
+from .protocols import LogBackend
 from .retention import Keep
 
 KEEP_ALL = Keep()
@@ -35,7 +35,7 @@ class Capacity:
     may_wait = True
     """Cleared when blocking would hold up a shutdown: on an instance for one log, on the class for all."""
 
-    def __init__(self, backend: Backend, commits: GroupCommit, keep: Keep) -> None:
+    def __init__(self, backend: LogBackend, commits: GroupCommit, keep: Keep) -> None:
         self._backend = backend
         self._commits = commits
         self._keep = keep

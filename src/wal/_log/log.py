@@ -27,7 +27,7 @@ from .._segment.batch import LOG
 from .backends import select
 from .capacity import KEEP_ALL, Capacity
 from .encoding import LENGTH_BYTES, ValueEncoder, save_size
-from .reader import LogReader
+from .log_reader import LogReader
 from .retention import Keep
 
 if TYPE_CHECKING:

@@ -55,7 +55,7 @@ class Source(Protocol):
         """Release files and connections."""
 
 
-class Backend(Protocol):
+class LogBackend(Protocol):
     """
     Write access to a log, including retention.
 
@@ -123,7 +123,7 @@ class Backend(Protocol):
         """Release files and connections. Idempotent."""
 
 
-class Position(Protocol):
+class ConsumerPosition(Protocol):
     """The durable position of one consumer. Opening it claims the name. Not thread-safe."""
 
     committed: Checkpoint

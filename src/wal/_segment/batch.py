@@ -26,7 +26,7 @@ LOG, QUEUE, STATE_MACHINE = b"wal.Log/1", b"wal.Queue/1", b"wal.StateMachine/1"
 MAKERS = {LOG: "wal.open", QUEUE: "wal.Queue", STATE_MACHINE: "wal.StateMachine"}
 """Who makes them. Only the same one may append, since the others would not know its values."""
 
-BATCH = 66
+_VALUES_ENTRY_TYPE = 66
 """The type of an entry that holds a batch."""
 
 MAX_BATCH_BYTES = 8_000_000
@@ -37,7 +37,7 @@ MAX_HEADER_BYTES = 64
 
 _HEAD = struct.Struct("<QQ")
 _UNIFORM_HEAD = struct.Struct("<QQII")  # with the number of values and their common length
-_TYPE = b"\x10" + varint(BATCH)
+_TYPE = b"\x10" + varint(_VALUES_ENTRY_TYPE)
 
 
 class Batch(NamedTuple):

@@ -14,11 +14,11 @@ from ..._disk.shell import shell_quote
 from ..._engine.inspection import Progress
 from ..._locations import is_url, local_path
 from ..._remote.urls import open_store
+from ..._rows.read_only_store import ReadOnlyStore
 from ..arguments import LogLocation, argument, location
 from ..exits import Exit, UsageError
 from ..output import complain, python_call, say
 from ..progress import progress_bar
-from ..reading.read_only_store import ReadOnlyStore
 from ..snapshots import explain_external_snapshots
 from ..units import size
 

@@ -8,14 +8,14 @@ from typing import Annotated
 
 import wal
 
+from ..._rows import open_rows
+from ..._rows.row import Row
 from ..._segment.truncation import decode_truncation
 from ..arguments import AsJson, Full, Last, LogLocations, RegistryOption, index_number, option
+from ..display import show
 from ..exits import Exit, UsageError, for_each, report_damage
 from ..output import is_output_to_file
 from ..progress import progress_bar
-from ..reading.display import show
-from ..reading.opening import open_rows
-from ..reading.rows import Row
 
 
 def dump(

@@ -15,15 +15,15 @@ from ..._disk.processes import foreign_owner
 from ..._disk.shell import shell_quote
 from ..._locations import is_url
 from ..._queue.jobs import FailedJob, find_failed
+from ..._rows import open_rows
+from ..._rows.row import Row
 from ..arguments import AsJson, Full, LogLocation, argument, index_number
+from ..display import shorten, text_or_hex
 from ..exits import Exit, UsageError, report_damage
 from ..monitoring.findings import retries
 from ..monitoring.job_meter import RetriedJobs
 from ..output import complain, explain, say, say_json
 from ..progress import progress_bar
-from ..reading.display import shorten, text_or_hex
-from ..reading.opening import open_rows
-from ..reading.rows import Row
 from ..units import plural
 
 _REMOTE_ADVICE = "Call queue.retry() or queue.discard() in the process that owns the queue."

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Annotated
 
 from ..._locations import check_not_a_store, is_url, local_path
+from ..._rows.remote import RemoteRows, StoredStatus
 from ..arguments import SEARCH_HELP, AsJson, argument, location
 from ..exits import Exit, for_each
 from ..monitoring.findings import findings
@@ -16,7 +17,6 @@ from ..monitoring.monitor import SAMPLES, Monitor
 from ..monitoring.table import table_lines
 from ..output import complain, say, say_json
 from ..progress import progress_bar
-from ..reading.remote import RemoteRows, StoredStatus
 
 MEASURED_S = 1.0
 

@@ -11,14 +11,14 @@ import typer
 
 import wal
 
+from ..._rows.local import LocalRows
+from ..._rows.row import Row
 from ..._segment.advice import salvage_advice
 from ..._storage.layout import find_layout
 from ..arguments import AsJson, argument, directory
 from ..exits import Exit, for_each
 from ..output import explain, say_json
 from ..progress import progress_bar
-from ..reading.local import LocalRows
-from ..reading.rows import Row
 
 
 def repair(

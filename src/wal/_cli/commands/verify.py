@@ -15,6 +15,7 @@ from ..._backup.scan import LogScan
 from ..._disk.files import OPERATING_SYSTEM
 from ..._engine.lost_saves import find_lost_saves
 from ..._locations import check_not_a_store, is_url, local_path
+from ..._rows.remote import RemoteRows
 from ..._storage.layout import find_backup_layout, find_layout
 from ..._wal.snapshots import Snapshotter
 from ..arguments import AsJson, LogLocations
@@ -22,7 +23,6 @@ from ..exits import Exit, for_each, report_damage
 from ..monitoring.monitor import find_logs
 from ..output import explain, say, say_json
 from ..progress import progress_bar
-from ..reading.remote import RemoteRows
 from ..units import index_range, plural
 
 _MAX_GAPS = 5

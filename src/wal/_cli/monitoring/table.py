@@ -10,9 +10,9 @@ from pathlib import Path
 
 from ..._disk.shell import shell_quote
 from ..._remote.values import KINDS
+from ..._rows.remote import StoredStatus
 from ..._segment.batch import QUEUE
 from ..output import wrap
-from ..reading.remote import StoredStatus
 from ..units import duration, size
 from .findings import findings, retries
 from .processes import process_names

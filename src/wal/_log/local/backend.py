@@ -37,8 +37,8 @@ DESCRIPTOR_WAIT_S = 10.0
 _logger = logging.getLogger("wal")
 
 
-class LocalBackend:
-    """The ``Backend`` for a directory. Numbered rules are those of ``shared_writer``."""
+class LocalLogBackend:
+    """The ``LogBackend`` for a directory. Numbered rules are those of ``shared_writer``."""
 
     is_shared = True
     max_save_bytes = 2 << 30
@@ -61,7 +61,7 @@ class LocalBackend:
         self._next_removal = 0.0  # so that opening applies retention
         self._open_writer = open_writer
         self._writer: SharedWriter | None = log_afterwards(open_writer)
-        call_in_child(self, LocalBackend.abandon)
+        call_in_child(self, LocalLogBackend.abandon)
 
     @property
     def is_open(self) -> bool:

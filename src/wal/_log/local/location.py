@@ -14,7 +14,7 @@ from ..capacity import KEEP_ALL
 from ..checkpoint import Start
 from ..protocols import Source
 from ..retention import Keep
-from .backend import LocalBackend
+from .backend import LocalLogBackend
 from .position import LocalPosition, remove_position
 from .shared_writer import SharedWriter
 from .source import LocalSource
@@ -34,7 +34,7 @@ class LocalLocation:
 
     def open_backend(
         self, *, keep: Keep, sync: bool, observer: Observer | None, segment_bytes: int, owned: bool, metadata: bytes
-    ) -> LocalBackend:
+    ) -> LocalLogBackend:
         fs, path = self._fs, self._path
         if keep != KEEP_ALL and fs.is_directory(path) and any(name.endswith(".snap") for name in fs.listdir(path)):
             raise ValueError(f"{path}: keep= would remove events that a state machine still needs. Omit it")
@@ -42,7 +42,7 @@ class LocalLocation:
         open_writer = partial(
             SharedWriter, fs, path, segment_bytes=segment_bytes, sync=sync, owned=owned, metadata=metadata
         )
-        return LocalBackend(fs, path, open_writer, keep, observer)
+        return LocalLogBackend(fs, path, open_writer, keep, observer)
 
     def open_position(self, name: str, start: Start, resolve: Callable[[Start], int]) -> LocalPosition:
         return LocalPosition(self._fs, self._path, name, start, resolve)

@@ -26,7 +26,7 @@ _SECTOR_BYTES = 4096
 
 
 class LocalPosition:
-    """The ``Position`` for a directory. A lock on its file claims the name."""
+    """The ``ConsumerPosition`` for a directory. A lock on its file claims the name."""
 
     def __init__(self, fs: FileSystem, path: Path, name: str, start: Start, resolve: Callable[[Start], int]) -> None:
         self._fs = fs

@@ -32,8 +32,8 @@ LOW_WATERMARK = 7 / 8
 """A log that reaches ``Keep.bytes`` is trimmed to this fraction of it."""
 
 
-class RemoteBackend:
-    """The ``Backend`` for a store."""
+class RemoteLogBackend:
+    """The ``LogBackend`` for a store."""
 
     is_shared = False
     save_overhead = 16_000  # even a small object is worth deleting, since reading it costs a request

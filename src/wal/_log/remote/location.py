@@ -12,7 +12,7 @@ from ..._storage.remote.snapshots import StoredSnapshots
 from ..checkpoint import Start
 from ..protocols import Source
 from ..retention import Keep
-from .backend import RemoteBackend
+from .backend import RemoteLogBackend
 from .position import RemotePosition
 from .registry import Registry
 from .source import RemoteSource
@@ -31,11 +31,11 @@ class RemoteLocation:
 
     def open_backend(
         self, *, keep: Keep, sync: bool, observer: Observer | None, segment_bytes: int, owned: bool, metadata: bytes
-    ) -> RemoteBackend:
+    ) -> RemoteLogBackend:
         if not sync:
             raise TypeError("sync=False applies only to directories: an append to a store is always durable")
         try:
-            return RemoteBackend(ValueWriter(self._store, KINDS[metadata]), self._registry(), keep)
+            return RemoteLogBackend(ValueWriter(self._store, KINDS[metadata]), self._registry(), keep)
         except BaseException:
             self._store.close()
             raise

@@ -17,7 +17,7 @@ from .registry import Registry, create_next
 
 
 class RemotePosition:
-    """The ``Position`` for a store. It takes over the name, but not the log."""
+    """The ``ConsumerPosition`` for a store. It takes over the name, but not the log."""
 
     def __init__(
         self, registry: Registry, log_name: str, name: str, start: Start, resolve: Callable[[Start], int]

@@ -42,7 +42,7 @@ from ..._segment.batch import STATE_MACHINE
 from ..._wal.snapshots import SnapshotData
 from ..backends import Location, select
 from ..log import Log, Pending
-from ..reader import LogReader
+from ..log_reader import LogReader
 from .codec import StateCodec
 from .reducer import Reducer
 

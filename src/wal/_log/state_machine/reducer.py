@@ -11,7 +11,7 @@ from ..._codec.codec import Codec
 from ..._engine.calls import raise_interrupt
 from ..._errors import CorruptionError, RecordTypeError, SnapshotNotFoundError, add_context
 from ..._wal.snapshots import Snapshotter
-from ..reader import LogReader
+from ..log_reader import LogReader
 from .codec import StateCodec
 
 S = TypeVar("S")

@@ -9,7 +9,7 @@ what precedes it.
 
 from .cursor import StoredCursor
 from .extent import KINDS, Extent
-from .reader import StoredValues
+from .stored_values import StoredValues
 from .writer import ValueWriter
 
 __all__ = ["KINDS", "Extent", "StoredCursor", "StoredValues", "ValueWriter"]

@@ -20,7 +20,7 @@ from ..log import open_log
 from ..objects import LogObject, LogObjects
 from ..store import Store
 from .extent import KINDS, Extent
-from .reader import StoredValues
+from .stored_values import StoredValues
 
 PACK_BYTES = 8 << 10
 """A batch has at most this many bytes besides its values and their lengths."""

@@ -6,10 +6,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from ..._backup.record_indexes import RecordIndexes
-from ..._segment.batch import Batch
-from ..._segment.entries import batch_range, batch_records
-from ..._segment.format import RecordType
+from .._backup.record_indexes import RecordIndexes
+from .._segment.batch import Batch
+from .._segment.entries import batch_range, batch_records
+from .._segment.format import RecordType
 
 PAGE_BYTES = 1 << 18
 _ROW_BYTES = 200  # the memory of a row without its data

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, overload
 from .._disk.ownership import Uncopyable
 from .._engine.value_cursor import ValueCursor
 from .._errors import WALClosedError
-from .._log import reader as blocking
+from .._log import log_reader as blocking
 from .._times import Duration, Time, timeout
 from .follower import AsyncFollower
 from .waiting import Waiting, changes_of

@@ -12,7 +12,7 @@ from .._engine.observer import Observer
 from .backends import select
 from .capacity import KEEP_ALL
 from .log import Log
-from .reader import LogReader
+from .log_reader import LogReader
 from .retention import Keep
 
 if TYPE_CHECKING:

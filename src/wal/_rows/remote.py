@@ -11,23 +11,22 @@ from dataclasses import dataclass, field
 from functools import cached_property, partial
 from typing import Any
 
-import wal
-
-from ..._backup import replica
-from ..._backup.record_indexes import RecordIndexes
-from ..._disk.shell import shell_quote
-from ..._engine.inspection import Progress
-from ..._log.remote.registry import Registry
-from ..._remote.objects import LogObject, LogObjects
-from ..._remote.urls import open_store
-from ..._remote.values import KINDS, Extent, StoredCursor, StoredValues
-from ..._segment.batch import QUEUE, Batch, unpack
-from ..._segment.format import RecordType
-from ..._storage.remote.format import KIND, Marker, read_payloads
-from ..._storage.remote.snapshots import StoredSnapshots
-from ..._wal.records.registry import RecordRegistry
+from .._backup import replica
+from .._backup.record_indexes import RecordIndexes
+from .._disk.shell import shell_quote
+from .._engine.inspection import Progress
+from .._errors import CompactedError, CorruptionError, WALExistsError, WALNotFoundError
+from .._log.remote.registry import Registry
+from .._remote.objects import LogObject, LogObjects
+from .._remote.urls import open_store
+from .._remote.values import KINDS, Extent, StoredCursor, StoredValues
+from .._segment.batch import QUEUE, Batch, unpack
+from .._segment.format import RecordType
+from .._storage.remote.format import KIND, Marker, read_payloads
+from .._storage.remote.snapshots import StoredSnapshots
+from .._wal.records.registry import RecordRegistry
 from .read_only_store import ReadOnlyStore
-from .rows import Row, paginate, record_rows, value_rows
+from .row import Row, paginate, record_rows, value_rows
 
 _MAX_PROBES = 100
 """Seeking fetches objects one by one. Where it makes little progress, a scan that prefetches is faster."""
@@ -91,7 +90,7 @@ class RemoteRows:
             positions = registry.committed(registry.read())
             found.lags = {name: max(extent.last_index - position, 0) for name, position in positions.items()}
         elif self.kind == replica.KIND:
-            with suppress(wal.WALNotFoundError):  # nothing was copied yet
+            with suppress(WALNotFoundError):  # nothing was copied yet
                 _, *extents = replica.ReplicaReader(self._store).look()
                 found.appended_s = max(extent.time_s for extent in extents)
                 found.bytes = sum(extent.written_bytes - extent.trimmed_bytes for extent in extents)
@@ -108,7 +107,7 @@ class RemoteRows:
         """
         self._check_kind()
         while True:
-            with suppress(wal.CompactedError):
+            with suppress(CompactedError):
                 yield from self._rows(self._cursor_from(first))
                 return
 
@@ -116,7 +115,7 @@ class RemoteRows:
         """Return the last ones."""
         self._check_kind()
         while True:
-            with suppress(wal.CompactedError):
+            with suppress(CompactedError):
                 return list(deque(self._rows(self._cursor_for_last(count)), count))
 
     def follow(self, count: int) -> Iterator[list[Row]]:
@@ -135,7 +134,7 @@ class RemoteRows:
             return self._values.cursor(max(first, self._values.first_index))
         extent = self._values.look()
         marker = Marker.of(extent)
-        with suppress(wal.CorruptionError):  # the scan reports it, after the rows that precede it
+        with suppress(CorruptionError):  # the scan reports it, after the rows that precede it
             if first > marker.next_entry and (number := self._seek_entry(first, marker.start or extent.start, extent)):
                 return self._values.cursor_at(number)
         return marker.cursor(self._values)
@@ -181,7 +180,7 @@ class RemoteRows:
     def _check_kind(self) -> None:
         if self.kind == replica.KIND:
             reason = f"this is a replica. To read it, restore it first: wal restore {shell_quote(self.path)} restored"
-            raise wal.WALExistsError(self._objects.path.parent, reason)
+            raise WALExistsError(self._objects.path.parent, reason)
 
     def _value_rows(self, cursor: StoredCursor) -> Iterator[Row]:
         while values := cursor.read_batch(1 << 62):
@@ -217,7 +216,7 @@ class RemoteRows:
         for index in snapshots.indexes():
             try:
                 snapshots.read(index)
-            except (FileNotFoundError, wal.CorruptionError):
+            except (FileNotFoundError, CorruptionError):
                 if index in snapshots.indexes():  # otherwise the owner has just removed it
                     raise
         if reader:

@@ -1,14 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Select the reader for a path or a URL."""
+"""The contents of a log of any kind, local or remote, as rows that need none of its classes."""
 
 from __future__ import annotations
 
 from pathlib import Path
 from typing import Any
 
-from ..._engine.inspection import Progress
-from ..._locations import is_url
-from ..._wal.records.registry import RecordRegistry
+from .._engine.inspection import Progress
+from .._locations import is_url
+from .._wal.records.registry import RecordRegistry
 from .local import LocalRows
 from .remote import RemoteRows
 

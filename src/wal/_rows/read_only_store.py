@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, NoReturn
 
-from ..._remote.store import Store
+from .._remote.store import Store
 
 TIMEOUT_S = 10.0
 

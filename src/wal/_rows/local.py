@@ -13,24 +13,24 @@ from itertools import chain, starmap
 from pathlib import Path
 from typing import Any
 
-from ..._backup.copy import read_durable
-from ..._backup.record_indexes import RecordIndexes
-from ..._backup.scan import LogScan
-from ..._disk.files import OPERATING_SYSTEM
-from ..._engine.directory import first_needed, segments_after
-from ..._engine.inspection import Progress, RawRecord
-from ..._engine.kinds import value_before
-from ..._engine.saves import SaveReader
-from ..._engine.tail import published
-from ..._errors import CompactedError, CorruptionError, WALNotFoundError
-from ..._locations import local_path
-from ..._log.local.locator import Locator
-from ..._segment.batch import QUEUE, unpack
-from ..._segment.decoder import Frame
-from ..._segment.entries import batch_range
-from ..._segment.format import RecordType
-from ..._wal.records.registry import RecordRegistry
-from .rows import Row, paginate, record_rows, value_rows
+from .._backup.copy import read_durable
+from .._backup.record_indexes import RecordIndexes
+from .._backup.scan import LogScan
+from .._disk.files import OPERATING_SYSTEM
+from .._engine.directory import first_needed, segments_after
+from .._engine.inspection import Progress, RawRecord
+from .._engine.kinds import value_before
+from .._engine.saves import SaveReader
+from .._engine.tail import published
+from .._errors import CompactedError, CorruptionError, WALNotFoundError
+from .._locations import local_path
+from .._log.local.locator import Locator
+from .._segment.batch import QUEUE, unpack
+from .._segment.decoder import Frame
+from .._segment.entries import batch_range
+from .._segment.format import RecordType
+from .._wal.records.registry import RecordRegistry
+from .row import Row, paginate, record_rows, value_rows
 
 _FS = OPERATING_SYSTEM
 _CHECK_S = 1.0
