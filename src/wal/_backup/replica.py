@@ -23,11 +23,11 @@ from typing import NamedTuple
 
 from .._engine.directory import SegmentName
 from .._engine.inspection import Progress
+from .._engine.kinds import Head
 from .._errors import CompactedError, WALNotFoundError
 from .._remote.store import Store, SubStore, identity_of
 from .._remote.values import Extent, StoredCursor, StoredValues
-from .._segment.batch import MAKERS
-from .._segment.decoder import Decoder, Frame, Position
+from .._segment.decoder import START, Block, Decoder, Position
 from .log_start import LogStart
 from .replica_snapshots import ReplicaSnapshots
 
@@ -169,10 +169,10 @@ class ReplicaReader:
             if not piece.offset:
                 count += 1
                 head = _head_of(piece)
-                if len(head) < 2 or head[1].data not in MAKERS:
+                if head and not head.is_shared:
                     start.add_head(SegmentName.parse(piece.segment.name), head)
-                elif count == 1:
-                    start = LogStart.of_values(head[1].data, piece.segment.first_index)
+                elif head and count == 1:
+                    start = LogStart.of_values(head.metadata, piece.segment.first_index)
         for log in self._newest, self._merged:
             log.objects.read(1)  # never deleted. Reading may not need it now, but will once the log has grown
         start.check(self.snapshots)
@@ -183,9 +183,10 @@ class ReplicaReader:
             yield from _read(self._newest.cursor(self._newest.first_index), [])
 
 
-def _head_of(piece: Piece) -> list[Frame]:
+def _head_of(piece: Piece) -> Head | None:
     data = piece.records
-    return next(iter(Decoder(lambda at, length: data[at : at + length], len(data), Position(0, None))), [])
+    blocks = Decoder(lambda at, length: data[at : at + length], len(data), Position(0, None)).blocks()
+    return Head.parse(list(next(blocks, Block.at(START)).frames()))
 
 
 def _read(cursor: StoredCursor, parts: list[bytes]) -> Iterator[Piece]:

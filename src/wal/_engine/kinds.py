@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-Which kind of log a directory holds.
+What the head of a segment says, and so which kind of log a directory holds.
 
 The metadata in each segment's head decides. ``wal.open``, ``Queue`` and ``StateMachine`` write the reserved values in
 ``MAKERS``; their logs are *shared* between processes. Any other metadata belongs to a ``WAL``.
@@ -8,24 +8,81 @@ The metadata in each segment's head decides. ``wal.open``, ``Queue`` and ``State
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
+from typing import NamedTuple
 
-from .._disk.files import OPERATING_SYSTEM, FileSystem
+from .._disk.files import OPERATING_SYSTEM, READ, File, FileSystem
 from .._errors import CorruptionError, WALExistsError
 from .._segment.advice import salvage_advice
 from .._segment.batch import LOG, MAKERS, QUEUE, STATE_MACHINE
-from .._segment.format import RecordType
+from .._segment.decoder import HEAD, Block, Frame, Position, read_into
+from .._segment.format import UNMARKED, RecordType
 from .._segment.protobuf import read_varint
 from .directory import SegmentName, list_segments
-from .saves import read_head
+
+_HEAD_BYTES = 256
+
+
+class Head(NamedTuple):
+    """
+    The data of the records with which a segment starts; ``None`` for each that it lacks.
+
+    Attributes:
+        metadata: The metadata of the log.
+        state: The last hard state before the segment. In a shared log, the index of the last value before it.
+        marker: The marker of the snapshot with which the log starts or restarts here.
+        truncation: The bounds of a truncated log.
+    """
+
+    metadata: bytes
+    state: bytes | None
+    marker: bytes | None
+    truncation: bytes | None
+
+    @classmethod
+    def parse(cls, frames: Sequence[Frame]) -> Head | None:
+        """Return the head in the first intact frames of a segment, or ``None`` if they do not start like one."""
+        if tuple(frame.type for frame in frames[:2]) != HEAD:
+            return None
+        data = {frame.type: frame.data for frame in frames[: _count_head(frames)]}
+        marker = None if frames[0].mark is UNMARKED else data.get(RecordType.SNAPSHOT)  # it may be a later save
+        return cls(frames[1].data, data.get(RecordType.STATE), marker, data.get(RecordType.TRUNCATE))
+
+    @property
+    def is_shared(self) -> bool:
+        """Whether the log was created by ``wal.open``, a queue or a state machine."""
+        return self.metadata in MAKERS
+
+
+def _count_head(frames: Sequence[Frame]) -> int | None:
+    """Return how many frames belong to the head, or ``None`` if more may follow. Without save marks, assume three."""
+    ends = (n for n, frame in enumerate(frames, 1) if (n == 3 if frame.mark is UNMARKED else frame.mark.ends_save))
+    return next(ends, None)
+
+
+def read_head(fs: FileSystem, path: Path, name: SegmentName) -> Head:
+    """Return the head of a segment. Raise ``CorruptionError`` if it is damaged."""
+    block = Block.at(Position(0, None))
+    with File(fs, path / str(name), READ) as file:
+        size = file.size()
+        while not _count_head(frames := list(block.frames())) and read_into(block, file.read, size, _HEAD_BYTES):
+            pass
+    if head := Head.parse(frames):
+        return head
+    raise _damaged_head(path, name)
+
+
+def _damaged_head(path: Path, name: SegmentName) -> CorruptionError:
+    return CorruptionError(path / str(name), 0, f"the head of the segment is damaged. {salvage_advice(path)}")
 
 
 def read_metadata(fs: FileSystem, path: Path) -> bytes | None:
     """Return the metadata of a log, or ``None`` if no segment has an intact head."""
     for name in list_segments(fs, path):
         with suppress(CorruptionError, FileNotFoundError):  # it may just have been purged
-            return read_head(fs, path, name, 2)[1].data
+            return read_head(fs, path, name).metadata
     return None
 
 
@@ -83,11 +140,11 @@ def value_before(fs: FileSystem, path: Path, name: SegmentName) -> int:
         WALExistsError: This is the log of a ``WAL``.
         CorruptionError: The segment's head is damaged.
     """
-    _, metadata, *rest = read_head(fs, path, name)
-    if metadata.data not in MAKERS:
-        raise wrong_kind(path, metadata.data)
+    head = read_head(fs, path, name)
+    if not head.is_shared:
+        raise wrong_kind(path, head.metadata)
     if not name.sequence:
         return 0
-    if not rest or rest[0].type is not RecordType.STATE:
-        raise CorruptionError(path / str(name), 0, f"the head of the segment is damaged. {salvage_advice(path)}")
-    return read_varint(rest[0].data, 1)[0]
+    if head.state is None:
+        raise _damaged_head(path, name)
+    return read_varint(head.state, 1)[0]

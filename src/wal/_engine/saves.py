@@ -23,14 +23,11 @@ from typing import TypeVar
 
 from .._disk.files import READ, File, FileSystem
 from .._errors import CorruptionError, TornWriteError, WALNotFoundError
-from .._segment.advice import salvage_advice
-from .._segment.decoder import FIRST_HEAD, HEAD, Block, Decoder, Frame, Position, read_into
+from .._segment.decoder import FIRST_HEAD, HEAD, Block, Decoder, Frame, Position
 from .._segment.ending import classify
 from .directory import SegmentName, list_segments
 
 _T = TypeVar("_T")
-
-_HEAD_BYTES = 256
 
 Limit = Callable[[], tuple[int, int] | None]
 """Returns the sequence number of a segment and an offset in it. ``None``: there is no limit."""
@@ -164,24 +161,6 @@ class SaveReader:
         if isinstance(damage, TornWriteError):
             return damage
         raise damage
-
-
-def read_head(fs: FileSystem, path: Path, name: SegmentName, count: int = 3) -> list[Frame]:
-    """
-    Return the first ``count`` records of a segment, or all if it has fewer. The second one is the metadata.
-
-    Raises:
-        CorruptionError: They are damaged.
-    """
-    block = Block.at(Position(0, None))
-    with File(fs, path / str(name), READ) as file:
-        size = file.size()
-        while len(block.data) < count and read_into(block, file.read, size, _HEAD_BYTES):
-            pass
-    records = list(block.frames())[:count]
-    if [record.type for record in records[:2]] != [*HEAD]:
-        raise CorruptionError(path / str(name), 0, f"the head of the segment is damaged. {salvage_advice(path)}")
-    return records
 
 
 def has_changed(segment: Decoder, file: File) -> bool:

@@ -16,13 +16,12 @@ from pathlib import Path
 
 from .._disk.files import FileSystem
 from .._engine.directory import SegmentName, first_needed, segments_after
-from .._engine.saves import SaveReader, read_head
+from .._engine.kinds import read_head
+from .._engine.saves import SaveReader
 from .._errors import CorruptionError, SnapshotNotFoundError
 from .._segment.format import Payload, RecordType
 from .._segment.truncation import Truncation, decode_truncation
 from .state import LogState
-
-_MAX_RECORDS = 6
 
 
 def extensions(state: LogState, *, packed: bool) -> list[Payload]:
@@ -41,7 +40,7 @@ def read_truncation(fs: FileSystem, path: Path, newest: SegmentName) -> tuple[Tr
     """Return the last truncation and its marker. This reads the newest segment, or only its head if there is none."""
     found = None
     with suppress(CorruptionError, FileNotFoundError, ValueError):  # replay reports these when it gets there
-        if any(frame.type is RecordType.TRUNCATE for frame in read_head(fs, path, newest, _MAX_RECORDS)):
+        if read_head(fs, path, newest).truncation:
             for block in SaveReader(fs, path, [newest]).blocks():
                 if (number := block.types.rfind(RecordType.TRUNCATE)) >= 0:
                     found = decode_truncation(block.data[number])
