@@ -9,12 +9,12 @@ and nothing is lost with it: the log itself says where it ends.
 from __future__ import annotations
 
 import errno
-import struct
-import zlib
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
+from struct import Struct
 from typing import NamedTuple
+from zlib import crc32
 
 from .._disk import probe, processes
 from .._disk.files import OPERATING_SYSTEM, READ, File, FileSystem
@@ -39,12 +39,10 @@ FULL = 8
 
 LATENCIES = 24
 
-
-FIELDS = struct.Struct(f"<8s11Q{8 * LATENCIES}s")
-NUMBER = struct.Struct("<Q")
-CHECK = struct.Struct("<I")
-MAGIC = b"waltail1"
-TAIL_BYTES = FIELDS.size + CHECK.size
+_MAGIC = b"waltail1"
+_FIELDS, _COUNT, _CHECK = Struct(f"<8s11Q{8 * LATENCIES}s"), Struct("<Q"), Struct("<I")
+_LATENCIES_AT, _CHECK_AT, TAIL_BYTES = 96, _FIELDS.size, _FIELDS.size + _CHECK.size
+_pack_numbers, _pack_check = Struct("<11Q").pack_into, _CHECK.pack_into
 
 
 class Tail(NamedTuple):
@@ -83,18 +81,40 @@ class Tail(NamedTuple):
 NOTHING = Tail(0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, bytes(8 * LATENCIES))
 
 
-def encode_tail(tail: Tail) -> bytes:
-    """Return the content of a tail file."""
-    fields = FIELDS.pack(MAGIC, *tail)
-    return fields + CHECK.pack(zlib.crc32(fields))
+class TailEncoder:
+    """
+    Encodes one tail after another in the same buffer, since that is part of each commit.
+
+    Attributes:
+        latencies: A view of that field, which carries over from one tail to the next.
+    """
+
+    def __init__(self) -> None:
+        self._data = bytearray(_MAGIC.ljust(TAIL_BYTES, b"\0"))
+        self._fields = memoryview(self._data)[:_CHECK_AT]
+        self.latencies = self._fields[_LATENCIES_AT:]
+
+    def encode(self, numbers: tuple[int, ...], sync_s: float | None = None) -> bytearray:
+        """Encode the other fields of a ``Tail``. After a commit, pass how long its sync took, or 0 if it had none."""
+        data = self._data
+        if sync_s is not None:
+            bucket = int(sync_s * 1e6).bit_length()
+            at = _LATENCIES_AT + 8 * (bucket if bucket < LATENCIES else LATENCIES - 1)
+            if data[at] < 0xFF:  # the low byte of the count
+                data[at] += 1
+            else:
+                _COUNT.pack_into(data, at, _COUNT.unpack_from(data, at)[0] + 1)
+        _pack_numbers(data, len(_MAGIC), *numbers)
+        _pack_check(data, _CHECK_AT, crc32(self._fields))
+        return data
 
 
 def decode_tail(data: bytes) -> Tail | None:
     """Parse a tail file. Return ``None`` if it is empty or torn."""
-    if len(data) < TAIL_BYTES or CHECK.unpack_from(data, FIELDS.size)[0] != zlib.crc32(data[: FIELDS.size]):
+    if len(data) < TAIL_BYTES or _CHECK.unpack_from(data, _CHECK_AT)[0] != crc32(data[:_CHECK_AT]):
         return None
-    magic, *fields = FIELDS.unpack_from(data)
-    return Tail._make(fields) if magic == MAGIC else None
+    magic, *fields = _FIELDS.unpack_from(data)
+    return Tail._make(fields) if magic == _MAGIC else None
 
 
 def published(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> Tail | None:

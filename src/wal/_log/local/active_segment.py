@@ -6,7 +6,6 @@ from __future__ import annotations
 import os
 import time
 from contextlib import suppress
-from zlib import crc32
 
 from ..._disk import processes
 from ..._disk.files import READ_WRITE, File
@@ -15,22 +14,7 @@ from ..._engine.directory import SegmentName, check_not_moved, list_unfinished
 from ..._engine.observer import Rotation
 from ..._engine.repair import RepairReport
 from ..._engine.sizing import fit_segment_bytes
-from ..._engine.tail import (
-    CHECK,
-    FAILED,
-    FIELDS,
-    FULL,
-    LATENCIES,
-    MAGIC,
-    NOTHING,
-    NUMBER,
-    OWNED,
-    UNSYNCED,
-    Tail,
-    check_failure,
-    decode_tail,
-    encode_tail,
-)
+from ..._engine.tail import FAILED, FULL, NOTHING, OWNED, UNSYNCED, Tail, TailEncoder, check_failure, decode_tail
 from ..._errors import WALFailedError
 from ..._segment.encoder import Encoder
 from ..._segment.format import Payload, RecordType
@@ -64,7 +48,8 @@ class ActiveSegment:
         self.name = SegmentName(0, 0)
         self.entry = self.value = self.time_ns = 0
         self.flags = OWNED if owned else 0
-        self.latencies = bytearray(NOTHING.latencies)
+        self._tail = TailEncoder()
+        self.latencies = self._tail.latencies
         self.full_at = self._segment_bytes = segment_bytes
         self.mirrored: bytes | None = None
         self.events: list[Rotation | RepairReport] = []
@@ -114,17 +99,8 @@ class ActiveSegment:
 
     def publish(self, sync_s: float | None = None) -> None:
         """Write the tail file. After a commit, pass how long its sync took."""
-        encoder, latencies, file = self.encoder, self.latencies, self.tail_file.file
-        if sync_s is not None:
-            bucket = int(sync_s * 1e6).bit_length()
-            at = 8 * (bucket if bucket < LATENCIES else LATENCIES - 1)
-            if latencies[at] < 0xFF:  # the low byte of the count
-                latencies[at] += 1
-            else:
-                NUMBER.pack_into(latencies, at, NUMBER.unpack_from(latencies, at)[0] + 1)
-        sequence, first_entry = self.name
-        fields = FIELDS.pack(  # ``encode_tail`` without a ``Tail``
-            MAGIC,
+        encoder, (sequence, first_entry) = self.encoder, self.name
+        numbers = (
             sequence,
             first_entry,
             encoder.offset,
@@ -136,15 +112,15 @@ class ActiveSegment:
             self._process,
             self.time_ns or time.time_ns(),
             self._boot,
-            latencies,
         )
-        self.mirrored = data = fields + CHECK.pack(crc32(fields))
-        self.fs.pwrite(file.fd, data, 0)  # not through mapped memory: this wakes followers
+        self.mirrored = data = bytes(self._tail.encode(numbers, sync_s))
+        self.fs.pwrite(self.tail_file.file.fd, data, 0)  # not through mapped memory: this wakes followers
 
     def publish_failure(self, last: bytes | None) -> None:
         """Rule 6. ``last`` is ``mirrored`` from before the step that failed."""
         self.mirrored = None
-        failure = encode_tail((decode_tail(last or b"") or NOTHING)._replace(flags=FAILED, process=self._process))
+        tail = (decode_tail(last or b"") or NOTHING)._replace(flags=FAILED, process=self._process)
+        failure = self._tail.encode(tail[:-1])
         with suppress(OSError):
             self.tail_file.file.write(failure, 0)
         with suppress(OSError, WALFailedError):
