@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import ast
+import re
+import sys
 from dataclasses import fields, is_dataclass
-from inspect import isasyncgenfunction, isgeneratorfunction
-from typing import Any, get_overloads, is_typeddict
+from inspect import get_annotations, isasyncgenfunction, isclass, isgeneratorfunction, unwrap
+from typing import Any, TypeVar, get_args, get_overloads, is_typeddict
 
 from sphinx.addnodes import pending_xref
+from sphinx.util.typing import stringify_annotation
 
 import wal
+import wal.aio
 
 project = "wal"
 author = "the authors of wal"
@@ -21,7 +26,7 @@ autodoc_default_options = {"members": True}
 autodoc_inherit_docstrings = False
 autodoc_member_order = "bysource"
 autodoc_preserve_defaults = True
-autodoc_typehints = "none"  # otherwise every overload is listed
+autodoc_typehints = "none"  # see show_types
 napoleon_custom_sections = [("Attributes", "params_style")]  # an attribute ``bytes`` is not the type in signatures
 python_maximum_signature_line_length = 100
 python_use_unqualified_type_names = True
@@ -33,14 +38,72 @@ html_show_sourcelink = False
 html_static_path = ["_static"]
 html_css_files = ["manual.css"]
 
+PLACEHOLDERS = {"V": "Value", "S": "State", "E": "Event", "EntriesT": "Sequence[LogEntry]"}  # see api/index.rst
 
-def hide_private_constructors(_app: Any, what: str, _name: str, value: Any, *_: Any) -> tuple[str, None] | None:
-    """Show the arguments only of classes that users instantiate or unpack."""
-    if what not in ("class", "exception") or value in (wal.MemoryStorage, wal.Snapshotter):
-        return None
-    has_fields = is_dataclass(value) and not any(field.name.startswith("_") for field in fields(value))
-    is_public = "Args:" in value.__doc__ or has_fields or issubclass(value, tuple) or is_typeddict(value)
-    return None if is_public else ("", None)
+
+def has_public_constructor(cls: type) -> bool:
+    """Whether users instantiate or unpack the class."""
+    has_fields = is_dataclass(cls) and not any(field.name.startswith("_") for field in fields(cls))
+    is_listed = cls in (wal.MemoryStorage, wal.Snapshotter)
+    return is_listed or has_fields or "Args:" in (cls.__doc__ or "") or issubclass(cls, tuple) or is_typeddict(cls)
+
+
+class Simplifier(ast.NodeTransformer):
+    """Rewrite an annotation of one module without its type variables and private aliases."""
+
+    def __init__(self, module: str) -> None:
+        self.names = vars(sys.modules[module])
+
+    def visit_Name(self, node: ast.Name) -> ast.expr:
+        value = self.names.get(node.id)
+        if isinstance(value, TypeVar):
+            return parse(value.__bound__.__name__ if value.__bound__ else PLACEHOLDERS.get(node.id, "Any"))
+        if get_args(value):
+            return parse(re.sub(r"~?\b(\w+\.)+", "", stringify_annotation(value)))
+        return node
+
+    def visit_Subscript(self, node: ast.Subscript) -> ast.AST:
+        name, arguments = ast.unparse(node.value), getattr(node.slice, "elts", [node.slice])
+        if name in ("Coroutine", "Opening"):
+            return ast.Subscript(ast.Name("Awaitable"), self.visit(arguments[-1]))
+        if name == "Unpack":
+            return node.slice
+        is_ours = name in wal.__all__ or name in wal.aio.__all__
+        if name == "os.PathLike" or (is_ours and all(map(self.is_open, arguments))):
+            return node.value
+        return self.generic_visit(node)
+
+    def is_open(self, argument: ast.expr) -> bool:
+        """Whether a type argument is left to the caller, so that the class alone says as much."""
+        names = [node.id for node in ast.walk(argument) if isinstance(node, ast.Name)]
+        defaults = "Any", "bytes", "list", "Sequence"
+        return all(name in defaults or isinstance(self.names.get(name), TypeVar) for name in names)
+
+
+def parse(expression: str) -> ast.expr:
+    return ast.parse(expression, mode="eval").body
+
+
+def public_types(value: Any) -> dict[str, ast.expr]:
+    """Return the annotations of a function or a constructor. The overloads stand in where they say more."""
+    if isclass(value):
+        sources = value.__mro__ if is_dataclass(value) or issubclass(value, tuple) else [value.__init__]
+    else:
+        sources = [value]
+    types, returns = {}, []
+    for source in map(unwrap, sources):
+        for variant in [source, *get_overloads(source)]:
+            for name, annotation in get_annotations(variant).items():
+                text = getattr(annotation, "__forward_arg__", annotation)
+                if not isinstance(text, str) or text == "Any":
+                    continue
+                simplified = Simplifier(variant.__module__).visit(parse(text))
+                types.setdefault(name, simplified)
+                if name == "return" and variant is not source:
+                    returns.append(ast.unparse(simplified))
+    if returns:
+        types["return"] = parse(" | ".join(dict.fromkeys(returns)))
+    return types
 
 
 def is_context_manager(function: Any) -> bool:
@@ -48,11 +111,22 @@ def is_context_manager(function: Any) -> bool:
     return isgeneratorfunction(wrapped) or isasyncgenfunction(wrapped)
 
 
-def show_return_type(_app: Any, what: str, _name: str, value: Any, _options: Any, signature: str, _: Any) -> Any:
-    """Keep the return annotation, unless an overload or a context manager changes the type."""
-    if what in ("function", "method") and not get_overloads(value) and not is_context_manager(value):
-        return signature, getattr(value, "__annotations__", {}).get("return")
-    return None
+def show_types(_app: Any, what: str, _name: str, value: Any, _options: Any, signature: str | None, _: Any) -> Any:
+    """Show one annotated signature, where autodoc would list every overload with its type variables."""
+    if what in ("class", "exception") and not has_public_constructor(value):
+        return "", None
+    if what not in ("class", "exception", "function", "method") or not signature:
+        return None
+    types = public_types(value)
+    parameters = ast.parse(f"def function{signature.replace('<factory>', '...')}: ...").body[0].args
+    for node in ast.walk(parameters):
+        if isinstance(node, ast.arg):
+            node.annotation = types.get(node.arg)
+    returns = None if isclass(value) else types.get("return")
+    if returns and is_context_manager(value):
+        manager = "AsyncContextManager" if isasyncgenfunction(value.__wrapped__) else "ContextManager"
+        returns = ast.Subscript(ast.Name(manager), returns.slice)
+    return f"({ast.unparse(parameters)})", returns and ast.unparse(returns)
 
 
 def skip_redundant_members(_app: Any, _what: str, _name: str, value: Any, skip: bool, _options: Any) -> bool:
@@ -81,8 +155,7 @@ def link_to_public_name(app: Any, env: Any, node: Any, text: Any) -> Any:
 
 
 def setup(app: Any) -> None:
-    app.connect("autodoc-process-signature", hide_private_constructors)
-    app.connect("autodoc-process-signature", show_return_type)
+    app.connect("autodoc-process-signature", show_types)
     app.connect("autodoc-skip-member", skip_redundant_members)
     app.connect("autodoc-process-docstring", protect_colons, priority=400)
     app.connect("doctree-read", match_types_exactly)
