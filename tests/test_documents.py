@@ -28,7 +28,7 @@ import wal
 from support.commands import run
 
 ROOT = Path(__file__).parents[1]
-DOCUMENTS = [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")]
+DOCUMENTS = [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md"), ROOT / "tests" / "README.md"]
 
 
 def create_etcd_log():
@@ -116,10 +116,11 @@ def test_links_lead_to_files() -> None:
             assert (path.parent / link).exists(), f"{path}: {link}"
 
 
-def test_reliability_names_tests_that_exist() -> None:
+def test_documents_name_tests_that_exist() -> None:
     tests = "".join(path.read_text("utf-8") for path in Path(__file__).parent.rglob("test_*.py"))
-    for name in re.findall(r"`(test_\w+)`", (ROOT / "docs" / "reliability.md").read_text("utf-8")):
-        assert f"def {name}(" in tests
+    for path in DOCUMENTS:
+        for name in re.findall(r"`(test_\w+)`", path.read_text("utf-8")):
+            assert f"def {name}(" in tests, f"{path}: {name}"
 
 
 def test_every_log_record_is_documented() -> None:
