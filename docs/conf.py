@@ -101,7 +101,7 @@ def public_types(value: Any) -> dict[str, ast.expr]:
                 types.setdefault(name, simplified)
                 if name == "return" and variant is not source:
                     returns.append(ast.unparse(simplified))
-    if returns:
+    if 0 < len(set(returns)) <= 2:  # more are easier to read in the implementation's words
         types["return"] = parse(" | ".join(dict.fromkeys(returns)))
     return types
 
