@@ -13,8 +13,8 @@ import pytest
 from freezegun import freeze_time
 
 import wal
+from support.costs import measure
 from support.queues import fail, is_empty, take
-from wal._queue.dispatcher import Dispatcher
 from wal.testing import SimulatedDisk
 
 
@@ -87,11 +87,19 @@ def test_a_log_does_not_open_as_a_queue(backend):
         assert log.append(b"not fenced") == 1
 
 
-def test_a_short_look_is_quick_although_many_jobs_have_failed(backend, monkeypatch: pytest.MonkeyPatch) -> None:
-    with wal.Queue(backend()) as queue:
-        assert is_empty(queue)
-        monkeypatch.setattr(Dispatcher, "_requeue_orphans", None)
-        assert is_empty(queue)
+@pytest.mark.parametrize("attempts", [1, 2], ids=["dead-lettered", "awaiting a retry"])
+def test_a_short_look_is_quick_although_many_jobs_have_failed(backend, attempts):
+    def calls_after_failures(count):
+        queue.put(*[b"job"] * count)
+        for _ in range(count):
+            fail(queue, ValueError())
+        assert is_empty(queue)  # this reads what the failures have appended
+        return min(measure(lambda: is_empty(queue))["calls"] for _ in range(3))
+
+    with wal.Queue(backend(), attempts=attempts, retry_delay_s=3600) as queue:
+        few, many = calls_after_failures(1), calls_after_failures(50)
+        assert len(queue.failed()) == (51 if attempts == 1 else 0)
+    assert many < few + 25
 
 
 @pytest.mark.parametrize("value", [None, "3", -1, float("nan")])
