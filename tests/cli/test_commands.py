@@ -118,8 +118,6 @@ def test_dump_selects_records(log: Path, tmp_path: Path) -> None:
     everything = dump(log)
     for last in range(1, len(everything) + 1):  # also across segments
         assert dump(log, "--last", str(last)) == everything[-last:]
-    assert "characters" in run("dump", log, "--from", "7")[1]
-    assert b"value 7 " * 100 in run("dump", log, "--from", "7", "--full")[1].encode()
 
 
 def test_lines_of_several_logs_name_their_log(tmp_path: Path) -> None:

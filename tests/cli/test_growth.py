@@ -95,7 +95,7 @@ def test_follow_does_not_hold_a_backlog_in_memory(memory, scheme):
         assert next(follower) == []
         for _ in range(100):
             log.append(bytes(100_000))
-        cost = measure(lambda: indexes.extend(row.log_index for page in iter(follower.__next__, []) for row in page))
+        cost = measure(lambda: indexes.extend(row.log_index for _ in range(100) for row in next(follower)))
     assert indexes == list(range(1, 101))
     assert cost["memory"] < 4_000_000
 
@@ -149,7 +149,7 @@ def test_the_last_rows_of_a_remote_storage_match_a_full_scan(memory):
             change(storage)
         log = open_rows(url)
         rows = list(log.read())
-        assert next(follower) == [row for row in rows if row not in before]
+        assert list(next(follower)) == [row for row in rows if row not in before]
         for count in range(1, len(rows) + 3):
             assert log.newest(count) == next(log.follow(count)) == rows[-count:]
 

@@ -51,7 +51,7 @@ def start(tmp_path: Path) -> Iterator[Start]:
 
 
 def ls(path: Path) -> str:
-    code, output = run("ls", path)
+    code, output = run("ls", path, terminal=True)
     assert all(len(line) <= 80 for line in output.splitlines() if path.name not in line), output
     assert (code == Exit.FOUND) == ("  !! " in output) == ("  -> " in output)
     return output

@@ -1,6 +1,5 @@
 """What the command prints can be passed back to it, and long commands show progress."""
 
-import io
 import json
 import shlex
 import shutil
@@ -10,7 +9,7 @@ from contextlib import redirect_stderr, suppress
 import pytest
 
 import wal
-from support.commands import run
+from support.commands import Terminal, run
 from wal.__main__ import main
 from wal._cli.exits import Exit
 
@@ -90,11 +89,6 @@ def test_a_tilde_is_expanded(replica, memory, monkeypatch):
         monkeypatch.setenv(variable, str(memory))
     assert run("copy", "~/log", "~/new")[0] == run("verify", "~/new")[0] == Exit.OK
     assert wal.exists("new")
-
-
-class Terminal(io.StringIO):
-    def isatty(self):
-        return True
 
 
 def test_long_commands_show_progress_on_a_terminal(replica, monkeypatch):

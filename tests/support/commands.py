@@ -10,9 +10,16 @@ from wal.__main__ import main
 from wal._disk.files import OperatingSystem
 
 
-def run(*arguments: str | Path) -> tuple[int, str]:
-    """Run a command. Return the exit code, and everything it writes."""
-    with io.StringIO() as output, redirect_stdout(output), redirect_stderr(output):
+class Terminal(io.StringIO):
+    def isatty(self):
+        return True
+
+
+def run(*arguments: str | Path, terminal=False) -> tuple[int, str]:
+    """Run a command. Return the exit code, and everything it writes: to a ``terminal``, only standard output."""
+    errors = io.StringIO()
+    output = Terminal() if terminal else errors
+    with redirect_stdout(output), redirect_stderr(errors):
         return main([str(argument) for argument in arguments]), output.getvalue()
 
 

@@ -49,9 +49,16 @@ def location(text: str) -> str:
 def index_number(text: str) -> int:
     """Parse an index, with or without thousands separators."""
     try:
-        return int(text.replace(",", "") if re.fullmatch(r"\d{1,3}(,\d{3})+", text) else text)
+        return int(text.replace(",", "") if re.fullmatch(r"-?\d{1,3}(,\d{3})+", text) else text)
     except ValueError:
         raise ValueError(f"expected an index such as 1234 or 1,234, not {text!r}") from None
+
+
+def select_indexes(first: int, last: int | None, last_index: Callable[[], int]) -> range:
+    """Return the indexes from ``first`` to ``last``, inclusive. Negative ones count from the end, as in ``log[-1]``."""
+    end = last_index() + 1 if min(first, last or 0) < 0 else 0
+    start = max(first + end, 0) if first < 0 else first
+    return range(start, 1 << 64 if last is None else last + 1 + (end if last < 0 else 0))
 
 
 def import_registry(text: str) -> wal.RecordRegistry[Any]:
@@ -103,7 +110,7 @@ SearchPaths = Annotated[list[Path] | None, argument("PATH", SEARCH_HELP, directo
 ReplicaUrl = Annotated[str, argument("URL", "The replica, such as s3://bucket/events.", url)]
 
 AsJson = Annotated[bool, typer.Option("--json", help="Print JSON, one object per line.")]
-Full = Annotated[bool, typer.Option("--full", help="Do not shorten long values.")]
+Full = Annotated[bool, typer.Option("--full", help="Do not shorten long values on a terminal.")]
 Last = Annotated[int, typer.Option("--last", metavar="N", min=0, help="Show the last N records.", show_default=False)]
 RegistryOption = Annotated[
     Any, option("--registry", "MODULE:NAME", "The RecordRegistry of a WAL with custom record classes.", import_registry)

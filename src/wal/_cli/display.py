@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-import shutil
+import sys
 from contextlib import suppress
 from dataclasses import asdict
 from pathlib import Path
@@ -16,7 +16,7 @@ from .._queue.attempts import Recorded
 from .._rows.row import Row
 from .._segment.truncation import decode_truncation
 from .._times import format_time
-from .output import say, say_json, visible
+from .output import line_width, say, say_json, text_or_hex, visible
 
 _CLASSES: dict[str, tuple[Any, ...]] = {
     "ENTRY": (wal.Entry, wal.etcd.Entry),
@@ -81,18 +81,9 @@ def _job(record: bytes) -> tuple[str, dict[str, Any]]:
     return kind.decode().strip().upper(), found | text_or_hex(data) if data or kind == jobs.JOB else found
 
 
-def text_or_hex(data: bytes) -> dict[str, str]:
-    """Return data as text if most of it is printable, or in hexadecimal."""
-    with suppress(UnicodeDecodeError):
-        text = data.decode()
-        if sum(map(str.isprintable, text)) * 4 >= len(text) * 3:
-            return {"text": text}
-    return {"hex": data.hex()}
-
-
 def shorten(text: str, is_hex: bool, start: int, *, full: bool) -> str:
     """Return as much of a value as fits after the start of a line."""
-    text, space = visible(text), max(shutil.get_terminal_size().columns - start, 20)
+    text, space = visible(text), max(line_width(sys.stdout) - start, 20)
     if len(text) <= space or full:
         return text
     more = f"… {len(text) // 2:,} bytes" if is_hex else f"… {len(text):,} characters"

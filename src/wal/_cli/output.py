@@ -12,6 +12,7 @@ import stat
 import sys
 import textwrap
 from contextlib import suppress
+from typing import TextIO
 
 from .._disk.shell import is_visible
 
@@ -37,23 +38,36 @@ def say(line: str = "") -> None:
     write_output(visible(line) + "\n")
 
 
+def line_width(stream: TextIO) -> int:
+    """Return how long a line may be. Only a terminal has a limit: ``grep`` needs whole lines."""
+    return shutil.get_terminal_size().columns if stream.isatty() else sys.maxsize
+
+
 def explain(text: str) -> None:
     """Write a long line to standard output, in several lines if that is a terminal."""
-    width = shutil.get_terminal_size().columns if sys.stdout.isatty() else sys.maxsize
-    for line in wrap("", text, width):
+    for line in wrap("", text, line_width(sys.stdout)):
         say(line)
 
 
 def say_json(value: object) -> None:
-    """Write an object to standard output."""
-    say(json.dumps(value, default=str))
+    """Write an object to standard output. Paths and errors become strings, and bytes what ``text_or_hex`` returns."""
+    say(json.dumps(value, default=lambda other: text_or_hex(other) if isinstance(other, bytes) else str(other)))
+
+
+def text_or_hex(data: bytes) -> dict[str, str]:
+    """Return data as text if most of it is printable, or in hexadecimal."""
+    with suppress(UnicodeDecodeError):
+        text = data.decode()
+        if sum(map(str.isprintable, text)) * 4 >= len(text) * 3:
+            return {"text": text}
+    return {"hex": data.hex()}
 
 
 def complain(problem: object, next_step: str = "") -> None:
     """Write a problem to standard error, and what to do about it."""
     with suppress(OSError):
         sys.stdout.flush()  # so that both are in order if they go to the same place
-    width = shutil.get_terminal_size().columns if sys.stderr.isatty() else sys.maxsize
+    width = line_width(sys.stderr)
     lines = wrap("wal: ", str(problem), width) + wrap("  -> ", next_step, width)
     sys.stderr.write("".join(f"{line}\n" for line in lines))
 

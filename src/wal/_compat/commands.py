@@ -13,6 +13,7 @@ from typing import Any
 import wal
 
 from .._cli.app import main
+from .._cli.arguments import select_indexes
 from .._cli.exits import Exit
 from .._cli.output import complain, say, say_json
 from .._engine.kinds import is_shared
@@ -88,8 +89,10 @@ def _verify_snapshots(snapshotter: wal.Snapshotter, known: set[int], errors: lis
 def dump(options: Namespace) -> int:
     errors: list[Exception] = []
     is_range = options.first is not None or options.last is not None
-    first, last = options.first or 0, 1 << 64 if options.last is None else options.last
-    if first > last:
+    wanted = select_indexes(
+        options.first or 0, options.last, lambda: wal.WALReader(_log(options), registry=options.registry).last_index
+    )
+    if not wanted:
         raise ValueError("--from must not exceed --to")
 
     def skip(error: Exception) -> None:
@@ -98,7 +101,7 @@ def dump(options: Namespace) -> int:
         complain(error)
         errors.append(error)
 
-    for record in raw_records(_log(options), from_index=first, on_damage=skip):
+    for record in raw_records(_log(options), from_index=wanted.start, on_damage=skip):
         if options.type and record.type.name not in options.type:
             continue
         value: Any = record.data
@@ -109,7 +112,7 @@ def dump(options: Namespace) -> int:
                 skip(wal.RecordDecodeError(record.path, record.offset, f"{error}; pass --records or --etcd"))
                 continue
         fields = _fields(record, value) if is_range or not options.raw else {}
-        if not is_range or first <= fields.get("index", -1) <= last:
+        if not is_range or fields.get("index", -1) in wanted:
             _show(
                 options, record, {"length": record.end - record.offset, "data": record.data} if options.raw else fields
             )
@@ -118,7 +121,8 @@ def dump(options: Namespace) -> int:
 
 def follow(options: Namespace) -> int:
     reader = wal.WALReader(_log(options), registry=options.registry)
-    with reader.follow(reader.last_index + 1 if options.first is None else options.first) as records:
+    first = reader.last_index + 1 if options.first is None else options.first
+    with reader.follow(max(reader.last_index + 1 + first, reader.first_index) if first < 0 else first) as records:
         for record in records:
             _show(options, record, _fields(record, record.value))
             sys.stdout.flush()
@@ -188,7 +192,7 @@ def _show(options: Namespace, record: Any, fields: dict[str, Any]) -> None:
         say_json(_plain({"segment": record.path.name, "offset": record.offset, "type": record.type.name} | fields))
     else:
         text = fields["data"].hex() if "data" in fields else repr(fields["value"])
-        text = text if options.full or len(text) <= 120 else f"{text[:120]}..."
+        text = text if options.full or len(text) <= 120 or not sys.stdout.isatty() else f"{text[:120]}..."
         say(f"{record.path.name} {record.offset:>12,}  {record.type.name:<8}  {text}")
 
 
@@ -226,4 +230,4 @@ def _plain(value: Any) -> Any:
             return list(map(_plain, value))
     slots = [name for cls in reversed(type(value).__mro__) for name in vars(cls).get("__slots__", ())]
     names = [name for name in [*slots, *getattr(value, "__dict__", ())] if name[0] != "_" and hasattr(value, name)]
-    return {name: _plain(getattr(value, name)) for name in names} or repr(value)
+    return {name: _plain(getattr(value, name)) for name in names} or str(value)

@@ -30,7 +30,7 @@ from .._segment.decoder import Frame
 from .._segment.entries import batch_range
 from .._segment.format import RecordType
 from .._wal.records.registry import RecordRegistry
-from .row import Row, paginate, record_rows, value_rows
+from .row import Row, record_rows, value_rows
 
 _FS = OPERATING_SYSTEM
 _CHECK_S = 1.0
@@ -56,6 +56,9 @@ class LocalRows:
         self._indexes = RecordIndexes(registry)
         if not self.has_values:
             self._indexes.calibrate(self._scan.records(self._scan.names[:1]))
+
+    def close(self) -> None:
+        """Do nothing: files are open only while they are read."""
 
     def read(self, first: int = 0) -> Iterator[Row | CorruptionError]:
         """Yield the rows from the start of the segment that has index ``first``."""
@@ -84,8 +87,8 @@ class LocalRows:
                 rows.extendleft(reversed(deque(self._expand([records.pop()]), count - len(rows))))
         return list(rows)
 
-    def follow(self, count: int) -> Iterator[list[Row]]:
-        """Yield the last rows, and then repeatedly those written since, a page at a time."""
+    def follow(self, count: int) -> Iterator[Iterable[Row]]:
+        """Yield the last rows, and then repeatedly those written since. Exhaust each lot before taking the next."""
         path, names = self._scan.path, self._scan.names
         reader: SaveReader
         next_check = time.monotonic()
@@ -115,7 +118,7 @@ class LocalRows:
             records.clear()
         yield list(rows)
         while True:
-            yield from paginate(chain.from_iterable(starmap(self._rows, new_records())))
+            yield chain.from_iterable(starmap(self._rows, new_records()))
 
     def _read_end(self, count: int) -> tuple[deque[Row], SaveReader] | None:
         """Return the last values and a reader positioned after them, if they can be found by seeking from the tail."""

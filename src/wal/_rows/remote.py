@@ -74,6 +74,10 @@ class RemoteRows:
         self.unit = "values" if self.has_values else "files" if self.kind == replica.KIND else "records"
         self._values = StoredValues(self._store, [*KINDS.values(), KIND])
 
+    def close(self) -> None:
+        """Close the connections to the store."""
+        self._store.close()
+
     def status(self) -> StoredStatus:
         """Return how the log is doing, with about ten requests, and one or two more for each consumer."""
         found = StoredStatus(self.path, self.kind, self._objects.opener(self._objects.read_last()))

@@ -4,14 +4,17 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from contextlib import closing
 from typing import Annotated
 
 import wal
 
 from ..._rows import open_rows
+from ..._rows.local import LocalRows
+from ..._rows.remote import RemoteRows
 from ..._rows.row import Row
 from ..._segment.truncation import decode_truncation
-from ..arguments import AsJson, Full, Last, LogLocations, RegistryOption, index_number, option
+from ..arguments import AsJson, Full, Last, LogLocations, RegistryOption, index_number, option, select_indexes
 from ..display import show
 from ..exits import Exit, UsageError, for_each, report_damage
 from ..output import is_output_to_file
@@ -30,6 +33,8 @@ def dump(
     """
     Print the records of a log, even if it is damaged.
 
+    Negative indexes count from the end: -1 is the last value or entry.
+
     Binary data is shown in hexadecimal. For a WAL, this is the history: an entry replaces earlier ones from its index
     on, and a truncate record drops those outside its range. Entries whose index cannot be decoded are always shown; see
     --registry.
@@ -39,17 +44,18 @@ def dump(
       wal dump events --last 20
       wal dump events --from 100 --to 199 --json | jq -r .text
     """
-    wanted = range(first, 1 << 64 if to is None else to + 1) if first > 0 or to is not None else None
-    if last and wanted is not None:
+    has_range = first != 0 or to is not None
+    if last and has_range:
         raise UsageError("--last cannot be combined with --from or --to")
 
     def dump_one(path: str) -> Exit:
         code, prefix = Exit.OK, f"{path}: " if len(paths) > 1 else ""
         # A bar would garble a terminal that shows the rows, directly or through a pager.
-        with progress_bar("Reading", enabled=is_output_to_file()) as progress:
-            log = open_rows(path, registry, progress)
-            rows: Iterable[Row | wal.CorruptionError] = log.newest(last) if last else log.read(first)
-            if wanted is not None:
+        bar = progress_bar("Reading", enabled=is_output_to_file())
+        with bar as progress, closing(open_rows(path, registry, progress)) as log:
+            wanted = select_indexes(first, to, lambda: _last_index(log))
+            rows: Iterable[Row | wal.CorruptionError] = log.newest(last) if last else log.read(wanted.start)
+            if has_range:
                 rows = _values_in(wanted, rows) if log.has_values else _history_of(wanted, rows)
             for row in rows:
                 if isinstance(row, wal.CorruptionError):
@@ -59,6 +65,23 @@ def dump(
         return code
 
     return for_each(paths, dump_one)
+
+
+def _last_index(log: LocalRows | RemoteRows) -> int:
+    """Return the index of the last value or entry, or 0. Any number of other records may follow it."""
+    count = 1
+    while True:
+        rows = log.newest(count)
+        for row in reversed(rows):
+            if isinstance(row, Row) and row.type == "TRUNCATE":
+                return decode_truncation(row.data)[0].last_index
+            if isinstance(row, Row) and row.type in ("ENTRY", "VALUE", "QUEUE"):
+                if row.log_index is None:
+                    raise UsageError(f"the indexes of {log.path} cannot be decoded", "Pass --registry, or use --last.")
+                return row.log_index
+        if len(rows) < count:
+            return 0
+        count *= 16
 
 
 def _values_in(wanted: range, rows: Iterable[Row | wal.CorruptionError]) -> Iterator[Row | wal.CorruptionError]:

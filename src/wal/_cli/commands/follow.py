@@ -31,13 +31,11 @@ def follow(
     prefixes = [f"{path}: " if len(paths) > 1 else "" for path in paths]
     followers = [log.follow(last) for log in logs]
     while True:
-        rows = [
-            (row, log.path, prefix)
-            for log, prefix, follower in zip(logs, prefixes, followers, strict=True)
-            for row in next(follower)
-        ]
-        for row, path, prefix in rows:
-            show(row, path, prefix, as_json=as_json, full=full)
-        write_output(flush=True)
-        if not rows:
+        is_idle = True
+        for log, prefix, follower in zip(logs, prefixes, followers, strict=True):
+            for row in next(follower):  # one log at a time, so that only one segment is open
+                show(row, log.path, prefix, as_json=as_json, full=full)
+                is_idle = False
+            write_output(flush=True)
+        if is_idle:
             time.sleep(_PAUSE_S)

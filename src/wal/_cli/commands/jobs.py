@@ -18,11 +18,11 @@ from ..._queue.jobs import FailedJob, find_failed
 from ..._rows import open_rows
 from ..._rows.row import Row
 from ..arguments import AsJson, Full, LogLocation, argument, index_number
-from ..display import shorten, text_or_hex
+from ..display import shorten
 from ..exits import Exit, UsageError, report_damage
 from ..monitoring.findings import retries
 from ..monitoring.job_meter import RetriedJobs
-from ..output import complain, explain, say, say_json
+from ..output import complain, explain, say, say_json, text_or_hex
 from ..progress import progress_bar
 from ..units import plural
 
@@ -63,7 +63,7 @@ def jobs(
     command = " ".join(["wal jobs", shell_quote(path), *map(str, indexes or ())])
     if retry or discard:
         _check_can_modify(path, f"{command} {'--retry' if retry else '--discard'}")
-        return _settle(path, failed, retry=retry)
+        return _settle(path, failed, retry=retry, as_json=as_json)
     for job in failed:
         _show(path, job, as_json=as_json, full=full)
     if not as_json:
@@ -106,14 +106,18 @@ def _check_can_modify(path: str, command: str) -> None:
         raise UsageError(f"{path} belongs to another user", f"Run this as that user: sudo -u '#{owner}' {command}")
 
 
-def _settle(path: str, failed: list[FailedJob[bytes]], *, retry: bool) -> Exit:
+def _settle(path: str, failed: list[FailedJob[bytes]], *, retry: bool, as_json: bool) -> Exit:
     with progress_bar("Updating"), wal.Queue(path) as queue:
         try:
             (queue.retry if retry else queue.discard)(*(job.index for job in failed))
         except LookupError as error:
             complain(error, "Another process changed these jobs at the same time. Try again.")
             return Exit.FOUND
-    say(f"{path}: {'requeued' if retry else 'discarded'} {plural(len(failed), 'job')}")
+    done = "requeued" if retry else "discarded"
+    if as_json:
+        say_json({"path": path, done: [job.index for job in failed]})
+    else:
+        say(f"{path}: {done} {plural(len(failed), 'job')}")
     return Exit.OK
 
 

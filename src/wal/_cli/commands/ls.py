@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-import shutil
+from contextlib import closing
 from dataclasses import asdict
 from pathlib import Path
 from typing import Annotated
@@ -42,7 +42,8 @@ def ls(
 
     def find(path: str) -> Exit:
         if is_url(path):
-            stored.append(RemoteRows(path).status())
+            with closing(RemoteRows(path)) as log:
+                stored.append(log.status())
         elif Path(path).exists():
             check_not_a_store(local_path(path))
             directories.append(Path(path))
@@ -69,7 +70,7 @@ def ls(
         for found_log in stored:
             say_json(asdict(found_log))
     else:
-        for line in table_lines([*statuses, *stored], shutil.get_terminal_size().columns):
+        for line in table_lines([*statuses, *stored]):
             say(line.rstrip())
         say()
         say("This is a quick check. Use wal verify to scan a whole log for damage.")

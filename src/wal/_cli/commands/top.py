@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import shutil
 import sys
 import time
 from collections.abc import Callable, Iterator
@@ -33,7 +32,7 @@ def top(paths: SearchPaths = None) -> Exit:
         while True:
             statuses = sorted(monitor.measure(0.1, samples), key=_severity)
             title = time.strftime("wal top   %H:%M:%S   Ctrl-C to quit")
-            draw([title, "", *table_lines(statuses, shutil.get_terminal_size().columns)])
+            draw([title, "", *table_lines(statuses)])
             samples = 1
             time.sleep(1)
 

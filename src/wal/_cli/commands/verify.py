@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from dataclasses import asdict
 from functools import partial
 from pathlib import Path
@@ -23,6 +24,7 @@ from ..exits import Exit, for_each, report_damage
 from ..monitoring.monitor import find_logs
 from ..output import explain, say, say_json
 from ..progress import progress_bar
+from ..snapshots import explain_external_snapshots
 from ..units import index_range, plural
 
 _MAX_GAPS = 5
@@ -55,8 +57,7 @@ def verify(paths: LogLocations, as_json: AsJson = False) -> Exit:
 
 
 def _verify_remote(url: str, *, as_json: bool) -> Exit:
-    with progress_bar("Verifying") as progress:
-        log = RemoteRows(url, progress=progress)
+    with progress_bar("Verifying") as progress, closing(RemoteRows(url, progress=progress)) as log:
         count = log.verify()
     if as_json:
         say_json({"path": url, log.unit: count})
@@ -85,6 +86,8 @@ def _verify_local(path: Path, *, as_json: bool) -> Exit:
         _explain_loss(path)
     if not found and not as_json:
         say(f"{path}: no damage in {report.records:,} records, {report.bytes:,} bytes")
+        if not snapshotter.indexes():
+            explain_external_snapshots(find_layout(path).segments)
     return Exit.FOUND if found else Exit.OK
 
 

@@ -26,9 +26,10 @@ class JobMeter:
     def status(self, locks: dict[str, int] | None) -> QueueStatus:
         """Return how the queue is doing."""
         end, counts = last_index(self._path), self._counts
-        while self._cursor.next_index <= end and (records := self._cursor.read(10_000)):
-            for index, record in records:
-                counts.add(index, record)
+        with self._cursor:  # which closes its segment, but keeps its place
+            while self._cursor.next_index <= end and (records := self._cursor.read(10_000)):
+                for index, record in records:
+                    counts.add(index, record)
         attempts = self._path / "attempts"
         processes, tried, taken_s = describe_processes([locking_pid(attempts, locks)]), [], 0.0
         with suppress(FileNotFoundError):  # nobody has taken a job yet

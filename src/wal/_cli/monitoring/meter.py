@@ -24,6 +24,7 @@ from ..._engine.locks import has_writer, is_held
 from ..._engine.tail import CONSUMERS, FAILED, FULL, LIVE, OWNED, TAIL, Tail, published, read_tail
 from ..._errors import CompactedError, CorruptionError, WALError, WALNotFoundError
 from ..._log.local.cursor import LocalValues, read_last_index
+from ..._log.local.locator import Locator
 from ..._log.local.position import committed_positions, position_files
 from ..._segment.batch import QUEUE
 from ..._segment.ending import footer
@@ -42,6 +43,16 @@ class _Look(NamedTuple):
     locked_by: int
 
 
+class _Values(LocalValues):
+    """Keeps no file open, since there may be thousands of logs. So it does not notice if its log is replaced."""
+
+    _locator: Locator | None = None
+
+    def locator(self) -> Locator:
+        self._locator = self._locator or Locator(self._fs, self._path)
+        return self._locator
+
+
 class Meter:
     """Looks at a log again and again, and remembers the last looks."""
 
@@ -54,7 +65,7 @@ class Meter:
         self._end: tuple[int | None, CorruptionError | None] = None, None
         self._is_queue: bool | None = None
         self._jobs: JobMeter | None = None
-        self._values = LocalValues(_FS, path)  # so that only the first look reads up to where a consumer is
+        self._values = _Values(_FS, path)  # so that only the first look reads up to where a consumer is
 
     def look(self, locks: dict[str, int] | None = None) -> None:
         """Take a sample. ``locks`` is a current ``lock_table``."""
@@ -128,6 +139,10 @@ class Meter:
     def _removed_before_read(self, name: str, position: int) -> int:
         """Read what a consumer needs next, and return how many values were removed before it has read them."""
         try:
+            with suppress(CompactedError, CorruptionError), self._values.cursor(position + 1) as cursor:
+                if cursor.read(1):
+                    return 0
+            self._values = _Values(_FS, self.path)  # what it has cached may be about an earlier log
             with self._values.cursor(position + 1) as cursor:
                 cursor.read(1)
         except CompactedError:

@@ -12,7 +12,7 @@ from ..._disk.shell import shell_quote
 from ..._remote.values import KINDS
 from ..._rows.remote import StoredStatus
 from ..._segment.batch import QUEUE
-from ..output import wrap
+from ..output import line_width, wrap
 from ..units import duration, size
 from .findings import findings, retries
 from .processes import process_names
@@ -20,11 +20,13 @@ from .status import LogStatus
 
 NUMBERS = " {:>13} {:>7} {:>7} {:>9} {:>6} {:>6} {:<8}"
 NUMBERS_WIDTH = 63
+PIPED_NAME_WIDTH = 40
 PROBLEM = "  !! "
 
 
-def table_lines(statuses: Sequence[LogStatus | StoredStatus], width: int) -> list[str]:
-    """Return the state of some logs as text."""
+def table_lines(statuses: Sequence[LogStatus | StoredStatus]) -> list[str]:
+    """Return the state of some logs as text for standard output."""
+    width = line_width(sys.stdout)
     rows = _row("LOG", width, "LAST INDEX", "PER S", "SIZE", "GROWTH", "LAST", "SYNC", "")
     for status in statuses:
         rows += _stored_log(status, width) if isinstance(status, StoredStatus) else _log(status, width)
@@ -33,9 +35,10 @@ def table_lines(statuses: Sequence[LogStatus | StoredStatus], width: int) -> lis
 
 def _row(name: str, width: int, *numbers: str) -> list[str]:
     row = NUMBERS.format(*numbers).rstrip()
+    column = width - NUMBERS_WIDTH if sys.stdout.isatty() else PIPED_NAME_WIDTH
     if len(name) > width - NUMBERS_WIDTH:
-        return [name, " " * (width - NUMBERS_WIDTH) + row]
-    return [name.ljust(width - NUMBERS_WIDTH) + row]
+        return [name, " " * column + row]
+    return [name.ljust(column) + row]
 
 
 def _log(status: LogStatus, width: int) -> list[str]:
