@@ -132,5 +132,5 @@ def test_every_log_record_is_documented() -> None:
 
 def test_the_reference_has_every_public_name() -> None:
     pages = "".join(path.read_text("utf-8") for path in (ROOT / "docs" / "api").glob("*.rst"))
-    listed = re.findall(r"^\.\. auto(?:class|function|exception):: (\w+)", pages, re.MULTILINE)
+    listed = re.findall(r"^\.\. auto(?:class|data|function|exception):: (\w+)", pages, re.MULTILINE)
     assert sorted(listed) == sorted(set(wal.__all__) - {"__version__", "etcd"})

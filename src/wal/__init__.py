@@ -6,7 +6,7 @@ An embeddable write-ahead log. Saves are atomic, and durable on return::
 
     log, metadata, state, entries = wal.read_wal("data", create=True)  # create or recover
     with log:
-        log.save(None, [wal.Entry(log.last_index + 1, b"set color blue")])
+        log.save(None, [wal.Entry(wal.NEXT, b"set color blue")])
 
 The record API, for databases and Raft nodes:
 
@@ -57,6 +57,7 @@ from ._errors import (
 )
 from ._segment.format import RecordType
 from ._segment.truncation import Truncation
+from ._wal.numbering import NEXT
 from ._wal.options import Options
 from ._wal.read_wal import LazyOpenedLog, OpenedLog, read_wal
 from ._wal.records import (
@@ -77,6 +78,7 @@ from ._wal.wal import WAL
 
 __all__ = [
     "JSON",
+    "NEXT",
     "WAL",
     "Codec",
     "Commit",

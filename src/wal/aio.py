@@ -13,7 +13,7 @@ The asyncio API. It has the same names as ``wal``, and blocking calls are awaite
 Concurrent saves are group-committed by one thread per log. Cancelling a task ends its wait, not its save. Tasks that
 wait for new data need no thread. An object belongs to the event loop and the process that opened it.
 
-``AsyncWAL``, ``read_wal`` and ``follow`` are the counterparts of the record API, ``wal.WAL``.
+``AsyncWAL``, ``read_wal``, ``open_storage`` and ``follow`` are the counterparts of the record API, ``wal.WAL``.
 """
 
 from __future__ import annotations
@@ -27,12 +27,15 @@ from ._aio.consumer import Consumer, consumer
 from ._aio.follower import AsyncFollower
 from ._aio.log import Log, open
 from ._aio.queue import Queue
-from ._aio.wal import AsyncOpenedLog, AsyncWAL, follow, read_wal
+from ._aio.storage import AsyncStorage, open_storage
+from ._aio.wal import AsyncOpenedLog, AsyncPendingSave, AsyncWAL, follow, read_wal
 from ._deprecation import legacy_name
 
 __all__ = [
     "AsyncFollower",
     "AsyncOpenedLog",
+    "AsyncPendingSave",
+    "AsyncStorage",
     "AsyncWAL",
     "Consumer",
     "Log",
@@ -42,6 +45,7 @@ __all__ = [
     "consumer",
     "follow",
     "open",
+    "open_storage",
     "read_wal",
 ]
 

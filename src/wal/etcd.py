@@ -65,9 +65,13 @@ class HardState(records.HardState):
     commit: int = 0
 
     @property
-    def committed(self) -> int:  # type: ignore[override]  # a second name for a field
+    def committed(self) -> int:
         """The same as ``commit``."""
         return self.commit
+
+    @committed.setter
+    def committed(self, index: int) -> None:
+        self.commit = index
 
     def marshal(self) -> bytes:
         """Return the protobuf message ``{1: term, 2: vote, 3: commit}``."""

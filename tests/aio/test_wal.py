@@ -113,7 +113,7 @@ def test_a_cancelled_task_stops_waiting_and_its_save_is_in_the_log(path: Path) -
                 await marker
             fs.go_on.set()
             outcomes = await asyncio.gather(*saves, return_exceptions=True)
-            assert [outcome is None for outcome in outcomes] == [number % 3 != 0 for number in range(20)]
+            assert [isinstance(outcome, range) for outcome in outcomes] == [number % 3 != 0 for number in range(20)]
 
     run(main)
     assert entries(path) == [entry(index) for index in range(1, 21)]
@@ -155,7 +155,7 @@ def test_only_the_saves_after_a_failure_fail(path: Path) -> None:
             await asyncio.sleep(0)
             fs.go_on.set()
             outcomes = await asyncio.gather(first, *others, return_exceptions=True)
-            assert [type(outcome) for outcome in outcomes] == [type(None)] * 1001 + [wal.WALFailedError] * 1000
+            assert [type(outcome) for outcome in outcomes] == [range] * 1001 + [wal.WALFailedError] * 1000
 
     run(main)
 

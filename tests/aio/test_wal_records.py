@@ -106,15 +106,6 @@ def test_a_cancelled_truncation_does_not_drop_the_next_save(path):
     assert wal.WALReader(path).read_all().entries == [Entry(1), Entry(2, b"new")]
 
 
-def test_tasks_that_race_for_the_next_index_are_warned(path):
-    async def main():
-        async with wal.aio.AsyncWAL.create(path) as log:
-            with pytest.warns(RuntimeWarning, match="save in progress"):
-                await asyncio.gather(*(log.save_entry([Entry(log.last_index + 1)]) for _ in range(2)))
-
-    run(main)
-
-
 def test_a_snapshot_saves_its_arguments_as_they_were_at_the_call(path):
     @dataclass
     class State(wal.JSONRecord, wal.HardState):

@@ -23,6 +23,7 @@ def counter(write):
         for save in group:
             if save.records:
                 write(save.state)
+                save.indexes = save.state
 
     def write_one(records, size, state):
         write(state)

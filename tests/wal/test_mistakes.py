@@ -26,14 +26,6 @@ def test_a_class_in_place_of_a_registry(path, call):
     assert not path.exists()
 
 
-def test_appending_at_last_index_while_a_save_is_in_progress(path):
-    with wal.WAL.create(path) as log:
-        log.submit(None, [wal.Entry(log.last_index + 1, b"first")])
-        with pytest.warns(RuntimeWarning, match="save in progress") as caught:
-            log.save(None, [wal.Entry(log.last_index + 1, b"second")])
-        assert (caught[0].filename, log.entry(1).data) == (__file__, b"second")
-
-
 @pytest.mark.parametrize("call", [wal.read_wal, wal.WAL.open, wal.WALReader, wal.purge])
 @pytest.mark.parametrize(
     ("argument", "remedy"),

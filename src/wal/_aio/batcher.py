@@ -42,21 +42,29 @@ class Batcher(Generic[_Item]):
 
     def save(self, prepare: Callable[[_T], _Item], argument: _T) -> Coroutine[Any, Any, Any]:
         """Queue ``prepare(argument)`` now, and return a coroutine for its result. Errors are raised by ``await``."""
-        future: asyncio.Future[Any] = asyncio.Future(loop=self._loop)
         try:
-            # The full check makes system calls. It still holds while the loop keeps running in the same thread.
-            if not self._items or self._worker.is_closed or self._thread != get_ident() or not self._loop.is_running():
-                self._worker.check()
-                self._thread = get_ident()
-            self._items.append(prepare(argument))
+            self.check()
+            future = self.add(prepare(argument))
         except Exception as error:
-            _fail(future, error)
-        else:
-            self._futures.append(future)
-            if not self._is_busy:
-                self._is_busy = True
-                self._loop.call_soon(self.flush)  # after the other tasks that are ready
+            _fail(future := asyncio.Future(loop=self._loop), error)
         return _result(future)
+
+    def check(self) -> None:
+        """Raise unless an item can be added."""
+        # The full check makes system calls. It still holds while the loop keeps running in the same thread.
+        if not self._items or self._worker.is_closed or self._thread != get_ident() or not self._loop.is_running():
+            self._worker.check()
+            self._thread = get_ident()
+
+    def add(self, item: _Item) -> asyncio.Future[Any]:
+        """Queue an item, after ``check``, and return the future of its result."""
+        future: asyncio.Future[Any] = asyncio.Future(loop=self._loop)
+        self._items.append(item)
+        self._futures.append(future)
+        if not self._is_busy:
+            self._is_busy = True
+            self._loop.call_soon(self.flush)  # after the other tasks that are ready
+        return future
 
     def flush(self) -> None:
         """Hand the queued saves to the worker."""

@@ -3,8 +3,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
-from collections.abc import Callable, Coroutine, Iterable, Sequence
+from collections.abc import Callable, Coroutine, Generator, Iterable, Sequence
 from functools import partial
 from typing import Any, Generic, Literal, NamedTuple, Self, TypeVar, Unpack, overload
 
@@ -17,6 +18,7 @@ from .._wal.reader import WALReader
 from .._wal.records import EntriesT, EntryT, NewEntryT, NewStateT, RecordRegistry, Snapshot, StateT
 from .._wal.replay import LogRecord
 from .._wal.snapshots import SnapshotData
+from .._wal.truncation import keep_from, keep_nothing, keep_through
 from .._wal.wal import WAL
 from .awaitable import Opening
 from .batcher import Batcher
@@ -26,6 +28,28 @@ from .waiting import Changes
 from .worker import Worker
 
 _T = TypeVar("_T")
+
+
+class AsyncPendingSave:
+    """
+    A submitted save. It is written in the background; await it, any number of times, to know that it is durable.
+
+    Attributes:
+        indexes: The indexes of its entries, which ``await`` also returns.
+    """
+
+    __slots__ = ("_future", "indexes")
+
+    def __init__(self, future: asyncio.Future[range], indexes: range) -> None:
+        self._future = future
+        self.indexes: range = indexes
+
+    def __await__(self) -> Generator[Any, None, range]:
+        return asyncio.shield(self._future).__await__()
+
+
+async def _without_result(save: Coroutine[Any, Any, range]) -> None:
+    await save
 
 
 @legacy
@@ -83,22 +107,32 @@ class AsyncWAL(Uncopyable, Generic[EntryT, StateT]):
 
         return Opening(open())
 
-    def save(self, state: StateT | None, entries: Iterable[EntryT] | None) -> Coroutine[Any, Any, None]:
+    def save(self, state: StateT | None, entries: Iterable[EntryT] | None) -> Coroutine[Any, Any, range]:
         """
-        Append entries and the hard state atomically. They are durable once the result has been awaited.
+        Append entries and the hard state atomically. Awaiting the result gives their indexes, once they are durable.
 
         Saves take effect in the order of the calls, regardless of when they are awaited. See ``WAL.save`` for the
         errors, which are raised when you await.
         """
         return self._saves.save(partial(self._writes.save, state), entries)
 
-    def save_entry(self, entries: Iterable[EntryT]) -> Coroutine[Any, Any, None]:
+    def submit(self, state: StateT | None, entries: Iterable[EntryT] | None) -> AsyncPendingSave:
+        """
+        Like ``save``, but an invalid save raises at the call, and the result's ``indexes`` are known at once.
+
+        A task can thus log a change and apply it without an ``await`` in between, and acknowledge it afterwards.
+        """
+        self._saves.check()
+        write, indexes = self._writes.submit(state, entries)
+        return AsyncPendingSave(self._saves.add(write), indexes)
+
+    def save_entry(self, entries: Iterable[EntryT]) -> Coroutine[Any, Any, range]:
         """Append entries: ``save(None, entries)``."""
         return self.save(None, entries)
 
     def save_state(self, state: StateT) -> Coroutine[Any, Any, None]:  # type: ignore[misc]  # StateT is covariant
         """Append the hard state: ``save(state, None)``."""
-        return self.save(state, None)
+        return _without_result(self.save(state, None))
 
     def save_snap(
         self, snapshot: Snapshot | SnapshotData, state: StateT | None = None, *, marker: Snapshot | None = None
@@ -108,15 +142,15 @@ class AsyncWAL(Uncopyable, Generic[EntryT, StateT]):
 
     def truncate_after(self, index: int) -> Coroutine[Any, Any, None]:
         """Durably drop the entries after ``index``. See ``WAL.truncate_after``."""
-        return self._saves.save(self._writes.defer, partial(self.log.truncate_after, index))
+        return self._saves.save(partial(self._writes.truncate, self.log.truncate_after, keep_through), index)
 
     def truncate_before(self, index: int) -> Coroutine[Any, Any, None]:
         """Durably drop the entries before ``index``. See ``WAL.truncate_before``."""
-        return self._saves.save(self._writes.defer, partial(self.log.truncate_before, index))
+        return self._saves.save(partial(self._writes.truncate, self.log.truncate_before, keep_from), index)
 
     def reset(self, next_index: int) -> Coroutine[Any, Any, None]:
         """Durably drop all entries, and continue at ``next_index``. See ``WAL.reset``."""
-        return self._saves.save(self._writes.defer, partial(self.log.reset, next_index))
+        return self._saves.save(partial(self._writes.truncate, self.log.reset, keep_nothing), next_index)
 
     async def entry(self, index: int) -> EntryT:
         """Read one entry. See ``WAL.entry``."""
@@ -131,7 +165,7 @@ class AsyncWAL(Uncopyable, Generic[EntryT, StateT]):
         await self._call(self.log.sync)
 
     async def release(self, snapshot: Snapshot | SnapshotData) -> None:
-        """Unlock the segments that are not needed to read from this snapshot on. See ``WAL.release``."""
+        """Give up what precedes a snapshot. See ``WAL.release``, or ``FileStorage.release`` for a storage."""
         await self._call(self.log.release, snapshot)
 
     async def _call(self, function: Callable[..., _T], *arguments: Any) -> _T:
@@ -165,7 +199,7 @@ class AsyncWAL(Uncopyable, Generic[EntryT, StateT]):
         return self.log.state
 
     def __repr__(self) -> str:
-        return f"<AsyncWAL {str(self.log.path)!r}>"
+        return f"<{type(self).__name__} {str(self.log.path)!r}>"
 
     async def __aenter__(self) -> Self:
         return self

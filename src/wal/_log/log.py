@@ -54,8 +54,7 @@ class Pending(Uncopyable):
             WALFailedError: A write or a sync failed, and the log has stopped.
         """
         self._save.wait()
-        indexes: range = self._save.state
-        return indexes
+        return self._save.indexes
 
 
 class Log(Uncopyable, LogReader[V]):
@@ -218,17 +217,19 @@ class Log(Uncopyable, LogReader[V]):
         current_process()
         if self._capacity is not None:
             self._capacity.admit(size)
-        # Until a save is written, its state is its expected index. A rejection affects a whole group, so it goes alone.
-        save = self._commits.submit(data, size, True, lambda _: expected_index, alone=expected_index is not None)
-        return Pending(save)
+        if expected_index is None:
+            return Pending(self._commits.submit(data, size, True, None))
+        expected = range(expected_index, expected_index + len(data))  # a rejection affects a whole group, so go alone
+        return Pending(self._commits.submit(data, size, True, None, alone=True, indexes=expected))
 
     def _write_group(self, group: list[PendingSave]) -> Report:
         values = group[0].records if len(group) == 1 else [value for save in group for value in save.records]
-        indexes, report = self._write(values, sum([save.size for save in group]), group[0].state, len(group))
+        expected_index = group[0].indexes.start if group[0].alone else None
+        indexes, report = self._write(values, sum([save.size for save in group]), expected_index, len(group))
         index = indexes.start
         for save in group:
-            save.state = range(index, index + len(save.records))
-            index = save.state.stop
+            save.indexes = range(index, index + len(save.records))
+            index = save.indexes.stop
         return report
 
     def _write(

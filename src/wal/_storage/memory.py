@@ -15,6 +15,7 @@ from .._deprecation import legacy
 from .._disk.threads import Lock
 from .._errors import CompactedError, IndexOrderError, UnavailableError
 from .._options import integer
+from .._wal.numbering import Unnumbered, is_next
 from .._wal.records import EntryT, RecordRegistry, StateT, resolve_registry
 from .._wal.snapshots import SnapshotData
 from .._wal.state import LogState
@@ -93,16 +94,23 @@ class MemoryStorage(Generic[EntryT, StateT]):
         if last > self._last():
             raise UnavailableError(last, f"entry {last} has not been appended; the last one is {self._last()}")
 
-    def append(self, entries: Iterable[EntryT]) -> None:
+    def append(self, entries: Iterable[EntryT]) -> range:
         """
-        Append entries with consecutive indexes. The first one replaces all earlier entries from its index on.
+        Append entries with consecutive indexes or with ``wal.NEXT``, and return their indexes.
 
-        Entries that were removed by ``compact`` or covered by a snapshot are ignored.
+        The first one replaces all earlier entries from its index on. Entries that were removed by ``compact`` or
+        covered by a snapshot are ignored.
 
         Raises:
             IndexOrderError: There would be a gap. Nothing has changed.
         """
         new = list(entries)
+        if new and is_next(new[0], "index"):
+            unnumbered = Unnumbered(new, "index")
+            with self._lock:
+                first = self._last() + 1
+                self._entries += unnumbered.numbered(first)
+            return range(first, first + len(new))
         for before, after in pairwise(new):
             if after.index != before.index + 1:
                 reason = f"entry {after.index} cannot follow entry {before.index}"
@@ -114,6 +122,7 @@ class MemoryStorage(Generic[EntryT, StateT]):
             if new and new[-1].index >= self._first:
                 start = new[0].index - self._first
                 self._entries[max(start, 0) + self._first - self._base :] = new[max(-start, 0) :]
+        return range(new[0].index, new[-1].index + 1) if new else range(0)
 
     def apply_snapshot(self, snapshot: SnapshotData, entries: Iterable[EntryT] = ()) -> None:
         """

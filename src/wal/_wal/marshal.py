@@ -2,7 +2,7 @@
 """
 Validating a save and turning it into records.
 
-This has two steps. ``marshal_save`` runs the application's code, and needs no lock. ``advance`` runs in the order of
+This has two steps. ``marshal_save`` runs the application's code, and keeps no state. ``advance`` runs in the order of
 the saves, and checks each against the state that the previous one leaves. A save that fails either changes nothing.
 """
 
@@ -16,6 +16,7 @@ from typing import Any
 from .._errors import EntryTooLargeError, IndexOrderError, RecordTypeError
 from .._segment.entries import encode_batches, encode_one_plain, encode_plain
 from .._segment.format import Payload, Records, RecordType
+from .numbering import NEXT, is_next, mixed_indexes
 from .options import MAX_RECORD_BYTES
 from .records import CommitState, Entry, HardState, RecordCodec, RecordRegistry, Snapshot, SnapshotMarker
 from .restart import must_restart
@@ -139,6 +140,8 @@ class Marshaller:
 
     def marshal_state(self, state: HardState) -> bytes:
         """Return a marshalled hard state."""
+        if is_next(state, "committed"):
+            raise IndexOrderError(NEXT, 0, "the state of a snapshot must commit an explicit index, not wal.NEXT")
         return self._marshal(state, self.registry.state_codec, "committed")
 
     def marshal_snapshot(self, snapshot: Snapshot) -> Payload:
@@ -230,6 +233,8 @@ def _check_class(record: object, codec: RecordCodec) -> None:
 def _check_first_index(entry: Any, previous: int) -> None:
     """Validate an index that does not follow the previous one, which is 0 at the start of a save."""
     index = entry.index
+    if is_next(entry, "index"):
+        raise mixed_indexes(entry) if previous else _index_out_of_range(MAX_INDEX + 1)
     if type(index) is not int:
         raise RecordTypeError(f"the index of {entry!r:.80} is not an int")
     if previous:

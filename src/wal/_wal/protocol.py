@@ -25,13 +25,17 @@ class Storage(Protocol[AnyEntryT, StateT]):  # type: ignore[misc]
 
     __slots__ = ()
 
-    def save(self, state: StateT | None, entries: Iterable[AnyEntryT] | None) -> None:
-        """Save entries and the hard state. An entry replaces all earlier ones from its index on."""
+    def save(self, state: StateT | None, entries: Iterable[AnyEntryT] | None) -> range | None:
+        """
+        Save entries and the hard state. An entry replaces all earlier ones from its index on.
+
+        The storages of this library also accept ``wal.NEXT``, and return the indexes. Others may return ``None``.
+        """
 
     def save_state(self, state: StateT) -> None:  # type: ignore[misc]
         """Save the hard state."""
 
-    def save_entry(self, entries: Iterable[AnyEntryT]) -> None:
+    def save_entry(self, entries: Iterable[AnyEntryT]) -> range | None:
         """Save entries."""
 
     def save_snap(self, snapshot: Snapshot | SnapshotData, state: StateT | None = None) -> None:

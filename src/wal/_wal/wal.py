@@ -2,8 +2,8 @@
 """
 ``WAL``: a log with a single writer.
 
-A save is validated and turned into records (``marshal``), joins any concurrent saves (``_engine.commit``), and is
-written and synced by the backend (``local``).
+A save is validated and turned into records (``marshal``), gets its indexes (``saving``), joins any concurrent saves
+(``_engine.commit``), and is written and synced by the backend (``local``).
 """
 
 from __future__ import annotations
@@ -28,8 +28,8 @@ from .options import Options, Settings
 from .protocol import Storage
 from .records import EntryT, NewEntryT, NewStateT, RecordRegistry, Snapshot, StateT, resolve_registry, snapshot_index
 from .round_trip import warn_caller
+from .saving import Saver
 from .snapshots import SnapshotData, marker_of
-from .state import LogState
 from .truncation import Bounds, keep_from, keep_nothing, keep_through, truncate
 
 
@@ -42,9 +42,8 @@ class WAL(Uncopyable, Storage[EntryT, StateT]):
     manager. A forked child cannot use its parent's log.
 
     >>> with WAL.create("example") as log:
-    ...     log.save(CommitState(1), [Entry(1, b"one"), Entry(2, b"two")])
-    ...     log.last_index
-    2
+    ...     log.save(CommitState(1), [Entry(NEXT, b"one"), Entry(NEXT, b"two")])
+    range(1, 3)
 
     Attributes:
         path: The directory of the log.
@@ -66,7 +65,7 @@ class WAL(Uncopyable, Storage[EntryT, StateT]):
         self.repaired = opened.repaired
         self._backend = opened
         self._marshaller = opened.marshaller
-        self._stale_read: LogState | None = None  # what last_index reported while a save was in progress
+        self._saver = Saver(opened)
         self._commits = opened.commits
         opened.owner = self  # pending saves and lazy entries keep the log from being collected and closed
         self._process = os.getpid()
@@ -131,68 +130,42 @@ class WAL(Uncopyable, Storage[EntryT, StateT]):
 
     # ------------------------------------------------------------------------------------------------ saving
 
-    def save(self, state: StateT | None, entries: Iterable[EntryT] | None) -> None:
+    def save(self, state: StateT | None, entries: Iterable[EntryT] | None) -> range:
         """
-        Append entries and the hard state atomically. They are durable on return.
+        Append entries and the hard state atomically, and return the indexes of the entries once they are durable.
 
         Args:
-            state: The new hard state, or ``None`` to keep the last one.
-            entries: Entries with consecutive indexes, usually from ``last_index + 1``. A lower first index replaces all
-                entries from there on. A save is limited to 256 MB and 10 million entries.
+            state: The new hard state, or ``None`` to keep the last one. If its ``committed`` is ``wal.NEXT``, that is
+                saved as the last index after this save.
+            entries: Entries whose index is ``wal.NEXT``: the log numbers copies of them, in the order of the saves. Or
+                entries with consecutive indexes, which replace all entries from the first of them on. A save is
+                limited to 256 MB and 10 million entries.
 
         Raises:
-            IndexOrderError, EntryTooLargeError, RecordTypeError: An argument is invalid. Nothing has changed.
+            IndexOrderError, EntryTooLargeError, RecordTypeError: An argument is invalid, or a concurrent save has
+                taken the index ``last_index + 1``. Nothing has changed.
             WALClosedError: The log is closed.
             WALFailedError: This save or an earlier one failed, and the log has stopped. Open it again.
             KeyboardInterrupt: The save was interrupted, and may or may not be in the log.
 
         Warns:
-            RuntimeWarning: The save replaces entries that are committed or covered by a snapshot, or races with another
-                one for ``last_index + 1``; or a record will be read back as its parent class.
+            RuntimeWarning: The save replaces entries that are committed or covered by a snapshot; or a record will be
+                read back as its parent class.
         """
-        marshaller, commits = self._marshaller, self._commits
-        records, size, indexes, state_data = marshaller.marshal_save(state, entries)
-        if indexes and indexes.start <= commits.submitted_state.last_entry:
-            self._warn_if_unintended(indexes, state_data)
-        commits.commit(records, size, self._backend.sync, marshaller.advance, records, indexes, state_data)
+        return self._saver.commit(self._saver.prepare(state, entries))
 
     def submit(self, state: StateT | None, entries: Iterable[EntryT] | None) -> PendingSave:
         """
         Validate and queue a save without waiting for the disk. Call ``wait()`` on the result to complete it.
 
         Saves take effect in the order of submission. Those that are queued together share one write and one sync.
+        The result's ``indexes`` are known at once.
         """
-        return self._submit(*self._marshaller.marshal_save(state, entries))
+        return self._saver.submit(self._saver.prepare(state, entries))
 
-    def _submit(self, records: Records, size: int, indexes: range, state_data: bytes | None) -> PendingSave:
-        marshaller, commits = self._marshaller, self._commits
-        if indexes and indexes.start <= commits.submitted_state.last_entry:
-            self._warn_if_unintended(indexes, state_data)
-        return commits.submit(records, size, self._backend.sync, marshaller.advance, records, indexes, state_data)
-
-    def _warn_if_unintended(self, indexes: range, state_data: bytes | None) -> None:
-        before = self._commits.submitted_state
-        if indexes.start <= self._marshaller.committed(before):
-            message = "this save replaces committed entries. To append, start at last_index + 1"
-        elif indexes.start <= before.last_snapshot:
-            message = (
-                f"this save replaces committed entries: snapshot {before.last_snapshot} covers them, so recovery from"
-                " it skips the new ones. To append, start at last_index + 1"
-            )
-        elif (stale := self._stale_read) and stale is self._commits.state and indexes.start == stale.last_index + 1:
-            message = (
-                "this save replaces the entries of a save in progress, which last_index does not count yet."
-                " Concurrent threads or tasks must take their indexes from a shared counter, or save under a lock"
-            )
-        else:
-            return
-        self._commits.call(self._commits.check_open)  # a save that will be rejected needs no warning
-        self._marshaller.advance(before, [], indexes, state_data)
-        warn_caller(message)
-
-    def save_entry(self, entries: Iterable[EntryT]) -> None:
+    def save_entry(self, entries: Iterable[EntryT]) -> range:
         """Append entries: ``save(None, entries)``."""
-        self.save(None, entries)
+        return self.save(None, entries)
 
     def save_state(self, state: StateT) -> None:  # type: ignore[misc]  # StateT is covariant
         """Append the hard state: ``save(state, None)``."""
@@ -228,8 +201,8 @@ class WAL(Uncopyable, Storage[EntryT, StateT]):
             advance(commits.submitted_state, [], *arguments)  # a rejected snapshot must leave no file
             commits.call(self._backend.store_snapshot, snapshot)
         records: Records = []
-        size, may_restart = len(record[1]) + len(state_data or b""), state is not None
-        commits.submit(records, size, self._backend.sync, advance, records, *arguments, alone=may_restart).wait()
+        size = len(record[1]) + len(state_data or b"")
+        commits.submit(records, size, self._backend.sync, advance, records, *arguments, alone=True).wait()
 
     def _warn_if_restart_is_unintended(self, index: int, state: StateT | None) -> None:
         before = self._commits.submitted_state  # a Raft node saves a hard state before it gets a leader's snapshot
@@ -318,10 +291,7 @@ class WAL(Uncopyable, Storage[EntryT, StateT]):
     @property
     def last_index(self) -> int:
         """The index of the last entry or of the newest snapshot, whichever is greater, without saves in progress."""
-        state: LogState = self._commits.state
-        if state.last_entry < self._commits.submitted_state.last_entry:
-            self._stale_read = state
-        return state.last_index
+        return self._saver.last_index()
 
     @property
     def state(self) -> StateT:
@@ -366,6 +336,11 @@ class WAL(Uncopyable, Storage[EntryT, StateT]):
     def __repr__(self) -> str:
         status = "closed" if self.closed else "failed" if self._commits.failure else "open"
         return f"<{type(self).__name__} {str(self.path)!r} {status}>"
+
+
+def saver_of(log: WAL[Any, Any]) -> Saver:
+    """Return the two halves of ``save``, for the asyncio API, which runs them in different threads."""
+    return log._saver
 
 
 def configure(registry: RecordRegistry[Any, Any] | None, options: Options) -> tuple[Settings, Marshaller]:

@@ -1,0 +1,215 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+Giving a save its place in the log.
+
+1. A save with explicit indexes is marshalled before any lock is taken. One with ``NEXT`` is numbered and marshalled at
+   the moment when it gets its place, so a rejected save spends no index.
+2. Reusing an index replaces entries, as Raft needs. But a caller that reads ``last_index``, and then saves at the index
+   after it, means to append. If another save got there first, replacing that would lose acknowledged entries, so the
+   save is refused. A reading counts for one save, and only in the thread or task that made it: otherwise a thread that
+   merely watches the log would make a deliberate replacement fail.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextvars import ContextVar
+from dataclasses import dataclass
+from itertools import chain, islice
+from typing import Any
+
+from .._engine.commit import PendingSave
+from .._errors import IndexOrderError
+from .._segment.format import Records
+from .backend import Backend
+from .marshal import MAX_SAVE_ENTRIES
+from .numbering import Unnumbered, is_next
+from .records import HardState
+from .round_trip import warn_caller
+from .state import LogState
+
+_USE_NEXT = "To append from several threads or tasks, give the entries the index wal.NEXT"
+
+
+@dataclass(slots=True)
+class _Reading:
+    """What ``last_index`` returned. ``log`` is ``None`` once a save has followed."""
+
+    log: object
+    index: int
+
+
+_last_reading: ContextVar[_Reading | None] = ContextVar("wal.last_index", default=None)
+
+
+@dataclass(slots=True)
+class Draft:
+    """A save that has no place in the log yet. With ``NEXT``, its first four attributes are set when it gets one."""
+
+    records: Records
+    size: int
+    indexes: range
+    state_data: bytes | None
+    reading: _Reading | None
+    entries: Unnumbered | None = None
+    state: HardState | Unnumbered | None = None
+    follows: int | None = None
+    """The last index that its numbers assume."""
+    is_promised: bool = False
+    """Whether the caller knows these numbers, so that they must not change."""
+
+    def final_size(self) -> int:
+        return self.size
+
+    def use_reading(self) -> None:
+        if self.reading is not None and self.indexes:
+            self.reading.log = None
+
+
+class Saver:
+    """Validates the saves of a log, numbers them, and passes them to its group commit."""
+
+    def __init__(self, backend: Backend) -> None:
+        self.marshaller = backend.marshaller
+        self._commits = backend.commits
+        self._sync = backend.sync
+        self._identity = object()  # a reading must not keep the log alive
+        self._appended_to = 0  # the last entry of the last save that was meant to append
+        self._stale_reading: LogState | None = None  # by any thread, while a save was in progress
+
+    @property
+    def submitted_state(self) -> LogState:
+        """The state of the log once the saves in progress are done."""
+        state: LogState = self._commits.submitted_state
+        return state
+
+    def last_index(self) -> int:
+        """See ``WAL.last_index``."""
+        state: LogState = self._commits.state
+        if state.last_entry < self._commits.submitted_state.last_entry:
+            self._stale_reading = state
+        index = state.last_index
+        _last_reading.set(_Reading(self._identity, index))
+        return index
+
+    def prepare(self, state: HardState | None, entries: Iterable[Any] | None) -> Draft:
+        """Do what needs no lock. This consumes ``entries``."""
+        reading = _last_reading.get()
+        if reading is not None and reading.log is not self._identity:
+            reading = None
+        if type(entries) is list:
+            head = entries
+        else:
+            entries = iter(entries or ())
+            head = list(islice(entries, 1))
+            entries = chain(head, entries)
+        commits_all = state is not None and is_next(state, "committed")
+        if head and is_next(head[0], "index"):
+            unnumbered = Unnumbered(islice(entries, MAX_SAVE_ENTRIES + 1), "index")
+            late_state = Unnumbered([state], "committed") if commits_all else state
+            return Draft([], 0, range(0), None, reading, unnumbered, late_state)
+        if commits_all:
+            if not head:
+                return Draft([], 0, range(0), None, None, Unnumbered([], "index"), Unnumbered([state], "committed"))
+            entries = list(islice(entries, MAX_SAVE_ENTRIES + 1))
+            if type(last := getattr(entries[-1], "index", None)) is int:  # otherwise the entries are rejected first
+                [state] = Unnumbered([state], "committed").numbered(last)
+        return Draft(*self.marshaller.marshal_save(state, entries), reading)
+
+    def commit(self, draft: Draft) -> range:
+        """Save a draft, and return its indexes once it is durable."""
+        commits = self._commits
+        if draft.indexes and draft.indexes.start <= commits.submitted_state.last_entry:
+            self._warn_if_unintended(draft)
+        commits.commit(draft.records, draft.final_size, self._sync, self._advance, draft)
+        return draft.indexes
+
+    def submit(self, draft: Draft) -> PendingSave:
+        """Queue a draft."""
+        commits = self._commits
+        if draft.indexes and draft.indexes.start <= commits.submitted_state.last_entry:
+            self._warn_if_unintended(draft)
+        save = commits.submit(draft.records, draft.final_size, self._sync, self._advance, draft)
+        save.indexes = draft.indexes
+        return save
+
+    def rehearse(self, before: LogState, draft: Draft) -> LogState:
+        """
+        Check a draft that will be submitted later, against the state that is expected then. Return the state after it.
+
+        Afterwards the draft shares nothing with the caller's objects, which may change in the meantime.
+        """
+        if draft.entries is not None:
+            entries = self._number(before, draft, draft.entries)
+            entry_codec, state_codec = self.marshaller.registry.entry_codec, self.marshaller.registry.state_codec
+            if not draft.is_promised:
+                copies = [entry_codec.unmarshal(entry_codec.marshal(entry)) for entry in entries]
+                draft.entries = Unnumbered(copies, "index", must_be_next=False)
+            if draft.state_data is not None:
+                state, is_late = state_codec.unmarshal(draft.state_data), isinstance(draft.state, Unnumbered)
+                draft.state = Unnumbered([state], "committed", must_be_next=False) if is_late else state
+        self._check_append(before, draft)
+        after = self.marshaller.advance(before, [], draft.indexes, draft.state_data)
+        draft.use_reading()
+        return after
+
+    def _number(self, before: LogState, draft: Draft, unnumbered: Unnumbered) -> list[Any]:
+        last, state = before.last_index, draft.state
+        entries = unnumbered.numbered(last + 1)
+        if isinstance(state, Unnumbered):
+            state = state.numbered(last + len(entries))[0]
+        draft.records[:], draft.size, draft.indexes, draft.state_data = self.marshaller.marshal_save(state, entries)
+        draft.follows = last
+        return entries
+
+    def _advance(self, before: LogState, draft: Draft) -> LogState:
+        """Give a draft its place, after this state. One thread at a time calls this."""
+        if draft.entries is not None and draft.follows != before.last_index:
+            if draft.is_promised:
+                reason = (
+                    f"entry {draft.indexes.start} was not saved: it is no longer the next one, because an earlier call"
+                    " failed or another thread has changed the log"
+                )
+                raise IndexOrderError(draft.indexes.start, before.last_index + 1, reason)
+            self._number(before, draft, draft.entries)
+        is_append = self._check_append(before, draft)
+        after = self.marshaller.advance(before, draft.records, draft.indexes, draft.state_data)
+        if draft.indexes:
+            self._appended_to = after.last_entry if is_append else min(self._appended_to, draft.indexes.start - 1)
+            draft.use_reading()
+        return after
+
+    def _check_append(self, before: LogState, draft: Draft) -> bool:
+        """Return whether a draft is meant to append. If so, raise if it is too late for that (rule 2)."""
+        if draft.entries is not None:
+            return True
+        first = draft.indexes.start
+        if draft.reading is None or not draft.indexes or first != draft.reading.index + 1:
+            return False
+        if first <= before.last_entry and (first > self._commits.state.last_entry or first <= self._appended_to):
+            reason = (
+                f"entry {first} was not saved: it would replace a concurrent save that last_index did not count yet."
+                f" {_USE_NEXT}. To replace entries on purpose, call truncate_after({first - 1}) first"
+            )
+            raise IndexOrderError(first, before.last_index + 1, reason)
+        return True
+
+    def _warn_if_unintended(self, draft: Draft) -> None:
+        before, first = self.submitted_state, draft.indexes.start
+        if draft.entries is not None:
+            return  # it was rehearsed, and will not keep these indexes
+        if (stale := self._stale_reading) and stale is self._commits.state and first == stale.last_index + 1:
+            message = f"this save replaces a save in progress, which last_index does not count yet. {_USE_NEXT}"
+        elif first <= self.marshaller.committed(before):
+            message = "this save replaces committed entries. To append, use the index wal.NEXT"
+        elif first <= before.last_snapshot:
+            message = (
+                f"this save replaces committed entries: snapshot {before.last_snapshot} covers them, so recovery from"
+                " it skips the new ones. To append, use the index wal.NEXT"
+            )
+        else:
+            return
+        self._commits.call(self._commits.check_open)  # a save that will be rejected needs no warning
+        self._check_append(before, draft)
+        self.marshaller.advance(before, [], draft.indexes, draft.state_data)
+        warn_caller(message)

@@ -1,0 +1,280 @@
+"""The log assigns indexes, and refuses the append that would replace a concurrent one."""
+
+import copy
+import json
+import pickle
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import dataclass, field
+
+import attrs
+import msgspec
+import pydantic
+import pytest
+
+import wal
+from support.logs import HANG
+from support.unsynced import UNSYNCED
+from wal import NEXT, CommitState, Entry
+
+
+def json_classes():
+    for frozen in False, True:
+        for slots in False, True:
+
+            @dataclass(frozen=frozen, slots=slots)
+            class Data(wal.JSONRecord, wal.LogEntry):
+                index: int
+                data: bytes
+
+            @attrs.define(frozen=frozen, slots=slots)
+            class Attrs(wal.JSONRecord, wal.LogEntry):
+                index: int
+                data: bytes
+
+            yield from (Data, Attrs)
+
+        @wal.LogEntry.register
+        class Struct(msgspec.Struct, wal.JSONRecord, frozen=frozen):
+            index: int
+            data: bytes
+
+        class Model(pydantic.BaseModel, wal.JSONRecord, wal.LogEntry, frozen=frozen):
+            index: int
+            data: bytes
+
+        yield from (Struct, Model)
+
+
+class Plain(wal.LogEntry):
+    def __init__(self, index, data):
+        self.index, self.data = index, data
+
+    def marshal(self):
+        return json.dumps([self.index, self.data.decode()]).encode()
+
+    @classmethod
+    def unmarshal(cls, data):
+        index, text = json.loads(data)
+        return cls(index, text.encode())
+
+    def __eq__(self, other):
+        return (self.index, self.data) == (other.index, other.data)
+
+
+class Wrapper(Plain):
+    """Keeps its index in another object, as the wrapper of a protobuf message does."""
+
+    def __init__(self, index, data):
+        self.message, self.data = {"index": index}, data
+
+    index = property(lambda self: self.message["index"], lambda self, index: self.message.update(index=index))
+
+
+class ReadOnly(Wrapper):
+    index = property(lambda self: self.message["index"])
+
+
+@dataclass(frozen=True)
+class Put(wal.JSONRecord, wal.LogEntry):
+    index: int
+    keys: list[str] = field(default_factory=list)
+
+
+@dataclass(frozen=True)
+class Vote(wal.JSONRecord, wal.HardState):
+    committed: int = 0
+    term: int = 0
+
+
+def open_storage(backend, **options):
+    return wal.open_storage(backend(), **options | ({"fs": UNSYNCED} if backend.is_local else {}))
+
+
+@pytest.mark.parametrize("cls", [Entry, wal.etcd.Entry, Plain, Wrapper, *json_classes()])
+def test_copies_are_numbered_and_the_callers_objects_are_not(backend, cls):
+    registry, entry = wal.RecordRegistry(entry=cls), cls(index=NEXT, data=b"same")
+    with open_storage(backend, registry=registry)[0] as log:
+        assert log.save(None, [entry, entry]) == range(1, 3)
+        assert log.save_entry(iter([entry])) == range(3, 4)
+        assert log.submit(None, (entry,) * 40).indexes == range(4, 44)
+        assert entry.index == NEXT
+    log, recovered = open_storage(backend, registry=registry)
+    log.close()
+    assert recovered.entries == [cls(index=index, data=b"same") for index in range(1, 44)]
+
+
+def test_next_is_an_int_that_prints_as_its_name():
+    assert (NEXT, repr(Entry(NEXT)), f"{NEXT}") == (2**64 - 1, "Entry(index=wal.NEXT, data=b'', type=0)", "wal.NEXT")
+    assert copy.deepcopy(NEXT) is pickle.loads(pickle.dumps(NEXT)) is NEXT
+
+
+def test_explicit_indexes_are_reported_too(path, packed):
+    with wal.WAL.create(path) as log:
+        assert log.save(None, [Entry(1), Entry(2)]) == range(1, 3)
+        assert log.submit(None, [Entry(2)]).indexes == range(2, 3)
+        assert log.save(CommitState(1), []) == range(0)
+        assert log.save(None, [Entry(NEXT)]) == range(3, 4)
+
+
+def test_next_follows_truncations_and_snapshots(backend):
+    with open_storage(backend)[0] as log:
+        log.save_entry([Entry(NEXT)] * 5)
+        log.truncate_after(3)
+        assert log.save_entry([Entry(NEXT)]) == range(4, 5)
+        log.reset(100)
+        assert log.save_entry([Entry(NEXT)]) == range(100, 101)
+        log.save_snap(wal.SnapshotData(200), CommitState(200))
+        assert log.save_entry([Entry(NEXT)]) == range(201, 202)
+
+
+@pytest.mark.parametrize(
+    ("cls", "state"),
+    [(CommitState, CommitState(NEXT)), (Vote, Vote(NEXT, 7)), (wal.etcd.HardState, wal.etcd.HardState(commit=NEXT))],
+)
+def test_a_state_commits_the_last_index_after_its_save(backend, cls, state):
+    with open_storage(backend, registry=wal.RecordRegistry(state=cls))[0] as log:
+        for entries, last in ([Entry(NEXT)] * 2, 2), (map(Entry, [3, 4]), 4):
+            log.save(state, entries)
+            assert log.state.committed == last
+        log.submit(None, [Entry(NEXT)])
+        log.save_state(state)
+        assert (log.state.committed, state.committed) == (5, NEXT)
+        with pytest.raises(wal.IndexOrderError, match="explicit index"):
+            log.save_snap(wal.SnapshotData(5), state)
+
+
+@pytest.mark.parametrize(
+    ("entries", "error", "message"),
+    [
+        ([Entry(NEXT), Entry(2)], wal.IndexOrderError, "all entries of a save"),
+        ([Entry(2), Entry(NEXT)], wal.IndexOrderError, "all entries of a save"),
+        ([Entry(NEXT), Entry(NEXT + 1)], wal.IndexOrderError, "all entries of a save"),
+        ([Entry(NEXT), Entry(NEXT, bytes(2000))], wal.EntryTooLargeError, "2,00"),
+        ([Entry(NEXT), Put(NEXT)], wal.RecordTypeError, "registered class"),
+        ([Entry(NEXT), "text"], wal.RecordTypeError, "text"),
+    ],
+)
+def test_a_rejected_save_spends_no_index(backend, entries, error, message):
+    with open_storage(backend, max_record_bytes=1000)[0] as log:
+        log.save_entry([Entry(NEXT)])
+        for save in log.save, log.submit:
+            with pytest.raises(error, match=message):
+                save(CommitState(NEXT), entries)
+        assert (log.save_entry([Entry(NEXT)]), log.state) == (range(2, 3), CommitState(0))
+
+
+def test_an_index_that_cannot_be_set_is_named(path):
+    with wal.WAL.create(path, registry=wal.RecordRegistry(entry=ReadOnly)) as log:
+        with pytest.raises(wal.RecordTypeError, match=r"ReadOnly\.index cannot be set"):
+            log.save_entry([ReadOnly(NEXT, b"")])
+        assert log.save_entry([ReadOnly(1, b"")]) == range(1, 2)
+
+
+def test_the_last_index_has_no_next_one(path):
+    with wal.WAL.create(path) as log:
+        log.reset(2**64 - 2)
+        for count in 2, 1, 1:
+            with suppress(wal.IndexOrderError):
+                log.save_entry([Entry(NEXT)] * count)
+        assert log.entries(log.first_index, log.last_index + 1) == [Entry(2**64 - 2)]
+
+
+def test_a_generator_may_reuse_one_entry(path):
+    def entries(entry):
+        for entry.data in b"one", b"two":
+            yield entry
+
+    with wal.WAL.create(path) as log:
+        log.save_entry(entries(Entry(NEXT)))
+        assert log.entries(1, 3) == [Entry(1, b"one"), Entry(2, b"two")]
+
+
+def test_memory_storage_assigns_indexes():
+    memory = wal.MemoryStorage()
+    assert (memory.append([Entry(1)]), memory.append([Entry(NEXT, b"x")] * 2)) == (range(1, 2), range(2, 4))
+    assert memory.entries(2, 4) == [Entry(2, b"x"), Entry(3, b"x")]
+
+
+def test_submitted_saves_share_a_sync(path):
+    commits = []
+    observer = type("Commits", (wal.Observer,), {"committed": lambda _, commit: commits.append(commit.saves)})()
+    with wal.WAL.create(path, observer=observer) as log:
+        [log.submit(None, [Entry(NEXT)]) for _ in range(10)][-1].wait()
+    assert commits == [10]
+
+
+@pytest.fixture
+def busy_threads():
+    interval = sys.getswitchinterval()
+    sys.setswitchinterval(1e-5)
+    yield
+    sys.setswitchinterval(interval)
+
+
+@pytest.mark.usefixtures("busy_threads")
+@pytest.mark.filterwarnings("ignore:this save replaces a save in progress")
+@pytest.mark.parametrize("next_index", [lambda _: NEXT, lambda log: log.last_index + 1], ids=["NEXT", "last_index"])
+def test_64_threads_lose_no_acknowledged_save(path, packed, next_index):
+    registry, acknowledged = wal.RecordRegistry(entry=Put), []
+
+    def write(number):
+        index = next_index(log)
+        with suppress(*[] if index is NEXT else [wal.IndexOrderError]):
+            [index] = log.save(None, [Put(index, [str(number)])])
+            acknowledged.append(Put(index, [str(number)]))
+
+    with wal.WAL.create(path, registry=registry, fs=UNSYNCED) as log, ThreadPoolExecutor(64) as pool:
+        list(pool.map(write, range(640), timeout=HANG))
+    assert wal.WALReader(path, registry=registry).read_all().entries == sorted(acknowledged, key=lambda put: put.index)
+
+
+def in_thread(call):
+    thread = threading.Thread(target=call)
+    thread.start()
+    thread.join()
+
+
+@pytest.mark.parametrize("state", [None, CommitState(1)])
+def test_a_stale_last_index_does_not_replace_a_save_in_progress(backend, state):
+    with open_storage(backend)[0] as log:
+        log.submit(state, [Entry(1, b"first")])
+        late = Entry(log.last_index + 1, b"second")
+        for save in log.save, log.submit:  # and a retry fares no better
+            with pytest.raises(wal.IndexOrderError, match=r"concurrent save.*wal\.NEXT") as caught:
+                save(state, [late])
+            assert (caught.value.found, caught.value.expected) == (1, 2)
+        log.sync()
+        assert log.entries(1, log.last_index + 1) == [Entry(1, b"first")]
+
+
+@pytest.mark.parametrize("next_index", [lambda _: NEXT, lambda log: log.last_index + 1])
+def test_a_stale_last_index_does_not_replace_an_append_that_has_completed_since(path, next_index):
+    with wal.WAL.create(path) as log:
+        late = Entry(log.last_index + 1, b"late")
+        in_thread(lambda: log.save_entry([Entry(next_index(log), b"acknowledged")]))
+        with pytest.raises(wal.IndexOrderError, match="concurrent save"):
+            log.save_entry([late])
+        log.truncate_after(0)
+        log.save_entry([late])
+
+
+def test_a_raft_follower_overwrites_its_pipelined_entries(backend):
+    with open_storage(backend)[0] as log:
+        for start in 1, 3:
+            log.submit(None, [Entry(log.last_index + offset, b"term 1") for offset in (1, 2, 3)])
+            log.submit(None, [Entry(start, b"term 2"), Entry(start + 1, b"term 2")])
+            assert log.last_index == start - 1
+            log.save(None, [Entry(start + 1, b"term 3")])
+        assert [entry.data for entry in log.entries(1, 5)] == [b"term 2", b"term 3"] * 2
+
+
+def test_a_thread_that_watches_the_log_does_not_make_a_replacement_fail(path):
+    with wal.WAL.create(path) as log:
+        log.submit(None, [Entry(1, b"old")])
+        in_thread(lambda: log.last_index)
+        with pytest.warns(RuntimeWarning, match=r"save in progress.*wal\.NEXT") as caught:
+            log.save(None, [Entry(1, b"new")])
+        assert (caught[0].filename, log.entry(1).data) == (__file__, b"new")
