@@ -5,7 +5,7 @@ An observer that exports Prometheus metrics. It needs the ``prometheus-client`` 
 >>> from prometheus_client import CollectorRegistry
 >>> registry = CollectorRegistry()
 >>> with WAL.create("measured", observer=PrometheusObserver("orders", registry=registry)) as log:
-...     log.save(None, [Entry(1, b"one"), Entry(2, b"two")])
+...     indexes = log.save(None, [Entry(1, b"one"), Entry(2, b"two")])
 >>> registry.get_sample_value("wal_write_records_total", {"log": "orders"})
 2.0
 """

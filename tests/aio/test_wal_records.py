@@ -87,7 +87,7 @@ def test_a_save_does_not_overtake_a_call_that_drops_entries(path, drop):
             buffer.clear()
             assert await log.entry(2) == Entry(2, b"new")
             results = await asyncio.gather(*calls, return_exceptions=True)
-            assert [result and type(result) for result in results] == [None, None, wal.IndexOrderError, None]
+            assert [result and type(result) for result in results] == [None, range, wal.IndexOrderError, range]
 
     run(main)
     assert wal.WALReader(path).entries(2, 4) == [Entry(2, b"new"), Entry(3, b"new")]

@@ -17,8 +17,10 @@ from .._wal.state import LogState
 class StorageMarshaller(Marshaller):
     """Also rejects the saves that a storage would not recover."""
 
-    def advance(self, before: LogState, records: Records, indexes: range, state_data: bytes | None) -> LogState:
-        after, covered = super().advance(before, records, indexes, state_data), before.last_snapshot
+    def advance(
+        self, before: LogState, records: Records, indexes: range, state_data: bytes | None, appends: bool = False
+    ) -> LogState:
+        after, covered = super().advance(before, records, indexes, state_data, appends), before.last_snapshot
         if indexes and indexes.start <= covered:
             reason = (
                 f"entry {indexes.start} was not saved: snapshot {covered} covers it, so recovery would lose it."

@@ -30,6 +30,7 @@ class MemoryStorage(Generic[EntryT, StateT]):
 
     >>> memory = MemoryStorage()
     >>> memory.append([Entry(1, b"one"), Entry(2, b"two")])
+    range(1, 3)
     >>> memory.entries(1, 3)
     [Entry(index=1, data=b'one', type=0), Entry(index=2, data=b'two', type=0)]
 

@@ -88,7 +88,7 @@ def open_storage(
 
     >>> storage, recovered = open_storage("storage")
     >>> with storage:
-    ...     storage.save(CommitState(1), [Entry(1, b"one")])
+    ...     indexes = storage.save(CommitState(NEXT), [Entry(NEXT, b"one")])
     ...     storage.save_snap(SnapshotData(1, b"the state after entry 1"))
 
     Args:

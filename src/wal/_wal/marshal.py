@@ -27,6 +27,8 @@ MAX_SAVE_BYTES = 256_000_000
 MAX_SAVE_ENTRIES = 10_000_000
 """The limits of a save, which is held in memory as a whole when it is written and when it is read."""
 
+USE_NEXT = "To append from several threads or tasks, give the entries the index wal.NEXT"
+
 _MIN_BULK_ENTRIES = 16
 _MAX_PLAIN_OVERHEAD = 17  # the index and the length of a plain entry, with their tags
 
@@ -172,21 +174,35 @@ class Marshaller:
 
     # ---------------------------------------------------------------------------- from one state to the next
 
-    def advance(self, before: LogState, records: Records, indexes: range, state_data: bytes | None) -> LogState:
-        """Add the hard state to a save's records if it must be written. Return the state of the log after the save."""
-        last_entry, last_snapshot, old_state, restarted_at, first_entry, marker, generation = before
+    def advance(
+        self, before: LogState, records: Records, indexes: range, state_data: bytes | None, appends: bool = False
+    ) -> LogState:
+        """
+        Add the hard state to a save's records if it must be written. Return the state of the log after the save.
+
+        With ``appends``, a save that would replace entries is rejected.
+        """
+        last_entry, last_snapshot, old_state, restarted_at, first_entry, marker, generation, appended_to = before
         if indexes:
             if indexes.start != last_entry + 1:  # the save replaces entries, or follows a snapshot
+                if appends and indexes.start <= last_entry:
+                    raise _lost_race(indexes.start, before)
                 before.check_first(indexes.start)
                 generation += 1
             last_entry = indexes.stop - 1
+            if appends:
+                appended_to = last_entry
+            elif appended_to >= indexes.start:
+                appended_to = indexes.start - 1
         if state_data is not None:
             # As in etcd, an unchanged state is repeated only next to entries.
             unchanged = self._empty_state if old_state is None else old_state
             if state_data != unchanged or (indexes and old_state is not None):
                 records.append((_STATE, state_data))
                 old_state = state_data
-        return _make_state((last_entry, last_snapshot, old_state, restarted_at, first_entry, marker, generation))
+        return _make_state(
+            (last_entry, last_snapshot, old_state, restarted_at, first_entry, marker, generation, appended_to)
+        )
 
     def advance_to_snapshot(
         self, before: LogState, records: Records, marker: Payload, index: int, state_data: bytes | None
@@ -241,6 +257,14 @@ def _check_first_index(entry: Any, previous: int) -> None:
         raise IndexOrderError(index, previous + 1, f"entry {index} cannot follow entry {previous}")
     if not 0 < index <= MAX_INDEX:
         raise _index_out_of_range(index)
+
+
+def _lost_race(index: int, before: LogState) -> IndexOrderError:
+    reason = (
+        f"entry {index} was not saved: it would replace a concurrent save that last_index did not count yet."
+        f" {USE_NEXT}. To replace entries on purpose, call truncate_after({index - 1}) first"
+    )
+    return IndexOrderError(index, before.last_index + 1, reason)
 
 
 def _index_out_of_range(index: int) -> IndexOrderError:

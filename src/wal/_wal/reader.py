@@ -79,7 +79,7 @@ class WALReader(Generic[EntryT, StateT]):
         Return an iterator over the records of the log that waits for new ones. See ``Follower``.
 
         >>> with WAL.create("followed") as log, WALReader("followed").follow() as records:
-        ...     log.save_entry([Entry(1, b"one")])
+        ...     indexes = log.save_entry([Entry(1, b"one")])
         ...     [next(records).type.name for _ in range(3)]
         ['METADATA', 'SNAPSHOT', 'ENTRY']
 

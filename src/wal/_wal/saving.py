@@ -22,24 +22,22 @@ from .._engine.commit import PendingSave
 from .._errors import IndexOrderError
 from .._segment.format import Records
 from .backend import Backend
-from .marshal import MAX_SAVE_ENTRIES
+from .marshal import MAX_SAVE_ENTRIES, USE_NEXT
 from .numbering import Unnumbered, is_next
 from .records import HardState
 from .round_trip import warn_caller
 from .state import LogState
 
-_USE_NEXT = "To append from several threads or tasks, give the entries the index wal.NEXT"
-
 
 @dataclass(slots=True)
-class _Reading:
+class Reading:
     """What ``last_index`` returned. ``log`` is ``None`` once a save has followed."""
 
     log: object
     index: int
 
 
-_last_reading: ContextVar[_Reading | None] = ContextVar("wal.last_index", default=None)
+last_reading: ContextVar[Reading | None] = ContextVar("wal.last_index", default=None)
 
 
 @dataclass(slots=True)
@@ -50,7 +48,7 @@ class Draft:
     size: int
     indexes: range
     state_data: bytes | None
-    reading: _Reading | None
+    reading: Reading | None
     entries: Unnumbered | None = None
     state: HardState | Unnumbered | None = None
     follows: int | None = None
@@ -61,10 +59,6 @@ class Draft:
     def final_size(self) -> int:
         return self.size
 
-    def use_reading(self) -> None:
-        if self.reading is not None and self.indexes:
-            self.reading.log = None
-
 
 class Saver:
     """Validates the saves of a log, numbers them, and passes them to its group commit."""
@@ -73,8 +67,7 @@ class Saver:
         self.marshaller = backend.marshaller
         self._commits = backend.commits
         self._sync = backend.sync
-        self._identity = object()  # a reading must not keep the log alive
-        self._appended_to = 0  # the last entry of the last save that was meant to append
+        self.identity = object()  # a reading must not keep the log alive
         self._stale_reading: LogState | None = None  # by any thread, while a save was in progress
 
     @property
@@ -89,13 +82,13 @@ class Saver:
         if state.last_entry < self._commits.submitted_state.last_entry:
             self._stale_reading = state
         index = state.last_index
-        _last_reading.set(_Reading(self._identity, index))
+        last_reading.set(Reading(self.identity, index))
         return index
 
     def prepare(self, state: HardState | None, entries: Iterable[Any] | None) -> Draft:
         """Do what needs no lock. This consumes ``entries``."""
-        reading = _last_reading.get()
-        if reading is not None and reading.log is not self._identity:
+        reading = last_reading.get()
+        if reading is not None and reading.log is not self.identity:
             reading = None
         if type(entries) is list:
             head = entries
@@ -118,18 +111,14 @@ class Saver:
 
     def commit(self, draft: Draft) -> range:
         """Save a draft, and return its indexes once it is durable."""
-        commits = self._commits
-        if draft.indexes and draft.indexes.start <= commits.submitted_state.last_entry:
-            self._warn_if_unintended(draft)
-        commits.commit(draft.records, draft.final_size, self._sync, self._advance, draft)
+        self._warn_if_unintended(draft)
+        self._commits.commit(draft.records, draft.final_size, self._sync, self._advance, draft)
         return draft.indexes
 
     def submit(self, draft: Draft) -> PendingSave:
         """Queue a draft."""
-        commits = self._commits
-        if draft.indexes and draft.indexes.start <= commits.submitted_state.last_entry:
-            self._warn_if_unintended(draft)
-        save = commits.submit(draft.records, draft.final_size, self._sync, self._advance, draft)
+        self._warn_if_unintended(draft)
+        save = self._commits.submit(draft.records, draft.final_size, self._sync, self._advance, draft)
         save.indexes = draft.indexes
         return save
 
@@ -148,10 +137,7 @@ class Saver:
             if draft.state_data is not None:
                 state, is_late = state_codec.unmarshal(draft.state_data), isinstance(draft.state, Unnumbered)
                 draft.state = Unnumbered([state], "committed", must_be_next=False) if is_late else state
-        self._check_append(before, draft)
-        after = self.marshaller.advance(before, [], draft.indexes, draft.state_data)
-        draft.use_reading()
-        return after
+        return self._place(before, draft, [])
 
     def _number(self, before: LogState, draft: Draft, unnumbered: Unnumbered) -> list[Any]:
         last, state = before.last_index, draft.state
@@ -172,34 +158,28 @@ class Saver:
                 )
                 raise IndexOrderError(draft.indexes.start, before.last_index + 1, reason)
             self._number(before, draft, draft.entries)
-        is_append = self._check_append(before, draft)
-        after = self.marshaller.advance(before, draft.records, draft.indexes, draft.state_data)
-        if draft.indexes:
-            self._appended_to = after.last_entry if is_append else min(self._appended_to, draft.indexes.start - 1)
-            draft.use_reading()
+        return self._place(before, draft, draft.records)
+
+    def _place(self, before: LogState, draft: Draft, records: Records) -> LogState:
+        after = self.marshaller.advance(before, records, draft.indexes, draft.state_data, self._appends(before, draft))
+        if draft.reading is not None and draft.indexes:
+            draft.reading.log = None
         return after
 
-    def _check_append(self, before: LogState, draft: Draft) -> bool:
-        """Return whether a draft is meant to append. If so, raise if it is too late for that (rule 2)."""
-        if draft.entries is not None:
-            return True
+    def _appends(self, before: LogState, draft: Draft) -> bool:
+        """Return whether a draft must not replace anything (rule 2)."""
         first = draft.indexes.start
-        if draft.reading is None or not draft.indexes or first != draft.reading.index + 1:
-            return False
-        if first <= before.last_entry and (first > self._commits.state.last_entry or first <= self._appended_to):
-            reason = (
-                f"entry {first} was not saved: it would replace a concurrent save that last_index did not count yet."
-                f" {_USE_NEXT}. To replace entries on purpose, call truncate_after({first - 1}) first"
-            )
-            raise IndexOrderError(first, before.last_index + 1, reason)
-        return True
+        if draft.entries is not None or draft.reading is None or first != draft.reading.index + 1:
+            return draft.entries is not None
+        # What is complete and has explicit indexes is Raft's to replace, even if the reading is older.
+        return not before.appended_to < first <= min(before.last_entry, self._commits.state.last_entry)
 
     def _warn_if_unintended(self, draft: Draft) -> None:
-        before, first = self.submitted_state, draft.indexes.start
-        if draft.entries is not None:
-            return  # it was rehearsed, and will not keep these indexes
+        before, first = self._commits.submitted_state, draft.indexes.start
+        if draft.entries is not None or not draft.indexes or first > before.last_entry:
+            return
         if (stale := self._stale_reading) and stale is self._commits.state and first == stale.last_index + 1:
-            message = f"this save replaces a save in progress, which last_index does not count yet. {_USE_NEXT}"
+            message = f"this save replaces a save in progress, which last_index does not count yet. {USE_NEXT}"
         elif first <= self.marshaller.committed(before):
             message = "this save replaces committed entries. To append, use the index wal.NEXT"
         elif first <= before.last_snapshot:
@@ -210,6 +190,5 @@ class Saver:
         else:
             return
         self._commits.call(self._commits.check_open)  # a save that will be rejected needs no warning
-        self._check_append(before, draft)
-        self.marshaller.advance(before, [], draft.indexes, draft.state_data)
+        self.marshaller.advance(before, [], draft.indexes, draft.state_data, self._appends(before, draft))
         warn_caller(message)
