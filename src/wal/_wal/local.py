@@ -90,8 +90,10 @@ class LocalBackend:
             unwritten = saves
             if group and group[0].alone and (rotation := self._rotate_with(after, saves)):
                 unwritten = []
-            elif saves and (encoder.offset >= self._full_at or size > self._large_write):
-                rotation = self._rotate_full_segment()
+            elif saves and (
+                encoder.offset >= self._full_at or size > self._large_write or (group and self._ends_segment(after))
+            ):
+                rotation = self._rotate_to_next_index()
             encoder = self._encoder
             started, offset = time.perf_counter() if observer else 0.0, encoder.offset
             if size > PIECE_BYTES and len(unwritten) == 1:
@@ -119,7 +121,17 @@ class LocalBackend:
     def _write_group(self, group: list[PendingSave]) -> Report:
         return self._write([], sum([save.size for save in group]), group[-1].state, group)[1]
 
-    def _rotate_full_segment(self) -> Rotation | None:
+    def _ends_segment(self, after: LogState) -> bool:
+        """
+        Return whether a group saves a snapshot that covers more of the entries so far. Its marker starts a segment.
+
+        The name of that segment records where the covered entries end, so that recovery can skip them, and ``release``
+        can free them without waiting for a segment to fill up.
+        """
+        before: LogState = self.commits.state
+        return self.settings.save_marks and before.last_snapshot < after.last_snapshot <= before.last_entry
+
+    def _rotate_to_next_index(self) -> Rotation | None:
         before: LogState = self.commits.state
         return self._rotate(before.last_index + 1, before) if before.last_index <= MAX_INDEX else None
 
