@@ -34,20 +34,18 @@ def test_every_step_is_durable_before_the_next(path: Path, sync: bool) -> None:
         storage.save_snap(snapshot(14))
         storage.release(snapshot(14))
     calls = [(call, os.path.relpath(where, path)) for call, where in fs.of("fsync", "fdatasync", "rename", "unlink")]
-    *older, last = [file for call, file in calls if call in ("unlink", "fdatasync") and file.endswith(".wal")]
+    old, new = f"{3:016x}-{14:016x}.wal", f"{4:016x}-{15:016x}.wal"
 
-    new = f"{14:016x}.snap.tmp"
-    start = calls.index(("fsync", new))
-    assert calls[start : start + 6] == [
-        ("fsync", new),
-        ("rename", new),
-        ("fsync", "."),
-        ("fdatasync", older[0]),
-        ("unlink", f"{3:016x}.snap"),
-        ("fsync", "."),
+    file = f"{14:016x}.snap.tmp"
+    start = calls.index(("fsync", file))
+    assert calls[start : start + 12] == [
+        *[("fsync", file), ("rename", file), ("fsync", ".")],
+        *[("fsync", old), ("fsync", f"{new}.tmp"), ("rename", f"{new}.tmp"), ("fsync", ".")],
+        ("fdatasync", new),  # the marker
+        *[("unlink", f"{3:016x}.snap"), ("fsync", ".")],
+        *[("unlink", f"{0:016x}-{0:016x}.wal"), ("fsync", ".")],
     ]
-    assert calls[start + 6 : start + 8] == [("unlink", older[1]), ("fsync", ".")]
-    assert last == older[0]
+    assert calls[-1] == ("fdatasync", new)
 
 
 def test_a_snapshot_that_was_not_saved_can_be_saved_again(tmp_path: Path) -> None:

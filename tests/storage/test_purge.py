@@ -20,6 +20,7 @@ from storage.test_release import locked
 from support.damage import flip_bit, truncate
 from support.formats import BOTH_FORMATS
 from support.logs import Child, Disk, segments, tree
+from support.sample_logs import markers_anywhere
 from support.storages import entries, entry, first_indexes, grown, reopened, snapshot, snapshot_file
 from support.unsynced import UNSYNCED, Unsynced
 from wal import SnapshotMarker
@@ -36,7 +37,8 @@ def create(path: Path, fs: wal.FileSystem = UNSYNCED, *, sync: bool = True) -> w
     for index in range(1, 29):
         log.save_entry([entry(index)])
         if index in MARKERS:
-            log.save_snap(SnapshotMarker(index))
+            with markers_anywhere():
+                log.save_snap(SnapshotMarker(index))
     return log
 
 

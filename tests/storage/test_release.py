@@ -58,10 +58,10 @@ def check_every_snapshot(path: Path, last: int, damaged: set[int] = frozenset())
 
 def test_the_retention_says_what_is_kept(tmp_path: Path) -> None:
     """The log is kept from the oldest snapshot on, and as many segments besides. The default keeps two snapshots."""
-    all_segments = [0, 6, 11, 16, 21, 26, 31, 36]
+    all_segments = [0, 6, 8, 13, 18, 23, 28, 33, 38]
     table: list[tuple[Retention | None, list[int], list[int]]] = [
-        (Retention(), [27, 37], [26, 31, 36]),
-        (Retention(1), [37], [36]),
+        (Retention(), [27, 37], [23, 28, 33, 38]),
+        (Retention(1), [37], [33, 38]),
         (Retention(9), [7, 17, 27, 37], all_segments[1:]),
         (None, [7, 17, 27, 37], all_segments),
     ]
@@ -156,7 +156,7 @@ def test_a_segment_in_use_is_removed_later(path: Path) -> None:
             grow(storage, 40, *SNAPSHOTS, release=True)
             assert (snapshot_indexes(path), first_indexes(path)[0]) == ([37], 0)
         storage.release(snapshot(37))
-    assert first_indexes(path) == [36]
+    assert first_indexes(path) == [33, 38]
 
 
 def test_a_failed_release_can_be_repeated(tmp_path: Path) -> None:
@@ -173,7 +173,7 @@ def test_a_failed_release_can_be_repeated(tmp_path: Path) -> None:
             fs.faults.clear()
             check_every_snapshot(path, 40)
             storage.release(snapshot(37))
-            assert (snapshot_indexes(path), first_indexes(path)) == ([27, 37], [26, 31, 36])
+            assert (snapshot_indexes(path), first_indexes(path)) == ([27, 37], [23, 28, 33, 38])
         assert not fs.open_descriptors
         if is_done:
             break

@@ -5,12 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import wal
 from support import frames
 from support.logs import SMALL, segments
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, RecordType, SnapshotMarker
+from wal._wal.local import LocalBackend
 
 ENTRY, METADATA, SNAPSHOT, STATE = RecordType.ENTRY, RecordType.METADATA, RecordType.SNAPSHOT, RecordType.STATE
 
@@ -27,6 +29,11 @@ def create(path: Path, **options: Any) -> wal.WAL[Any]:
     return wal.WAL.create(path, b"node", segment_bytes=SMALL, fs=UNSYNCED, **options)
 
 
+def markers_anywhere():
+    """Within this context, a snapshot does not start a segment, as in a log of version 0.2."""
+    return patch.object(LocalBackend, "_ends_segment", lambda *_: False)
+
+
 def numbered(first: int, last: int, data: bytes = b"") -> list[Entry]:
     """Return the entries from ``first`` to ``last``."""
     return [Entry(index, data or b"%d" % index) for index in range(first, last + 1)]
@@ -39,7 +46,7 @@ def create_segments(path: Path, number: int) -> list[Entry]:
     Segment k has the entries 2k + 1 and 2k + 2, and between them the marker of the first.
     """
     entries = []
-    with create(path) as log:
+    with markers_anywhere(), create(path) as log:
         for index in range(1, 2 * number, 2):
             entries += [Entry(index, b"small"), Entry(index + 1, b"large" * 800)]
             log.save(CommitState(index), entries[-2:-1])

@@ -43,6 +43,8 @@ def test_records_come_in_the_order_of_writing(path: Path, packed: bool) -> None:
         (ENTRY, Entry(1, b"1")),
         (ENTRY, Entry(2, b"2")),
         (STATE, CommitState(2)),
+        (METADATA, b"node"),
+        (STATE, CommitState(2)),
         (SNAPSHOT, SnapshotMarker(2)),
         (ENTRY, Entry(3, b"x" * 4000)),
         (METADATA, b"node"),
@@ -421,7 +423,9 @@ def test_a_record_of_another_class_is_not_damage(path: Path) -> None:
     for record in [forged_entry(1), (frames.STATE, b"\x10\x01"), (frames.SNAPSHOT, b"no protobuf")]:
         directory = path / f"{record[0]}"
         (segment,) = forge(directory, [(frames.STATE, CommitState(9).marshal()), record])
-        error = refused(directory, wal.RecordDecodeError, READERS[:-1])
+        # valid_snapshots returns no entry, and last_index no state.
+        unaffected = {frames.ENTRY: READERS[3], frames.STATE: READERS[2]}.get(record[0])
+        error = refused(directory, wal.RecordDecodeError, [read for read in READERS[:-1] if read is not unaffected])
         assert (error.path, error.offset) == (segment, frames.frames(segment)[4].offset)
         assert not isinstance(error, wal.CorruptionError)
         assert isinstance(error.__cause__, (KeyError, ValueError))

@@ -47,8 +47,8 @@ def purge(
 
     def check() -> None:
         replay = Replay(fs, directory, index, registry)
-        for _ in replay:
-            pass
+        replay.scan_to_end()
+        replay.find_start()
         if not replay.can_start_at(index):
             reason = f"{directory}: snapshot {index} covers entries that are not committed"
             raise SnapshotNotFoundError(index, reason)

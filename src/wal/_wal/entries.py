@@ -83,7 +83,10 @@ class EntryReader(Generic[EntryT]):
     def last_index(self) -> int:
         """The index of the last entry, or ``first_index - 1`` if there is none."""
         with self._lock:
-            return self._catch_up().last_index
+            last = self._catch_up().last_index
+            if replay := self._replay:
+                replay.check_certain(max(last, replay.last_snapshot + 1))
+            return last
 
     def entries(self, lo: int, hi: int, max_size: int | None = None) -> list[EntryT]:
         """See ``WAL.entries``."""
@@ -123,6 +126,8 @@ class EntryReader(Generic[EntryT]):
             raise ValueError(f"there are no entries from {lo} to {hi}")
         index = self._catch_up()
         _check_range(index, lo, hi)
+        if self._replay and lo < hi:
+            self._replay.check_certain(lo)
         at = lo
         while at < hi:
             span = index.find(at)
@@ -145,6 +150,8 @@ class EntryReader(Generic[EntryT]):
         pieces = []
         parts = split_block(block, span.path, self._registry.entry_codec, lambda: 0)  # a span never has a gap
         for run in reversed([part for part in parts if isinstance(part, EntryRun)]):  # the last one wins
+            if run.unplaced:
+                raise run.unplaced
             if run.first < hi <= run.stop:
                 pieces.append((run, max(run.first, lo), hi))
                 if (hi := run.first) <= lo:

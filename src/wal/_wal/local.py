@@ -22,7 +22,7 @@ from .._engine.live import LiveNumbers
 from .._engine.observer import SLOW_SYNC_S, Commit, Rotation, notify, report_commit, report_failure
 from .._engine.removal import remove_before
 from .._engine.sizing import fit_segment_bytes, max_file_bytes
-from .._errors import WALClosedError, WALFailedError
+from .._errors import CorruptionError, RecordDecodeError, WALClosedError, WALFailedError
 from .._segment.encoder import MAX_ZEROS_AHEAD, PIECE_BYTES
 from .._segment.ending import PAGE_BYTES
 from .._segment.entries import batch_range, encode_batch
@@ -68,6 +68,7 @@ class LocalBackend:
         reader = partial(EntryReader, settings.fs, self.path, registry=self.marshaller.registry, limit=self._limit)
         self._recovered = reader(opened.start.index if opened.start else None, replay=opened.replay)
         self._entries = reader() if opened.start else self._recovered  # lookups also reach behind the snapshot
+        self._covered = opened.covered
         self._live = LiveNumbers(settings.fs, self.path, segment, self._encoder.offset, opened.state.last_index)
         if self.repaired and settings.observer:
             notify(settings.observer.repaired, self.repaired)
@@ -188,10 +189,22 @@ class LocalBackend:
         return self._readable_end
 
     def first_index(self) -> int:
-        return self._entries.first_index
+        try:
+            return self._entries.first_index
+        except (CorruptionError, RecordDecodeError) as error:
+            if self._entries is self._recovered:
+                raise
+            first = self._recovered.first_index
+            self._entries = self._recovered
+            self._warn("covered_unreadable", f"the entries before {first} cannot be read", error)
+            return first
 
     def entries(self, lo: int, hi: int, max_size: int | None) -> list[Any]:
-        return self._entries.entries(lo, hi, max_size)
+        return self._reader_from(lo).entries(lo, hi, max_size)
+
+    def _reader_from(self, index: int) -> EntryReader[Any]:
+        """What follows the snapshot must not depend on the segments that it covers."""
+        return self._recovered if index > self._covered else self._entries
 
     def lazy_entries(self, start: int) -> LazyEntries[Any]:
         """Return the recovered entries after index ``start``."""
@@ -199,7 +212,7 @@ class LocalBackend:
         return LazyEntries(partial(call, self._recovered.entries), indexes, partial(call, self._recovered.page))
 
     def rewrite(self, index: int) -> Records:
-        data = self._entries.marshalled(index)
+        data = self._reader_from(index).marshalled(index)
         return [(RecordType.BATCH, encode_batch(index, [data], False)) if self.packed else (RecordType.ENTRY, data)]
 
     # --------------------------------------------------------------------------------- releasing resources
@@ -244,7 +257,7 @@ class LocalBackend:
         self._live.close()
         self._directory.close()
 
-    def _warn(self, event: str, message: str, error: OSError) -> None:
+    def _warn(self, event: str, message: str, error: Exception) -> None:
         extra = {"wal_event": event, "wal_path": str(self.path), "wal_error": repr(error)}
         _logger.warning("%s: %s: %s", self.path, message, error, extra=extra)
 

@@ -20,6 +20,8 @@ index. Two decisions make this work, one for writing and one for reading:
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from .._engine.directory import SegmentName
 
 
@@ -35,14 +37,14 @@ def must_restart(snapshot: int, committed: int, *, has_state: bool) -> bool:
     return has_state and snapshot > committed
 
 
-def has_restarted(segment: SegmentName, snapshot: int, committed: int, *, is_in_head: bool) -> bool:
+def has_restarted(segment: SegmentName, snapshot: int, committed: Callable[[], int], *, is_in_head: bool) -> bool:
     """
     Return whether a snapshot that was read has restarted the log.
 
     Args:
         segment: The segment that has its marker.
         snapshot: Its index.
-        committed: Up to which index entries are committed.
+        committed: Returns up to which index entries are committed. That takes the class of the hard state.
         is_in_head: Whether there are no entries before the marker in the segment.
     """
-    return 0 < snapshot == segment.first_index and is_in_head and snapshot <= committed
+    return 0 < snapshot == segment.first_index and is_in_head and snapshot <= committed()

@@ -4,6 +4,10 @@ Runs: entries with consecutive indexes, as found in a block of frames.
 
 Recovery and lookups work on runs, in both formats. A run knows its indexes without decoding its entries, so they become
 objects only if a caller asks for them.
+
+An ``ENTRY`` record has its index only in the application's bytes. If the registered class refuses those, the index is
+still known if the record is a ``JSONRecord``, follows a known entry in the same save, or lies between two known entries
+that leave no other choice. Otherwise the run is *unplaced*: it may have replaced any earlier entry.
 """
 
 from __future__ import annotations
@@ -11,8 +15,9 @@ from __future__ import annotations
 import re
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
-from itertools import chain, compress, repeat
+from itertools import chain, compress, groupby, pairwise, repeat
 from pathlib import Path
 from typing import Any
 
@@ -38,6 +43,7 @@ class EntryRun:
         numbers: The numbers of their frames in the block.
         starts: The index of the first entry in each of these frames.
         stop: The index after the last entry.
+        unplaced: Why the indexes are unknown, if they are. They then count from 0, until ``place_at`` assumes others.
     """
 
     path: Path
@@ -45,11 +51,17 @@ class EntryRun:
     numbers: Sequence[int]
     starts: Sequence[int]
     stop: int
+    unplaced: RecordDecodeError | None = None
 
     @property
     def first(self) -> int:
         """The index of the first entry."""
         return self.starts[0]
+
+    def place_at(self, first: int) -> None:
+        """Number the entries of an unplaced run."""
+        self.stop = first + len(self.numbers)
+        self.starts = range(first, self.stop)
 
     def offset(self, index: int) -> int:
         """Return the offset of the frame that holds an entry."""
@@ -138,30 +150,52 @@ def _entry_runs(
 ) -> Iterator[EntryRun]:
     # Indexes skip ahead only to the end of a snapshot. Past it, they either grow by one or go back. So if the last one
     # is where counting puts it, all of them are.
-    first = _index(block, numbers[0], path, codec)
-    stop = first + len(numbers)
-    if len(numbers) == 1 or (first > last_snapshot and _has_index(block.data[numbers[-1]], codec, stop - 1)):
-        yield EntryRun(path, block, numbers, range(first, stop), stop)
+    def are_consecutive(first: object, last: object, distance: int) -> bool:
+        return isinstance(first, int) and first > last_snapshot and last == first + distance
+
+    def read(number: int) -> int | Exception:
+        return read_index(codec, block.data[number])
+
+    first, count = read(numbers[0]), len(numbers)
+    if isinstance(first, int) and (count == 1 or are_consecutive(first, read(numbers[-1]), count - 1)):
+        yield EntryRun(path, block, numbers, range(first, first + count), first + count)
         return
-    start, stop = 0, first
-    for count, number in enumerate(numbers):
-        if (index := _index(block, number, path, codec)) != stop:
-            yield EntryRun(path, block, numbers[start:count], range(first, stop), stop)
-            start, first = count, index
-        stop = index + 1
-    yield EntryRun(path, block, numbers[start:], range(first, stop), stop)
+
+    # Entries form a run if they have the same ``shift``: their index minus their position.
+    indexes = list(map(read, numbers))
+    shifts = [index - at if isinstance(index, int) else None for at, index in enumerate(indexes)]
+    for before, after in pairwise(at for at, shift in enumerate(shifts) if shift is not None):
+        if after > before + 1 and are_consecutive(indexes[before], indexes[after], after - before):
+            shifts[before:after] = [shifts[before]] * (after - before)
+    for at in range(1, count):
+        if shifts[at] is None and numbers[at] == numbers[at - 1] + 1 and not block.marks[numbers[at - 1]].ends_save:
+            shifts[at] = shifts[at - 1]
+    start = 0
+    for shift, members in groupby(shifts):
+        stop = start + len(list(members))
+        known = range(stop - start) if shift is None else range(start + shift, stop + shift)
+        run = EntryRun(path, block, numbers[start:stop], known, known.stop)
+        if shift is None and isinstance(error := indexes[start], Exception):
+            run.unplaced = decode_error(codec, block.data[numbers[start]], path, run.offset(0), error)
+            run.unplaced.__cause__ = error
+        yield run
+        start = stop
 
 
-def _index(block: Block, number: int, path: Path, codec: RecordCodec) -> int:
-    index: int = unmarshal_record(codec, block.data[number], path, block.offsets[number]).index
-    return index
-
-
-def _has_index(data: bytes, codec: RecordCodec, index: int) -> bool:
+def read_index(codec: RecordCodec, data: bytes) -> int | Exception:
+    """Return the index of a marshalled entry, or, if only its class could tell, what ``unmarshal`` has raised."""
     try:
-        return bool(codec.unmarshal(data).index == index)
-    except Exception:
-        return False  # the caller finds the first entry that fails
+        index: int = codec.unmarshal(data).index
+    except Exception as error:
+        if codec.checks_round_trip:  # in another format, a field named "index" could mean anything
+            import json
+
+            with suppress(ValueError, LookupError, TypeError, AttributeError, RecursionError):
+                fields, *_ = json.loads(data).values()
+                if type(index := fields["index"]) is int:
+                    return index
+        return error
+    return index
 
 
 def _batch_runs(block: Block, numbers: Sequence[int], path: Path) -> Iterator[EntryRun]:
@@ -192,6 +226,12 @@ def decode_frame(block: Block, number: int, path: Path, codec: RecordCodec) -> l
     return run.decode(codec, run.first, run.stop) if run else []
 
 
+def frame_run(block: Block, number: int, path: Path, codec: RecordCodec) -> EntryRun:
+    """Return the run in one frame that has entries."""
+    is_packed = block.types[number] == _BATCH
+    return next(_batch_runs(block, [number], path) if is_packed else _entry_runs(block, [number], path, codec, 0))
+
+
 def unmarshal_record(codec: RecordCodec, data: bytes, path: Path, offset: int) -> Any:
     """Decode a record, or raise ``RecordDecodeError``."""
     try:
@@ -215,6 +255,8 @@ class EntryList:
     Plain entries are built at the end, all at once. Allocating them triggers full garbage collections, which are much
     cheaper while the objects are still empty.
 
+    A run that cannot be decoded stands in for each of its entries, since a later record may drop them.
+
     Args:
         after: Entries up to this index are not decoded.
     """
@@ -225,11 +267,12 @@ class EntryList:
         self._entries: list[Any] = []
         self._unbuilt: list[tuple[bytes, ...]] = []  # the data of plain entries that follow those
         self._unbuilt_stop = 0
+        self._refusing: RecordCodec | None = None  # the codec, if it has refused a run
 
     def add(self, run: EntryRun, codec: RecordCodec) -> None:
         """Add a run, which replaces all entries from its first index on."""
         first = max(run.first, self._skipped + 1)
-        data = run.plain_data(codec, first, run.stop) if first < run.stop else None
+        data = run.plain_data(codec, first, run.stop) if first < run.stop and not run.unplaced else None
         if not (data and self._unbuilt and first == self._unbuilt_stop):
             self._build()
             if not self._first <= first <= self._first + len(self._entries):
@@ -239,7 +282,11 @@ class EntryList:
             self._unbuilt.append(tuple(data))
             self._unbuilt_stop = run.stop
         elif first < run.stop:
-            self._entries += run.unmarshal(codec, first, run.stop)
+            try:
+                self._entries += run.unmarshal(codec, first, run.stop)
+            except RecordDecodeError:
+                self._entries += repeat(run, run.stop - first)
+                self._refusing = codec
 
     def _build(self) -> None:
         if self._unbuilt:
@@ -254,11 +301,25 @@ class EntryList:
         """Drop the entries outside a range."""
         self._build()
         del self._entries[max(last + 1 - self._first, 0) :]
-        self.after(first - 1)
+        self._drop_through(first - 1)
 
-    def after(self, index: int) -> list[Any]:
-        """Drop the entries up to an index, and return the rest."""
-        self._build()
+    def _drop_through(self, index: int) -> None:
         del self._entries[: max(index + 1 - self._first, 0)]
         self._first = max(self._first, index + 1)
+
+    def after(self, index: int) -> list[Any]:
+        """
+        Drop the entries up to an index, and return the rest.
+
+        Raises:
+            RecordDecodeError: One of the rest cannot be decoded. The list now ends before its run.
+        """
+        self._build()
+        self._drop_through(index)
+        if codec := self._refusing:
+            entries, self._entries, self._refusing = self._entries, [], None
+            for _, group in groupby(entries, id):
+                same, first = list(group), self._first + len(self._entries)
+                is_run = isinstance(same[0], EntryRun)
+                self._entries += same[0].unmarshal(codec, first, first + len(same)) if is_run else same
         return self._entries
