@@ -240,7 +240,7 @@ def test_a_save_says_whether_everything_before_it_was_synced(path: Path, packed:
         log.save_entry(entries(2, 2))
         log.sync()
         log.save(CommitState(5), entries(4, 2))
-        log.save_snap(SnapshotMarker(5))
+        log.save_snap(SnapshotMarker(0))  # a newer one would start a segment
     marks = [(frame.synced_before, frame.ends_save) for frame in frames(segments(path)[0])[3 + packed :]]
     second_entry = [] if packed else [(False, False)]
     assert marks == [
