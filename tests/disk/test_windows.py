@@ -5,6 +5,7 @@ import logging
 import os
 from contextlib import suppress
 from functools import partial
+from itertools import cycle, repeat
 
 import pytest
 
@@ -12,7 +13,7 @@ import wal
 from crash.crashes import PATH, Watch, check
 from crash.plan import SMALL, Plan, write
 from support.logs import Interrupt, open_descriptors
-from support.ntfs import NTFS, ModelledWindows, refusal
+from support.ntfs import BAD_NETPATH, NTFS, ModelledWindows, refusal
 from wal._disk import windows
 from wal._disk.files import CREATE, OPERATING_SYSTEM, READ, READ_WRITE, File, open_directory, sync_directory
 from wal.testing import SimulatedDisk
@@ -117,6 +118,64 @@ def test_deleting_waits_for_a_virus_scanner(fs, top, monkeypatch):
     assert (scanners, fs.listdir(top)) == ([], [])
 
 
+def test_rotation_waits_for_a_scanner_that_has_mapped_the_segment(ntfs, monkeypatch):
+    monkeypatch.setattr(windows, "sleep", lambda _: ntfs.mapped.clear())
+    entries = [wal.Entry(index, bytes(1000)) for index in range(1, 9)]
+    with wal.WAL.create(PATH, fs=ModelledWindows(), segment_bytes=4096) as log:
+        ntfs.mapped.add(PATH / f"{0:016x}-{0:016x}.wal")
+        for entry in entries:
+            log.save(None, [entry])
+    assert not ntfs.mapped
+    assert wal.WALReader(PATH, fs=ModelledWindows()).read_all().entries == entries
+
+
+@pytest.mark.parametrize("code", [windows.ACCESS_DENIED, windows.SHARING_VIOLATION])
+def test_a_log_outlasts_a_passing_refusal_of_every_access(ntfs, code, caplog):
+    ntfs.refusals, fs = cycle([code, code, 0]), ModelledWindows()
+    with wal.Log(PATH, None, keep=wal.Keep(consumed=True), segment_bytes=2000, fs=fs) as log:
+        with wal.Consumer(PATH, "c", None, "oldest", fs=fs) as consumer:
+            for index in range(1, 21):
+                assert log.append(bytes(500)) == index
+                assert consumer.poll(timeout_s=0) == [(index, bytes(500))]
+                consumer.commit()
+        assert log.first_index > 10
+    assert not caplog.records
+
+
+def test_a_lasting_denial_is_reported(ntfs):
+    ntfs.refusals = repeat(windows.ACCESS_DENIED)
+    with pytest.raises(PermissionError):
+        File(ModelledWindows(), PATH, CREATE)
+
+
+def test_a_denial_with_a_known_cause_is_not_waited_for(ntfs, monkeypatch):
+    monkeypatch.setattr(windows, "sleep", pytest.fail)
+    with pytest.raises(IsADirectoryError):
+        File(ModelledWindows(), ntfs.disk.top, READ)
+    ntfs.refusals = iter([0, windows.ACCESS_DENIED])  # as in the root of a drive, where users cannot add files
+    sync_directory(ModelledWindows(), ntfs.disk.top)
+
+
+@pytest.mark.parametrize("action", ["rename", "remove"])
+def test_a_directory_waits_for_a_scanner_that_has_a_file_in_it_open(fs, top, monkeypatch, action):
+    fs.mkdir(top / "old")
+    scanner = File(fs, top / "old" / "file", CREATE)
+    monkeypatch.setattr(windows, "sleep", lambda _: scanner.close())
+    with scanner:
+        if action == "rename":
+            fs.rename(top / "old", top / "new")
+        else:
+            fs.unlink(scanner.path)
+            fs.rmdir(top / "old")
+    assert fs.listdir(top) == (["new"] if action == "rename" else [])
+
+
+def test_an_unreachable_share_is_not_an_empty_one(ntfs):
+    ntfs.refusals = repeat(BAD_NETPATH)
+    with pytest.raises(OSError, match="Win32 error 53"):
+        wal.exists(PATH, fs=ModelledWindows())
+
+
 def test_read_only_descriptors_can_be_synced(ntfs):
     fs = ModelledWindows()
     with File(fs, PATH, CREATE) as writer, File(fs, PATH, READ) as reader:
@@ -194,3 +253,13 @@ def test_paths_can_be_long_and_not_ascii(tmp_path):
         log.append(b"value")
     with wal.consumer(path, "reader") as consumer:
         assert consumer.poll() == [(1, b"value")]
+
+
+@pytest.mark.windows("MAX_PATH")
+def test_a_shared_directory_can_have_a_long_path(tmp_path):
+    url = (tmp_path / ("a" * 130) / ("b" * 130)).as_uri()
+    for index in 1, 2:
+        with wal.open(url) as log, wal.consumer(url, "reader") as consumer:
+            assert log.append(b"value") == log.trim(index) == index
+            assert consumer.poll() == [(index, b"value")]
+            consumer.commit()

@@ -4,6 +4,8 @@ A model of ``wal._disk.win32`` on a simulated disk, with the documented rules th
 * Byte locks are mandatory, stack, and may outlive a handle that is closed without unlocking.
 * A deleted file keeps its name until the last handle is closed. Meanwhile it can be neither opened nor replaced.
 * A directory that contains an open file cannot be renamed, and an open file cannot be replaced.
+* A file that another program has mapped can be neither truncated nor deleted.
+* A scanner or a filter driver can briefly deny any access by name.
 * Flushing needs write access.
 * Extending a file with ``set_end_of_file`` leaves undefined content.
 * A power cut can lose anything that was not flushed, as on the underlying ``SimulatedDisk``.
@@ -18,9 +20,12 @@ from wal._disk import windows
 from wal._disk.protocol import CREATE, DIRECTORY, READ_WRITE
 from wal._disk.windows import ACCESS_DENIED, GENERIC_READ, LOCK_VIOLATION, SHARING_VIOLATION
 
+BAD_NETPATH = 53
+_ERRNOS = {BAD_NETPATH: errno.ENOENT, windows.DIR_NOT_EMPTY: errno.ENOTEMPTY, windows.USER_MAPPED_FILE: errno.EINVAL}
+
 
 def refusal(code):
-    error = PermissionError(errno.EACCES, f"Win32 error {code}")
+    error = OSError(_ERRNOS.get(code, errno.EACCES), f"Win32 error {code}")
     error.winerror = code
     return error
 
@@ -45,6 +50,13 @@ class NTFS:
         self.disk = disk
         self.handles = {}
         self.delete_pending = set()
+        self.mapped = set()
+        self.refusals = iter(())
+        """For each of the next accesses by name, its error code, or 0 if it may proceed."""
+
+    def _access(self):
+        if code := next(self.refusals, 0):
+            raise refusal(code)
 
     def _handles_of(self, path):
         return [handle for handle in self.handles.values() if handle.path == path]
@@ -53,6 +65,7 @@ class NTFS:
         return path == self.disk.top or path.name in self.disk.listdir(path.parent)
 
     def create_file(self, path, access, flags, *, deletable=True):
+        self._access()
         if path in self.delete_pending or (self.disk.is_directory(path) and not flags & DIRECTORY):
             raise refusal(ACCESS_DENIED)
         creates = flags & os.O_EXCL or (flags & os.O_CREAT and not self._exists(path))
@@ -96,6 +109,8 @@ class NTFS:
 
     def set_end_of_file(self, fd, size):
         self._check_writable(fd)
+        if size < self.disk.size(fd) and self.handles[fd].path in self.mapped:
+            raise refusal(windows.USER_MAPPED_FILE)
         if size > (end := self.disk.size(fd)):
             self.disk.pwrite(fd, b"\xa5" * (size - end), end)
         self.disk.truncate(fd, size)
@@ -129,6 +144,7 @@ class NTFS:
             raise refusal(SHARING_VIOLATION)
 
     def move(self, old, new, *, replace):
+        self._access()
         self._check_deletable(old)
         if self._exists(new) and not replace:
             raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(new))
@@ -140,6 +156,9 @@ class NTFS:
             handle.path = new
 
     def delete(self, path):
+        self._access()
+        if path in self.mapped:
+            raise refusal(ACCESS_DENIED)
         self._check_deletable(path)
         self.delete_pending.add(path)
         self._finish_deletion(path)
@@ -150,14 +169,16 @@ class NTFS:
             (self.disk.rmdir if self.disk.is_directory(path) else self.disk.unlink)(path)
 
     def mkdir(self, path):
+        self._access()
         self.disk.mkdir(path)
 
     def rmdir(self, path):
         if self.disk.listdir(path):
-            raise OSError(errno.ENOTEMPTY, os.strerror(errno.ENOTEMPTY), str(path))
+            raise refusal(windows.DIR_NOT_EMPTY)
         self.delete(path)
 
     def listdir(self, path):
+        self._access()
         return self.disk.listdir(path)
 
     def is_directory(self, path):

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-Windows: the semantics of ``FileSystem`` on top of Win32. Each rule names the Microsoft reference page that requires it.
+Windows: the semantics of ``FileSystem`` on top of Win32. Parentheses name the Microsoft reference page for a rule.
 
 1. Open files with ``FILE_SHARE_DELETE``, which ``os.open`` omits. Otherwise a reader would keep the writer from
    renaming or deleting a segment (CreateFileW).
@@ -16,9 +16,11 @@ Windows: the semantics of ``FileSystem`` on top of Win32. Each rule names the Mi
    neither opened nor reused (DeleteFileW). What a crash leaves between the two steps goes with a later deletion.
 7. Flushing needs write access (FlushFileBuffers), so read-only descriptors are reopened for it. Flushing a directory is
    only specified for SMB ([MS-SMB2] 3.3.5.11), so renames are also written through (MoveFileExW).
-8. Retry sharing violations briefly: virus scanners and indexers open files without sharing them. Likewise, an open
-   file cannot be replaced, nor can a directory that contains one be renamed (FILE_RENAME_INFORMATION). Never retry a
-   flush.
+8. Retry refusals briefly: virus scanners and indexers open files without sharing them, and map them, which prevents
+   truncation (SetEndOfFile). An open file cannot be replaced, nor can a directory that contains one be renamed
+   (FILE_RENAME_INFORMATION). Windows reports some of these as ``ACCESS_DENIED``, so a missing permission is reported
+   only after the retries. Never retry a flush.
+9. An unreachable share is not a missing file, although Python raises ``FileNotFoundError`` for both.
 
 New files and directories inherit the access control list of their parent.
 """
@@ -28,7 +30,7 @@ from __future__ import annotations
 import errno
 import os
 import sys
-from collections.abc import Callable, Container
+from collections.abc import Callable, Container, Sequence
 from contextlib import suppress
 from pathlib import Path
 from threading import get_ident
@@ -49,7 +51,9 @@ _T = TypeVar("_T")
 LOCK_FILE, DELETED = ".lock", ".deleted-"
 
 GENERIC_READ, GENERIC_WRITE, FILE_ADD_FILE, FILE_ADD_SUBDIRECTORY = 0x80000000, 0x40000000, 2, 4
-ACCESS_DENIED, SHARING_VIOLATION, LOCK_VIOLATION = 5, 32, 33
+ACCESS_DENIED, SHARING_VIOLATION, LOCK_VIOLATION, DIR_NOT_EMPTY, USER_MAPPED_FILE = 5, 32, 33, 145, 1224
+_IN_USE = ACCESS_DENIED, SHARING_VIOLATION, USER_MAPPED_FILE
+_UNREACHABLE = 53, 67  # BAD_NETPATH, BAD_NET_NAME
 _UNSUPPORTED = 1, 50, 87  # INVALID_FUNCTION, NOT_SUPPORTED, INVALID_PARAMETER
 
 _ETCD_BYTE, _FILE_BYTE, _OWNER_BYTE = 0, 1 << 62, (1 << 62) + 1
@@ -89,12 +93,7 @@ class Windows(NativeFileSystem):
 
     def open(self, path: Path, flags: int) -> int:
         state = _Descriptor(path, flags)
-        try:
-            fd = _create_file(path, GENERIC_READ | (GENERIC_WRITE if state.is_writable else 0), flags)
-        except PermissionError:
-            if not state.is_directory and win32.is_directory(path):
-                raise _error(errno.EEXIST if flags & os.O_EXCL else errno.EISDIR, path) from None
-            raise
+        fd = _create_file(path, [GENERIC_READ | (GENERIC_WRITE if state.is_writable else 0)], flags)
         try:
             if state.is_directory and not win32.is_directory(path):
                 raise _error(errno.ENOTDIR, path)
@@ -122,7 +121,7 @@ class Windows(NativeFileSystem):
 
     def is_at(self, fd: int, path: Path) -> bool:
         try:
-            named = win32.create_file(path, 0, DIRECTORY)
+            named = _create_file(path, [0], DIRECTORY)
         except (FileNotFoundError, PermissionError):  # the second: another program has deleted it (rule 6)
             return False
         try:
@@ -145,7 +144,7 @@ class Windows(NativeFileSystem):
         return written
 
     def truncate(self, fd: int, size: int) -> None:
-        win32.set_end_of_file(fd, size)
+        _retry(lambda: win32.set_end_of_file(fd, size))
 
     def fsync(self, fd: int) -> None:
         state = _state(fd)
@@ -185,7 +184,7 @@ class Windows(NativeFileSystem):
         _unlock_lock_file(_state(fd))
 
     def was_never_locked(self, directory: Path) -> bool:
-        return LOCK_FILE not in win32.listdir(directory)
+        return LOCK_FILE not in _list(directory)
 
     def rename(self, old: Path, new: Path) -> None:
         is_directory = win32.is_directory(old)
@@ -193,7 +192,7 @@ class Windows(NativeFileSystem):
             if not is_directory:
                 raise _error(errno.EISDIR, new)
             _remove_directory(new)  # not even an empty one can be replaced
-        _retry(lambda: win32.move(old, new, replace=not is_directory), (SHARING_VIOLATION, ACCESS_DENIED))
+        _retry(lambda: win32.move(old, new, replace=not is_directory))
 
     def unlink(self, path: Path) -> None:
         if win32.is_directory(path):
@@ -203,7 +202,7 @@ class Windows(NativeFileSystem):
         _delete_hidden(path.parent, [hidden, *_leftovers.pop(path.parent, ())])
 
     def mkdir(self, path: Path) -> None:
-        win32.mkdir(path)
+        _retry(lambda: win32.mkdir(path))
 
     def rmdir(self, path: Path) -> None:
         _remove_directory(path)
@@ -212,7 +211,7 @@ class Windows(NativeFileSystem):
         return bool(win32.is_directory(path))
 
     def listdir(self, path: Path) -> list[str]:
-        names = win32.listdir(path)
+        names = _list(path)
         if leftovers := [name for name in names if name.startswith(DELETED)]:
             _leftovers[path] = leftovers
         return [name for name in names if not _is_hidden(name)]
@@ -229,24 +228,39 @@ def _state(fd: int) -> _Descriptor:
         raise OSError(errno.EBADF, os.strerror(errno.EBADF)) from None
 
 
-def _retry(call: Callable[[], _T], transient: Container[int] = (SHARING_VIOLATION,)) -> _T:
+def _retry(call: Callable[[], _T], transient: Container[int] = _IN_USE) -> _T:
     """Repeat a call that was refused without any effect (rule 8)."""
     for _ in range(RETRIES):
         try:
             return call()
-        except PermissionError as error:
-            if getattr(error, "winerror", 0) not in transient:
+        except OSError as error:
+            if (code := getattr(error, "winerror", 0)) in _UNREACHABLE:  # rule 9
+                raise OSError(errno.EHOSTUNREACH, error.strerror, error.filename) from error
+            if code not in transient:
                 raise
         sleep(RETRY_S)
     return call()
 
 
-def _create_file(path: Path, access: int, flags: int, *, deletable: bool = True) -> int:
-    def create() -> int:
-        fd: int = win32.create_file(path, access, flags, deletable=deletable)
+def _create_file(path: Path, rights: Sequence[int], flags: int, *, deletable: bool = True) -> int:
+    """Open a file with the first of these access rights that is granted."""
+
+    def create(rights: Sequence[int]) -> int:
+        try:
+            fd: int = win32.create_file(path, rights[0], flags, deletable=deletable)
+        except PermissionError:
+            if not flags & DIRECTORY and win32.is_directory(path):
+                raise _error(errno.EEXIST if flags & os.O_EXCL else errno.EISDIR, path) from None
+            if not rights[1:]:
+                raise
+            return create(rights[1:])
         return fd
 
-    return _retry(create)
+    return _retry(lambda: create(rights))
+
+
+def _list(directory: Path) -> list[str]:
+    return _retry(lambda: win32.listdir(directory))
 
 
 def _write_at_start(fd: int, data: bytes | memoryview) -> int:
@@ -261,13 +275,8 @@ def _write_at_start(fd: int, data: bytes | memoryview) -> int:
 
 
 def _flush_path(path: Path, rights: list[int], flags: int) -> None:
-    """Flush through a new handle, with the first of these access rights that is granted (rule 7)."""
-    try:
-        fd = _create_file(path, rights[0], flags)
-    except PermissionError:
-        if not rights[1:]:
-            raise
-        return _flush_path(path, rights[1:], flags)
+    """Flush through a new handle (rule 7)."""
+    fd = _create_file(path, rights, flags)
     try:
         win32.flush(fd)
     finally:
@@ -310,7 +319,7 @@ def _lock_directory(fd: int, lock: Callable[[_Descriptor], None]) -> None:
         _lock(fd, _OWNER_BYTE, exclusive=True)
     elif not state.locking_thread:
         if state.lock_file < 0:  # rule 3
-            state.lock_file = _create_file(state.path / LOCK_FILE, GENERIC_READ, os.O_CREAT, deletable=False)
+            state.lock_file = _create_file(state.path / LOCK_FILE, [GENERIC_READ], os.O_CREAT, deletable=False)
         try:
             lock(state)
             state.locking_thread = get_ident()
@@ -354,20 +363,31 @@ def _delete_hidden(directory: Path, names: list[str]) -> None:
 
 def _remove_directory(path: Path) -> None:
     """Remove a directory that looks empty. As on POSIX, the caller may still hold its lock."""
-    names = win32.listdir(path)
-    if all(map(_is_hidden, names)):
-        for state in _descriptors.copy().values():
-            if state.path == path and state.locking_thread == get_ident():
-                _unlock_lock_file(state)
-                lock_file, state.lock_file = state.lock_file, -1
-                win32.close(lock_file)
+    names = _list(path)
+    if not all(map(_is_hidden, names)):
+        raise _error(errno.ENOTEMPTY, path)
+    for state in _descriptors.copy().values():
+        if state.path == path and state.locking_thread == get_ident():
+            _unlock_lock_file(state)
+            lock_file, state.lock_file = state.lock_file, -1
+            win32.close(lock_file)
+
+    def remove() -> None:
         _delete_hidden(path, names)
-    _retry(lambda: win32.rmdir(path))
+        win32.rmdir(path)
+
+    _retry(remove, (*_IN_USE, DIR_NOT_EMPTY))  # a deleted file stays until a scanner closes it (rule 6)
 
 
 def rename_exclusive(old: Path, new: Path) -> None:
     """Rename a file. If ``new`` exists, raise ``FileExistsError`` and change nothing."""
     _retry(lambda: win32.move(old, new, replace=False))
+
+
+def status(path: Path) -> os.stat_result:
+    """Return what ``os.stat`` does, also for a long path."""
+    found: os.stat_result = _retry(lambda: win32.status(path))
+    return found
 
 
 def disk_space(path: Path) -> tuple[int, int]:
