@@ -8,8 +8,9 @@ from pathlib import Path
 import wal
 
 LAYERS = [
-    "_errors _deprecation _options _times _locations",
+    "_errors _deprecation _options _times",
     "_disk",
+    "_locations",
     "_segment",
     "_engine",
     "_codec",

@@ -10,10 +10,13 @@ from __future__ import annotations
 
 import os
 import re
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import parse_qsl, unquote
 
+from ._disk.files import OPERATING_SYSTEM, list_if_present
+from ._disk.system import status
 from ._errors import WALExistsError
 
 SCHEMES = ("s3", "gs", "az", "etcd", "postgresql", "file")
@@ -168,10 +171,14 @@ def check_not_a_local_log(directory: Path) -> None:
 
 
 def _has_objects(directory: Path) -> bool:
-    return os.path.isfile(directory / "log" / f"{1:020}")  # the first object is never deleted
+    with suppress(OSError):
+        status(directory / "log" / f"{1:020}")  # the first object is never deleted
+        return True
+    return False
 
 
 def _has_segments(directory: Path) -> bool:
-    segment = f"{'?' * 16}-{'?' * 16}.wal"
-    patterns = [segment, f"wal/{segment}"] if os.path.isdir(directory / "snap") else [segment]  # etcd's layout
-    return os.path.isdir(directory) and any(any(directory.glob(pattern)) for pattern in patterns)
+    names = list_if_present(OPERATING_SYSTEM, directory)
+    if "snap" in names:  # etcd's layout
+        names += list_if_present(OPERATING_SYSTEM, directory / "wal")
+    return any(re.fullmatch(r".{16}-.{16}\.wal", name) for name in names)

@@ -5,7 +5,7 @@ import copy
 import gc
 import inspect
 import pickle
-from contextlib import AsyncExitStack, closing, suppress
+from contextlib import AsyncExitStack, aclosing, closing, suppress
 from itertools import count
 
 import pytest
@@ -264,6 +264,19 @@ def test_an_object_keeps_its_descriptors(name, disturb, memory):
     before = open_descriptors()
     held = asyncio.run(run())
     assert set(open_descriptors()) <= set(before), f"{held!r} is closed, but still has descriptors"
+
+
+@pytest.mark.posix("fork")
+@pytest.mark.parametrize("name", SCENARIOS)
+def test_a_forked_child_keeps_no_descriptor_whose_number_a_daemon_could_reuse(name, memory):
+    async def run():
+        before = in_child(lambda: len(open_descriptors()))
+        async with aclosing(SCENARIOS[name](memory / "log")) as steps:
+            await anext(steps)
+            assert in_child(lambda: len(open_descriptors())) == before
+
+    gc.collect(1)
+    asyncio.run(run())
 
 
 def test_every_public_class_that_can_be_closed_has_a_scenario(memory):

@@ -56,6 +56,12 @@ def test_nothing_above_the_seam_depends_on_the_platform():
     assert not found, "\n".join(found)
 
 
+def test_a_shared_directory_is_reached_only_through_the_seam():
+    """``os`` and ``pathlib`` take a long path on Windows for a missing one, and ``glob`` hides errors."""
+    code = Path(wal.__file__).with_name("_remote").joinpath("stores", "directory.py").read_text("utf-8")
+    assert not re.findall(r"\bos\.(?!PathLike)\w+|\.(?:r?glob|iterdir|exists|is_dir|is_file|stat|read_bytes)\(", code)
+
+
 def test_subprocesses_use_the_platform_module_under_test(request):
     expected = {"linux": "Linux", "darwin": "MacOS", "win32": "Windows"}.get(sys.platform, "Posix")
     code = "from wal._disk.system import OperatingSystem; print(OperatingSystem.__name__)"

@@ -1,5 +1,6 @@
 """``file://``: finding the end of a log without listing it."""
 
+import errno
 import os
 import random
 
@@ -7,6 +8,7 @@ import pytest
 
 import wal
 from support.costs import measure
+from wal._disk.files import OPERATING_SYSTEM
 from wal.stores import DirectoryStore
 
 
@@ -75,6 +77,19 @@ def test_a_lost_object_is_not_taken_for_the_end(url, memory):
     DirectoryStore(memory).series("log").delete([8])
     with wal.open(url, "r") as reader, pytest.raises(wal.CorruptionError, match="missing"):
         list(reader)
+
+
+@pytest.mark.parametrize("folder", ["", "log", "claims", "manifest"])
+def test_a_failed_listing_is_not_an_empty_one(url, memory, monkeypatch, folder):
+    def denied(path, listdir=OPERATING_SYSTEM.listdir):
+        if path == memory / folder:
+            raise PermissionError(errno.EACCES, "denied")
+        return listdir(path)
+
+    (memory / folder).mkdir(exist_ok=True)
+    monkeypatch.setattr(type(OPERATING_SYSTEM), "listdir", staticmethod(denied))
+    with pytest.raises(wal.StoreRefusedError, match="denied"):
+        wal.open(url)
 
 
 def test_consumer_names_do_not_collide_on_any_file_system(url, memory):

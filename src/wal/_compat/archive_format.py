@@ -10,6 +10,7 @@ Reading an archive of commit 1920e17::
 import json
 import re
 from collections.abc import Iterator
+from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
 from typing import Any
@@ -17,6 +18,7 @@ from typing import Any
 import wal
 from wal.stores import DirectoryStore
 
+from .._disk.files import OPERATING_SYSTEM, READ, File, list_if_present
 from .._remote.requests import RepeatedRequests
 from .._remote.stores.bucket import _request
 from .inspection import Progress
@@ -84,13 +86,14 @@ class Archive:
 
     def _list(self, folder: str) -> list[str]:
         if isinstance(self._store, DirectoryStore):
-            return [f"{folder}/{file.name}" for file in Path(self._store.name, folder).glob("*")]
+            return [f"{folder}/{name}" for name in list_if_present(OPERATING_SYSTEM, Path(self._store.name, folder))]
         return list(self._call(lambda bucket: [each["path"] for page in bucket.list(folder) for each in page]))
 
     def _read(self, key: str) -> bytes:
         if isinstance(self._store, DirectoryStore):
-            path = Path(self._store.name, key)
-            return path.read_bytes() if path.exists() else b""
+            with suppress(FileNotFoundError), File(OPERATING_SYSTEM, Path(self._store.name, key), READ) as file:
+                return file.read(0, file.size())
+            return b""
 
         def get(bucket: Any) -> Any:
             try:

@@ -11,6 +11,7 @@ from __future__ import annotations
 import os
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any, TypeVar
 from weakref import WeakKeyDictionary
 
@@ -45,7 +46,8 @@ def current_process() -> int:
 def _after_fork() -> None:
     global _process
     for owner, call in list(_calls.items()):
-        call(owner)
+        with suppress(OSError):  # the program has already closed the descriptor
+            call(owner)
     _process = os.getpid()  # last, since other threads look at it
 
 

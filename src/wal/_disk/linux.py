@@ -4,6 +4,7 @@ Linux: ``fdatasync``, open file description (OFD) locks, and inotify.
 
 Files get OFD locks because etcd uses them, and they do not conflict with ``flock``: a Go program and this library could
 otherwise both lock a segment. Unlike classic POSIX locks, they survive when another descriptor of the file is closed.
+Where the kernel lacks them, as in WSL 1, files get ``flock``, as they do in etcd.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ import sys
 from io import FileIO
 from pathlib import Path
 
-from .posix import Posix, above_standard_streams
+from .posix import UNSUPPORTED, Posix, above_standard_streams
 
 assert sys.platform == "linux"
 
@@ -39,17 +40,20 @@ class Linux(Posix):
         os.fdatasync(fd)
 
     def lock(self, fd: int) -> None:
-        fcntl.fcntl(fd, _F_OFD_SETLK, _EXCLUSIVE)
+        if not _ofd(fd, _F_OFD_SETLK, _EXCLUSIVE):
+            super().lock(fd)
 
     def lock_shared(self, fd: int) -> None:
-        fcntl.fcntl(fd, _F_OFD_SETLK, _SHARED)
+        if not _ofd(fd, _F_OFD_SETLK, _SHARED):
+            super().lock_shared(fd)
 
     def unlock(self, fd: int) -> None:
-        fcntl.fcntl(fd, _F_OFD_SETLK, _UNLOCKED)
+        if not _ofd(fd, _F_OFD_SETLK, _UNLOCKED):
+            super().unlock(fd)
 
-    def query_lock(self, fd: int) -> bool:
-        conflict: int = _FLOCK.unpack(fcntl.fcntl(fd, _F_OFD_GETLK, _EXCLUSIVE))[0]
-        return conflict != fcntl.F_UNLCK
+    def query_lock(self, fd: int) -> bool | None:
+        conflict = _ofd(fd, _F_OFD_GETLK, _EXCLUSIVE)
+        return _FLOCK.unpack(conflict)[0] != fcntl.F_UNLCK if conflict else None
 
     @staticmethod
     def watch_directory(directory: Path) -> FileIO | None:
@@ -68,3 +72,13 @@ class Linux(Posix):
             os.close(fd)
             return None
         return FileIO(above_standard_streams(fd))
+
+
+def _ofd(fd: int, command: int, lock: bytes) -> bytes | None:
+    """Return the kernel's answer to an OFD command, or ``None`` if it has no such locks."""
+    try:
+        return fcntl.fcntl(fd, command, lock)
+    except OSError as error:
+        if error.errno not in UNSUPPORTED:
+            raise
+        return None

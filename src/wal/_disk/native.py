@@ -6,8 +6,11 @@ from __future__ import annotations
 import errno
 import logging
 import os
+import sys
+from functools import cache
 from io import FileIO
 from pathlib import Path
+from typing import Any
 
 _logger = logging.getLogger("wal")
 _without_directory_sync: dict[int, object] = {}
@@ -41,12 +44,20 @@ class NativeFileSystem:
         return None
 
 
+@cache
+def locker() -> Any:
+    """Return portalocker's default locker. Its ``lock`` function would use whichever one the application has chosen."""
+    from portalocker import portalocker  # here, because it is slow to import and readers take no locks
+
+    return getattr(portalocker, "MsvcrtLocker" if sys.platform == "win32" else "FlockLocker")()
+
+
 def lock_with_portalocker(fd: int) -> None:
     """Take an exclusive lock, or raise ``BlockingIOError``."""
-    import portalocker  # here, because it is slow to import and readers take no locks
+    import portalocker
 
     try:
-        portalocker.lock(fd, portalocker.LockFlags.EXCLUSIVE | portalocker.LockFlags.NON_BLOCKING)
+        locker().lock(fd, portalocker.LockFlags.EXCLUSIVE | portalocker.LockFlags.NON_BLOCKING)
     except portalocker.AlreadyLocked:
         raise BlockingIOError(errno.EAGAIN, os.strerror(errno.EAGAIN)) from None
     except portalocker.LockException as error:

@@ -5,8 +5,9 @@ Descriptor ownership.
 1. A descriptor has exactly one owner, and only the owner stores its number. A second owner would close it, the system
    would reuse the number, and the first would write into an unrelated file.
 2. So neither an owner nor an object that contains one can be copied or pickled.
-3. A forked child never unlocks, writes to, or drains an inherited descriptor, since that would act on its parent: see
-   ``forks``. Positional reads share no state, so a child may continue to read.
+3. A forked child closes the descriptors that it inherits at once, without unlocking them: see ``forks``. Using one
+   would act on its parent, keeping one would keep the parent's lock, and a daemon closes them all and reuses their
+   numbers. A file that was open for reading is opened again when the child reads it.
 """
 
 from __future__ import annotations

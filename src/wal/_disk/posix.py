@@ -186,6 +186,11 @@ def rename_exclusive(old: Path, new: Path) -> None:
     os.unlink(old)
 
 
+def status(path: Path) -> os.stat_result:
+    """Return what ``os.stat`` does."""
+    return os.stat(path)
+
+
 def disk_space(path: Path) -> tuple[int, int]:
     """Return the total and the available bytes of the volume. The total is 0 if the file system reports no size."""
     volume = os.statvfs(path)

@@ -35,6 +35,7 @@ __all__ = [
     "is_root",
     "rename_exclusive",
     "share_owner",
+    "status",
 ]
 
 OPERATING_SYSTEM: FileSystem = OperatingSystem()
@@ -44,3 +45,4 @@ file_size_limit = _family.file_size_limit
 is_root = _family.is_root
 rename_exclusive = _family.rename_exclusive
 share_owner = _family.share_owner
+status = _family.status

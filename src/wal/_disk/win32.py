@@ -15,7 +15,7 @@ from ctypes.wintypes import DWORD, HANDLE, LPCWSTR
 from itertools import starmap
 from pathlib import Path
 
-from .native import lock_with_portalocker
+from .native import lock_with_portalocker, locker
 from .protocol import DIRECTORY
 
 assert sys.platform == "win32"
@@ -163,7 +163,7 @@ def unlock_content(fd: int) -> None:
     import portalocker
 
     with suppress(portalocker.LockException):
-        portalocker.unlock(fd)
+        locker().unlock(fd)
 
 
 def move(old: Path, new: Path, *, replace: bool) -> None:
@@ -204,6 +204,10 @@ def listdir(path: Path) -> list[str]:
     except OSError:
         _refuse_file(path)
         raise
+
+
+def status(path: Path) -> os.stat_result:
+    return os.stat(_name(path))
 
 
 def is_directory(path: Path) -> bool:

@@ -31,7 +31,6 @@ from typing import NamedTuple
 
 from .._disk.clock import monotonic
 from .._disk.files import OPERATING_SYSTEM, READ_WRITE, File, FileSystem, open_directory
-from .._disk.forks import call_in_child
 from .._disk.probe import acquire, is_locked
 from .._disk.processes import locking_pid, process_name
 from .._errors import (
@@ -188,7 +187,6 @@ class LogDirectory:
 
     def _lock(self, file: File, lock: Callable[[int], None], unlock: Callable[[int], None]) -> None:
         """Lock a file that was just opened. If that fails, close it."""
-        call_in_child(file, File.close)  # or the child would keep the lock if this process is killed
         with ExitStack() as undo:
             undo.callback(file.close)
             try:

@@ -6,7 +6,6 @@ from __future__ import annotations
 from pathlib import Path
 
 from .._disk.files import READ_WRITE, File, FileSystem
-from .._disk.forks import call_in_child
 from .._disk.probe import acquire
 from .._errors import WALLockedError
 from .directory import locking_process
@@ -35,7 +34,6 @@ class OwnedFile(File):
         except BlockingIOError:
             super().close()
             raise WALLockedError(path, reason.format(locking_process(path))) from None
-        call_in_child(self, File.close)  # without unlocking
 
     @property
     def is_open(self) -> bool:

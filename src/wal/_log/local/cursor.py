@@ -47,9 +47,9 @@ class LocalValues:
         return type(self), (self._fs, self._path)  # a copy must not share the open file
 
     def locator(self) -> Locator:
-        """Return the locator, or a new one if the log was replaced."""
+        """Return the locator, or a new one if the log was replaced or the process has forked."""
         known = self._known
-        if known is None or not self._fs.is_at(known[0].fd, known[0].path):
+        if known is None or known[0].fd < 0 or not self._fs.is_at(known[0].fd, known[0].path):
             known = self._known = None  # or a traceback would keep the old file open
             locator = Locator(self._fs, self._path)
             known = self._known = self._open_identity(), locator

@@ -10,16 +10,17 @@ from __future__ import annotations
 
 import errno
 import os
+import re
 import secrets
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from ..._deprecation import LegacyFormatError
-from ..._disk.files import CREATE, OPERATING_SYSTEM, READ, File, make_directories, sync_directory
+from ..._disk.files import CREATE, OPERATING_SYSTEM, READ, File, list_if_present, make_directories, sync_directory
 from ..._disk.names import to_file_name
-from ..._disk.system import rename_exclusive
-from ..._errors import StoreRefusedError, StoreUnavailableError
+from ..._disk.system import rename_exclusive, status
+from ..._errors import StoreRefusedError, StoreUnavailableError, WALError
 from ..._locations import check_not_a_local_log, local_path
 from ..._times import Duration, seconds
 from ..store import ProbedSeries, Store
@@ -48,6 +49,8 @@ def _translated_errors(path: Path) -> Iterator[None]:
     """Translate errors of requests that can be repeated. A sync must not be."""
     try:
         yield
+    except WALError:
+        raise
     except OSError as error:
         kind = StoreRefusedError if error.errno in _REFUSALS else StoreUnavailableError
         raise kind(f"{path}: {error.strerror}") from error
@@ -69,7 +72,8 @@ class DirectorySeries(ProbedSeries):
 
     def create(self, number: int, data: bytes, after: bytes = b"") -> bool:
         if number == 1:
-            check_not_a_local_log(self._root)
+            with _translated_errors(self._root):
+                check_not_a_local_log(self._root)
         target = self._file(number)
         temporary = target.with_name(f"{target.name}.{secrets.token_hex(8)}.tmp")
         try:
@@ -114,20 +118,20 @@ class DirectorySeries(ProbedSeries):
     def numbers(self, start: int = 1) -> Iterator[int]:
         names: set[str] = set()
         with _translated_errors(self._path), suppress(FileNotFoundError):  # only `create` creates the directory
-            modified = os.stat(self._path).st_mtime_ns
-            names.update(os.listdir(self._path))
+            modified = status(self._path).st_mtime_ns
+            names.update(OPERATING_SYSTEM.listdir(self._path))
             # Directories are unordered, so one pass can miss both a deleted object and the successor that replaced it.
-            if os.stat(self._path).st_mtime_ns != modified:
-                names.update(os.listdir(self._path))
+            if status(self._path).st_mtime_ns != modified:
+                names.update(OPERATING_SYSTEM.listdir(self._path))
         numbers = (int(name) for name in names if len(name) == DIGITS and name.isdecimal())
         return iter(sorted(number for number in numbers if number >= start))
 
     def check_vacant(self) -> None:
         """Raise if the store holds a log in another format."""
-        check_not_a_local_log(self._root)
         with _translated_errors(self._root):
-            is_archive = any(self._root.glob(f"manifest/{'[0-9]' * DIGITS}.json"))
-        if is_archive:
+            check_not_a_local_log(self._root)
+            manifests = list_if_present(OPERATING_SYSTEM, self._root / "manifest")
+        if any(re.fullmatch(r"[0-9]{20}\.json", name) for name in manifests):
             raise LegacyFormatError(str(self._root))
 
     def delete(self, numbers: Sequence[int]) -> None:
@@ -142,7 +146,7 @@ class DirectorySeries(ProbedSeries):
 
     def _sweep(self, last: int) -> None:
         """Remove the temporary files that killed writers left for objects up to ``last``."""
-        names = os.listdir(self._path)
+        names = OPERATING_SYSTEM.listdir(self._path)
         for name in names:
             if name.endswith(".tmp") and name < self._file(last + 1).name:
                 OPERATING_SYSTEM.unlink(self._path / name)
@@ -180,11 +184,11 @@ class DirectoryStore(Store):
         """
         path = Path(self.name, "consumers")
         with _translated_errors(path), suppress(FileNotFoundError):
-            status = os.stat(path)
-            version = status.st_ino, status.st_mtime_ns  # the log may have been replaced
+            found = status(path)
+            version = found.st_ino, found.st_mtime_ns  # the log may have been replaced
             listed, names = self._consumers
             if listed != version or wanted not in names:
-                names = frozenset(os.listdir(path))
+                names = frozenset(OPERATING_SYSTEM.listdir(path))
                 self._consumers = version, names
             return names
         return frozenset()
