@@ -17,13 +17,15 @@ pytest.importorskip("obstore")
 @pytest.fixture
 def failing():
     """``failing(status, code)`` returns a series whose server responds with that error."""
-    responses = {}
+    responses, key = {}, b"log/log/%020d" % 1
 
     class Handler(BaseHTTPRequestHandler):
         def respond(self):
             self.rfile.read(int(self.headers.get("Content-Length", 0)))
             status, code = responses.get(self.command, (404, "NoSuchKey"))
             body = f"<?xml?>\n<Error><Code>{code}</Code><Message>Why</Message><Token>secret</Token></Error>".encode()
+            if status == 200:  # a bulk delete reports an error for each key
+                body = b"<DeleteResult>%b</DeleteResult>" % body[8:].replace(b"<Code>", b"<Key>%b</Key><Code>" % key)
             self.send_response(status)
             self.send_header("Content-Length", len(body))
             self.end_headers()
@@ -31,9 +33,10 @@ def failing():
 
         do_GET = do_PUT = do_POST = do_DELETE = respond
 
-    def series(status, code, methods=("GET", "PUT", "POST", "DELETE")):
+    def series(status, code, methods=("GET", "PUT", "POST", "DELETE"), provider=None):
         responses.update(dict.fromkeys(methods, (status, code)))
         config = {"access_key_id": "dummy", "secret_access_key": "dummy", "region": "us-east-1"}
+        config["credential_provider"] = provider
         return ObjectStore("s3://bucket/log", endpoint=f"http://127.0.0.1:{server.server_port}", **config).series("log")
 
     with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
@@ -66,6 +69,34 @@ def test_every_request_classifies_an_error_and_gives_its_reason(failing, status,
         lambda: series.delete([1]),
     ):
         with pytest.raises(error, match=f"{status}.*{code}: Why$"):
+            request()
+
+
+@pytest.mark.parametrize(
+    ("code", "error"), [("AccessDenied", wal.StoreRefusedError), ("InternalError", wal.StoreUnavailableError)]
+)
+def test_an_error_for_one_key_of_a_delete_is_classified(failing, code, error):
+    with pytest.raises(error, match=code):
+        failing(200, code).delete([1])
+
+
+@pytest.mark.parametrize(
+    ("raised", "error"),
+    [
+        (ConnectionResetError, wal.StoreUnavailableError),
+        (TimeoutError, wal.StoreUnavailableError),
+        (type("EndpointConnectionError", (Exception,), {}), wal.StoreUnavailableError),  # botocore's is no OSError
+        (KeyError, wal.StoreRefusedError),
+        (FileNotFoundError, wal.StoreRefusedError),
+    ],
+)
+def test_a_failure_of_the_credential_provider_is_transient_unless_it_will_recur(failing, raised, error):
+    def provider():
+        raise raised("no token")
+
+    series = failing(500, "NotReached", provider=provider)
+    for request in lambda: series.create(1, b""), lambda: series.read(1), lambda: list(series.numbers()):
+        with pytest.raises(error, match="no token"):
             request()
 
 

@@ -8,9 +8,11 @@ the tests, even if these are killed.
 from __future__ import annotations
 
 import base64
+import hashlib
 import hmac
 import json
 import os
+import re
 import shutil
 import signal
 import socket
@@ -282,6 +284,62 @@ class S3(Server):
             },
             **options,
         )
+
+
+class MinIO(Server):
+    """A MinIO server with one bucket. It enforces the policies of S3."""
+
+    missing = what_is_missing(shutil.which("minio"), "micromamba install -c conda-forge minio-server", "obstore")
+    _user = _password = "dummy-root"
+
+    def __init__(self, directory):
+        (self.port,) = free_ports(1)
+        self._host = f"{HOST}:{self.port}"
+        super().__init__(
+            directory.with_suffix(".log"),
+            [
+                *("env", f"MINIO_ROOT_USER={self._user}", f"MINIO_ROOT_PASSWORD={self._password}"),
+                *("MINIO_UPDATE=off", "MINIO_CALLHOME_ENABLE=off", "MINIO_BROWSER=off"),
+                *("minio", "server", "--quiet", "--address", self._host),
+                *("--certs-dir", directory.with_name("certs"), directory),
+            ],
+        )
+        self.start()
+        wait_until(self._create_bucket)
+
+    def _create_bucket(self):
+        with suppress(OSError):
+            self._request("s3", "PUT", "/bucket")
+            return True
+        return False
+
+    def _request(self, service, method, path, body=b""):
+        """obstore creates neither buckets nor credentials, so sign the request here (Signature Version 4)."""
+        now, digest = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime()), hashlib.sha256(body).hexdigest()
+        headers = {"host": self._host, "x-amz-content-sha256": digest, "x-amz-date": now}
+        names, scope = ";".join(headers), f"{now[:8]}/us-east-1/{service}/aws4_request"
+        canonical = "\n".join([method, path, "", *map(":".join, headers.items()), "", names, digest])
+        text = "\n".join(["AWS4-HMAC-SHA256", now, scope, hashlib.sha256(canonical.encode()).hexdigest()])
+        key = f"AWS4{self._password}".encode()
+        for part in *scope.split("/"), text:
+            key = hmac.digest(key, part.encode(), "sha256")
+        headers["authorization"] = (
+            f"AWS4-HMAC-SHA256 Credential={self._user}/{scope}, SignedHeaders={names}, Signature={key.hex()}"
+        )
+        request = urllib.request.Request(f"http://{self._host}{path}", body, headers, method=method)
+        with urllib.request.urlopen(request) as response:
+            return response.read().decode()
+
+    def store(self, name, actions):
+        """Return a store whose role has only these actions, on the bucket and on the objects of this log."""
+        resources = ["arn:aws:s3:::bucket", f"arn:aws:s3:::bucket/{name}/*"]
+        statement = {"Effect": "Allow", "Action": sorted(actions), "Resource": resources}
+        policy = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
+        form = urllib.parse.urlencode({"Action": "AssumeRole", "Version": "2011-06-15", "Policy": policy})
+        role = dict(re.findall(r"<(\w+)>([^<]*)</", self._request("sts", "POST", "/", form.encode())))
+        config = {"access_key_id": role["AccessKeyId"], "secret_access_key": role["SecretAccessKey"]}
+        config |= {"session_token": role["SessionToken"], "endpoint": f"http://{self._host}", "region": "us-east-1"}
+        return ObjectStore(f"s3://bucket/{name}", config=config, poll_s=0.05)
 
 
 class PgBouncer(Server):

@@ -108,7 +108,7 @@ def create_claim(objects: LogObjects, claims: list[int], last: LogObject | None)
     claim = LogObject(max(claims, default=0) + 1, secrets.token_hex(8), data=last.number if last else 0)
     while not objects.claims.create(claim.number, claim.encode())[0]:
         claim = replace(claim, number=claim.number + 1)
-    objects.claims.delete([number for number in claims if number < claim.number - OLD_CLAIMS])
+    objects.claims.discard_before(claim.number - OLD_CLAIMS, claims)
     return claim.number
 
 
@@ -211,7 +211,7 @@ class LogOwner:
         """
         number, path, fence = self.next_number, self.objects.path, self.fence
         if monotonic() >= self._next_check:
-            with suppress(StoreUnavailableError):  # the next request will tell
+            with suppress(StoreUnavailableError, StoreRefusedError):  # the next request will tell
                 self._look_for_claims()
         made = LogObject(number, fence.owner, fence.kind, "", fence.number, self._trimmed, data, records)
         is_created, found = self.objects.requests.create(number, made.encode(), self.last.start)
@@ -249,7 +249,7 @@ class LogOwner:
             self._claim += 1
             if claim.startswith(LogObject(self._claim, self.fence.owner).start):
                 self._claimed = last
-                self._claims.delete([self._claim - OLD_CLAIMS])
+                self.objects.claims.discard_before(self._claim - OLD_CLAIMS)
             else:
                 is_wanted = True
         give_up = monotonic() + GIVE_WAY_S

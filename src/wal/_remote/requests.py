@@ -12,9 +12,11 @@ carried out at any later time:
 
 from __future__ import annotations
 
+import logging
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
+from itertools import islice
 from typing import TypeVar
 
 from .._disk.clock import monotonic
@@ -23,8 +25,10 @@ from .store import ProbedSeries, Series
 
 FIRST_PAUSE_S = 0.02
 MAX_PAUSE_S = 1.0
+MAX_DISCARDED = 1000  # one page of a listing
 
 _T = TypeVar("_T")
+_logger = logging.getLogger("wal")
 
 
 def _check_wanted() -> None:
@@ -115,6 +119,20 @@ class RepeatedRequests:
     def delete(self, numbers: Sequence[int]) -> None:
         """Delete objects."""
         self._repeat(lambda: self.series.delete(numbers))
+
+    def discard_before(self, number: int, listed: Sequence[int] = ()) -> None:
+        """
+        Try once to delete objects that do no harm if they stay: the role may have no permission to delete.
+
+        This starts with the oldest, so a later call makes up for a failed one. ``listed`` saves the listing.
+        """
+        try:
+            if number > 1:
+                oldest = islice(listed or self.series.numbers(), MAX_DISCARDED)
+                self.series.delete([old for old in oldest if old < number])
+        except (StoreRefusedError, StoreUnavailableError) as error:
+            extra = {"wal_event": "not_removed", "wal_error": repr(error)}
+            _logger.warning("cannot delete obsolete bookkeeping objects: %s", error, extra=extra)
 
     def check_vacant(self) -> None:
         """Raise if a store without objects holds a log in another format. Only the built-in stores can tell."""

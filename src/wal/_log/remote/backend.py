@@ -11,6 +11,7 @@ import math
 import os
 import time
 from collections.abc import Callable, Sequence
+from contextlib import nullcontext
 from functools import partial
 
 from ..._disk.clock import monotonic
@@ -89,7 +90,7 @@ class RemoteLogBackend:
 
     def trim(self, commits: GroupCommit, before: int) -> None:
         commits.call(commits.check_open)
-        self._remove(commits, lambda _: self._object_with(before))
+        self._remove(commits, lambda _: self._object_with(before), must_delete=True)
 
     def trim_consumed(self, commits: GroupCommit, before: int) -> None:
         def first_needed(registered: Registered) -> Extent | None:
@@ -102,7 +103,7 @@ class RemoteLogBackend:
         commits.call(commits.check_open)
         if self._free_bytes(commits) < wanted and monotonic() >= self._next_reclaim:
             self._next_reclaim = monotonic() + self.retry_s
-            self._remove(commits, self._first_retained)
+            log_afterwards(self._remove, commits, self._first_retained)
         return self._free_bytes(commits)
 
     def mark_full(self, commits: GroupCommit) -> None:
@@ -139,7 +140,9 @@ class RemoteLogBackend:
             if state == registered.clock or self._registry.replace(registered, clock=state):
                 return
 
-    def _remove(self, commits: GroupCommit, first_needed: Callable[[Registered], Extent | None]) -> None:
+    def _remove(
+        self, commits: GroupCommit, first_needed: Callable[[Registered], Extent | None], *, must_delete: bool = False
+    ) -> None:
         """Delete the objects before the one that ``first_needed`` returns, if any. See rule 2 of ``registry``."""
         with self._removal_lock:
             while True:
@@ -152,7 +155,8 @@ class RemoteLogBackend:
                 if self._registry.replace(registered, start=max(first.index_before + 1, registered.start)):
                     commits.between_groups(partial(self._writer.trim, first), must_succeed=True)
                     break
-            self._writer.delete_trimmed()
+            with nullcontext() if must_delete else removal_errors_logged(self.source.path):
+                self._writer.delete_trimmed()
         if commits.closed:
             self._writer.close()  # the last request has reopened a connection
 

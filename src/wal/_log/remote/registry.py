@@ -140,7 +140,7 @@ class Registry:
             if data != REMOVED:
                 positions.create(number + 1, REMOVED)
             elif self.replace(registered, names=[other for other in registered.names if other != name]):
-                positions.delete([old for old in positions.numbers() if old < number])
+                positions.discard_before(number)
                 return
 
 
@@ -157,5 +157,5 @@ def create_next(series: RepeatedRequests, number: int, data: bytes, after: bytes
     """Create the next object of a series, as ``RepeatedRequests.create`` does. Now and then, delete old ones."""
     is_created, found = series.create(number, data, after)
     if is_created and number % KEPT == 0:
-        series.delete(range(max(number - 2 * KEPT, 1), number - KEPT))
+        series.discard_before(number - KEPT)
     return is_created, found

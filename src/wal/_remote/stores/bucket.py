@@ -55,6 +55,8 @@ _REFUSAL_STATUSES = {*range(300, 500), 501, 507} - {408, 409, 423, 425, 429, 499
 # Error codes that the HTTP status would misclassify.
 _TRANSIENT_CODES = {"RequestTimeout", "IncompleteBody", "BadDigest", "SlowDown", "Throttling"}
 _REFUSAL_CODES = {
+    "AccessDenied",
+    "AllAccessDisabled",
     "BlobArchived",
     "BlobImmutableDueToLegalHold",
     "BlobImmutableDueToPolicy",
@@ -62,8 +64,15 @@ _REFUSAL_CODES = {
     "ContainerDisabled",
     "InvalidBucketState",
     "InvalidCertificate",
+    "InvalidRequest",
+    "MethodNotAllowed",
     "PublicAccessNotPermitted",
 }
+
+# obstore reports whatever a credential provider raises as "unauthenticated". Only these errors will recur.
+_PROVIDER_FAILURE = re.compile(
+    r"credential provider: (?!(Attribute|FileNotFound|Key|Name|NoCredentials|Permission|Type|Value)Error:)"
+)
 
 
 class _Failure(NamedTuple):
@@ -77,6 +86,8 @@ class _Failure(NamedTuple):
     def of(cls, error: Exception) -> _Failure:
         text = " ".join(str(error).partition("\n\nDebug source:")[0].split())
         response = re.search(r"status code: (([0-9]{3})[^:]*):?(.*)", text)
+        if of_key := re.search(r"request failed for key .*\(code: (\w+)\)$", text):  # a bulk delete, with status 200
+            return cls(int(of_key[1]) if of_key[1].isdecimal() else 200, of_key[1], _without_secrets(text))
         if not response:
             if cause := re.search(r"InvalidCertificate|ConnectionRefused|ConnectionReset|TimedOut", str(error)):
                 text += f" ({cause[0]})"
@@ -106,7 +117,8 @@ def _translated_errors(name: str) -> Iterator[None]:
         raise
     except (obstore.exceptions.BaseError, OSError) as error:
         failure = _Failure.of(error)
-        is_refusal = failure.is_permanent or (not failure.status and type(error).__name__ in _REFUSAL_CLASSES)
+        is_class_reliable = not failure.status and not _PROVIDER_FAILURE.search(failure.reason)
+        is_refusal = failure.is_permanent or (is_class_reliable and type(error).__name__ in _REFUSAL_CLASSES)
         raise (StoreRefusedError if is_refusal else StoreUnavailableError)(f"{name}: {failure.reason}") from error
 
 
