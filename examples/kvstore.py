@@ -53,39 +53,29 @@ class KeyValueStore:
 
     def __init__(self, path: Path) -> None:
         """Load the newest snapshot, and replay the entries after it."""
-        markers = wal.valid_snapshots(path, registry=REGISTRY) if wal.exists(path) else [Checkpoint()]
-        self.checkpoint: Checkpoint = markers[-1]
-        self.snapshots = wal.Snapshotter(path)
-        self.values: dict[str, str] = {}
-        if self.checkpoint.index:
-            self.values = json.loads(self.snapshots.read(self.checkpoint.index).data)
-        self.log, _, self.progress, entries = wal.read_wal(
-            path, self.checkpoint, registry=REGISTRY, create=True, segment_bytes=1_000_000
-        )
-        self.values.update((entry.key, entry.value) for entry in entries)
+        self.storage, recovered = wal.open_storage(path, registry=REGISTRY)
+        self.progress = recovered.state
+        self.checkpoint: Checkpoint = recovered.marker or Checkpoint()
+        self.values: dict[str, str] = json.loads(recovered.snapshot.data) if recovered.snapshot else {}
+        self.values.update((entry.key, entry.value) for entry in recovered.entries)
 
     def put(self, values: dict[str, str]) -> None:
-        """Set several keys in one atomic, durable transaction."""
-        entries = [Put(index, *item) for index, item in enumerate(values.items(), self.log.last_index + 1)]
-        progress = Progress(self.log.last_index + len(entries), self.progress.transactions + 1)
-        self.log.save(progress, entries)
-        self.progress = progress
+        """Set several keys in one atomic, durable transaction. For many threads, see ledger.py."""
+        entries = [Put(wal.NEXT, key, value) for key, value in values.items()]
+        self.storage.save(Progress(wal.NEXT, self.progress.transactions + 1), entries)
+        self.progress = self.storage.state
         self.values.update(values)
-        if progress.committed - self.checkpoint.index >= SNAPSHOT_INTERVAL:
+        if self.progress.committed - self.checkpoint.index >= SNAPSHOT_INTERVAL:
             self.compact()
 
     def compact(self) -> None:
-        """Save a snapshot, then its marker, and only then delete what they make obsolete."""
-        self.checkpoint = Checkpoint(self.log.last_index)
-        self.snapshots.save(wal.SnapshotData(self.checkpoint.index, json.dumps(self.values).encode()))
-        self.log.save_snap(self.checkpoint)
-        self.log.release(self.checkpoint)
-        wal.purge(self.log.path, self.checkpoint, registry=REGISTRY)
-        self.snapshots.remove_before(self.checkpoint.index)
-        self.snapshots.remove_temporary_files()
+        """Save a snapshot, and then delete what it makes obsolete."""
+        self.checkpoint = Checkpoint(self.progress.committed)
+        self.storage.save_snap(wal.SnapshotData(self.checkpoint.index, json.dumps(self.values).encode()))
+        self.storage.release(self.checkpoint)
 
     def close(self) -> None:
-        self.log.close()
+        self.storage.close()
 
 
 # ------------------------------------------------------------------------------------------------ the test
@@ -122,7 +112,7 @@ def main(kills: int = 5) -> None:
                 found, covered = store.progress.transactions, store.checkpoint.index
                 print(
                     f"kill -9 after {acknowledged:4} acknowledged transactions: recovered {found:4},"
-                    f" from snapshot {covered} and {store.log.last_index - covered} entries"
+                    f" from snapshot {covered} and {store.storage.last_index - covered} entries"
                 )
                 expected = {key: value for number in range(found) for key, value in transaction(number + 1).items()}
                 if not acknowledged <= found <= acknowledged + 1 or store.values != expected:

@@ -44,5 +44,5 @@ def test_the_key_value_store_recovers_from_a_snapshot_after_purging(path):
     with closing(kvstore.KeyValueStore(path)) as recovered:
         assert recovered.values == store.values
         assert recovered.progress == kvstore.Progress(committed=4200, transactions=420)
-        assert recovered.snapshots.indexes() == [4000]
+        assert recovered.checkpoint == kvstore.Checkpoint(4000)
     assert not list(path.glob("0000000000000000-*.wal"))

@@ -1,0 +1,96 @@
+"""
+A ledger that many threads can use at once, as the threads of a web server would.
+
+One lock puts validating, logging and applying into the same order. Threads wait for the disk outside it, so they share
+a sync. Snapshots bound the disk space and the time to start. Run this file with a directory to try it.
+"""
+
+import json
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from dataclasses import dataclass
+
+import wal
+
+
+@dataclass(frozen=True)
+class Deposit(wal.JSONRecord, wal.LogEntry):
+    index: int
+    account: str
+    amount: int
+
+
+@dataclass(frozen=True)
+class Transfer(wal.JSONRecord, wal.LogEntry):
+    index: int
+    source: str
+    target: str
+    amount: int
+
+
+@dataclass(frozen=True)
+class Totals(wal.JSONRecord, wal.HardState):
+    committed: int = 0
+    deposited: int = 0  # an audit compares this with the sum of the balances
+
+
+REGISTRY = wal.RecordRegistry(entry=Deposit | Transfer, state=Totals)
+
+
+class Ledger:
+    def __init__(self, path: str, snapshot_every: int = 1000) -> None:
+        self.storage, recovered = wal.open_storage(path, registry=REGISTRY)
+        self.balances: dict[str, int] = json.loads(recovered.snapshot.data) if recovered.snapshot else {}
+        for entry in recovered.entries:
+            self._apply(entry)
+        self.deposited = recovered.state.deposited
+        self._applied = self.storage.last_index
+        self._covered = recovered.snapshot.index if recovered.snapshot else 0
+        self._snapshot_every = snapshot_every
+        self._lock, self._snapshot_lock = threading.Lock(), threading.Lock()
+
+    def post(self, entry: Deposit | Transfer) -> int:
+        """Record an entry whose index is ``wal.NEXT``. Return the index that it got, once it is durable."""
+        with self._lock:
+            if entry.amount <= 0:
+                raise ValueError("the amount must be positive")
+            if isinstance(entry, Transfer) and self.balances.get(entry.source, 0) < entry.amount:
+                raise ValueError(f"{entry.source} has insufficient funds")
+            deposited = self.deposited + (entry.amount if isinstance(entry, Deposit) else 0)
+            pending = self.storage.submit(Totals(wal.NEXT, deposited), [entry])  # if this raises, nothing has changed
+            self._apply(entry)
+            self.deposited, self._applied = deposited, pending.indexes[-1]
+        pending.wait()  # if this raises, the balances are ahead of the log: open the ledger again
+        self._snapshot_if_due()
+        return pending.indexes[-1]
+
+    def _apply(self, entry: Deposit | Transfer) -> None:
+        if isinstance(entry, Transfer):
+            self.balances[entry.source] -= entry.amount
+        account = entry.target if isinstance(entry, Transfer) else entry.account
+        self.balances[account] = self.balances.get(account, 0) + entry.amount
+
+    def _snapshot_if_due(self) -> None:
+        if not self._snapshot_lock.acquire(blocking=False):
+            return  # another thread is at it
+        try:
+            if self._applied - self._covered >= self._snapshot_every:
+                with self._lock:  # the balances and their index must match; last_index may lag behind
+                    snapshot = wal.SnapshotData(self._applied, json.dumps(self.balances).encode())
+                self.storage.save_snap(snapshot)  # other threads keep posting meanwhile
+                self.storage.release(snapshot)
+                self._covered = snapshot.index
+        finally:
+            self._snapshot_lock.release()
+
+    def close(self) -> None:
+        self.storage.close()
+
+
+if __name__ == "__main__":
+    with closing(Ledger(sys.argv[1] if len(sys.argv) > 1 else "ledger")) as ledger, ThreadPoolExecutor(16) as pool:
+        ledger.post(Deposit(wal.NEXT, "ada", 1500))
+        list(pool.map(ledger.post, [Transfer(wal.NEXT, "ada", "bob", 1)] * 1200))
+        print(ledger.balances)
