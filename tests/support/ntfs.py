@@ -181,5 +181,9 @@ class NTFS:
         self._access()
         return self.disk.listdir(path)
 
+    def status(self, path):
+        self._access()
+        raise FileNotFoundError(errno.ENOENT, "only file:// stores have what this is asked about", str(path))
+
     def is_directory(self, path):
         return self.disk.is_directory(path)

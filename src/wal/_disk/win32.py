@@ -210,5 +210,11 @@ def status(path: Path) -> os.stat_result:
     return os.stat(_name(path))
 
 
+def disk_usage(path: Path) -> tuple[int, int, int]:
+    import shutil
+
+    return shutil.disk_usage(_name(path))
+
+
 def is_directory(path: Path) -> bool:
     return os.path.isdir(_name(path))

@@ -392,9 +392,7 @@ def status(path: Path) -> os.stat_result:
 
 def disk_space(path: Path) -> tuple[int, int]:
     """Return the total and the available bytes of the volume."""
-    import shutil
-
-    total, _, free = shutil.disk_usage(path)
+    total, _, free = win32.disk_usage(path)
     return total, free
 
 
