@@ -92,6 +92,19 @@ def test_a_failed_listing_is_not_an_empty_one(url, memory, monkeypatch, folder):
         wal.open(url)
 
 
+def test_a_passing_failure_to_create_a_file_is_retried(url, monkeypatch):
+    failures = [OSError(errno.ESTALE, "stale file handle"), OSError(errno.EMFILE, "too many open files")]
+
+    def flaky(path, flags, real=OPERATING_SYSTEM.open):
+        if failures and flags & os.O_CREAT:
+            raise failures.pop()
+        return real(path, flags)
+
+    with wal.open(url) as log:
+        monkeypatch.setattr(type(OPERATING_SYSTEM), "open", staticmethod(flaky))
+        assert (log.append(b"value"), failures) == (1, [])
+
+
 def test_consumer_names_do_not_collide_on_any_file_system(url, memory):
     with wal.open(url) as log:
         append(log, 3)

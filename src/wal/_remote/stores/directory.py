@@ -79,9 +79,13 @@ class DirectorySeries(ProbedSeries):
         try:
             try:
                 make_directories(OPERATING_SYSTEM, self._path)
-                with File(OPERATING_SYSTEM, temporary, CREATE) as file:
+                with _translated_errors(target):
+                    file = File(OPERATING_SYSTEM, temporary, CREATE)
+                with file:
                     file.write(data, 0)
                     OPERATING_SYSTEM.fsync(file.fd)
+            except WALError:
+                raise
             except OSError as error:
                 raise StoreRefusedError(f"{target}: {error.strerror}") from error
             created = (not after or self.has(number - 1, after)) and self._publish(temporary, number)
