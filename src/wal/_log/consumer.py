@@ -13,6 +13,7 @@ from contextlib import ExitStack
 from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, overload
 
+from .._codec.bulk import decode_run
 from .._codec.codec import Codec, check_codec
 from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._disk.forks import current_process
@@ -160,7 +161,7 @@ class Consumer(Uncopyable, Generic[V]):
         if not found and cursor.next_index > self.position + 1:  # the rest was lost when the log was salvaged
             self._delivered = cursor.next_index - 1
             self._commit()
-        values = found if self._codec is None else self._decode(found, self._codec)
+        values = found if self._codec is None else decode_run(self._codec, found) or self._decode(found, self._codec)
         if values:
             self._last_read = found[len(values) - 1]
         self._cursor = cursor

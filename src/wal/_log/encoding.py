@@ -7,8 +7,10 @@ from collections.abc import Iterable
 from operator import countOf
 from typing import Any, Generic, NoReturn, TypeVar
 
+from .._codec.bulk import encode_run
 from .._codec.classes import check_not_a_class
 from .._codec.codec import Codec
+from .._codec.json import JSON
 from .._errors import EntryTooLargeError
 from .._segment.batch import MAX_BATCH_BYTES
 
@@ -55,6 +57,10 @@ class ValueEncoder(Generic[V]):
             data: list[Any] = list(values)
             if countOf(map(type, data), bytes) == len(data) and (size := save_size(data)) <= self.max_value_bytes:
                 return data, size  # the usual case, checked without a Python loop
+        if type(self._codec) is JSON and isinstance(values, (list, tuple)) and len(values) <= MAX_SAVE_VALUES:
+            lengths = LENGTH_BYTES * len(values)
+            if run := encode_run(self._codec.encode_many, values, self.max_value_bytes, self._max_save_bytes - lengths):
+                return run[0], run[1] + lengths
         if isinstance(values, (bytes, str)):
             raise TypeError(f"{values!r:.80} is one value. Call append(), or pass a list of values")
         data, size, encode = [], 0, self.encode

@@ -5,14 +5,17 @@ from __future__ import annotations
 
 import inspect
 import os
-from collections.abc import Callable, Iterable, Iterator
+import sys
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any, Generic, Self, TypeVar, overload
 
+from .._codec.bulk import encode_run
 from .._codec.classes import check_not_a_class
 from .._codec.codec import Codec, check_codec
+from .._codec.json import JSON
 from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._disk.ownership import Uncopyable
 from .._engine.observer import Observer
@@ -127,9 +130,11 @@ class Queue(Uncopyable, Generic[V]):
         """
         return self._session.calls.call(self._log.extend, self._records(jobs))
 
-    def _records(self, jobs: Iterable[V]) -> list[bytes]:
+    def _records(self, jobs: Sequence[V]) -> list[bytes]:
         self._session.check_accepting()
-        records = [pack(JOB, 0, self._encode(job)) for job in jobs]
+        codec, limit = self._codec, self._log._longest_value - MAX_EXTRA_BYTES
+        run = encode_run(codec.encode_many, jobs, limit, sys.maxsize) if type(codec) is JSON else None
+        records = [pack(JOB, 0, data) for data in (run[0] if run else [self._encode(job) for job in jobs])]
         self._log._check_size(records)
         self._reserve.admit(records)
         return records

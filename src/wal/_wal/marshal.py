@@ -11,8 +11,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from functools import partial
 from itertools import chain, islice
+from operator import countOf
 from typing import Any
 
+from .._codec.bulk import encode_run
 from .._errors import EntryTooLargeError, IndexOrderError, RecordTypeError
 from .._segment.entries import encode_batches, encode_one_plain, encode_plain
 from .._segment.format import Payload, Records, RecordType
@@ -65,15 +67,17 @@ class Marshaller:
 
         Plain entries (see ``_segment.entries``) need no ``marshal`` call, so the loop only collects their data. It
         hands over to ``_marshal_entries`` at the first entry that is not plain, or that may be invalid. A long list
-        is first tried in bulk.
+        of plain or JSON entries is first tried in bulk.
         """
         values: list[bytes] = []
         plain, plain_class, safe_size, size, last = True, self._plain_class, self._max_plain_bytes, 0, 0
         remaining: Iterable[Any] = ()
         if type(entries) is not list or len(entries) > MAX_SAVE_ENTRIES:
             remaining = islice(entries or (), MAX_SAVE_ENTRIES + 1)
-        elif len(entries) >= _MIN_BULK_ENTRIES and plain_class and (bulk := _collect_plain(entries, safe_size)):
-            values, size, last = bulk
+        elif len(entries) >= _MIN_BULK_ENTRIES and (
+            bulk := _collect_plain(entries, safe_size) if plain_class else self._marshal_run(entries)
+        ):
+            plain, (values, size, last) = plain_class is not None, bulk
         else:
             remaining = iter(entries)
         for entry in remaining:
@@ -106,6 +110,18 @@ class Marshaller:
         else:
             records = [(_ENTRY, encode_one_plain(first, values[0]) if plain else values[0])]
         return records, size, range(first, last + 1), None if state is None else self.marshal_state(state)
+
+    def _marshal_run(self, entries: list[Any]) -> tuple[list[bytes], int, int] | None:
+        """Return the marshalled entries, their size, and the last index, if they are all valid JSON records."""
+        codec = self.registry.entry_codec
+        if not codec.checks_round_trip:
+            return None
+        if run := encode_run(codec.marshal_many, entries, self.max_record_bytes, MAX_SAVE_BYTES):
+            indexes = [entry.index for entry in entries]  # only now is it certain that they are entries
+            first, count = indexes[0], len(indexes)
+            if countOf(map(type, indexes), int) == count and first > 0 and indexes == [*range(first, first + count)]:
+                return (*run, indexes[-1]) if indexes[-1] <= MAX_INDEX else None
+        return None
 
     def _marshal_entries(self, entries: Iterable[Any], values: list[bytes], last: int) -> tuple[int, int]:
         """Append marshalled entries to ``values``, which end at index ``last``. Return the new size and last index."""

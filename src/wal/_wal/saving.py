@@ -90,8 +90,8 @@ class Saver:
         reading = last_reading.get()
         if reading is not None and reading.log is not self.identity:
             reading = None
-        if type(entries) is list:
-            head = entries
+        if type(entries) is list or type(entries) is tuple:
+            head = entries = list(entries)
         else:
             entries = iter(entries or ())
             head = list(islice(entries, 1))

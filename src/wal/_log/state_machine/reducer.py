@@ -4,9 +4,11 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from itertools import repeat
 from typing import Any, Generic, TypeVar
 
+from ..._codec.bulk import decode_run
 from ..._codec.codec import Codec
 from ..._engine.calls import raise_interrupt
 from ..._errors import CorruptionError, RecordTypeError, SnapshotNotFoundError, add_context
@@ -55,7 +57,7 @@ class Reducer(Generic[S]):
             reason = f"{log.path}: the snapshot of the state after event {start} does not fit its class: {error!r}"
             raise RecordTypeError(reason) from error
         expected, is_complete = start + 1, True
-        for index, data in log.read(start + 1, last + 1):
+        for (index, event), is_decoded in self._read_events(log, start + 1, last + 1):
             if index != expected:
                 extra = {"wal_event": "lost_events", "wal_path": str(log.path)}
                 message = "%s: events %d to %d were lost when the log was salvaged; replaying without them"
@@ -63,7 +65,7 @@ class Reducer(Generic[S]):
                 is_complete = False
             expected = index + 1
             try:
-                state = self.next_state(state, self.apply(state, self.decode_event(data)))
+                state = self.next_state(state, self.apply(state, event if is_decoded else self.decode_event(event)))
             except Exception as error:
                 note = f"This happened while replaying event {index} of {log.path}"
                 if not is_complete:
@@ -71,6 +73,13 @@ class Reducer(Generic[S]):
                 add_context(error, note)
                 raise
         return state, start
+
+    def _read_events(self, log: LogReader[bytes], start: int, stop: int) -> Iterator[tuple[tuple[int, Any], bool]]:
+        """Yield each event with its index, and whether it was already decoded as part of a run."""
+        for first, data in log._batches(start, stop):
+            found = [*enumerate(data, first)]
+            decoded = decode_run(self._codec, found)
+            yield from zip(decoded or found, repeat(decoded is not None))
 
 
 def _load_snapshot(log: LogReader[bytes], snapshots: Snapshotter, last: int) -> tuple[int, bytes] | None:

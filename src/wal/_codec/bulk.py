@@ -1,0 +1,50 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+Converting a run of values with a few calls of the codec instead of one for each.
+
+These are shortcuts. Where they return ``None``, the caller converts the values one by one, and words the error.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from .._engine.calls import raise_interrupt
+from .json import JSON
+
+RUN_VALUES = 1024
+"""At most this many values are converted ahead of a size check, or of the reader that asks for them."""
+
+
+def encode_run(
+    encode_many: Callable[[Sequence[Any]], list[bytes]], values: Sequence[Any], max_bytes: int, max_total: int
+) -> tuple[list[bytes], int] | None:
+    """Return the encoded values and their size, unless one is rejected, or one or all of them are too large."""
+    data: list[bytes] = []
+    total = 0
+    for start in range(0, len(values), RUN_VALUES):
+        if (part := convert_run(encode_many, values[start : start + RUN_VALUES])) is None:
+            return None
+        size = sum(map(len, part))
+        total += size
+        if total > max_total or (size > max_bytes and max(map(len, part)) > max_bytes):
+            return None
+        data += part
+    return data, total
+
+
+def decode_run(codec: object, found: list[tuple[int, bytes]]) -> list[tuple[int, Any]] | None:
+    """Return these values decoded, each with its index, unless one is rejected or the codec is not ``wal.JSON``."""
+    if isinstance(codec, JSON) and (values := convert_run(codec.decode_many, [data for _, data in found])):
+        return [*zip([index for index, _ in found], values, strict=True)]
+    return None
+
+
+def convert_run(convert_many: Callable[[Sequence[Any]], list[Any]], values: Sequence[Any]) -> list[Any] | None:
+    """Return the converted values, unless one is rejected."""
+    try:
+        return convert_many(values)
+    except Exception as error:
+        raise_interrupt(error)
+        return None
