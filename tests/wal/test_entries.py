@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import random
 import threading
+import tracemalloc
 from collections.abc import Iterator
+from dataclasses import dataclass
 from itertools import count
 from pathlib import Path
 from typing import Any
@@ -22,6 +24,7 @@ from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, SnapshotMarker, WALReader
 from wal._disk.files import OperatingSystem
 from wal._segment.index import CHECKPOINT_BYTES
+from wal._wal.stretches import STRETCH_BYTES
 
 pytestmark = BOTH_FORMATS
 
@@ -295,20 +298,136 @@ def test_a_damaged_log_is_not_mistaken_for_a_short_one(path: Path) -> None:
             reader.entry(1)
 
 
+@dataclass
+class Tags(wal.JSONRecord, wal.LogEntry):
+    index: int
+    tags: list[str]
+
+
+def test_changing_an_entry_does_not_change_the_next_lookup(path):
+    with wal.WAL.create(path, registry=wal.RecordRegistry(entry=Tags), fs=UNSYNCED) as log:
+        log.save(None, [Tags(1, ["saved"])])
+        for _ in range(4):
+            found = log.entry(1)
+            assert found == Tags(1, ["saved"])
+            found.tags.append("changed")
+
+
+def test_a_cached_entry_is_compacted_once_it_is_purged(path):
+    with create(path) as log:
+        for index in range(1, LAST + 1):
+            log.save(CommitState(index), [entry(index)])
+        log.save_snap(SnapshotMarker(200))
+        assert [log.entry(1) for _ in range(3)] == [entry(1)] * 3
+        log.release(SnapshotMarker(200))
+        assert [log.entry(1) for _ in range(3)] == [entry(1)] * 3
+        assert wal.purge(path, SnapshotMarker(200), fs=UNSYNCED)
+        with pytest.raises(wal.CompactedError):
+            log.entry(1)
+
+
+@pytest.mark.parametrize("seed", range(4))
+@REPLACES_COMMITTED
+def test_a_writer_that_caches_and_skips_finds_what_a_full_read_does(path, monkeypatch, seed):
+    for module in "wal._wal.index", "wal._wal.replay":
+        monkeypatch.setattr(f"{module}.CHECKPOINT_BYTES", 300)
+    monkeypatch.setattr("wal._wal.entries.LONGEST_CHUNK", 500)
+    monkeypatch.setattr("wal._wal.stretches.STRETCH_BYTES", 1000)
+    monkeypatch.setattr("wal._wal.stretches.MAX_STRETCHES", 16)
+    monkeypatch.setattr("wal._wal.recent.CACHE_BYTES", 20_000)
+    rng, log, expected, first, covered = random.Random(seed), create(path, 20_000), {}, 1, 0
+    for step in range(150):
+        last, choice = log.last_index, rng.random()
+        floor = max(first - 1, covered)
+        if choice < 0.8:
+            start = rng.randint(max(floor, last - 60), last) + 1 if choice < 0.1 else last + 1
+            new = [Entry(start + at, b"%d " % step * rng.randrange(9)) for at in range(rng.choice([1, 2, 9, 50]))]
+            log.submit(CommitState(covered) if rng.random() < 0.3 else None, new)
+            log.sync()
+            expected = {index: old for index, old in expected.items() if index < start} | {e.index: e for e in new}
+        elif choice < 0.86:
+            log.truncate_after(last := rng.randint(max(floor, last - 60), last))
+            expected = {index: old for index, old in expected.items() if index <= last}
+        elif choice < 0.89:
+            log.truncate_before(first := rng.randint(first, min(first + 200, last + 1)))
+        elif choice < 0.9:
+            log.reset(first := last + 5)
+        elif choice < 0.95:
+            log.save_snap(SnapshotMarker(covered := rng.randint(floor, last)), None)
+        elif choice < 0.96:
+            log.save_snap(SnapshotMarker(covered := last + 9), CommitState(last + 9))
+            first = covered + 1
+        else:
+            log.close()
+            log = wal.WAL.open(path, segment_bytes=20_000, fs=UNSYNCED)
+        if rng.random() < (0.05, 0.5)[seed % 2] or step == 149:
+            assert log.first_index == first
+            indexes = range(first, log.last_index + 1)
+            for index in [*indexes[-1:-70:-3], *rng.sample(indexes, min(len(indexes), 10))]:
+                assert log.entry(index) == expected[index]
+                assert log.entries(index, index + len(some := range(index, indexes.stop)[:20])) == [
+                    expected[each] for each in some
+                ]
+    assert log.entries(first, log.last_index + 1) == [expected[index] for index in indexes]
+    log.close()
+
+
 # ---------------------------------------------------------------------------------------------------- its costs
+
+
+class Counting(FaultyFileSystem):
+    bytes_read = 0
+
+    def pread(self, fd: int, length: int, offset: int) -> bytes:
+        data = super().pread(fd, length, offset)
+        self.bytes_read += len(data)
+        return data
+
+
+def test_recent_entries_are_read_from_memory_while_the_log_grows(path):
+    fs = Counting()
+    with wal.WAL.create(path, fs=fs) as log:
+        log.save(None, [entry(index, 10) for index in range(1, 2000)])
+        for index in range(1000, 2000):
+            log.entry(index)
+        log.save(None, [entry(2000)])
+        log.entry(2000)
+        fs.trace.clear()
+        assert log.entries(1500, 1600) == [entry(index, 10) for index in range(1500, 1600)]
+        assert [log.entry(index) for index in range(1100, 2000)] == [entry(index, 10) for index in range(1100, 2000)]
+        assert fs.trace == []
+
+
+def test_the_cache_stays_within_its_budget(path, monkeypatch):
+    monkeypatch.setattr("wal._wal.recent.CACHE_BYTES", 200_000)
+    with create(path, 1 << 22) as log:
+        for index in range(1, 2000, 10):
+            log.save(None, [Entry(index + at, bytes(1000)) for at in range(10)])
+        tracemalloc.start()
+        try:
+            for index in range(1, 2000, 2):
+                log.entry(index)
+            assert tracemalloc.get_traced_memory()[0] < 300_000
+        finally:
+            tracemalloc.stop()
+
+
+@pytest.mark.parametrize("is_opened_at_a_snapshot", [False, True])
+@pytest.mark.parametrize(("method", "index"), [("truncate_after", 2990), ("truncate_before", 10), ("entry", 1500)])
+def test_the_first_truncation_or_lookup_does_not_read_all_that_was_saved(path, is_opened_at_a_snapshot, method, index):
+    with create(path) as log:
+        log.save(CommitState(1), [entry(1)])
+        log.save_snap(SnapshotMarker(1))
+    fs, snapshot = Counting(), SnapshotMarker(1) if is_opened_at_a_snapshot else None
+    with wal.WAL.open(path, snapshot, fs=fs, sync=False, segment_bytes=5_000_000) as log:
+        for first in range(2, 3000, 20):
+            log.save(None, [Entry(first + at, bytes(4000)) for at in range(20)])
+        getattr(log, method)(index)
+        assert fs.bytes_read < 4 * STRETCH_BYTES < wal.verify(path).bytes / 5
 
 
 def test_one_entry_takes_one_short_read(path: Path) -> None:
     """Also in a save of 20,000 entries, which spans many checkpoints."""
-
-    class Counting(FaultyFileSystem):
-        bytes_read = 0
-
-        def pread(self, fd: int, length: int, offset: int) -> bytes:
-            data = super().pread(fd, length, offset)
-            self.bytes_read += len(data)
-            return data
-
     with create(path, 1 << 22) as log:
         log.save(None, [entry(index, 10) for index in range(1, 20_000)])
     fs = Counting()

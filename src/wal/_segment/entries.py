@@ -19,13 +19,13 @@ from struct import Struct
 
 from .format import Records, RecordType
 from .protobuf import VARINT_DIGITS, data_field, varint
-from .values import LENGTH_BYTES, count_values, pack_lengths, split_values, unpack_values
+from .values import LENGTH_BYTES, count_values, pack_lengths, split_values, unpack_value, unpack_values
 
 BATCH_BYTES = 192 << 10
 """A larger save is split, because looking up one entry reads and verifies its whole batch."""
 
 _BATCH = RecordType.BATCH.value
-_BATCH_HEADER = Struct("<QQ")
+BATCH_HEADER = Struct("<QQ")
 
 _SHORT_INDEXES = [b"\x08" + varint(index) for index in range(128)]
 _LOW_DIGITS = [b"\x08" + digit for digit in VARINT_DIGITS]
@@ -63,7 +63,7 @@ def decode_plain(first: int, records: list[bytes]) -> list[bytes] | None:
 
 def encode_batch(first: int, values: Sequence[bytes], plain: bool) -> bytes:
     """Return the data of a ``BATCH`` record with at least one entry."""
-    return b"".join([_BATCH_HEADER.pack(first, plain), pack_lengths(values), *values])
+    return b"".join([BATCH_HEADER.pack(first, plain), pack_lengths(values), *values])
 
 
 def encode_batches(first: int, values: Sequence[bytes], size: int, plain: bool) -> Records:
@@ -81,8 +81,8 @@ def batch_range(data: bytes) -> range:
     """Return the indexes in a ``BATCH`` record. Raise ``ValueError`` if it is malformed."""
     if not data:
         return range(0)  # the record in a segment's head that marks the log as packed
-    count = count_values(data, _BATCH_HEADER.size)
-    first, encoding = _BATCH_HEADER.unpack_from(data)
+    count = count_values(data, BATCH_HEADER.size)
+    first, encoding = BATCH_HEADER.unpack_from(data)
     if encoding > 1 or not 0 < first <= 2**64 - count:
         raise ValueError("the batch has an unknown encoding or an invalid index")
     return range(first, first + count)
@@ -92,8 +92,15 @@ def decode_batch(data: bytes) -> tuple[int, list[bytes], bool]:
     """Invert ``encode_batch``. Raise ``ValueError`` if the record is malformed."""
     if not batch_range(data):
         return 0, [], False
-    first, plain = _BATCH_HEADER.unpack_from(data)
-    return first, unpack_values(data, _BATCH_HEADER.size), bool(plain)
+    first, plain = BATCH_HEADER.unpack_from(data)
+    return first, unpack_values(data, BATCH_HEADER.size), bool(plain)
+
+
+def batch_record(data: bytes, index: int) -> bytes:
+    """Return one entry of a ``BATCH`` record as an ``ENTRY`` record would hold it."""
+    first, plain = BATCH_HEADER.unpack_from(data)
+    value = unpack_value(data, BATCH_HEADER.size, index - first)
+    return encode_one_plain(index, value) if plain else value
 
 
 def batch_records(data: bytes) -> list[bytes]:

@@ -44,6 +44,14 @@ class SegmentIndex:
         crcs.append(crc)
         indexes.append(index)
 
+    def refine(self, finer: SegmentIndex) -> None:
+        """Replace the checkpoint that covers the first of some others with all of them."""
+        number = bisect_right(self._indexes, finer._indexes[0]) - 1
+        columns = [
+            old[:number] + new + old[number + 1 :] for old, new in zip(self._columns, finer._columns, strict=True)
+        ]
+        self._columns, self._indexes = columns, columns[0]  # at once, in case of an interrupt
+
     def find(self, index: int) -> tuple[Checkpoint, int | None]:
         """
         Return the checkpoint that covers an entry, and the first index of the next checkpoint, if there is one.

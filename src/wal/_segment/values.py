@@ -63,6 +63,19 @@ def unpack_values(data: bytes, at: int) -> list[bytes]:
     return values
 
 
+def unpack_value(data: bytes, at: int, number: int) -> bytes:
+    """Return ``unpack_values(data, at)[number]``."""
+    count, length = _HEADER.unpack_from(data, at)
+    at += _HEADER.size
+    if not 0 <= number < count:
+        raise IndexError(f"the batch has no value {number}")
+    if length != _MIXED:
+        return data[at + number * length : at + (number + 1) * length]
+    lengths = struct.unpack_from(f"<{number + 1}I", data, at)
+    end = at + count * LENGTH_BYTES + sum(lengths)
+    return data[end - lengths[-1] : end]
+
+
 def split_values(values: Sequence[bytes], max_bytes: int) -> Iterator[Sequence[bytes]]:
     """Split values into lists of at most ``max_bytes``. A longer value gets a list of its own."""
     start = size = 0

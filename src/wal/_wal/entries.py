@@ -3,31 +3,63 @@
 Reading entries by index.
 
 The first lookup scans the log to build its index (see ``index``), unless recovery has done that. Later ones scan only
-what was written since.
+what was written since, and a writer skips most of that (see ``stretches``).
+
+A single entry is read by itself. If its span is asked for again, all of that is verified and cached (see ``recent``),
+but only while the writer's lock keeps the segment from being purged.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from pathlib import Path
-from typing import Any, Generic
+from typing import Any, Generic, NamedTuple
 
 from .._disk.files import READ, File, FileSystem
 from .._disk.forks import call_in_child
 from .._disk.threads import RLock
 from .._engine.directory import segments_after
 from .._engine.saves import Limit, SaveReader, retry_if_purged
-from .._errors import CompactedError, CorruptionError, SnapshotNotFoundError, UnavailableError, WALNotFoundError
-from .._segment.decoder import Block, read_into
+from .._errors import (
+    CompactedError,
+    CorruptionError,
+    RecordDecodeError,
+    SnapshotNotFoundError,
+    UnavailableError,
+    WALNotFoundError,
+)
+from .._segment.decoder import LONGEST_CHUNK, Block, read_into
+from .._segment.lookup import read_entry
 from .index import EntryIndex, Span
+from .recent import RecentEntries
 from .records import EntryT, RecordRegistry, entry_size, resolve_registry
 from .replay import Replay
-from .runs import EntryRun, split_block
+from .runs import EntryRun, split_block, unmarshal_run
+from .stretches import Stretches
 
 PAGE_BYTES = 1 << 18
 
+_FEW_ENTRIES = 256
+"""A longer range bypasses the cache."""
+
 _Piece = tuple[EntryRun, int, int]
 """A run, and the range of indexes to take from it."""
+
+
+class Writer(NamedTuple):
+    """
+    What a log's writer knows about it.
+
+    Attributes:
+        limit: Returns where its completed saves end.
+        first_locked: Returns the sequence number of its oldest locked segment, or ``None`` once it is closed.
+        stretches: What it has appended.
+    """
+
+    limit: Limit
+    first_locked: Callable[[], int | None]
+    stretches: Stretches
 
 
 class EntryReader(Generic[EntryT]):
@@ -39,7 +71,7 @@ class EntryReader(Generic[EntryT]):
         path: The directory of the log.
         start: Entries up to this one are not needed.
         registry: The record classes.
-        limit: Returns how far the log may be read. A writer excludes the saves that it has not completed.
+        writer: The writer, if this reader belongs to it.
         replay: A finished scan of the log, to continue from.
     """
 
@@ -49,18 +81,20 @@ class EntryReader(Generic[EntryT]):
         path: Path,
         start: int | None = None,
         registry: RecordRegistry[EntryT, Any] | None = None,
-        limit: Limit | None = None,
+        writer: Writer | None = None,
         replay: Replay[EntryT] | None = None,
     ) -> None:
         self._fs = fs
         self._path = path
         self._start = start
         self._registry: RecordRegistry[EntryT, Any] = resolve_registry(registry)
-        self._limit = limit
+        self._writer = writer
+        self._limit = writer.limit if writer else None
+        self._recent = RecentEntries()
         self._lock = RLock()  # reentrant, since a signal handler may ask for an entry, too
         self._replay = replay
         if replay:
-            replay.reader.limit = limit
+            replay.reader.limit = self._limit
         call_in_child(self, EntryReader._reset)  # another thread may have been reading
 
     def _reset(self) -> None:
@@ -91,10 +125,9 @@ class EntryReader(Generic[EntryT]):
     def entries(self, lo: int, hi: int, max_size: int | None = None) -> list[EntryT]:
         """See ``WAL.entries``."""
         found: list[EntryT] = []
-        size, codec = 0, self._registry.entry_codec
+        size = 0
         with self._lock:
-            for run, start, stop in self._find(lo, hi):
-                entries = run.decode(codec, start, stop)
+            for entries in self._read(self._index_with(lo, hi), lo, hi):
                 if max_size is not None:
                     for count, entry in enumerate(entries):
                         size += entry_size(entry)
@@ -108,7 +141,7 @@ class EntryReader(Generic[EntryT]):
         found: list[EntryT] = []
         size = 0
         with self._lock:
-            for run, start, stop in self._find(lo, hi):
+            for run, start, stop in self._find(self._index_with(lo, hi), lo, hi):
                 found += run.decode(self._registry.entry_codec, start, stop)
                 size += run.block.offsets[run.numbers[-1] + 1] - run.offset(start)
                 if size >= PAGE_BYTES:
@@ -118,45 +151,76 @@ class EntryReader(Generic[EntryT]):
     def marshalled(self, index: int) -> bytes:
         """Return the stored bytes of an entry."""
         with self._lock:
-            [(run, _, _)] = self._find(index, index + 1)
-            return run.marshalled(index)
+            [(run, _, _)] = self._find(self._index_with(index, index + 1), index, index + 1)
+            return run.marshalled(index, index + 1)[0]
 
-    def _find(self, lo: int, hi: int) -> Iterator[_Piece]:
+    def _index_with(self, lo: int, hi: int) -> EntryIndex:
+        """Return the index, or raise if it lacks these entries."""
         if lo > hi:
             raise ValueError(f"there are no entries from {lo} to {hi}")
         index = self._catch_up()
         _check_range(index, lo, hi)
         if self._replay and lo < hi:
             self._replay.check_certain(lo)
+        return index
+
+    def _read(self, index: EntryIndex, lo: int, hi: int) -> Iterable[list[EntryT]]:
+        """Return entries in parts, the cheapest way. If a shortcut fails, the decoder finds out why."""
+        codec, remember = self._registry.entry_codec, False
+        if 0 < hi - lo <= _FEW_ENTRIES:
+            locked = self._writer and self._writer.first_locked()
+            if self._recent.version != (index.version, locked):
+                self._recent = RecentEntries((index.version, locked))
+            if not (records := self._recent.get(lo, hi)):
+                span = index.find(lo)
+                remember = locked is not None and span.sequence >= locked and self._recent.note_miss(span.first_index)
+                records = self._read_one(span, lo) if hi - lo == 1 and not remember else None
+            if records and (entries := unmarshal_run(codec, records, lo)):
+                return [entries]
+        return (run.decode(codec, start, stop) for run, start, stop in self._find(index, lo, hi, remember))
+
+    def _read_one(self, span: Span, index: int) -> list[bytes] | None:
+        if span.is_stretch or not span.is_consecutive:
+            return None
+        try:
+            with self._open(span.path) as file:
+                record = read_entry(file.read, span.start, span.end, span.first_index, index)
+        except WALNotFoundError:
+            return None
+        return None if record is None else [record]
+
+    def _find(self, index: EntryIndex, lo: int, hi: int, remember: bool = False) -> Iterator[_Piece]:
         at = lo
         while at < hi:
             span = index.find(at)
             try:
-                pieces = self._read_span(span, at, min(span.next_index, hi))
+                if span.is_stretch:
+                    index.divide(span, self._read_runs(span, LONGEST_CHUNK))
+                    continue
+                runs = list(self._read_runs(span, span.end))
             except WALNotFoundError:
                 index.forget(span.path)
                 _check_range(index, lo, hi)
                 raise
-            yield from pieces
+            if remember:
+                with suppress(RecordDecodeError):  # it may concern only entries that were not asked for
+                    for run, start, stop in _select(runs, span, span.first_index, span.next_index):
+                        self._recent.add(start, run.marshalled(start, stop))
+            yield from _select(runs, span, at, min(span.next_index, hi))
             at = span.next_index
 
-    def _read_span(self, span: Span, lo: int, hi: int) -> list[_Piece]:
+    def _read_runs(self, span: Span, chunk_bytes: int) -> Iterator[EntryRun]:
+        """Verify a span, in blocks of about this size, and yield its runs."""
         block = Block.at(span.start)
         with self._open(span.path) as file:
             size = file.size()
             while (at := block.offsets[-1]) < span.end:
-                if not read_into(block, file.read, size, span.end - at):
+                if not read_into(block, file.read, size, min(span.end - at, chunk_bytes)):
                     raise CorruptionError(span.path, at, "this record was damaged after the log was indexed")
-        pieces = []
-        parts = split_block(block, span.path, self._registry.entry_codec, lambda: 0)  # a span never has a gap
-        for run in reversed([part for part in parts if isinstance(part, EntryRun)]):  # the last one wins
-            if run.unplaced:
-                raise run.unplaced
-            if run.first < hi <= run.stop:
-                pieces.append((run, max(run.first, lo), hi))
-                if (hi := run.first) <= lo:
-                    return pieces[::-1]
-        raise CorruptionError(span.path, span.start.offset, f"entry {hi - 1} has disappeared since the log was indexed")
+                if block.offsets[-1] >= min(span.end, block.offsets[0] + chunk_bytes):
+                    parts = split_block(block, span.path, self._registry.entry_codec, lambda: 0)  # it has no gap
+                    yield from (part for part in parts if isinstance(part, EntryRun))
+                    block = Block.at(block.position(-1))
 
     def _open(self, path: Path) -> File:
         try:
@@ -166,13 +230,15 @@ class EntryReader(Generic[EntryT]):
 
     def _catch_up(self) -> EntryIndex:
         replay = self._replay
-        if replay and self._limit and self._limit() == (replay.reader.name.sequence, replay.reader.segment.end.offset):
+        if replay and self._limit and self._limit() == replay.place:
             return replay.index
         return retry_if_purged(self._scan)
 
     def _scan(self) -> EntryIndex:
         known, self._replay = self._replay, None  # if this is interrupted, the next call starts over
         replay = known or self._start_replay()
+        for stretch in self._writer.stretches.after(*replay.place) if self._writer else ():
+            replay.skip(stretch)
         replay.scan()
         replay.snapshots.clear()
         if known is None and self._limit is None:
@@ -187,6 +253,19 @@ class EntryReader(Generic[EntryT]):
             names = segments_after(self._fs, self._path, None)
         reader = SaveReader(self._fs, self._path, names, limit=self._limit)
         return Replay(self._fs, self._path, None, self._registry, reader=reader)
+
+
+def _select(runs: list[EntryRun], span: Span, lo: int, hi: int) -> list[_Piece]:
+    """Return the pieces of a span's runs that make up a range. Of entries with the same index, the last one wins."""
+    pieces = []
+    for run in reversed(runs):
+        if run.unplaced:
+            raise run.unplaced
+        if run.first < hi <= run.stop:
+            pieces.append((run, max(run.first, lo), hi))
+            if (hi := run.first) <= lo:
+                return pieces[::-1]
+    raise CorruptionError(span.path, span.start.offset, f"entry {hi - 1} has disappeared since the log was indexed")
 
 
 def _check_range(index: EntryIndex, lo: int, hi: int) -> None:

@@ -10,11 +10,15 @@ its span::
 
 An entry that replaces others removes their checkpoints. Within a span, the last entry with an index wins. So the number
 of checkpoints depends on the size of the log, and not on the number of entries or replacements.
+
+A writer's index starts with one long span for each of its ``stretches``, which is divided when it is first read.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections.abc import Iterable
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
 
@@ -27,19 +31,37 @@ class Span(NamedTuple):
     """The frames that start from ``start`` up to offset ``end``. Entries from ``next_index`` on are elsewhere."""
 
     path: Path
+    sequence: int
     start: Position
     end: int
+    first_index: int
     next_index: int
+    is_consecutive: bool
+    is_stretch: bool
+
+
+@dataclass(slots=True)
+class _Segment:
+    path: Path
+    end: int = 0  # of its last entry
+    irregular: set[int] = field(default_factory=set)  # the offsets of the spans whose indexes are not consecutive
+    stretches: dict[int, int] = field(default_factory=dict)  # the start and end of those that are still undivided
 
 
 class EntryIndex:
-    """The spans of a log. Not thread-safe."""
+    """
+    The spans of a log. Not thread-safe.
+
+    Attributes:
+        version: Becomes another object whenever entries are replaced or dropped.
+    """
 
     def __init__(self, last_index: int) -> None:
         self.last_index = last_index
-        self._floor = 0
+        self.version = object()
+        self._floor = self._last_stop = 0
         self._checkpoints = SegmentIndex()
-        self._segments: dict[int, tuple[Path, int]] = {}  # with the offset at which their last entry ends
+        self._segments: dict[int, _Segment] = {}
 
     @property
     def first_index(self) -> int:
@@ -51,28 +73,53 @@ class EntryIndex:
         checkpoints, offsets, numbers = self._checkpoints, run.block.offsets, run.numbers
         if run.first > self.last_index + 1:  # a snapshot covers the gap, and so everything before it
             self.truncate(run.first, run.first - 1)
-        span_end = 0
+        elif run.first <= self.last_index:
+            self.version = object()
+        segment, span_end = self._segment(sequence, run.path), 0
         if checkpoints and (current := checkpoints[-1]).segment == sequence:
             span_end = current.offset + CHECKPOINT_BYTES
-            if offsets[numbers[0]] < span_end and run.first < current.first_index:
-                checkpoints.add(run.first, *current[1:])
+            if offsets[numbers[0]] < span_end and run.first != self._last_stop:
+                segment.irregular.add(current.offset)
+                if run.first < current.first_index:
+                    checkpoints.add(run.first, *current[1:])
         while (count := bisect_left(numbers, span_end, key=offsets.__getitem__)) < len(numbers):
             number = numbers[count]
             checkpoints.add(run.starts[count], sequence, offsets[number], run.block.crcs[number])
             span_end = offsets[number] + CHECKPOINT_BYTES
-        self._segments[sequence] = run.path, offsets[numbers[-1] + 1]
-        self._floor, self.last_index = min(self._floor, run.first), run.stop - 1
+        segment.end = offsets[numbers[-1] + 1]
+        self._floor, self.last_index, self._last_stop = min(self._floor, run.first), run.stop - 1, run.stop
+
+    def add_stretch(self, path: Path, sequence: int, start: Position, end: int, last: int) -> None:
+        """Add the next entries up to ``last`` as one span, which must be at least ``CHECKPOINT_BYTES`` long."""
+        self._checkpoints.add(self.last_index + 1, sequence, start.offset, start.crc or 0)
+        segment = self._segment(sequence, path)
+        segment.end = segment.stretches[start.offset] = end
+        self.last_index, self._last_stop = last, last + 1
+
+    def divide(self, stretch: Span, runs: Iterable[EntryRun]) -> None:
+        """Replace the span of a stretch with ordinary ones, given its runs."""
+        finer = EntryIndex(stretch.first_index - 1)
+        for run in runs:
+            finer.add(run, stretch.sequence)
+        finer._checkpoints.drop_after(stretch.next_index - 1)
+        self._checkpoints.refine(finer._checkpoints)
+        del self._segments[stretch.sequence].stretches[stretch.start.offset]
+
+    def _segment(self, sequence: int, path: Path) -> _Segment:
+        return self._segments.get(sequence) or self._segments.setdefault(sequence, _Segment(path))
 
     def truncate(self, first: int, last: int) -> None:
         """Drop the entries outside a range."""
         self._checkpoints.drop_after(last if first <= last else 0)
         self._checkpoints.drop_before(first)
+        if (first, last) != (self._floor, self.last_index):  # each head of a truncated log repeats its bounds
+            self.version = object()
         self._floor, self.last_index = first, last
         self._prune_segments()
 
     def forget(self, path: Path) -> None:
         """Drop the entries in a segment that was purged, and all before them."""
-        self._checkpoints.drop_segments(next(key for key, (found, _) in self._segments.items() if found == path))
+        self._checkpoints.drop_segments(next(key for key, found in self._segments.items() if found.path == path))
         self._prune_segments()
 
     def _prune_segments(self) -> None:
@@ -83,6 +130,8 @@ class EntryIndex:
 
     def find(self, index: int) -> Span:
         """Return the span that holds an entry."""
-        (_, sequence, offset, crc), next_index = self._checkpoints.find(index)
-        path, end = self._segments[sequence]
-        return Span(path, Position(offset, crc), min(offset + CHECKPOINT_BYTES, end), next_index or self.last_index + 1)
+        (first, sequence, offset, crc), following = self._checkpoints.find(index)
+        segment, start, stop = self._segments[sequence], Position(offset, crc), following or self.last_index + 1
+        end = segment.stretches.get(offset) or min(offset + CHECKPOINT_BYTES, segment.end)
+        is_consecutive, is_stretch = offset not in segment.irregular, offset in segment.stretches
+        return Span(segment.path, sequence, start, end, first, stop, is_consecutive, is_stretch)

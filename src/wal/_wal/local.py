@@ -23,16 +23,18 @@ from .._engine.observer import SLOW_SYNC_S, Commit, Rotation, notify, report_com
 from .._engine.removal import remove_before
 from .._engine.sizing import fit_segment_bytes, max_file_bytes
 from .._errors import CorruptionError, RecordDecodeError, WALClosedError, WALFailedError
+from .._segment.decoder import Position
 from .._segment.encoder import MAX_ZEROS_AHEAD, PIECE_BYTES
 from .._segment.ending import PAGE_BYTES
 from .._segment.entries import batch_range, encode_batch
 from .._segment.format import Payload, Records, RecordType, flatten
-from .entries import EntryReader
+from .entries import EntryReader, Writer
 from .head import extensions
 from .lazy import LazyEntries
 from .opening import Opened
 from .snapshots import SnapshotData, Snapshotter
 from .state import MAX_INDEX, LogState
+from .stretches import Stretches
 
 _KEPT_SEGMENTS = 2
 """Truncation keeps this many segments. It may have started the newest, while followers are still in the one before."""
@@ -65,7 +67,10 @@ class LocalBackend:
         self._process = os.getpid()
         segment, _ = self._directory.newest
         self._readable_end = segment.sequence, self._encoder.offset
-        reader = partial(EntryReader, settings.fs, self.path, registry=self.marshaller.registry, limit=self._limit)
+        self._stretches = Stretches()
+        self._mark(opened.state)
+        writer = Writer(self._limit, self._first_locked, self._stretches)
+        reader = partial(EntryReader, settings.fs, self.path, registry=self.marshaller.registry, writer=writer)
         self._recovered = reader(opened.start.index if opened.start else None, replay=opened.replay)
         self._entries = reader() if opened.start else self._recovered  # lookups also reach behind the snapshot
         self._covered = opened.covered
@@ -106,6 +111,8 @@ class LocalBackend:
                 encoder.sync()
                 synced = time.perf_counter()
             self._readable_end = self._readable_end[0], encoder.offset
+            if encoder.offset >= self._stretches.due:
+                self._mark(after)
             if saves:
                 last = after.last_entry if after.last_entry > after.last_snapshot else after.last_snapshot
                 self._live.commit(encoder.offset, last, synced - written)
@@ -157,6 +164,7 @@ class LocalBackend:
         """Make the newest segment durable, and start one whose head records this state."""
         started, old = time.perf_counter(), self._encoder
         seal(old)
+        self._mark(self.commits.state)
         name = SegmentName(self._directory.newest[0].sequence + 1, first_index)
         head: list[Payload] = [(RecordType.STATE, state.state_data)] if state.state_data else []
         extra = extensions(state, packed=self.packed)
@@ -166,8 +174,12 @@ class LocalBackend:
         )
         self._full_at = fit_segment_bytes(self.settings.fs, self.path, self.settings.segment_bytes)
         self._readable_end = name.sequence, self._encoder.offset
+        self._mark(state)
         self._live.rotate(name)
         return Rotation(self._encoder.file.path, old.offset, time.perf_counter() - started)
+
+    def _mark(self, state: LogState) -> None:
+        self._stretches.mark(self._readable_end[0], Position(self._encoder.offset, self._encoder.crc), state)
 
     def _report(self, rotation: Rotation | None, commit: Commit) -> None:
         observer = self.settings.observer
@@ -187,6 +199,9 @@ class LocalBackend:
 
     def _limit(self) -> tuple[int, int]:
         return self._readable_end
+
+    def _first_locked(self) -> int | None:
+        return self._directory.segments[0][0].sequence if self._directory.is_open else None
 
     def first_index(self) -> int:
         try:

@@ -21,6 +21,7 @@ from itertools import chain, compress, groupby, pairwise, repeat
 from pathlib import Path
 from typing import Any
 
+from .._codec.bulk import convert_run
 from .._errors import CorruptionError, RecordDecodeError
 from .._segment.decoder import Block
 from .._segment.entries import batch_range, decode_batch, decode_plain, encode_plain
@@ -67,10 +68,10 @@ class EntryRun:
         """Return the offset of the frame that holds an entry."""
         return self.block.offsets[self.numbers[bisect_right(self.starts, index) - 1]]
 
-    def marshalled(self, index: int) -> bytes:
-        """Return an entry as ``marshal`` returned it."""
-        values, plain = self._values(index, index + 1)
-        return (encode_plain(index, values) if plain else values)[0]
+    def marshalled(self, lo: int, hi: int) -> list[bytes]:
+        """Return some entries as ``marshal`` returned them."""
+        values, plain = self._values(lo, hi)
+        return encode_plain(lo, values) if plain else values
 
     def decode(self, codec: RecordCodec, lo: int, hi: int) -> list[Any]:
         """Return the entries from ``lo`` up to, but not including, ``hi``. The run must contain them."""
@@ -86,9 +87,10 @@ class EntryRun:
 
     def unmarshal(self, codec: RecordCodec, lo: int, hi: int) -> list[Any]:
         """Like ``decode``, but always through the registered class."""
-        values, plain = self._values(lo, hi)
-        records = encode_plain(lo, values) if plain else values
-        entries: list[Any] = []
+        records = self.marshalled(lo, hi)
+        if entries := unmarshal_run(codec, records, lo):
+            return entries
+        entries = []  # one by one, to tell which one is wrong
         unmarshal = codec.unmarshal
         for index, record in enumerate(records, lo):
             try:
@@ -103,9 +105,10 @@ class EntryRun:
     def _values(self, lo: int, hi: int) -> tuple[list[bytes], bool]:
         """Return the bytes of some entries, and whether they are the data of plain entries rather than records."""
         start, stop = bisect_right(self.starts, lo) - 1, bisect_left(self.starts, hi)
-        frames = map(self.block.data.__getitem__, self.numbers[start:stop])
+        data, numbers = self.block.data, self.numbers[start:stop]
+        frames = data[numbers.start : numbers.stop] if isinstance(numbers, range) else [data[at] for at in numbers]
         if self.block.types[self.numbers[0]] == _ENTRY:
-            return list(frames), False
+            return frames, False
         batches = list(map(decode_batch, frames))
         all_plain = all(plain for _, _, plain in batches)
         joined: list[bytes] = []
@@ -113,6 +116,12 @@ class EntryRun:
             joined += values if plain == all_plain else encode_plain(first, values)
         del joined[hi - self.starts[start] :], joined[: lo - self.starts[start]]
         return joined, all_plain
+
+
+def unmarshal_run(codec: RecordCodec, records: list[bytes], first: int) -> list[Any] | None:
+    """Decode the entries from index ``first`` on in one call. Return ``None`` if any fails or has another index."""
+    entries = convert_run(codec.unmarshal_many, records) or []
+    return entries if [entry.index for entry in entries] == [*range(first, first + len(records))] else None
 
 
 def split_block(

@@ -1,0 +1,56 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Reading one entry without decoding the frames around it."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from struct import Struct, error
+
+from .checksum import extend
+from .decoder import FRAME_START_BYTES, Position, Read, parse_frame
+from .entries import BATCH_HEADER, batch_record
+from .format import RecordType
+
+_ENTRY, _BATCH = RecordType.ENTRY.value, RecordType.BATCH.value
+_HEADER_BYTES = FRAME_START_BYTES + BATCH_HEADER.size
+_size_and_type = Struct("<I5xB").unpack_from
+
+
+def read_entry(read: Read, start: Position, end: int, first: int, index: int) -> bytes | None:
+    """
+    Return a marshalled entry, or ``None`` if something is wrong, which takes the decoder to explain.
+
+    The frames that start between ``start`` and ``end`` must hold consecutive entries, from ``first`` on. Only the one
+    with the entry is verified, against the CRC in the frame before it. The caller must check the entry's index.
+    """
+    chunk = read(start.offset, end - start.offset + _HEADER_BYTES)
+    try:
+        previous, at = _find_frame(chunk, end - start.offset, index - first + 1, index)
+        frame, before = parse_frame(chunk, at), parse_frame(chunk, previous)
+        if frame and frame.end > len(chunk) and read(start.offset + frame.end - 1, 1):  # its size may be damaged
+            frame = parse_frame(read(start.offset + at, frame.end - at), 0)
+        if frame and before and extend(before.crc if at else start.crc or 0, frame.data) == frame.crc:
+            return frame.data if frame.type == _ENTRY else batch_record(frame.data, index)
+    except (error, IndexError, ValueError):
+        pass
+    return None
+
+
+def _find_frame(chunk: bytes, end: int, count: int, index: int) -> tuple[int, int]:
+    """Return where the frame before an entry starts, and its own. That is among the first ``count`` with entries."""
+    places = []
+    previous = at = type = 0
+    while at < end and count:
+        size, type = _size_and_type(chunk, at)
+        if type in (_ENTRY, _BATCH):
+            places.append((previous, at))
+            count -= 1
+        previous, at = at, at + (size + 15 & ~7)
+    if type == _ENTRY or len(places) == 1:
+        return places[-1]
+    return places[bisect_right(places, index, key=lambda place: _first_index(chunk, place[1])) - 1]
+
+
+def _first_index(chunk: bytes, at: int) -> int:
+    frame = parse_frame(chunk[at : at + _HEADER_BYTES], 0)
+    return int.from_bytes(frame.data[:8], "little") if frame else 0
