@@ -9,11 +9,14 @@ import argparse
 import json
 import os
 import platform
+import re
 import shutil
 import subprocess
 import sys
 import tempfile
+import traceback
 from collections import defaultdict
+from contextlib import ExitStack
 from importlib.util import find_spec
 from pathlib import Path
 from statistics import median
@@ -22,7 +25,7 @@ ROOT = Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(ROOT / "tests"))
 
 from benchmarks import ours, peers, report  # noqa: E402
-from benchmarks.rows import HEADLINES, ROWS  # noqa: E402
+from benchmarks.rows import BYTES, HEADLINES, QUEUES, RECORDS, ROWS, TARGETS  # noqa: E402
 
 OURS = {"WAL": ours.WAL, "WAL, packed": ours.PackedWAL, "wal.open": ours.Log}
 PEERS = {"Go": peers.Go, "sqlite3": peers.Sqlite, "LMDB": peers.LMDB, "RocksDB": peers.RocksDB}
@@ -30,32 +33,54 @@ SUBJECTS = OURS | PEERS | {"disk": peers.Disk, "persist-queue": peers.PersistQue
 OTHER = "other "
 
 
-def measure(name, row, checkout, directory):
-    """Return one figure, or ``None`` if the other checkout lacks an option that the row needs."""
+def serve():
+    """Take one measurement for each line of the input, in a forked child: importing takes longer than most of them."""
+    for line in sys.stdin:
+        name, method, size, path = json.loads(line)
+        if not os.fork():
+            try:
+                answer = getattr(SUBJECTS[name](Path(path, "log")), method)(size)
+            except BaseException:
+                answer = traceback.format_exc()
+            print(json.dumps(answer), flush=True)
+            os._exit(0)
+        if os.wait()[1]:
+            sys.exit(f"{name} has crashed in {method}")
+
+
+def start_server(checkout):
+    environment = {**os.environ, "PYTHONPATH": str(checkout / "src")}
+    command = [sys.executable, __file__, "--serve"]
+    return subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+
+
+def measure(name, row, server, directory):
+    """Return one figure, or ``None`` if the other checkout lacks an option or a name that the row needs."""
     with tempfile.TemporaryDirectory(dir=directory) as path:
         os.sync()  # earlier measurements must not leave this one their dirty pages
-        work = json.dumps([name.removeprefix(OTHER), row.method, row.size, path])
-        environment = {**os.environ, "PYTHONPATH": str(checkout / "src")}
-        command = [sys.executable, __file__, "--worker", work]
-        done = subprocess.run(command, env=environment, capture_output=True, text=True)
-    if name.startswith(OTHER) and "unexpected keyword argument" in done.stderr:
-        return None
-    if done.returncode:
-        sys.exit(f"{name}, {row.title}:\n{done.stderr}")
-    return float(done.stdout)
+        print(json.dumps([name.removeprefix(OTHER), row.method, row.size, path]), file=server.stdin, flush=True)
+        answer = json.loads(server.stdout.readline() or '"the process has ended"')
+    if not isinstance(answer, str):
+        return answer
+    if not (name.startswith(OTHER) and re.search("unexpected keyword argument|module 'wal' has no attribute", answer)):
+        sys.exit(f"{name}, {row.title}:\n{answer}")
+    return None
 
 
-def measure_all(checkouts, rows, rounds, directory):
+def measure_all(checkouts, names_by_row, fixed_rounds, directory):
     """Return the medians by row and subject."""
-    figures = defaultdict(list)
+    figures, rounds = defaultdict(list), fixed_rounds or max(row.rounds for row in names_by_row)
     for round in range(rounds):
         print(f"round {round + 1} of {rounds}", file=sys.stderr)
-        for row in rows:
-            names = [name for name in checkouts if hasattr(SUBJECTS[name.removeprefix(OTHER)], row.method)]
-            first = round % max(len(names), 1)
-            for name in names[first:] + names[:first]:
-                if None not in figures[row, name]:
-                    figures[row, name].append(measure(name, row, checkouts[name], directory))
+        with ExitStack() as stack:  # new servers each round, so that none keeps a lucky memory layout
+            servers = {checkout: stack.enter_context(start_server(checkout)) for checkout in set(checkouts.values())}
+            for row, names in names_by_row.items():
+                if (
+                    fixed_rounds or round * row.rounds % rounds < row.rounds
+                ):  # spread the row's rounds over the whole run
+                    first = round % max(len(names), 1)
+                    for name in names[first:] + names[:first]:
+                        figures[row, name].append(measure(name, row, servers[checkouts[name]], directory))
     return {key: median(values) for key, values in figures.items() if None not in values}
 
 
@@ -71,10 +96,10 @@ def installed_subjects():
     return [name for name in SUBJECTS if name not in missing]
 
 
-def write_documents(medians, rounds):
+def write_documents(medians):
     system = f"{platform.system()} {platform.release().partition('-')[0]}, {os.cpu_count()} {platform.machine()} cores"
-    method = f"Medians of {rounds} rounds on {system}, Python {platform.python_version()}."
-    tables = [report.figure_table(medians, SUBJECTS, rows) for rows in (ROWS[:-1], ROWS[-1:])]
+    method = f"Measured on {system}, Python {platform.python_version()}."
+    tables = [report.figure_table(medians, SUBJECTS, rows) for rows in (RECORDS, BYTES, QUEUES)]
     report.write(ROOT / "docs" / "performance.md", "\n\n".join([*tables, method]))
     report.write(ROOT / "README.md", report.figure_table(medians, OURS | PEERS, HEADLINES))
     report.draw_chart(medians, OURS, PEERS, HEADLINES[:4], ROOT / "docs" / "performance.svg")
@@ -82,31 +107,43 @@ def write_documents(medians, rounds):
 
 def main():
     parser = argparse.ArgumentParser(description="Measure durable saves, reads and queues beside other libraries.")
-    parser.add_argument("--rounds", type=int, default=7, help="default: 7")
-    parser.add_argument("--only", default="", help="only rows whose title contains this text")
+    parser.add_argument("--rounds", type=int, help="default: from 1 to 9, depending on the row")
+    parser.add_argument("--only", nargs="+", help="only rows whose title contains one of these texts")
     parser.add_argument("--subjects", nargs="+", choices=SUBJECTS, help="only these columns")
-    parser.add_argument("--against", type=Path, metavar="PATH", help="also measure another checkout of this project")
+    parser.add_argument(
+        "--against", type=Path, metavar="PATH", help="also measure another checkout; its record rows only with --only"
+    )
     parser.add_argument("--directory", type=Path, default=ROOT, help="where to write; must be on a real disk")
     parser.add_argument("--write", action="store_true", help="update docs/performance.md, its chart, and README.md")
-    parser.add_argument("--worker", type=json.loads, help=argparse.SUPPRESS)
+    parser.add_argument("--serve", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
-    if options.worker:
-        name, method, size, path = options.worker
-        print(getattr(SUBJECTS[name](Path(path, "log")), method)(size))
+    if options.serve:
+        serve()
         return
-    if options.write and (options.only or options.subjects):
-        parser.error("--write needs the whole table, so it excludes --only and --subjects")
+    if options.write and (options.only or options.subjects or options.rounds):
+        parser.error("--write needs the whole table, so it excludes --only, --subjects and --rounds")
     checkouts = dict.fromkeys(options.subjects or installed_subjects(), ROOT)
     baselines = [name for name in PEERS if name in checkouts]
     if options.against:
         checkouts |= {OTHER + name: options.against.resolve() for name in OURS if name in checkouts}
         baselines.append(OTHER + "{}")
-    rows = [row for row in ROWS if options.only in row.title]
+    rows = [row for row in ROWS if any(text in row.title.replace("`", "") for text in options.only or [""])]
+    names_by_row = {
+        row: [
+            name
+            for name in checkouts
+            if hasattr(SUBJECTS[name.removeprefix(OTHER)], row.method)
+            if options.only or row not in RECORDS or not name.startswith(OTHER)
+        ]
+        for row in rows
+    }
     with tempfile.TemporaryDirectory(prefix=".bench-", dir=options.directory) as directory:
-        medians = measure_all(checkouts, rows, options.rounds, Path(directory))
+        medians = measure_all(checkouts, names_by_row, options.rounds, Path(directory))
     print(report.figure_table(medians, checkouts, rows), report.ratio_table(medians, OURS, baselines, rows), sep="\n\n")
+    if any(row in rows for row, _, _ in TARGETS):
+        print(f"\n{report.target_table(medians, TARGETS)}")
     if options.write:
-        write_documents(medians, options.rounds)
+        write_documents(medians)
 
 
 if __name__ == "__main__":

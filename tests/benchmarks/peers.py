@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import os
 import sqlite3
+import threading
+from contextlib import contextmanager
 from functools import partial
 from itertools import count
 from pathlib import Path
 
-from benchmarks.timing import VALUE, Writer, rate_of_threads, seconds
+from benchmarks.records import Put, batches, decode_put, encoder, put
+from benchmarks.timing import VALUE, Lookups, PutWriter, RecordWriter, Writer, rate_of_threads, seconds
 
 
 class Disk(Writer):
@@ -30,11 +33,11 @@ class Disk(Writer):
         return [seconds(write) for _ in range(number)]
 
 
-class Sqlite(Writer):
+class Sqlite(Writer, RecordWriter, Lookups):
     """sqlite3 with a write-ahead log and ``synchronous=FULL``."""
 
     def __init__(self, path: Path) -> None:
-        self._database = sqlite3.connect(path, isolation_level=None)
+        self._database = sqlite3.connect(path, isolation_level=None, check_same_thread=False)
         self._database.execute("PRAGMA journal_mode=WAL")
         self._database.execute("PRAGMA synchronous=FULL")
         self._database.execute("CREATE TABLE log (number INTEGER PRIMARY KEY, value BLOB)")
@@ -52,9 +55,36 @@ class Sqlite(Writer):
         self.fill(values)
         return seconds(self._database.execute("SELECT * FROM log").fetchall) * 1e3
 
+    def time_records(self, cls, size, number):
+        encode = encoder(cls)
 
-class KeyValueStore(Writer):
-    """A store keyed by index. Building the keys is not timed, just as building entries is not."""
+        def save(records):
+            self._insert([(encode(record),) for record in records])
+
+        return [seconds(partial(save, records)) for records in batches(cls, size, number)]
+
+    def save_puts_in_threads(self, threads):
+        encode, record, lock = encoder(Put), put(1), threading.Lock()
+
+        def save():
+            with lock:  # with a connection each, the threads would poll for the database's lock
+                self._database.execute("INSERT INTO log (value) VALUES (?)", (encode(record),))
+
+        return rate_of_threads(save, threads, 1280)
+
+    def read_puts(self, number):
+        self.fill_with_puts(number)
+        return seconds(lambda: [decode_put(data) for (data,) in self._database.execute("SELECT value FROM log")]) * 1e3
+
+    @contextmanager
+    def filled(self, number):
+        self.fill_with_puts(number)
+        execute = self._database.execute
+        yield lambda index: decode_put(execute("SELECT value FROM log WHERE number = ?", (index,)).fetchone()[0])
+
+
+class KeyValueStore(Writer, RecordWriter):
+    """A store keyed by index. For bytes, building the keys is not timed, just as building entries is not."""
 
     def time_saves(self, values, number):
         keys = (index.to_bytes(8) for index in count(1))
@@ -63,6 +93,18 @@ class KeyValueStore(Writer):
     def read(self, values):
         self.fill(values)
         return seconds(self.items) * 1e3
+
+    def time_records(self, cls, size, number):
+        encode = encoder(cls)
+
+        def save(records):
+            self.put([(record.index.to_bytes(8), encode(record)) for record in records])
+
+        return [seconds(partial(save, records)) for records in batches(cls, size, number)]
+
+    def read_puts(self, number):
+        self.fill_with_puts(number)
+        return seconds(self.puts) * 1e3
 
 
 class LMDB(KeyValueStore):
@@ -80,6 +122,10 @@ class LMDB(KeyValueStore):
     def items(self):
         with self._database.begin() as transaction:
             return list(transaction.cursor())
+
+    def puts(self):
+        with self._database.begin() as transaction:
+            return [*map(decode_put, transaction.cursor().iternext(keys=False))]
 
 
 class RocksDB(KeyValueStore):
@@ -102,9 +148,12 @@ class RocksDB(KeyValueStore):
     def items(self):
         return list(self._database.items())
 
+    def puts(self):
+        return [*map(decode_put, self._database.values())]
 
-class Go(Writer):
-    """etcd's log package."""
+
+class Go(Writer, PutWriter):
+    """etcd's log package, with ``encoding/json`` for records."""
 
     def __init__(self, path):
         from interop.gowal import GoWAL, build
@@ -117,7 +166,7 @@ class Go(Writer):
         return self._go.measure_saves(self._path, saves=number, sizes=list(map(len, values)), threads=1)["Seconds"]
 
     def save_in_threads(self, threads):
-        return 2560 / self._go.measure_saves(self._path, saves=2560, sizes=[len(VALUE)], threads=threads)["Total"]
+        return 1280 / self._go.measure_saves(self._path, saves=1280, sizes=[len(VALUE)], threads=threads)["Total"]
 
     save_in_tasks = save_in_threads  # both are goroutines
 
@@ -126,6 +175,16 @@ class Go(Writer):
         return self._go.measure_reading(self._path) * 1e3
 
     open = read  # it must read everything before it can save
+
+    def time_records(self, cls, size, number):
+        return self._go.measure_saves(self._path, saves=number, puts=size, threads=1)["Seconds"]
+
+    def save_puts_in_threads(self, threads):
+        return 1280 / self._go.measure_saves(self._path, saves=1280, puts=1, threads=threads)["Total"]
+
+    def read_puts(self, number):
+        self.fill_with_puts(number)
+        return self._go.measure_reading(self._path, puts=number) * 1e3
 
 
 class PersistQueue:
@@ -141,4 +200,4 @@ class PersistQueue:
             self._queue.put(VALUE)
             self._queue.ack(self._queue.get(raw=True))
 
-        return rate_of_threads(put_and_take, threads, 1280)
+        return rate_of_threads(put_and_take, threads, 640)

@@ -9,7 +9,14 @@ from concurrent.futures import ThreadPoolExecutor
 from statistics import median, quantiles
 from time import perf_counter
 
+from benchmarks.records import Model, Order, Put
+
 VALUE = random.Random(1).randbytes(100)
+
+SAVES = {1: 300, 100: 150, 1000: 60}
+"""How many saves of each size make one measurement."""
+
+LOOKUPS = 5000
 
 
 def seconds(call: Callable[[], object]) -> float:
@@ -55,17 +62,56 @@ def relative_speed(calls, baselines):
 
 
 class Writer:
-    """The save workloads, for a subclass with ``time_saves(values, number)``, which returns seconds per save."""
+    """The workloads that save bytes, for a subclass whose ``time_saves(values, number)`` returns seconds per save."""
 
     def save(self, values):
-        return median(self.time_saves([VALUE] * values, 1000 if values == 1 else 300)) * 1e6
+        return median(self.time_saves([VALUE] * values, SAVES[values])) * 1e6
 
     def save_mixed(self, values):
         rng = random.Random(1)
-        return median(self.time_saves([rng.randbytes(rng.randint(20, 300)) for _ in range(values)], 200)) * 1e6
+        return median(self.time_saves([rng.randbytes(rng.randint(20, 300)) for _ in range(values)], 50)) * 1e6
 
     def save_p99(self, number):
         return quantiles(self.time_saves([VALUE], number), n=100)[-1] * 1e6
 
     def fill(self, values):
         self.time_saves([VALUE] * 1000, values // 1000)
+
+
+class PutWriter:
+    """The same for records, with ``time_records(cls, size, number)``."""
+
+    def save_puts(self, size):
+        return median(self.time_records(Put, size, SAVES[size])) * 1e6
+
+    def fill_with_puts(self, number):
+        self.time_records(Put, 1000, number // 1000)
+
+
+class RecordWriter(PutWriter):
+    """A subject that can also save the classes that only Python has."""
+
+    def save_models(self, size):
+        return median(self.time_records(Model, size, 30)) * 1e6
+
+    def save_orders(self, size):
+        return median(self.time_records(Order, size, 15)) * 1e6
+
+
+class Lookups:
+    """Reading single records, for a subclass whose ``filled(number)`` yields a function from index to record."""
+
+    def look_up_recent(self, number):
+        return self._look_up(number, range(number - 999, number + 1))
+
+    def look_up_any(self, number):
+        return self._look_up(number, range(1, number + 1))
+
+    def _look_up(self, number, indexes):
+        """Return the mean, which counts the lookups that fill a cache, too."""
+        chosen = random.Random(1).choices(indexes, k=LOOKUPS)
+        with self.filled(number) as look_up:
+            start = perf_counter()
+            for index in chosen:
+                assert look_up(index).index == index
+            return (perf_counter() - start) / LOOKUPS * 1e6

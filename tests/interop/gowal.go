@@ -9,6 +9,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
+	"strings"
 	"sync"
 	"time"
 
@@ -27,9 +28,16 @@ type command struct {
 	State        []byte   // to save; nil: none
 	Entries      [][]byte // to save
 
-	// To measure: the number of saves and goroutines, and the size of each entry of a save.
-	Saves, Threads int
-	Sizes          []int
+	// To measure: the number of saves and goroutines, and the size of each entry of a save or its number of puts.
+	Saves, Threads, Puts int
+	Sizes                []int
+}
+
+// put is the benchmark's record class Put.
+type put struct {
+	Index uint64 `json:"index"`
+	Key   string `json:"key"`
+	Value string `json:"value"`
 }
 
 type answer struct {
@@ -131,7 +139,12 @@ func (a *answer) run(c command) (err error) {
 	case "measure_reading":
 		start := time.Now()
 		if log, err = wal.Open(logger, c.Path, snapshot); err == nil {
-			_, _, _, err = log.ReadAll()
+			var entries []raftpb.Entry
+			_, _, entries, err = log.ReadAll()
+			puts := make([]put, c.Puts)
+			for i := range puts {
+				check(json.Unmarshal(entries[i].Data, &puts[i]))
+			}
 			a.Total = time.Since(start).Seconds()
 			log.Close()
 		}
@@ -160,6 +173,7 @@ func (a *answer) measureSaves(c command) {
 		mutex sync.Mutex // the caller of etcd's log must keep its saves in order
 		index uint64
 		data  = make([]byte, 1<<16)
+		text  = strings.Repeat("v", 50)
 	)
 	start := time.Now()
 	for thread := 0; thread < c.Threads; thread++ {
@@ -168,12 +182,22 @@ func (a *answer) measureSaves(c command) {
 			defer done.Done()
 			for n := 0; n < c.Saves/c.Threads; n++ {
 				mutex.Lock()
-				entries := make([]raftpb.Entry, len(c.Sizes))
+				entries := make([]raftpb.Entry, len(c.Sizes), len(c.Sizes)+c.Puts)
 				for i := range entries {
 					index++
 					entries[i] = raftpb.Entry{Term: 1, Index: index, Data: data[:c.Sizes[i]]}
 				}
+				puts := make([]put, c.Puts)
+				for i := range puts {
+					index++
+					puts[i] = put{index, fmt.Sprintf("user:%06d", index), text}
+				}
 				before := time.Now()
+				for i := range puts {
+					encoded, err := json.Marshal(&puts[i])
+					check(err)
+					entries = append(entries, raftpb.Entry{Term: 1, Index: puts[i].Index, Data: encoded})
+				}
 				check(log.Save(raftpb.HardState{}, entries))
 				a.Seconds = append(a.Seconds, time.Since(before).Seconds())
 				mutex.Unlock()

@@ -99,13 +99,19 @@ class GoWAL:
         """Truncate a torn write. Return whether the log is intact now."""
         return bool(self._ask("repair", path)["Repaired"])
 
-    def measure_saves(self, path: Path, *, saves: int, sizes: list[int], threads: int) -> dict[str, Any]:
-        """Create a log and save to it. Return how many ``Seconds`` each save took, and the ``Total``."""
-        return self._ask("measure_saves", path, Saves=saves, Sizes=sizes, Threads=threads)
+    def measure_saves(
+        self, path: Path, *, saves: int, threads: int, sizes: Iterable[int] = (), puts: int = 0
+    ) -> dict[str, Any]:
+        """
+        Create a log and save to it. Return how many ``Seconds`` each save took, and the ``Total``.
 
-    def measure_reading(self, path: Path) -> float:
-        """Return how many seconds it takes to open a log and read all of it."""
-        return float(self._ask("measure_reading", path)["Total"])
+        A save has either entries of these sizes, or this many structs as JSON.
+        """
+        return self._ask("measure_saves", path, Saves=saves, Sizes=[*sizes], Puts=puts, Threads=threads)
+
+    def measure_reading(self, path: Path, *, puts: int = 0) -> float:
+        """Return how many seconds it takes to open a log, read all of it, and decode this many structs."""
+        return float(self._ask("measure_reading", path, Puts=puts)["Total"])
 
     def kill(self) -> None:
         """End the process at once."""
