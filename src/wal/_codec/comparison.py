@@ -8,112 +8,152 @@ JSON has one kind of list and no NaN: a tuple in a field of type ``Any`` is deco
 
 from __future__ import annotations
 
+from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime, time
-from functools import cached_property
+from functools import cached_property, lru_cache
 from inspect import ismemberdescriptor
 from operator import attrgetter
 from typing import Any, NamedTuple
 
-from .._errors import RecordTypeError
-from .classes import check_class, field_names, is_model
+from .classes import field_names, is_model, parts
+from .messages import LOST, Difference, warn_once
 
 _SIMPLE = frozenset((str, int, float, bool, bytes, type(None)))
 """Types whose instances are the same if they are equal."""
+
+_BOOKKEEPING = {"__orig_class__", "_attrs_cached_hash"}
 
 
 class _Fields(NamedTuple):
     names: list[str]
     get: Callable[[Any], Sequence[Any]]
-    in_dict: int
-    """How many are stored in ``__dict__`` rather than in slots."""
+    known: set[str]
+    slots: list[str]
+    is_model: bool
 
 
-class _FieldCache(dict[type, _Fields | None]):
-    def __missing__(self, cls: type) -> _Fields | None:
-        names, fields = field_names(cls), None
-        if names is not None:
-            if is_model(cls):
-                names += ["__pydantic_extra__", "__pydantic_private__"]
-            get = attrgetter(*names) if len(names) > 1 else lambda value: [getattr(value, name) for name in names]
-            fields = _Fields(names, get, sum(not ismemberdescriptor(getattr(cls, name, None)) for name in names))
-        self[cls] = fields
-        return fields
-
-
-class Comparison:
-    """
-    Compares decoded values with the originals: in all fields, at any depth, and with their types.
-
-    The one permitted change is an ``int`` in a ``float`` field, which is common in Python programs.
-
-    Args:
-        classes: Classes that msgspec must support, or ``RecordTypeError`` is raised.
-    """
-
-    def __init__(self, *classes: type[Any]) -> None:
-        for cls in classes:
-            check_class(cls)
-        self._fields = _FieldCache()
-
-    def same(self, value: Any, back: Any) -> bool:
-        """Return whether a decoded value is the same as the original."""
-        kind = type(back)
-        if type(value) is not kind:
-            return kind is float and type(value) is int and value == back
-        if fields := self._fields[kind]:
-            names, get, in_dict = fields
-            if len(getattr(value, "__dict__", ())) > in_dict:
-                self._check_attributes(value, names)
-            return self._all_same(get(value), get(back))
-        if isinstance(back, (list, tuple)):
-            return self._all_same(value, back)
-        if isinstance(back, dict):  # its order comes back, too
-            return self._all_same([*value], [*back]) and self._all_same([*value.values()], [*back.values()])
-        if isinstance(back, (set, frozenset)):
-            originals = {each: each for each in value}
-            return bool(value == back) and self._all_same([originals[each] for each in back], [*back])
-        if isinstance(back, (datetime, time)):
-            # In the hour that a change of clocks repeats, datetimes of different time zones are never equal.
-            # Without a time zone, only `fold` says which hour it is. A `time` loses a zone that changes its clocks.
-            is_same_hour = back.tzinfo or (not value.tzinfo and value.fold == back.fold)
-            return bool(value.isoformat() == back.isoformat() and is_same_hour)
-        return bool(value == back or (value != value and back != back))  # NaN is not equal to itself
-
-    @staticmethod
-    def _check_attributes(value: Any, names: list[str]) -> None:
-        """Raise if a value has an attribute that is not a field, and so would be lost."""
-        for name in value.__dict__.keys() - names:
-            if not isinstance(getattr(type(value), name, None), cached_property):
-                raise RecordTypeError(f"{type(value).__name__}.{name} is not a field. Give it an annotation")
-
-    def shared(self, value: Any, seen: set[int]) -> Any:
-        """Return a mutable object that a value references twice, or ``None``. It would be restored as two."""
-        parts: Iterable[Any]
-        if fields := self._fields[type(value)]:
-            parts = fields.get(value)
-        elif isinstance(value, dict):
-            parts = value.values()
-        elif isinstance(value, (list, tuple, set)):
-            parts = value
-        elif isinstance(value, bytearray):
-            parts = ()
-        else:
-            return None
-        kind = type(value)
-        settings = getattr(kind, "__dataclass_params__", None) or getattr(kind, "__struct_config__", None)
-        if not isinstance(value, tuple) and not getattr(settings, "frozen", False):
-            if id(value) in seen:
-                return value
-            seen.add(id(value))
-        if not _SIMPLE.issuperset(map(type, parts)):
-            for part in parts:
-                if (found := self.shared(part, seen)) is not None:
-                    return found
+@lru_cache(maxsize=1024)
+def _fields(cls: type) -> _Fields | None:
+    if (found := field_names(cls)) is None:
         return None
+    names = [*found, "__pydantic_extra__", "__pydantic_private__"] if is_model(cls) else found
+    get = attrgetter(*names) if len(names) > 1 else lambda value: [getattr(value, name) for name in names]
+    cached = (name for base in cls.__mro__ for name, each in vars(base).items() if isinstance(each, cached_property))
+    return _Fields(names, get, {*names, *cached, *_BOOKKEEPING}, extra_slots(cls), is_model(cls))
 
-    def _all_same(self, values: Sequence[Any], back: Sequence[Any]) -> bool:
-        types = [*map(type, back)]
-        if _SIMPLE.issuperset(types) and types == [*map(type, values)] and values == back:
-            return True
-        return len(values) == len(back) and all(map(self.same, values, back))
+
+def extra_slots(cls: type) -> list[str]:
+    """Return the slots of a class that are not fields. Those of an attrs class hold its cached properties."""
+    known = {*(field_names(cls) or ()), *_BOOKKEEPING}
+    bases = (base for base in cls.__mro__ if "__attrs_attrs__" not in vars(base))
+    slots = (name for base in bases for name, each in vars(base).items() if ismemberdescriptor(each))
+    return [name for name in slots if name not in known and not name.startswith("__")]
+
+
+def same(value: Any, back: Any) -> bool:
+    """Return whether a decoded value is the same as the original."""
+    return find_difference(value, back) is None
+
+
+def find_difference(value: Any, back: Any) -> Difference | None:
+    """
+    Compare a decoded value with the original: in all fields, at any depth, and with their types.
+
+    An ``int`` may become a ``float``, which is common in Python programs, and a frozen clock's date a real one.
+    """
+    kind: type = type(back)
+    if type(value) is not kind:
+        if kind is float and type(value) is int and value == back:
+            return None
+        if real_class(type(value)) is not real_class(kind):
+            return Difference("", value, back)
+    if fields := _fields(kind):
+        if found := _compare_items(fields.get(value), fields.get(back)):
+            return found[1].below(f".{fields.names[found[0]]}")
+        return _compare_attributes(value, back, fields)
+    if isinstance(back, (list, tuple, deque, dict)):
+        if setting := _lost_setting(value, back):
+            return Difference(f".{setting}", getattr(value, setting), getattr(back, setting))
+        # The order of a dict comes back, too.
+        if len(value) != len(back) or (isinstance(back, dict) and _compare_items([*value], [*back])):
+            return Difference("", value, back)
+        found = (
+            _compare_items([*value.values()], [*back.values()])
+            if isinstance(back, dict)
+            else _compare_items(value, back)
+        )
+        return found and found[1].below([step for step, _ in parts(value)][found[0]])
+    if isinstance(back, (set, frozenset)):
+        originals = {each: each for each in value}
+        is_same = value == back and not _compare_items([originals[each] for each in back], [*back])
+    elif isinstance(back, (datetime, time)):
+        # In the hour that a change of clocks repeats, datetimes of different time zones are never equal.
+        # Without a time zone, only `fold` says which hour it is. A `time` loses a zone that changes its clocks.
+        is_same_hour = back.tzinfo or (not value.tzinfo and value.fold == back.fold)
+        is_same = value.isoformat() == back.isoformat() and is_same_hour
+    else:
+        is_same = value == back or (value != value and back != back)  # NaN is not equal to itself
+    return None if is_same else Difference("", value, back)
+
+
+def real_class(cls: type) -> type:
+    """Return the class that freezegun imitates with this one, or else the class itself."""
+    return next(base for base in cls.__mro__ if not base.__module__.startswith("freezegun."))
+
+
+def _compare_items(values: Sequence[Any], back: Sequence[Any]) -> tuple[int, Difference] | None:
+    types = [*map(type, back)]
+    if not (_SIMPLE.issuperset(types) and types == [*map(type, values)] and values == back):
+        for number, found in enumerate(map(find_difference, values, back)):
+            if found:
+                return number, found
+    return None
+
+
+def _compare_attributes(value: Any, back: Any, fields: _Fields) -> Difference | None:
+    """Compare what is not a field. It comes back only if the class computes it again."""
+    if not fields.known.issuperset(attributes := getattr(value, "__dict__", ())):
+        for name in sorted({*attributes} - fields.known):
+            if not same(getattr(value, name), getattr(back, name, LOST)):
+                return Difference(f".{name}", getattr(value, name), LOST)
+    # Earlier versions have accepted these two losses, so programs may rely on that.
+    for name in fields.slots:
+        if not same(getattr(value, name, None), getattr(back, name, None)):
+            warn_once(type(value), name, f".{name} is not a field, so it is not stored. Give it an annotation")
+    if fields.is_model and (names := (value.model_fields_set ^ back.model_fields_set) & fields.known):
+        warn_once(type(value), "unset", f" will not remember whether these fields were set: {', '.join(sorted(names))}")
+    return None
+
+
+def _lost_setting(value: Any, back: Any) -> str | None:
+    if isinstance(value, defaultdict) and (one := value.default_factory) is not (other := back.default_factory):
+        return None if one and other and same(one(), other()) else "default_factory"
+    return "maxlen" if isinstance(value, deque) and value.maxlen != back.maxlen else None
+
+
+def find_shared(value: Any, seen: set[int]) -> Any:
+    """Return a mutable object that a value references twice, or ``None``. It would be restored as two."""
+    items: Iterable[Any]
+    kind: type = type(value)
+    if fields := _fields(kind):
+        items = fields.get(value)
+    elif isinstance(value, dict):
+        items = value.values()
+    elif isinstance(value, (list, tuple, set)):
+        items = value
+    elif isinstance(value, bytearray):
+        items = ()
+    else:
+        return None
+    settings = getattr(kind, "__dataclass_params__", None) or getattr(kind, "__struct_config__", None)
+    is_frozen = getattr(settings, "frozen", False) or kind.__setattr__.__name__ == "_frozen_setattrs"  # attrs
+    if not isinstance(value, tuple) and not is_frozen:
+        if id(value) in seen:
+            return value
+        seen.add(id(value))
+    if not _SIMPLE.issuperset(map(type, items)):
+        for item in items:
+            if (found := find_shared(item, seen)) is not None:
+                return found
+    return None

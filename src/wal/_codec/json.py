@@ -2,20 +2,25 @@
 """
 ``wal.JSON`` stores a value under the name of its class: ``{"Deposit":{"account":"alice","amount":5}}``.
 
-It never accepts a value that would be read back changed: ``encode`` decodes its own output and compares the two.
+It never accepts a value that would be read back changed. Unless the types of the value rule that out (see
+``exactness``), ``encode`` decodes its own output and compares the two.
 """
 
 from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Sequence
-from typing import Any, Generic, TypeVar, overload
+from collections.abc import Callable, Iterable, Sequence
+from functools import partial
+from typing import Any, Generic, NoReturn, TypeVar, overload
 
 from .._engine.calls import raise_interrupt
 from .._errors import RecordTypeError
-from .classes import check_not_a_class, json_functions
-from .comparison import Comparison
+from .classes import check_not_a_class
+from .messages import describe, explain_error, leaves, mask, redefinition
+from .plan import Plan, plan_of
+from .stored_names import Upgrade, stored_names
+from .unset import upgrade_with_unset
 
 V = TypeVar("V")
 A = TypeVar("A")
@@ -47,13 +52,7 @@ class JSON(Generic[V]):
     two exceptions: a datetime keeps its UTC offset but loses its zone name, and an ``int`` in a ``float`` field becomes
     a ``float``.
 
-    Classes can evolve while a log holds their values:
-
-    * Give a new field a default, which older values receive.
-    * A removed field is ignored in older values.
-    * A renamed field counts as new. To keep its data, declare the old name: ``msgspec.field(name="amount")`` in a
-      Struct, or ``pydantic.Field(validation_alias="amount")`` in a model.
-    * Do not rename the class.
+    A class can gain fields with defaults, and lose fields. For any other change, use ``stored_as``.
 
     Args:
         classes: The classes of the values; nested classes need not be listed. Other types that msgspec supports, such
@@ -111,23 +110,28 @@ class JSON(Generic[V]):
     def __init__(self, *classes: type[Any]) -> None:
         if not classes:
             raise RecordTypeError("at least one class is required, as in wal.JSON(Deposit, Withdrawal)")
-        self._names = [getattr(cls, "__name__", repr(cls)) for cls in classes]
-        self._same = Comparison().same
-        self._encoders: dict[type, tuple[bytes, Callable[[Any], bytes], Callable[[bytes], Any]]] = {}
+        self._classes = classes
+        self._encoders: dict[type, tuple[bytes, Plan]] = {}
         self._decoders: dict[bytes, Callable[[bytes], Any]] = {}
+        self._owners: dict[str, Plan] = {}
         for cls in classes:
-            encode, decode = json_functions(cls)
-            start = _prefix(cls.__name__)
-            if start in self._decoders:
-                raise RecordTypeError(
-                    f"two classes have the name {cls.__name__}, but stored class names must be unique"
-                )
-            self._encoders[cls] = start, encode, decode
-            self._decoders[start] = decode
+            if not isinstance(cls, type):
+                raise RecordTypeError(f"{cls!r:.80} is not a class. Write wal.JSON(Deposit, Withdrawal)")
+            plan, (name, upgrades) = plan_of(cls), stored_names(cls)
+            self._encoders[cls] = _prefix(name) + b'":', plan
+            self._add_name(name, plan, plan.read)
+            for old_name, upgrade in upgrades.items():
+                self._add_name(old_name, plan, partial(self._upgrade, plan, upgrade))
+
+    def _add_name(self, name: str, plan: Plan, decode: Callable[[bytes], Any]) -> None:
+        if name in self._owners:
+            both = f"{self._owners[name].cls.__name__} and {plan.cls.__name__}"
+            raise RecordTypeError(f"two classes have the name {name} ({both}), but stored class names must be unique")
+        self._owners[name], self._decoders[_prefix(name)] = plan, decode
 
     def _declaration(self, name: str) -> str:
         """Return the code that would add a class to this codec, for error messages."""
-        return f"wal.JSON({', '.join(self._names)}, {name})"
+        return f"wal.JSON({', '.join(cls.__name__ for cls in self._classes)}, {name})"
 
     def encode(self, value: V, /) -> bytes:
         """
@@ -136,26 +140,17 @@ class JSON(Generic[V]):
         Raises:
             RecordTypeError: The value's class is not listed, or the value would be read back changed.
         """
-        if type(value) not in self._encoders:
+        if (found := self._encoders.get(type(value))) is None:
             check_not_a_class(value)
-            name = type(value).__name__
-            raise RecordTypeError(f"to store {_describe(value)}, use {self._declaration(name)}")
-        start, encode, decode = self._encoders[type(value)]
-        data = b""
+            advice = redefinition(value, self._classes) or f"use {self._declaration(type(value).__name__)}"
+            raise RecordTypeError(f"to store {describe(value)}, {advice}")
+        start, plan = found
         try:
-            data = encode(value)
-            back = decode(data)
-            same = self._same(value, back)
-        except Exception as error:  # also from the class, which can check its fields
+            if plan.is_exact((value,)):
+                return b"%b%b}" % (start, plan.dump(value))
+        except Exception as error:
             raise_interrupt(error)
-            if isinstance(error, RecursionError):
-                raise RecordTypeError(f"{_describe(value)} cannot be stored: it is nested too deeply") from error
-            is_unfit = data and not isinstance(error, RecordTypeError)
-            why = f"as JSON, it is {data.decode():.200}, which does not fit the class: {error}" if is_unfit else error
-            raise RecordTypeError(f"{_describe(value)} cannot be stored: {why}") from error
-        if not same:
-            raise RecordTypeError(f"{_describe(value)} cannot be stored: it would be read back as {back!r:.200}")
-        return b"%b:%b}" % (start, data)
+        return b"%b%b}" % (start, plan.dump_checked(value))
 
     def decode(self, data: bytes, /) -> V:
         """
@@ -164,34 +159,119 @@ class JSON(Generic[V]):
         Raises:
             RecordTypeError: The JSON is invalid, or its class is not listed or does not match the data.
         """
-        start, _, rest = (data if type(data) is bytes else bytes(data)).partition(b":")
+        start, _, rest = (data if type(data) is bytes else bytes(data)).partition(b'":')
         decode, body = self._decoders.get(start), rest[:-1]
         if decode is None or rest[-1:] != b"}":  # not the compact form that ``encode`` writes
+            if start[:1] in (b"", b"\x08"):
+                return self._decode_foreign(bytes(data))
             name, body = _parse_envelope(data)
-            decode = self._decoders.get(_prefix(name))
-            if decode is None:
-                raise RecordTypeError(f"the log has a value of the class {name}. Use {self._declaration(name)}")
+            if (decode := self._decoders.get(_prefix(name))) is None:
+                advice = f"Use {self._declaration(name.partition('.')[0])}, or upgrade it with @wal.stored_as"
+                raise RecordTypeError(f"it was stored as {name}, but there is no class {name}. {advice}")
         try:
             value: V = decode(body)
+        except Warning:
+            raise
         except Exception as error:
             raise_interrupt(error)
-            name, _ = _parse_envelope(data)
-            advice = ". If this field is new, give it a default" if "missing required field" in str(error) else ""
-            raise RecordTypeError(f"the class {name} does not fit a value in the log: {error}{advice}") from error
+            self._reject(*_parse_envelope(data), error)
         return value
 
     def encode_many(self, values: Sequence[V], /) -> list[bytes]:
         """Serialize several values, faster than ``encode`` would one by one. Raise what it raises."""
+        if len(values) > 2 and getattr(self.encode, "__func__", None) is JSON.encode:
+            try:
+                if len(self._classes) == 1 and self._classes[0] is not float:  # its check admits an int
+                    return self._encode_run(self._classes[0], values)
+                return _in_groups([*map(type, values)], values, self._encode_run)
+            except _OneByOne:
+                pass
+            except Exception as error:
+                raise_interrupt(error)
         return [*map(self.encode, values)]
+
+    def _encode_run(self, cls: type, values: Sequence[Any]) -> list[bytes]:
+        start, plan = self._encoders[cls]
+        if not plan.is_exact(values):
+            raise _OneByOne
+        lines = plan.dump_many(values).replace(b"\n", b"}\n" + start).split(b"\n")
+        lines[0] = start + lines[0]
+        del lines[-1]
+        return lines
 
     def decode_many(self, datas: Sequence[bytes], /) -> list[V]:
         """Deserialize several values, faster than ``decode`` would one by one. Raise what it raises."""
+        if len(datas) > 2 and getattr(self.decode, "__func__", None) is JSON.decode:
+            start = bytes(datas[0]).partition(b'":')[0]
+            bodies = b"\n".join(datas).split(b'}\n%b":' % start)
+            # If they all start like the first, there are as many bodies. No JSON could have that separator within.
+            if len(bodies) == len(datas) and bodies[-1][-1:] == b"}" and (decode := self._decoders.get(start)):
+                bodies[-1] = bodies[-1][:-1]
+                bodies[0] = bodies[0][len(start) + 2 :]
+                try:
+                    return [*map(decode, bodies)]
+                except Exception as error:
+                    raise_interrupt(error)
         return [*map(self.decode, datas)]
+
+    def _upgrade(self, plan: Plan, upgrade: Upgrade, body: bytes) -> Any:
+        """Decode a value that was stored under an earlier name."""
+        new = upgrade_with_unset(upgrade, body, plan.has_models)
+        if not isinstance(new, dict) and self._is_listed(type(new)):
+            return new
+        if not isinstance(new, (dict, list, str, int, float)):
+            raise TypeError(f"the upgrade returned {type(new).__name__}, not a dict or an instance of a listed class")
+        return plan.read(plan.dump_any(new))
+
+    def _decode_foreign(self, data: bytes) -> V:
+        """Decode what is not JSON, and could be a protobuf message."""
+        raise RecordTypeError(f"{data[:80]!r} was not written by wal.JSON")
+
+    def _is_listed(self, cls: type) -> bool:
+        return cls in self._encoders
+
+    def _reject(self, name: str, body: bytes, error: Exception) -> NoReturn:
+        """Raise the error for a stored value that its class cannot decode."""
+        plan, why = self._owners[name], explain_error(error)
+        if name != stored_names(plan.cls)[0]:
+            why = f"the upgrade from {name} to {plan.cls.__name__} failed: {type(error).__name__}: {why}"
+        else:
+            is_missing = "missing required field" in why or "Field required" in why
+            advice = "If this field is new, give it a default. Otherwise, add" if is_missing else "Add"
+            why = f"the class {plan.cls.__name__} does not fit what was stored as {name}: {why}. {advice} an upgrade"
+            why += f' with @wal.stored_as("{_next_name(name)}", upgrades={{"{name}": ...}})'
+        if all(getattr(f.declaration, "repr", True) for each in plan.shape.walk() for f in each.fields):
+            raise RecordTypeError(why) from error
+        raise RecordTypeError(
+            mask(why, (each for each in leaves(json.loads(body)) if each not in _names(plan)))
+        ) from None
+
+
+class _OneByOne(Exception):
+    """Some value of a run needs the full round trip."""
+
+
+def _in_groups(keys: list[Any], items: Iterable[Any], convert: Callable[[Any, list[Any]], list[Any]]) -> list[Any]:
+    """Convert the items that have the same key together, and keep their order."""
+    groups: dict[Any, list[Any]] = {key: [] for key in set(keys)}
+    for key, item in zip(keys, items, strict=True):
+        groups[key].append(item)
+    results = {key: iter(convert(key, group)) for key, group in groups.items()}
+    return [*map(next, map(results.__getitem__, keys))]
+
+
+def _names(plan: Plan) -> list[str]:
+    return [field.key for each in plan.shape.walk() for field in each.fields]
+
+
+def _next_name(name: str) -> str:
+    stem, _, version = name.rpartition(".")
+    return f"{stem}.{int(version) + 1}" if version.isdecimal() else f"{name}.2"
 
 
 def _prefix(name: str) -> bytes:
-    """Return the bytes that precede the colon in the compact form."""
-    return b"{" + json.dumps(name, ensure_ascii=False).encode(errors="replace")
+    """Return the bytes that precede the closing quote of the name in the compact form."""
+    return b"{" + json.dumps(name, ensure_ascii=False).encode(errors="replace")[:-1]
 
 
 def _parse_envelope(data: bytes) -> tuple[str, bytes]:
@@ -205,10 +285,3 @@ def _parse_envelope(data: bytes) -> tuple[str, bytes]:
         raise_interrupt(error)
     cause = ': it is truncated, or not of the form {"Class": value}' if data.lstrip().startswith(b"{") else ""
     raise RecordTypeError(f"{data[:80]!r} was not written by wal.JSON{cause}")
-
-
-def _describe(value: object) -> str:
-    try:
-        return f"{value!r:.200}"
-    except (RecursionError, ValueError):  # deep nesting, or an int with too many digits
-        return f"this {type(value).__name__}"

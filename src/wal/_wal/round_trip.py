@@ -3,10 +3,12 @@
 
 from __future__ import annotations
 
-import sys
-import warnings
+from contextlib import suppress
 from typing import Any
 
+from .._codec.classes import field_names
+from .._codec.messages import Difference
+from .._codec.messages import warn_caller as warn_caller
 from .._errors import RecordTypeError
 from .records import RecordCodec
 
@@ -23,12 +25,14 @@ def check_round_trip(record: Any, data: bytes, codec: RecordCodec, key: str) -> 
     """
     try:
         decoded = codec.unmarshal(data)
-        is_same = getattr(decoded, key, 0) == getattr(record, key, 0) and _is_equivalent(record, decoded, data, codec)
+        loss = None if _is_equivalent(record, decoded, data, codec) else _find_loss(record, decoded, {})
+        if (before := getattr(record, key, 0)) != (after := getattr(decoded, key, 0)):
+            loss = Difference(f".{key}", before, after)
     except Exception as error:
         reason = f"{record!r:.80} was not saved: {codec.name}.unmarshal cannot read what marshal returns ({error!r})"
         raise RecordTypeError(reason) from error
-    if not is_same:
-        raise RecordTypeError(f"{record!r:.80} was not saved: it would be read back as {decoded!r:.80}")
+    if loss:
+        raise RecordTypeError(f"{record!r:.80} was not saved: {loss.explain(record)}")
     if not isinstance(decoded, type(record)):
         warn_caller(
             f"{type(record).__name__} will be read back as {type(decoded).__name__}. Register the subclass, use a union"
@@ -50,9 +54,43 @@ def _is_equivalent(record: Any, decoded: Any, data: bytes, codec: RecordCodec) -
     return not is_comparable and codec.marshal(record) != data
 
 
-def warn_caller(message: str) -> None:
-    """Issue a ``RuntimeWarning``, attributed to the first caller outside this package."""
-    frame, level = sys._getframe(), 1
-    while frame.f_back and frame.f_globals.get("__name__", "").partition(".")[0] == "wal":
-        frame, level = frame.f_back, level + 1
-    warnings.warn(message, RuntimeWarning, stacklevel=level)
+def _find_loss(value: Any, back: Any, seen: dict[int, Any]) -> Difference | None:
+    """Look for evidence of a loss. Other bytes are none, since equal sets and pickles can be serialized differently."""
+    with suppress(Exception):
+        if id(value) in seen or value is back or (value == back) is True or (value != value) is (back != back) is True:
+            return None
+    pairs: list[tuple[str, Any, Any]]
+    if isinstance(value, dict) and isinstance(back, dict) and value.keys() == back.keys():
+        pairs = [(f"[{key!r}]", item, back[key]) for key, item in value.items()]
+    elif isinstance(value, (list, tuple)) and isinstance(back, (list, tuple)) and len(value) == len(back):
+        pairs = [(f"[{number}]", *pair) for number, pair in enumerate(zip(value, back, strict=True))]
+    elif isinstance(value, (set, frozenset)) and isinstance(back, (set, frozenset)) and len(value) == len(back):
+        is_matched = all(any(not _find_loss(item, other, {**seen}) for other in back - value) for item in value - back)
+        return None if is_matched else Difference("", value, back)
+    elif type(value) is not type(back) or isinstance(
+        value, (str, bytes, int, float, dict, list, tuple, set, frozenset)
+    ):
+        return Difference("", value, back)
+    elif (mine := _attributes(value)) is not None:
+        theirs = _attributes(back) or {}
+        pairs = [(f".{name}", item, theirs.get(name)) for name, item in mine.items()]
+    else:  # a class in C, such as an array
+        with suppress(TypeError):
+            if _find_loss(value.__reduce_ex__(4)[1:3], back.__reduce_ex__(4)[1:3], seen):
+                return Difference("", value, back)
+        return None
+    seen[id(value)] = value
+    return next((loss.below(step) for step, one, other in pairs if (loss := _find_loss(one, other, seen))), None)
+
+
+def _attributes(value: Any) -> dict[str, Any] | None:
+    """Return what pickle would store of an object's attributes, or ``None`` if it has none."""
+    if (names := field_names(value.__class__)) is not None:
+        declared = getattr(value, "__dataclass_fields__", {})
+        return {name: getattr(value, name, None) for name in names if getattr(declared.get(name), "compare", True)}
+    with suppress(TypeError):
+        state = value.__getstate__()
+        if isinstance(state, tuple) and len(state) == 2 and isinstance(state[1], dict):  # it has slots
+            state = {**(state[0] or {}), **state[1]}
+        return state if isinstance(state, dict) else None
+    return None

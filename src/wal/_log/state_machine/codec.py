@@ -7,8 +7,8 @@ from collections.abc import Callable
 from math import inf
 from typing import Generic, TypeVar
 
-from ..._codec.classes import import_msgspec
-from ..._codec.comparison import Comparison
+from ..._codec.classes import check_class, import_msgspec
+from ..._codec.comparison import find_difference, find_shared, same
 from ..._engine.calls import raise_interrupt
 from ..._errors import (
     RecordTypeError,
@@ -25,12 +25,12 @@ class StateCodec(Generic[S]):
         if isinstance(initial, type):
             raise TypeError(f"the initial state is the class {initial.__name__}. Write {initial.__name__}()")
         try:
-            self._comparison = Comparison(type(initial))
+            check_class(type(initial))
         except RecordTypeError as error:
             raise RecordTypeError(f"{error}, or pass state_codec=") from error
         self._encode: Callable[[S], bytes] = msgpack.Encoder().encode
         self.decode: Callable[[bytes], S] = msgpack.Decoder(type(initial)).decode
-        self.same = self._comparison.same
+        self.same = same
 
     def encode(self, state: S, /, max_checked: float = inf, expected: bytes = b"") -> bytes:
         """
@@ -46,15 +46,14 @@ class StateCodec(Generic[S]):
                 data = expected
             if len(data) > max_checked:
                 return data
-            is_same = self.same(state, self.decode(data))
-            shared = self._comparison.shared(state, set())
+            difference = find_difference(state, self.decode(data))
+            shared = find_shared(state, set())
         except Exception as error:
             raise_interrupt(error)
             raise RecordTypeError(f"the state cannot be stored: {error}") from error
         if shared is not None:
             reason = "is referenced twice, and would be restored as two objects. Store it once and refer to it by key"
             raise RecordTypeError(f"the state cannot be stored: {shared!r:.200} {reason}")
-        if not is_same:
-            back = self.decode(data)
-            raise RecordTypeError(f"the state cannot be stored: {state!r:.200} would be read back as {back!r:.200}")
+        if difference:
+            raise RecordTypeError(f"the state cannot be stored: {difference.explain(state)}")
         return data

@@ -3,16 +3,50 @@
 
 from __future__ import annotations
 
+import json
+from contextlib import suppress
 from typing import Any
 
 from ..._codec.json import JSON
-from .base import LogEntry
+from ..._codec.stored_names import stored_names
+from ..._errors import RecordTypeError
+from .base import HardState, LogEntry, Record
+from .defaults import CommitState, SnapshotMarker
+from .inheritance import find_method
 
 
 class RecordJSON(JSON[Any]):
     """A ``JSON`` codec whose error messages refer to the registry."""
 
     def _declaration(self, name: str) -> str:
-        if issubclass(next(iter(self._encoders)), LogEntry):
-            return f"RecordRegistry(entry={' | '.join(self._names)} | {name})"
-        return f"a registry with {name} in place of {self._names[0]}"
+        names = [cls.__name__ for cls in self._classes]
+        if issubclass(self._classes[0], LogEntry):
+            return f"RecordRegistry(entry={' | '.join(names)} | {name})"
+        return f"a registry with {name} in place of {names[0]}"
+
+    def _decode_foreign(self, data: bytes) -> Any:
+        """Read a default hard state or marker as if it were JSON with one field."""
+        cls = self._classes[0]
+        default, key = (CommitState, "committed") if issubclass(cls, HardState) else (SnapshotMarker, "index")
+        old = None
+        with suppress(ValueError):
+            old = default.unmarshal(data)
+        if issubclass(cls, LogEntry) or old is None or old.marshal() != data:
+            return super()._decode_foreign(data)
+        name, number = default.__name__, getattr(old, key)
+        if name in stored_names(cls)[1]:
+            return self.decode(json.dumps({name: {key: number}}).encode())
+        if number == 0:
+            return (find_method(cls, "empty") or cls)()
+        with suppress(RecordTypeError):
+            if getattr(new := self.decode(json.dumps({stored_names(cls)[0]: {key: number}}).encode()), key) == number:
+                return new
+        advice = f'Add an upgrade with @wal.stored_as("{stored_names(cls)[0]}", upgrades={{"{name}": ...}})'
+        raise RecordTypeError(f"it was stored as {name}, and {cls.__name__} cannot be built from `{key}`. {advice}")
+
+
+class ClassJSON(RecordJSON):
+    """The codec of one class's own methods. It knows no registry, so an upgrade may return any record."""
+
+    def _is_listed(self, cls: type) -> bool:
+        return issubclass(cls, Record)

@@ -35,7 +35,7 @@ class JSONRecord(_Base):
     installed. A Struct cannot inherit from ``LogEntry``, so decorate it with ``@wal.LogEntry.register`` instead.
 
     The class name is stored with each record, so you can add entry classes later:
-    ``RecordRegistry(entry=Put | Delete)``. See ``JSON`` for the supported values and for how classes can evolve.
+    ``RecordRegistry(entry=Put | Delete)``. See ``JSON`` for the supported values, and ``stored_as`` for changes.
     """
 
     __slots__ = ()
@@ -53,7 +53,7 @@ class JSONRecord(_Base):
     @classmethod
     def unmarshal(cls, data: bytes) -> Self:
         """Deserialize a record. Raise ``ValueError`` if the data is not a record of this class."""
-        codec: JSON[Self] = json_codec(cls)
+        codec: JSON[Self] = json_codec(cls, is_registry=False)
         try:
             return codec.decode(data)
         except RecordTypeError as error:
@@ -73,13 +73,13 @@ def is_plain_json(cls: type) -> bool:
 
 
 @lru_cache(maxsize=1024)
-def json_codec(*classes: type) -> JSON[Any]:
+def json_codec(*classes: type, is_registry: bool = True) -> JSON[Any]:
     """Return the codec for records of these classes."""
-    from .json_codec import RecordJSON
+    from .json_codec import ClassJSON, RecordJSON
 
     for cls in classes:
         if field_names(cls) is None:
             raise RecordTypeError(f"{cls.__name__} has no fields to store. Decorate it with @dataclass")
         if not is_model(cls):
             import_msgspec("wal.JSONRecord")
-    return RecordJSON(*classes)
+    return RecordJSON(*classes) if is_registry else ClassJSON(*classes)

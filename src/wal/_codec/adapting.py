@@ -1,0 +1,198 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+Decoding what a library's decoder would get wrong, by walking the parsed JSON first.
+
+msgspec takes attrs classes and pydantic dataclasses for plain dataclasses, so it ignores their converters, validators
+and aliases. Those are built here, and msgspec accepts the instances. Converters and validators have already run once
+on a stored value, so their result is taken only if another run would leave it alone.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from itertools import chain, repeat
+from typing import Any
+
+from .classes import is_model, is_pydantic
+from .comparison import same
+from .drift import warn_about_record
+from .shapes import Field, Shape
+
+
+def needs_building(shape: Shape) -> bool:
+    """Return whether msgspec would decode a class differently from its own library."""
+    cls = shape.origin
+    if attributes := getattr(cls, "__attrs_attrs__", None):
+        has_own_code = any(each.converter or getattr(each.default, "takes_self", False) for each in attributes)
+        return has_own_code or _caches_hash(cls)
+    return is_pydantic(cls) and not is_model(cls)
+
+
+def _caches_hash(cls: type) -> bool:
+    return "_attrs_cached_hash" in getattr(getattr(cls.__hash__, "__code__", None), "co_names", ())
+
+
+class Adapter:
+    """
+    Prepares parsed JSON for its decoder, and warns if it has drifted from its class.
+
+    Args:
+        root: The class.
+        convert: Converts parsed JSON to a type, with msgspec.
+        lower: Converts a value to parsed JSON.
+
+    Attributes:
+        is_needed: Whether even the records of today's class must be adapted.
+    """
+
+    def __init__(self, root: Shape, convert: Callable[[Any, Any], Any], lower: Callable[[Any], Any]) -> None:
+        self._convert, self._lower = convert, lower
+        shapes = root.walk()
+        self._built = set() if is_model(root.origin) else set(filter(needs_building, shapes))
+        # A model's own __init__ validates again, and there pydantic knows only the aliases.
+        has_init = any(getattr(each.origin, "__pydantic_custom_init__", False) for each in shapes)
+        self._uses_aliases = has_init and any(field.aliases for each in shapes for field in each.fields)
+        self.builds = bool(self._built)
+        self.is_needed = self.builds or self._uses_aliases
+
+    def finish(self, shape: Shape, adapted: Any) -> Any:
+        """Return the value for what ``adapt`` has returned, outside any pydantic model."""
+        is_built = shape in self._built and type(adapted) is shape.origin
+        return adapted if is_built else self._convert(adapted, shape.annotation)
+
+    def adapt(self, shape: Shape, stored: Any, in_model: bool, warns: bool) -> Any:
+        """Return parsed JSON as its decoder needs it. What does not fit its shape is left for the decoder to report."""
+        if type(stored) not in (dict, list):
+            return stored
+        in_model = in_model or is_model(shape.origin)
+        if shape.is_choice:
+            return self.adapt(min(shape.args, key=lambda each: _misfit(each, stored)), stored, in_model, warns)
+        if type(stored) is list:
+            shapes = [each.shape for each in shape.fields] or shape.args
+            if shape.args and shape.is_variadic:
+                shapes = shapes[:1] * len(stored)
+            elif getattr(getattr(shape.origin, "__struct_config__", None), "tag_field", None):
+                shapes = [Shape(Any, Any), *shapes]
+            return [*map(self.adapt, chain(shapes, repeat(Shape(Any, Any))), stored, repeat(in_model), repeat(warns))]
+        if len(shape.args) == 2:
+            return {key: self.adapt(shape.args[1], item, in_model, warns) for key, item in stored.items()}
+        if warns:
+            warn_about_record(shape, stored)
+        for field in shape.fields:
+            if (key := next((key for key in (field.key, *field.aliases) if key in stored), None)) is not None:
+                stored[key] = self.adapt(field.shape, stored[key], in_model, warns)
+                if (new_key := self._key_to_decode(field, key, in_model)) != key:
+                    stored[new_key] = stored.pop(key)
+            elif field.is_foreign:
+                if field.default is None:
+                    raise ValueError(f"{shape.origin.__name__} is missing required field `{field.name}`")
+                stored[field.key] = self._lower(field.default())
+        return self._build(shape, stored) if shape in self._built and not in_model else stored
+
+    def _key_to_decode(self, field: Field, key: str, in_model: bool) -> str:
+        alias = getattr(field.declaration, "validation_alias", None)
+        choices = getattr(alias, "choices", [alias])
+        if field.is_foreign or (not in_model and key in choices):
+            return field.key
+        return choices[0] if self._uses_aliases and in_model and isinstance(choices[0], str) else key
+
+    def _build(self, shape: Shape, stored: dict[str, Any]) -> Any:
+        values, unfit = {}, {}
+        for field in shape.fields:
+            if field.key in stored:
+                try:
+                    values[field.name] = self.finish(field.shape, stored[field.key])
+                except (TypeError, ValueError) as error:
+                    if not is_pydantic(shape.origin) and not field.declaration.converter:
+                        raise ValueError(f"{error} - in `{shape.origin.__name__}.{field.name}`") from error
+                    unfit[field.name] = stored[field.key]
+            else:  # an AliasPath
+                unfit |= {key: stored[key] for key in field.aliases if key in stored}
+        if is_pydantic(shape.origin) and (instance := _validate(shape, values, unfit)) is not None:
+            return instance
+        return _assemble(shape, values, unfit)
+
+
+def _misfit(shape: Shape, stored: Any) -> float:
+    """Return how badly parsed JSON fits a member of a union."""
+    if shape.is_choice:
+        return min(_misfit(each, stored) for each in shape.args)
+    if not shape.fields:
+        is_mapping = len(shape.args) == 2 and shape.is_variadic
+        return 0.5 if shape.args and is_mapping == (type(stored) is dict) else 1e3
+    if shape.is_positional != (type(stored) is list):
+        return 1e4
+    if shape.is_positional:
+        return getattr(getattr(shape.origin, "__struct_config__", None), "tag", None) not in stored[:1]
+    if any(key in stored and stored[key] not in values for key, values in shape.tags().items()):
+        return 1e4
+    return len(stored.keys() ^ {*shape.tags(), *(each.key for each in shape.fields)})
+
+
+def _validate(shape: Shape, values: dict[str, Any], unfit: dict[str, Any]) -> Any:
+    """Have pydantic build one of its dataclasses. Return ``None`` if its validators cannot take their own results."""
+    from pydantic_core import ArgsKwargs
+
+    cls, later = shape.origin, {each.name for each in shape.fields if not each.is_argument}
+
+    def build(arguments: dict[str, Any]) -> Any:
+        instance, keywords = object.__new__(cls), {name: arguments[name] for name in arguments.keys() - later}
+        for name in later & values.keys():  # __post_init__ may need it, or compute it
+            object.__setattr__(instance, name, values[name])
+        cls.__pydantic_validator__.validate_python(ArgsKwargs((), keywords), self_instance=instance, by_name=True)
+        return instance
+
+    try:
+        instance = build(values | unfit)
+    except (TypeError, AttributeError):
+        if unfit:
+            raise
+        return None
+    if not hasattr(cls, "__post_init__"):
+        for name in later & values.keys():
+            object.__setattr__(instance, name, values[name])
+    if unfit or all(same(value, getattr(instance, name)) for name, value in values.items()):
+        return instance
+    with suppress(Exception):
+        if same(instance, build({each.name: getattr(instance, each.name) for each in shape.fields})):
+            return instance
+    return None
+
+
+def _assemble(shape: Shape, values: dict[str, Any], unfit: dict[str, Any]) -> Any:
+    """Do what the generated ``__init__`` does. The class may have another one, and some fields are no arguments."""
+    instance = object.__new__(shape.origin)
+    _call_hook(instance, "__attrs_pre_init__")
+    for field in shape.fields:
+        name, convert = field.name, _converter(field.declaration, instance)
+        if name in values:
+            value = values[name]
+            with suppress(Exception):  # the converter does not take its own results
+                if same(converted := convert(value), convert(converted)):
+                    value = converted
+        elif name in unfit:
+            value = convert(unfit[name])
+        elif field.default:
+            takes_self = getattr(field.declaration.default, "takes_self", False)
+            value = convert(field.default(instance) if takes_self else field.default())
+        else:
+            raise ValueError(f"{shape.origin.__name__} is missing required field `{name}`")
+        object.__setattr__(instance, name, value)
+    for field in shape.fields:
+        if validator := getattr(field.declaration, "validator", None):
+            validator(instance, field.declaration, getattr(instance, field.name))
+    if _caches_hash(shape.origin):
+        object.__setattr__(instance, "_attrs_cached_hash", None)
+    _call_hook(instance, "__post_init__" if is_pydantic(shape.origin) else "__attrs_post_init__")
+    return instance
+
+
+def _converter(attribute: Any, instance: Any) -> Callable[[Any], Any]:
+    converter: Any = getattr(attribute, "converter", None) or (lambda value: value)
+    return (lambda value: converter(value, instance, attribute)) if hasattr(converter, "takes_field") else converter
+
+
+def _call_hook(instance: Any, name: str) -> None:
+    if hook := getattr(instance, name, None):
+        hook()

@@ -1,0 +1,110 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The wording of errors and warnings about values. They end up in logs, so they show only what ``repr`` shows."""
+
+from __future__ import annotations
+
+import sys
+import warnings
+from collections.abc import Iterable, Iterator
+from typing import Any, NamedTuple
+from weakref import WeakKeyDictionary
+
+from .classes import field_names, parts
+
+LOST: Any = object()
+
+_warned: WeakKeyDictionary[type, set[str]] = WeakKeyDictionary()
+
+
+class Difference(NamedTuple):
+    """Where a decoded value differs from the original, and what each has there. ``back`` may be ``LOST``."""
+
+    path: str
+    value: Any
+    back: Any
+
+    def below(self, step: str) -> Difference:
+        """Return the same difference as seen from the parent."""
+        return self._replace(path=step + self.path)
+
+    def explain(self, record: Any) -> str:
+        """Say what would happen to a record."""
+        hidden = hidden_values(record)
+        place = type(record).__name__ + mask(self.path, hidden) if self.path else "it"
+        if self.back is LOST:
+            return f"{place} is not a field, so it would be lost. Give it an annotation"
+        if not hidden:
+            return f"{place} would be read back as {describe(self.back)}, not as {describe(self.value)}"
+        before, after = type(self.value).__name__, type(self.back).__name__
+        return f"{place} would be read back as " + (f"another {after}" if before == after else f"{after}, not {before}")
+
+
+def describe(value: object) -> str:
+    """Return a short ``repr``."""
+    try:
+        return f"{value!r:.200}"
+    except (RecursionError, ValueError, AttributeError):  # deep nesting, an int with too many digits, a missing field
+        return f"this {type(value).__name__}"
+
+
+def hidden_values(record: Any) -> list[Any]:
+    """Return what a record contains, but does not show in its ``repr``."""
+    try:
+        shown = repr(record)[:100_000]
+        return [each for each in leaves(record) if repr(each) not in shown]
+    except (RecursionError, ValueError, AttributeError):
+        return [LOST]
+
+
+def leaves(value: Any) -> Iterator[Any]:
+    """Yield the innermost values and keys of a value."""
+    inner = [part for _, part in parts(value)]
+    if isinstance(value, dict):
+        inner += value
+    elif hasattr(value, "get_secret_value"):
+        inner.append(value.get_secret_value())
+    elif hasattr(value, "__pydantic_private__"):
+        inner += (value.__pydantic_private__ or {}).values()
+    elif not inner and not field_names(value.__class__):
+        yield value
+    for part in inner:
+        yield from leaves(part)
+
+
+def mask(text: str, hidden: Iterable[Any]) -> str:
+    """Remove some values from a text. Very short ones would match by chance."""
+    for value in hidden:
+        if len(shown := repr(value)) > 3:
+            text = text.replace(shown, "...")
+    return text
+
+
+def explain_error(error: Exception) -> str:
+    """Return the message of an error from decoding. That of pydantic would quote the whole input."""
+    if type(error).__module__.startswith("pydantic_core") and hasattr(error, "errors"):
+        return "; ".join(
+            f"{each['msg']} - at `{'.'.join(map(str, ('$', *each['loc'])))}`" for each in error.errors()[:5]
+        )
+    return str(error)
+
+
+def redefinition(value: object, classes: Iterable[type]) -> str | None:
+    """Return advice if a value's class is not one of these, but has the same name."""
+    if all(cls.__name__ != type(value).__name__ for cls in classes):
+        return None
+    return "reopen the log with its class. It has another class of the same name, as after a reload or in a notebook"
+
+
+def warn_once(cls: type, topic: str, message: str) -> None:
+    """Warn once per class and topic. The message follows the name of the class."""
+    if topic not in _warned.get(cls, ()):
+        warn_caller(cls.__name__ + message)  # first, so that it raises each time if warnings are errors
+        _warned.setdefault(cls, set()).add(topic)
+
+
+def warn_caller(message: str) -> None:
+    """Issue a ``RuntimeWarning``, attributed to the first caller outside this package."""
+    frame, level = sys._getframe(), 1
+    while frame.f_back and frame.f_globals.get("__name__", "").partition(".")[0] == "wal":
+        frame, level = frame.f_back, level + 1
+    warnings.warn(message, RuntimeWarning, stacklevel=level)

@@ -1,0 +1,203 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The annotations of a class as a graph, which is the same for all four libraries."""
+
+from __future__ import annotations
+
+import dataclasses
+import typing
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from types import NoneType, UnionType
+from typing import Annotated, Any, Literal, TypeVar, Union, get_args, get_origin, get_type_hints
+
+from .classes import field_names, import_msgspec, is_model, is_pydantic
+
+_DECLARATIONS = {"Field", "FieldInfo", "ModelPrivateAttr", "_CountingAttr", "Factory"}
+_NO_DEFAULT = {"_Nothing", "NoDefaultType", "PydanticUndefinedType"}
+
+
+@dataclass(eq=False)
+class Field:
+    """
+    A field of a class.
+
+    Attributes:
+        name: The attribute.
+        key: The name under which it is stored.
+        shape: Its type.
+        declaration: Its library's description of it.
+        aliases: Other keys from which it is read.
+        default: Returns its default, if it has one.
+        is_foreign: Whether it was declared with another library, whose declaration the class takes for the default.
+    """
+
+    name: str
+    key: str
+    shape: Shape
+    declaration: Any = None
+    aliases: list[str] = field(default_factory=list)
+    default: Callable[..., Any] | None = None
+    has_factory: bool = False
+    is_foreign: bool = False
+
+    @property
+    def is_argument(self) -> bool:
+        """Whether the constructor takes it."""
+        return getattr(self.declaration, "init", True) is not False
+
+
+@dataclass(eq=False)
+class Shape:
+    """
+    A type.
+
+    Attributes:
+        annotation: The type as it was written.
+        origin: Its class, ``Union``, ``Literal``, ``Any``, or something that we know nothing about.
+        args: The members of a union, or the item types of a container.
+        fields: The fields of a class, named tuple or typed dict.
+        literals: The values of a ``Literal``.
+        is_constrained: Whether its ``Annotated`` metadata affects decoding.
+    """
+
+    annotation: Any
+    origin: Any
+    args: list[Shape] = field(default_factory=list)
+    fields: list[Field] = field(default_factory=list)
+    literals: tuple[Any, ...] = ()
+    is_variadic: bool = True
+    is_constrained: bool = False
+
+    @property
+    def is_positional(self) -> bool:
+        """Whether its fields are stored as an array."""
+        config = getattr(self.origin, "__struct_config__", None)
+        return bool(self.fields) and (config.array_like if config else issubclass(self.origin, tuple))
+
+    @property
+    def is_choice(self) -> bool:
+        """Whether it is stored as one of its ``args``, as are a union, an alias, and a ``RootModel``."""
+        return bool(self.args) and (self.origin is Union or is_model(self.origin))
+
+    @property
+    def parts(self) -> list[Shape]:
+        """The shapes that it directly contains."""
+        return [*self.args, *(each.shape for each in self.fields)]
+
+    def tags(self) -> dict[str, tuple[Any, ...]]:
+        """Return the keys that tell a class from the other members of a union, with their values."""
+        config = getattr(self.origin, "__struct_config__", None)
+        if config and config.tag_field:
+            return {config.tag_field: (config.tag,)}
+        return {each.key: each.shape.literals for each in self.fields if each.shape.literals}
+
+    def walk(self) -> list[Shape]:
+        """Return this shape and all that it contains, each once."""
+        found = [self]
+        for shape in found:
+            found += dict.fromkeys(each for each in shape.parts if each not in found)
+        return found
+
+
+def shape_of(annotation: Any, known: list[Shape]) -> Shape:
+    """Return the shape of a type. ``known`` collects the classes, which may refer to themselves."""
+    origin, args = get_origin(annotation) or annotation, get_args(annotation)
+    if is_alias := type(annotation).__name__ in ("TypeAliasType", "NewType"):
+        origin, args = Union, (getattr(annotation, "__supertype__", None) or annotation.__value__,)
+    elif origin in (Annotated, typing.Final, typing.Required, typing.NotRequired) and args:
+        return Shape(annotation, Union, [shape_of(args[0], known)], is_constrained=any(map(_is_constraint, args[1:])))
+    elif origin is Literal:
+        return Shape(annotation, Literal, literals=args)
+    # Only classes and aliases can be recursive. Other types may compare equal, and yet differ in their order.
+    has_fields = isinstance(origin, type) and (field_names(origin) is not None or _is_typed_container(origin))
+    if (has_fields or is_alias) and (shape := next((each for each in known if each.annotation == annotation), None)):
+        return shape
+    shape = Shape(annotation, Union if origin is UnionType else NoneType if origin is None else origin)
+    known.append(shape)
+    if not has_fields:
+        shape.args = [shape_of(each, known) for each in args if each is not ...]
+        shape.is_variadic = origin is not tuple or ... in args or annotation in (tuple, typing.Tuple)  # noqa: UP006
+    elif getattr(origin, "__pydantic_root_model__", False):
+        shape.args = [_read_fields(origin, args, known)[0].shape]
+    else:
+        try:
+            shape.fields = _read_fields(origin, args, known)
+        except (NameError, TypeError):  # pydantic can resolve names that we cannot
+            shape.origin = object
+    return shape
+
+
+def _is_constraint(metadata: object) -> bool:
+    return type(metadata).__name__ == "Meta" or hasattr(metadata, "__get_pydantic_core_schema__")
+
+
+def _is_typed_container(cls: type) -> bool:
+    return hasattr(cls, "__total__") or (issubclass(cls, tuple) and hasattr(cls, "_fields"))
+
+
+def _read_fields(cls: Any, args: tuple[Any, ...], known: list[Shape]) -> list[Field]:
+    declarations: dict[str, Any]
+    if is_model(cls):
+        if not cls.__pydantic_complete__:
+            cls.model_rebuild(raise_errors=False, _parent_namespace_depth=0)
+        declarations = cls.model_fields
+        hints = {name: each.rebuild_annotation() for name, each in declarations.items()}
+    else:
+        hints = _bind_hints(cls, args, get_type_hints(cls, include_extras=True))
+        if is_pydantic(cls):
+            declarations = cls.__pydantic_fields__
+        elif hasattr(cls, "__struct_fields__"):
+            declarations = {each.name: each for each in import_msgspec().structs.fields(cls)}
+        elif field_names(cls) is not None:
+            declarations = {
+                each.name: each for each in getattr(cls, "__attrs_attrs__", None) or dataclasses.fields(cls)
+            }
+        else:
+            declarations = dict.fromkeys(getattr(cls, "_fields", hints))
+    fields = []
+    for name, declaration in declarations.items():
+        shape = shape_of(hints.get(name, getattr(declaration, "type", None) or Any), known)
+        fields.append(found := Field(name, getattr(declaration, "encode_name", name), shape, declaration))
+        if declaration is not None:
+            _read_declaration(found, declaration)
+    return fields
+
+
+def _bind_hints(cls: Any, args: tuple[Any, ...], hints: dict[str, Any]) -> dict[str, Any]:
+    """Replace the type variables in the hints of a generic class, including the inherited ones."""
+    variables = dict(zip(getattr(cls, "__parameters__", ()), args, strict=False))
+
+    def bind(hint: Any) -> Any:
+        if isinstance(hint, TypeVar):
+            return variables.get(hint, hint)
+        free = getattr(hint, "__parameters__", ()) if get_origin(hint) else ()
+        return hint[tuple(map(bind, free))] if free else hint
+
+    bound = {}
+    for base in reversed(vars(cls).get("__orig_bases__", cls.__bases__)):
+        if isinstance(origin := get_origin(base) or base, type):
+            bound.update(_bind_hints(origin, tuple(map(bind, get_args(base))), hints))
+    own = hints if _is_typed_container(cls) else getattr(cls, "__annotations__", {})
+    return {**bound, **{name: bind(hints[name]) for name in own if name in hints}}
+
+
+def _read_declaration(field: Field, declaration: Any) -> None:
+    """Take the default and the aliases from the declaration of any library."""
+    if alias := getattr(declaration, "validation_alias", None):
+        for choice in getattr(alias, "choices", [alias]):
+            field.aliases.append(getattr(choice, "path", [choice])[0])
+    elif field.is_foreign and getattr(declaration, "name", None):
+        field.aliases.append(declaration.name)
+    default = getattr(declaration, "default", getattr(declaration, "_default", dataclasses.MISSING))
+    factory = getattr(declaration, "default_factory", getattr(declaration, "factory", None))
+    if callable(factory):
+        field.default, field.has_factory = factory, True
+    elif any(each.__name__ in _DECLARATIONS and _is_library(each) for each in type(default).__mro__):
+        field.is_foreign = type(default).__name__ != "Factory" or not _is_library(type(declaration), "attr")
+        _read_declaration(field, default)
+    elif default is not dataclasses.MISSING and type(default).__name__ not in _NO_DEFAULT:
+        field.default = lambda: default
+
+
+def _is_library(cls: type, *names: str) -> bool:
+    return cls.__module__.partition(".")[0] in (names or ("dataclasses", "attr", "msgspec", "pydantic"))

@@ -1,0 +1,55 @@
+# SPDX-License-Identifier: Apache-2.0
+"""``wal.stored_as``: the name under which a class is stored, and how it reads what was stored under earlier ones."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any, TypeVar
+
+_ClassT = TypeVar("_ClassT", bound=type)
+
+Upgrade = Callable[[Any], Any]
+
+
+def stored_as(name: str, *, upgrades: Mapping[str, Upgrade] | None = None) -> Callable[[_ClassT], _ClassT]:
+    """
+    Store a class under a name other than its own, and read what was stored under earlier names.
+
+    >>> from dataclasses import dataclass
+    >>> from wal import JSON
+    >>> @stored_as("Deposit.2", upgrades={"Deposit": lambda old: {"cents": old["amount"] * 100}})
+    ... @dataclass
+    ... class Deposit:
+    ...     cents: int
+    >>> JSON(Deposit).decode(b'{"Deposit":{"amount":5}}')
+    Deposit(cents=500)
+
+    It applies to a ``JSONRecord`` and to the classes of a ``JSON`` codec. Subclasses do not inherit it.
+
+    Args:
+        name: The name to store with new records.
+        upgrades: A function for each earlier name. It takes the stored JSON object, and returns either a dict, which
+            is decoded as this class, or an instance of any class in the registry or codec. It runs on every read.
+    """
+    functions = dict(upgrades or {})
+    for each in name, *functions:
+        if not isinstance(each, str) or not each:
+            raise TypeError(f'a stored name must be a non-empty string, as in @wal.stored_as("Put"), not {each!r:.80}')
+    if not all(map(callable, functions.values())):
+        raise TypeError("each upgrade must be a function that takes the stored JSON object")
+    if name in functions:
+        raise ValueError(f'new records would be upgraded too. Give them a new name, as in stored_as("{name}.2", ...)')
+
+    def decorate(cls: _ClassT) -> _ClassT:
+        if "__wal_stored_as__" in vars(cls):
+            raise TypeError(f"{cls.__name__} already has a stored name. List the earlier ones in upgrades=")
+        cls.__wal_stored_as__ = name, functions  # type: ignore[attr-defined]
+        return cls
+
+    return decorate
+
+
+def stored_names(cls: type) -> tuple[str, dict[str, Upgrade]]:
+    """Return the stored name of a class, and its upgrades."""
+    found: tuple[str, dict[str, Upgrade]] = vars(cls).get("__wal_stored_as__", (cls.__name__, {}))
+    return found

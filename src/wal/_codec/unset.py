@@ -1,0 +1,93 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+Unset fields of pydantic models, which decide what a partial update does.
+
+A record stores all its fields, so that a later default cannot change it, and then the paths of those that were not set:
+``{"name":"b","email":null,"__unset__":["email"]}``.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from functools import lru_cache
+from typing import Any
+
+from .classes import field_names, parts
+
+KEY = "__unset__"
+MARK = b'"__unset__"'
+
+_SCALARS = (str, int, float, bool, type(None))
+
+
+def add_unset(body: bytes, value: Any, is_nested: bool) -> bytes:
+    """Return the JSON of a value with its unset fields. ``is_nested`` says whether it may contain other models."""
+    paths = tuple(
+        path + name
+        for path, model in (_models(value, "") if is_nested else [("", value)])
+        for name in field_names(model.__class__) or ()
+        if name not in model.__pydantic_fields_set__
+    )
+    if not paths or body[-1:] != b"}":
+        return body
+    return body[:-1] + (b"" if body == b"{}" else b",") + _ending(paths)
+
+
+@lru_cache(maxsize=256)
+def _ending(paths: tuple[str, ...]) -> bytes:
+    return b"%b:%b}" % (MARK, json.dumps(paths, separators=(",", ":")).encode())
+
+
+def split_unset(body: bytes) -> tuple[bytes, frozenset[str]]:
+    """Undo ``add_unset``."""
+    start, _, ending = body.rpartition(b"," + MARK + b":")
+    if start and ending.endswith(b"]}"):
+        with suppress(ValueError):  # unless it is a key of something nested
+            return start + b"}", _parse_paths(ending[:-1])
+    fields = json.loads(body)
+    paths = fields.pop(KEY, None) if isinstance(fields, dict) else None
+    return (body, frozenset()) if paths is None else (json.dumps(fields).encode(), frozenset(paths))
+
+
+@lru_cache(maxsize=256)
+def _parse_paths(data: bytes) -> frozenset[str]:
+    return frozenset(json.loads(data))
+
+
+def restore_unset(value: Any, paths: frozenset[str], is_nested: bool) -> None:
+    """Mark fields of a decoded value as unset. One that was renamed is found by its alias."""
+    for path, model in _models(value, "") if is_nested else [("", value)]:
+        for key, name in _keys(model.__class__).items():
+            if path + key in paths:
+                model.__pydantic_fields_set__.discard(name)
+
+
+@lru_cache(maxsize=1024)
+def _keys(cls: Any) -> dict[str, str]:
+    aliases = ((each.validation_alias, name) for name, each in cls.model_fields.items())
+    keys = {key: name for alias, name in aliases for key in getattr(alias, "choices", [alias]) if isinstance(key, str)}
+    return keys | {name: name for name in cls.model_fields}
+
+
+def upgrade_with_unset(upgrade: Callable[[Any], Any], body: bytes, has_models: bool) -> Any:
+    """Run an upgrade. To learn where it moves unset fields, run it again with a tracer in each."""
+    body, paths = split_unset(body) if MARK in body else (body, frozenset())
+    new = upgrade(json.loads(body))
+    if not (paths and has_models and isinstance(new, dict)):
+        return new
+    old, tracer, moved = json.loads(body), object(), []
+    with suppress(Exception):  # it computes with the value
+        traced = upgrade(old | dict.fromkeys(paths & old.keys(), tracer))
+        moved = [key for key, value in traced.items() if value is tracer]
+    return {**new, KEY: sorted({*paths, *moved})}
+
+
+def _models(value: Any, path: str) -> Iterator[tuple[str, Any]]:
+    if hasattr(value, "__pydantic_fields_set__"):
+        yield f"{path}.".lstrip("."), value
+    if not isinstance(value, (set, frozenset)):  # their items have no path
+        for step, part in parts(value):
+            if type(part) not in _SCALARS:
+                yield from _models(part, path + step)

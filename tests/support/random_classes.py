@@ -1,0 +1,220 @@
+"""Seeded record classes of all four kinds, with values that are valid, nearly valid, or wrong."""
+
+import dataclasses
+import itertools
+import operator
+import types
+from collections import Counter, OrderedDict, defaultdict, deque, namedtuple
+from datetime import UTC, date, datetime, time, timedelta, timezone
+from decimal import Decimal
+from enum import Enum, Flag, IntEnum, StrEnum
+from functools import reduce
+from pathlib import Path
+from typing import Annotated, Any, Literal, NamedTuple, NewType
+from uuid import UUID
+from zoneinfo import ZoneInfo
+
+import attrs
+import msgspec
+import pydantic
+
+KINDS = "dataclass", "attrs", "msgspec", "pydantic", "pydantic dataclass"
+
+Color = Enum("Color", {"RED": "red", "BLUE": "blue"})
+Size = IntEnum("Size", {"SMALL": 1, "LARGE": 2})
+Name = StrEnum("Name", {"ADA": "ada"})
+Mode = Flag("Mode", {"READ": 1, "WRITE": 2})
+UserId = NewType("UserId", int)
+BERLIN = ZoneInfo("Europe/Berlin")
+
+
+class Point(NamedTuple):
+    x: int
+    y: float
+
+
+class Text(str):
+    pass
+
+
+def nested(depth):
+    return reduce(lambda inner, _: [inner], range(depth), [])
+
+
+VALID = {
+    int: [0, 1, -7, 2**63, -(2**70)],
+    str: ["", "a", "5", 'ü\n"}\n{"\0🎈', "2025-01-01", "red"],
+    float: [0.5, -0.0, 1e22, 5e-324, 1.0, 3],
+    bool: [True, False],
+    bytes: [b"", b"abc", b"\xff"],
+    Decimal: [Decimal("1.10"), Decimal("-0"), Decimal("1E+400"), Decimal(5)],
+    UUID: [UUID(int=0), UUID(int=2**127 + 5)],
+    date: [date.min, date.max, date(2025, 1, 1)],
+    time: [time(), time(23, 59, 59, 999999)],
+    timedelta: [timedelta(), timedelta(-1, 0, 1), timedelta(99_999, 86_399, 999_999), timedelta(-99_999, 1, 1)],
+    datetime: [
+        datetime.min,
+        datetime.max.replace(tzinfo=UTC),
+        datetime(2025, 10, 26, 2, 30, fold=1, tzinfo=BERLIN),
+        datetime(2025, 1, 1, 0, 0, 0, 1, timezone(-timedelta(hours=23, minutes=59))),
+    ],
+    Color: [*Color],
+    Size: [*Size],
+    Name: [*Name],
+    Mode: [Mode.READ, Mode.READ | Mode.WRITE],
+    Literal["a", "b"]: ["a", "b"],
+    Literal[1, 2]: [1, 2],
+    UserId: [7],
+    Path: [Path("a/b")],
+    Point: [Point(1, 0.5)],
+    Any: [None, 1, "a", 0.5, [1, {"a": [True]}], {}],
+    dict: [{}, {"a": [1.5, None]}],
+    Annotated[int, msgspec.Meta(ge=0), pydantic.Field(ge=0)]: [0, 5],
+    Annotated[str, pydantic.AfterValidator(str.upper)]: ["A"],
+}
+KEYS = str, int, UUID, date, Color, Size, float, datetime
+ODD = [
+    *itertools.chain.from_iterable(VALID.values()),
+    *(float("nan"), float("inf"), 2**53 + 1, 10**4400, -(10**4299), "\ud800", Text("a"), bytearray(b"a"), 1j, -1),
+    *(Decimal("NaN"), Decimal("Infinity"), timedelta.max, timedelta.min, time(1, fold=1), time(1, tzinfo=BERLIN)),
+    *(datetime(2025, 10, 26, 2, 30, fold=1), datetime(1880, 1, 1, tzinfo=BERLIN), datetime.min.replace(tzinfo=BERLIN)),
+    *(datetime(2025, 1, 1, tzinfo=timezone(timedelta(seconds=30))), (1, 0.5), (), {1}, {1: 2}, {True: 1}, deque([1])),
+    *(Counter(a=1), OrderedDict(), defaultdict(int), namedtuple("Point", "x y")(1, 0.5), nested(250), nested(400)),
+]
+
+
+@dataclasses.dataclass
+class Type:
+    """An annotation, and a function that returns a value for it."""
+
+    annotation: Any
+    make: Any
+
+
+class RandomClasses:
+    """``oddness`` is the probability that a value is replaced, or that an instance is tampered with."""
+
+    def __init__(self, rng):
+        self.rng, self.oddness, self._numbers = rng, 0.0, itertools.count()
+
+    def value(self, type):
+        return self.rng.choice(ODD) if self.rng.random() < self.oddness else type.make()
+
+    def scalar(self, annotation):
+        return Type(annotation, lambda: self.rng.choice(VALID[annotation]))
+
+    def type(self, depth, kind):
+        rng, form = self.rng, self.rng.randrange(14) if depth else 13
+        if form > 7:
+            return self.scalar(rng.choice([*VALID]))
+        if form == 7:
+            return self.record(kind if rng.random() < 0.5 else rng.choice(KINDS), depth - 1)
+        if form == 6 and kind in ("msgspec", "pydantic"):
+            return self.union([self.record(kind, depth - 1, tag=tag) for tag in "xy"])
+        one, other, key = self.type(depth - 1, kind), self.type(depth - 1, kind), self.scalar(rng.choice(KEYS))
+
+        def some(type):
+            return [self.value(type) for _ in range(rng.randrange(3))]
+
+        match form:
+            case 0:
+                return Type(list[one.annotation], lambda: some(one))
+            case 1:
+                return Type(tuple[one.annotation, ...], lambda: tuple(some(one)))
+            case 2:
+                return Type(tuple[one.annotation, other.annotation], lambda: (self.value(one), self.value(other)))
+            case 3:
+                return Type(dict[key.annotation, one.annotation], lambda: dict(zip(some(key), some(one), strict=False)))
+            case 4:
+                cls = rng.choice([set, frozenset])
+                return Type(cls[key.annotation], lambda: cls(some(key)))
+        return self.union([one, other] if rng.random() < 0.6 else [one, Type(None, lambda: None)])
+
+    def union(self, members):
+        if any("Meta(" in repr(each.annotation) for each in members):
+            return members[0]  # msgspec 0.23 crashes on a union of a constrained int and a tuple
+        annotation = reduce(operator.or_, (each.annotation for each in members))
+        return Type(annotation, lambda: self.rng.choice(members).make())
+
+    def record(self, kind, depth, tag=None):
+        """Return a new class. This raises if its library does not support one of the annotations."""
+        rng = self.rng
+        prefix = "_f" if kind in ("attrs", "dataclass") and rng.random() < 0.2 else "f"
+        fields = {f"{prefix}{number}": self.type(depth, kind) for number in range(rng.randrange(4))}
+        if tag and kind == "pydantic":
+            fields["kind"] = Type(Literal[tag], lambda: tag)
+        defaults = {name: fields[name].make() for name in fields if rng.random() < 0.3}
+        defaults = {name: value for name, value in defaults.items() if type(value) in (int, str, float, bool)}
+        cls = self._define(kind, {name: each.annotation for name, each in fields.items()}, defaults, tag)
+
+        def make():
+            values = {name: self.value(each) for name, each in fields.items()}
+            given = {name: value for name, value in values.items() if name not in defaults or rng.random() < 0.7}
+            if kind == "pydantic":
+                instance = cls.model_construct(**given)
+            elif kind == "msgspec":
+                instance = cls(**given)
+            else:  # without validation
+                instance = object.__new__(cls)
+                for name, value in (defaults | given).items():
+                    object.__setattr__(instance, name, value)
+            if hasattr(instance, "__dict__") and rng.random() < self.oddness:
+                vars(instance)["stray"] = 1
+            return instance
+
+        return Type(cls, make)
+
+    def _define(self, kind, annotations, defaults, tag):
+        rng, bases, options = self.rng, (), {}
+        body = {"__annotations__": annotations, "__module__": __name__, **defaults}
+        if kind == "msgspec":
+            bases, options = (msgspec.Struct,), {"kw_only": True, "tag": tag, "omit_defaults": rng.random() < 0.2}
+            options["rename"] = rng.choice([None, "upper"])
+        elif kind == "pydantic":
+            settings = [{}] * 5 + [{"strict": True}, {"extra": "forbid"}, {"str_to_upper": True}, {"frozen": True}]
+            settings += [{"alias_generator": str.upper}, {"use_enum_values": True}, {"ser_json_timedelta": "float"}]
+            bases, options = (pydantic.BaseModel,), rng.choice(settings)
+        elif kind == "attrs" and annotations and rng.random() < 0.3 and (name := next(iter(annotations))) not in body:
+            body[name] = rng.choice([attrs.field(converter=lambda v: v), attrs.field(validator=refuse_ones)])
+        elif kind == "dataclass" and annotations and rng.random() < 0.1:
+            body["__post_init__"] = lambda self: refuse_ones(self, None, getattr(self, next(iter(annotations))))
+        cls = types.new_class(f"Class{next(self._numbers)}", bases, options, lambda namespace: namespace.update(body))
+        decorators = {"dataclass": dataclasses.dataclass, "attrs": attrs.define}
+        decorators["pydantic dataclass"] = pydantic.dataclasses.dataclass
+        if kind in decorators:
+            return decorators[kind](cls, kw_only=True, slots=rng.random() < 0.4, frozen=rng.random() < 0.4)
+        return cls
+
+
+def refuse_ones(instance, attribute, value):
+    if value in (1, "a"):
+        raise ValueError("not this one")
+
+
+def assert_same(value, back):
+    """An oracle that shares no code with the library's own comparison."""
+    if type(value) is int and type(back) is float:
+        assert value == back
+        return
+    assert type(value) is type(back)
+    if isinstance(value, pydantic.BaseModel):
+        assert value.model_fields_set == back.model_fields_set
+        assert_same(sorted(vars(value).items()), sorted(vars(back).items()))
+    elif type(value).__module__ == __name__ and type(value).__name__.startswith("Class"):
+        for name in {*type(value).__annotations__, *getattr(value, "__dict__", ())}:
+            assert_same(getattr(value, name), getattr(back, name))
+    elif isinstance(value, dict):
+        assert_same([*value.items()], [*back.items()])
+    elif isinstance(value, (list, tuple, deque)):
+        for pair in zip(value, back, strict=True):
+            assert_same(*pair)
+    elif isinstance(value, (set, frozenset)):
+        assert value == back
+        for item in value:
+            assert_same(item, next(each for each in back if each == item))
+    elif isinstance(value, datetime) and value.tzinfo:
+        assert value.isoformat() == back.isoformat()
+    elif isinstance(value, time) and value.tzinfo:
+        assert value == back
+    else:
+        assert repr(value) == repr(back)
