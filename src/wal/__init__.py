@@ -33,7 +33,7 @@ from ._deprecation import legacy_name
 from ._disk.files import FileSystem
 from ._engine.commit import PendingSave
 from ._engine.observer import Commit, Observer, Rotation, SnapshotSave
-from ._engine.repair import RepairReport, repair
+from ._engine.repair import RepairReport
 from ._errors import (
     CompactedError,
     CorruptionError,
@@ -179,7 +179,7 @@ if TYPE_CHECKING:
     from ._backup.restore import restore
     from ._codec.codec import Codec
     from ._codec.json import JSON
-    from ._engine.inspection import LogReport, RawRecord, SegmentReport, inspect, salvage, verify
+    from ._engine.inspection import LogReport, RawRecord, SegmentReport, salvage
     from ._log.consumer import Consumer, consumer, remove_consumer
     from ._log.log import Log, Pending
     from ._log.log_reader import LogReader
@@ -188,6 +188,7 @@ if TYPE_CHECKING:
     from ._log.state_machine.machine import StateMachine
     from ._queue.jobs import FailedJob
     from ._queue.queue import Queue
+    from ._storage.diagnosis import inspect, repair, verify
     from ._storage.entry_source import EntrySource
     from ._storage.file_storage import FileStorage
     from ._storage.memory import MemoryStorage
@@ -210,7 +211,7 @@ else:
         "_backup.restore": ["restore"],
         "_codec.codec": ["Codec"],
         "_codec.json": ["JSON"],
-        "_engine.inspection": ["LogReport", "RawRecord", "SegmentReport", "inspect", "salvage", "verify"],
+        "_engine.inspection": ["LogReport", "RawRecord", "SegmentReport", "salvage"],
         "_log.consumer": ["Consumer", "consumer", "remove_consumer"],
         "_log.log": ["Log", "Pending"],
         "_log.open": ["open"],
@@ -219,6 +220,7 @@ else:
         "_log.state_machine.machine": ["StateMachine"],
         "_queue.jobs": ["FailedJob"],
         "_queue.queue": ["Queue"],
+        "_storage.diagnosis": ["inspect", "repair", "verify"],
         "_storage.entry_source": ["EntrySource"],
         "_storage.file_storage": ["FileStorage"],
         "_storage.memory": ["MemoryStorage"],

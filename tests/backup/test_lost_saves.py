@@ -34,43 +34,31 @@ def last_index(path):
         return log.last_index
 
 
-def test_the_loss_of_the_newest_segment_is_reported(memory, packed, caplog):
+def test_salvage_reports_the_loss_of_the_newest_segment(memory, packed):
     path, new = memory / "log", memory / "new"
     build(path, packed=packed, segment_bytes=SMALL)
     last = wal.inspect(path).segments[-1].first_index - 1
     segments(path)[-1].unlink()
-    with pytest.raises(wal.CorruptionError, match="had reached index 10"):
-        wal.verify(path)
-    with pytest.raises(wal.CorruptionError, match="had reached index 10"):
-        wal.Replicator(path, MemoryStore()).close()
-    assert run("copy", path, new)[0] == Exit.FOUND
     assert f"lost   {last + 1}" in run("salvage", path, new)[1]
-    caplog.clear()
-    for log, expected in (new, []), (path, ["lost_saves"]), (path, []):
-        assert (last_index(log), events(caplog)) == (last, expected)
+    assert last_index(new) == last
 
 
 @pytest.mark.parametrize("extra", [0, 500])
-def test_a_segment_that_was_cut_short_is_reported(memory, packed, extra, caplog):
+def test_a_segment_that_was_cut_short_is_reported(memory, packed, extra):
     path = memory / "log"
     build(path, packed=packed)
     cut_after_entry_4(path, extra)
     code, output = run("verify", path)
     assert (code, "had reached index 10" in output, "never acknowledged" in output) == (Exit.FOUND, True, False)
     assert "lost   5 to 10" in run("salvage", path, memory / "salvaged")[1]
-    caplog.clear()
-    assert (run("copy", path, memory / "copy")[0], events(caplog)) == (Exit.OK, ["lost_saves"])
-    wal.Replicator(path, MemoryStore()).close()
-    assert events(caplog) == ["lost_saves"]
-    assert (last_index(path), events(caplog)[0]) == (4, "lost_saves")
-    assert run("verify", path)[0] == Exit.OK
+    assert last_index(memory / "salvaged") == 4
 
 
-def test_a_repair_reports_the_loss_once(memory, caplog):
+def test_a_forced_repair_reports_the_loss_once(memory, caplog):
     build(memory)
     cut_after_entry_4(memory, 500)
-    wal.repair(memory)
-    assert events(caplog) == ["lost_saves", "repaired"]
+    assert "had reached index 10" in wal.repair(memory, force=True).reason
+    assert events(caplog) == ["repaired"]
     assert (run("verify", memory)[0], last_index(memory), events(caplog)) == (Exit.OK, 4, [])
 
 

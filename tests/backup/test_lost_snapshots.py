@@ -10,10 +10,10 @@ from support.commands import run
 from support.histories import REGISTRIES, random_history, recover
 from support.logs import SMALL, segments
 from wal import CommitState, Entry, SnapshotData
-from wal._backup.log_start import LogStart
 from wal._backup.salvage import UnsalvageableError, salvage_wal
 from wal._backup.scan import LogScan
 from wal._cli.exits import Exit
+from wal._storage.log_start import LogStart
 
 
 @pytest.fixture(autouse=True)

@@ -330,6 +330,7 @@ def test_a_purge_meanwhile_is_no_damage(path: Path) -> None:
     with create(path) as log:
         for index in range(1, 6):
             log.save_entry([Custom(index, bytes(SMALL))])
+        log.save_snap(wal.SnapshotMarker(5))
     expected = [record for record in on_disk(path) if record.path != segments(path)[0]]
     found = wal.salvage(path)
     segments(path)[0].unlink()

@@ -401,11 +401,11 @@ def test_there_must_be_a_log(path: Path) -> None:
 
 
 def test_opening_repairs_at_a_snapshot_and_releases_everything_after_an_error(path: Path) -> None:
-    log = make(path)
+    make(path)
     with wal.WAL.open(path, fs=UNSYNCED) as opened:
         opened.save_snap(SnapshotMarker(7))
-    remove_footer(log.segment)
-    append(log.segment, b"rubbish!")
+    remove_footer(segments(path)[-1])
+    append(segments(path)[-1], b"rubbish!")
     before = untouched(path)
     fs = FaultyFileSystem()
     with pytest.raises(wal.SnapshotNotFoundError):

@@ -10,20 +10,19 @@ from pathlib import Path
 
 from .._disk.files import CREATE, OPERATING_SYSTEM, READ, READ_WRITE, File, make_directories
 from .._engine.directory import SegmentName, segments_after
-from .._engine.ending import classify_end
+from .._engine.findings import Use
 from .._engine.inspection import Progress
 from .._engine.kinds import is_shared, read_metadata
-from .._engine.lost_saves import find_lost_segments, log_lost_saves
 from .._engine.saves import SaveReader, retry_if_purged
-from .._engine.tail import CONSUMERS, TAIL, published, read_tail
-from .._errors import TornWriteError, WALExistsError
+from .._engine.tail import CONSUMERS, published
+from .._errors import WALExistsError
 from .._log.local.position import position_files
 from .._segment.batch import MAKERS
 from .._segment.decoder import Frame
 from .._segment.encoder import Encoder
 from .._storage.layout import find_backup_layout
+from .._storage.log_start import LogStart
 from .._wal.snapshots import Snapshotter
-from .log_start import LogStart
 from .progress import SegmentProgress
 from .staging import clear_directory, new_directory
 
@@ -107,14 +106,8 @@ def read_durable(path: Path, names: list[SegmentName]) -> SaveReader:
 def verified_saves(reader: SaveReader, progress: Progress | None) -> Iterator[list[Frame]]:
     """Yield the saves of a log, then raise ``CorruptionError`` if its end is damaged or missing."""
     meter = SegmentProgress(reader.directory, reader.names, progress)
-    tail = read_tail(reader.directory / TAIL)
     for save in reader:
         meter.advance(reader.path, save[-1].end)
         yield save
-    damage = classify_end(reader.path, reader.segment.end.offset, reader.check_end(), tail)
-    if damage and not isinstance(damage, TornWriteError):
-        raise damage
-    if lost := find_lost_segments(_FS, reader.path, reader.segment.end.offset):
-        raise lost
-    log_lost_saves(_FS, reader.path, reader.segment.end.offset)
+    reader.check_end(Use.COPY)
     meter.finish()

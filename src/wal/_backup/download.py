@@ -12,11 +12,11 @@ from .._errors import CompactedError, WALExistsError
 from .._remote.store import Store
 from .._remote.values import KINDS, StoredValues
 from .._segment.batch import Batch
+from .._storage.log_start import LogStart
 from .._storage.remote.snapshots import StoredSnapshots
 from .._wal.snapshots import Snapshotter
 from .copy import NeedsReplicaError
 from .indexed import write_local_log
-from .log_start import LogStart
 from .replica import KIND
 from .staging import clear_directory, new_directory
 

@@ -28,7 +28,7 @@ from .._errors import CompactedError, WALNotFoundError
 from .._remote.store import Store, SubStore, identity_of
 from .._remote.values import Extent, StoredCursor, StoredValues
 from .._segment.decoder import START, Block, Decoder, Position
-from .log_start import LogStart
+from .._storage.log_start import LogStart
 from .replica_snapshots import ReplicaSnapshots
 
 KIND = "copy of a directory"

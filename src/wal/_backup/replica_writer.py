@@ -15,14 +15,13 @@ from pathlib import Path
 
 from .._disk.files import READ, File, FileSystem, sync_directory
 from .._engine.directory import SegmentName, list_segments, segments_after
-from .._engine.ending import classify_end
 from .._engine.expiry import stored_cutoff
+from .._engine.findings import Use
 from .._engine.inspection import Progress
 from .._engine.kinds import is_shared, value_before
-from .._engine.lost_saves import find_lost_segments, log_lost_saves
 from .._engine.removal import forget_copy, keep_uncopied
 from .._engine.saves import SaveReader
-from .._engine.tail import TAIL, UNSYNCED, published, read_tail
+from .._engine.tail import UNSYNCED, published
 from .._errors import CorruptionError, FencedError, StoreUnavailableError, WALExistsError, WALNotFoundError
 from .._remote.objects import LogObject, LogObjects
 from .._remote.store import Store, SubStore, former_identity_of, identity_of
@@ -72,7 +71,7 @@ class ReplicaWriter:
         self._path = path
         self._name, self._identity = store.name, identity_of(store)
         self._keep_s = keep_s
-        self._is_synced = self._needs_snapshots = self._is_end_checked = False
+        self._is_synced = self._needs_snapshots = False
         self._listed: list[SegmentName] = []  # the segments that existed when snapshots were last copied
         self._markers: list[bytes] = []  # the snapshot markers that were read but not uploaded
         self._last_value = 0  # the index of the last value that was read, in a value log
@@ -169,7 +168,7 @@ class ReplicaWriter:
             raise StoreUnavailableError(f"{error}, but not the replica") from error  # it was too late for the other log
 
     def _copy(self, meter: SegmentProgress) -> None:
-        before, tail = self._copied, read_tail(self._path / TAIL, self._fs)
+        before = self._copied
         self._uploads.start_pass()
         if self._needs_snapshots:
             self._copy_snapshots()
@@ -187,13 +186,7 @@ class ReplicaWriter:
         if self._copied == before:
             # Another log or damage would look as if nothing was written.
             self._check_history(before)
-            self._reader.check_end()
-        path, end = self._reader.path, self._reader.segment.end.offset
-        if lost := classify_end(path, end, None, tail) or find_lost_segments(self._fs, path, end):
-            raise lost
-        if not self._is_end_checked:
-            self._is_end_checked = True
-            log_lost_saves(self._fs, path, end)
+        self._reader.check_end(Use.COPY)
         meter.finish()
 
     def _remember(self, save: list[Frame]) -> None:

@@ -10,16 +10,17 @@ from itertools import islice
 from pathlib import Path
 from typing import Any
 
+from .._engine.findings import LostSnapshotError
 from .._engine.inspection import RawRecord
 from .._errors import CorruptionError, WALError
 from .._segment.batch import LOG, Batch
 from .._segment.entries import batch_records
 from .._segment.format import RecordType
+from .._storage.log_start import LogStart
 from .._wal.records.defaults import Entry
 from .._wal.records.registry import RecordRegistry
 from .copy import copy_positions, copy_snapshots
 from .indexed import missing_ranges, write_local_log
-from .log_start import LogStart, LostSnapshotError
 from .progress import SegmentProgress
 from .record_indexes import RecordIndexes, empty_marker
 from .rewrite import rewrite_section, rewrite_truncated

@@ -20,8 +20,8 @@ from pathlib import Path
 from .._disk.files import FileSystem
 from .._errors import CorruptionError
 from .._log.local.cursor import last_index
+from .._storage.log_start import LogStart
 from .._wal.snapshots import SnapshotData, Snapshotter
-from .log_start import LogStart
 from .record_indexes import RecordIndexes
 from .replica_snapshots import ReplicaSnapshots
 

@@ -24,7 +24,7 @@ from typing import NamedTuple
 
 from .._disk.files import OPERATING_SYSTEM, READ, File
 from .._engine.directory import SegmentName
-from .._engine.lost_saves import find_lost_saves
+from .._engine.findings import LostSavesError
 from .._engine.tail import LIVE, read_tail
 from .._errors import CorruptionError, TornWriteError
 from .._segment.checksum import extend
@@ -167,10 +167,10 @@ class Survey:
             self._section.spans[-1] = IntactSaves(path, self._section.spans[-1].start, end)
             self._add(found.type, found.data)
         for gap in gaps:
-            self._skip(gap.path, end if gap.path == path else 0, None)
-        if path and not gaps and (lost := find_lost_saves(_FS, path, end)):
-            self.damage.append(lost)
-            self.sections.append(Section(self._section.last, self._section.last, self.state))
+            if isinstance(gap, LostSavesError):
+                self.sections.append(Section(self._section.last, self._section.last, self.state))
+            else:
+                self._skip(gap.path, end if gap.path == path else 0, None)
 
     def _enter_segment(self, path: Path) -> None:
         section, last = self._section, max(SegmentName.parse(path.name).first_index - 1, 0)

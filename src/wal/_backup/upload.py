@@ -27,11 +27,11 @@ from .._remote.values import KINDS, Extent, ValueWriter
 from .._segment.batch import MAKERS, pack, unpack
 from .._segment.format import RecordType
 from .._storage.layout import find_layout
+from .._storage.log_start import LogStart
 from .._storage.remote.snapshots import StoredSnapshots
 from .._wal.snapshots import Snapshotter
 from .copy import NeedsReplicaError, read_durable, verified_saves
 from .indexed import write_indexed
-from .log_start import LogStart
 
 _FS = OPERATING_SYSTEM
 

@@ -18,6 +18,7 @@ import wal
 from .._backup.staging import is_unfinished
 from .._deprecation import LegacyFormatError
 from .._disk.shell import shell_quote
+from .._engine.findings import LostSavesError
 from .._segment.advice import salvage_advice
 from .output import complain, discard_output, visible
 
@@ -83,7 +84,7 @@ def describe(error: Exception) -> str:
     """Return the message of an error, without the advice that ``next_step`` repeats."""
     match error:
         case wal.CorruptionError():
-            return str(error).partition(" To recover the intact data")[0]
+            return str(error).partition(" To recover the intact data")[0].partition(" To keep it,")[0]
         case wal.WALError():
             return str(error)
         case OSError(strerror=str(reason), filename=name):
@@ -98,6 +99,11 @@ def next_step(error: Exception) -> str:
             return (
                 "Usually no action is needed: the write was never acknowledged, and the next writer moves it to a"
                 " .broken file. Damage to the last append before a crash looks the same, though."
+            )
+        case LostSavesError() if not error.path.is_dir():
+            return (
+                "Put back the segments that were deleted or changed, or restore a backup. To accept the loss, run: wal"
+                f" repair --force {shell_quote(error.path.parent)}"
             )
         case LegacyFormatError():
             return "For an archive, run: wal restore URL NEW"

@@ -5,8 +5,10 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from .._backup.log_start import LogStart, LostSnapshotError
+from .._engine.findings import LostSnapshotError
 from .._locations import local_path
+from .._storage.layout import find_backup_layout
+from .._storage.log_start import LogStart
 from .._wal.snapshots import Snapshotter
 from .exits import describe
 from .output import complain, explain
@@ -14,10 +16,11 @@ from .output import complain, explain
 
 def explain_external_snapshots(path: str | Path) -> None:
     """This is normal for a ``WAL``, but a storage that has lost its snapshot files looks the same."""
-    if not Snapshotter(path).indexes():
-        start = LogStart.read(local_path(path))
+    segments, snapshots = find_backup_layout(local_path(path))
+    if not Snapshotter(snapshots).indexes():
+        start = LogStart.read(segments)
         try:
-            start.check(Snapshotter(path))
+            start.check(Snapshotter(snapshots))
         except LostSnapshotError as error:
             complain(describe(error))
             return

@@ -14,7 +14,6 @@ from typing import Any, Protocol, runtime_checkable
 import wal
 from wal import stores
 
-from .._backup.log_start import LogStart
 from .._backup.record_indexes import RecordIndexes
 from .._backup.replica import ReplicaReader
 from .._backup.restore import restore_files
@@ -29,6 +28,7 @@ from .._engine.removal import forget_copy
 from .._locations import local_path
 from .._log.local.cursor import last_index as last_value
 from .._remote.urls import locate
+from .._storage.log_start import LogStart
 from .archive_format import Archive, first_index
 from .history import History
 from .inspection import Progress

@@ -8,10 +8,10 @@ from typing import Any, Self
 
 import wal
 
-from .._backup.log_start import LostSnapshotError
 from .._backup.replica import ReplicaReader
 from .._deprecation import warn
 from .._disk.files import OPERATING_SYSTEM
+from .._engine.findings import LostSnapshotError
 from .._locations import local_path
 from .._storage.layout import find_layout
 from .archive import connect, last_index_of

@@ -2,7 +2,7 @@
 """
 Inspecting a log in any state: without a lock, without record classes, and past any damage.
 
-``salvage`` yields the records that can be trusted. ``inspect`` counts them, and ``verify`` raises the first damage.
+``salvage`` yields the records that can be trusted. ``inspect_segments`` counts them.
 
 What can be trusted after damage
     The CRC of a record covers the data of all records before it, so where bytes are lost, that chain is lost, too. But
@@ -18,7 +18,7 @@ What can be trusted after damage
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import accumulate, pairwise
@@ -32,17 +32,13 @@ from .._locations import local_path
 from .._segment.batch import is_batch, unpack
 from .._segment.checksum import extend
 from .._segment.decoder import FIRST_HEAD, HEAD, Decoder, Frame, Position, find_frames, read_frame
-from .._segment.ending import classify
 from .._segment.entries import batch_range, batch_records
 from .._segment.format import RecordType
 from .._segment.truncation import decode_truncation
 from .directory import SegmentName, list_segments, segments_after
-from .ending import classify_end
+from .findings import Use, is_fatal, judge_end
 from .kinds import metadata_differs
-from .locks import is_held
-from .lost_saves import find_lost_segments
-from .saves import has_changed
-from .tail import TAIL, read_tail
+from .tail import has_shared_writer
 
 Progress = Callable[[int, int], None]
 """``progress(bytes_done, bytes_total)``"""
@@ -113,6 +109,7 @@ class LogReport:
         metadata: The bytes given to ``WAL.create``, or ``None`` if they are lost.
         state: The bytes of the last hard state, or ``None``.
         tail: The torn write at the end, or ``None``. It does not count as damage: ``read_wal`` truncates it.
+        snapshot_damage: The damage in each snapshot file, or else the lack of a snapshot that the log needs.
     """
 
     path: Path
@@ -120,6 +117,7 @@ class LogReport:
     metadata: bytes | None = None
     state: bytes | None = None
     tail: TornWriteError | None = None
+    snapshot_damage: Sequence[CorruptionError] = ()
 
     @property
     def records(self) -> int:
@@ -139,27 +137,17 @@ class LogReport:
     @property
     def damage(self) -> CorruptionError | None:
         """The first damage, or ``None``."""
-        return next((segment.damage for segment in self.segments if segment.damage), None)
+        return next((finding for finding in list_findings(self) if is_fatal(finding, Use.VERIFY)), None)
 
 
-def inspect(
-    path: str | os.PathLike[str], *, progress: Progress | None = None, fs: FileSystem = OPERATING_SYSTEM
-) -> LogReport:
-    """
-    Scan a whole log, checking every CRC, and return a report. Damage is reported, not raised.
+def list_findings(report: LogReport) -> list[CorruptionError]:
+    """Return all that a report has found, whether it is fatal or not."""
+    findings = *(segment.damage for segment in report.segments), report.tail, *report.snapshot_damage
+    return [finding for finding in findings if finding]
 
-    This takes no lock, changes nothing, and needs no record classes.
 
-    Args:
-        path: The directory of the log.
-        progress: Called as ``progress(bytes_done, bytes_total)`` about once per MiB.
-        fs: The file system.
-
-    Raises:
-        WALNotFoundError: There is no log.
-    """
-    directory = local_path(path)
-    tail = read_tail(directory / TAIL, fs)
+def inspect_segments(fs: FileSystem, directory: Path, progress: Progress | None) -> LogReport:
+    """Return the part of a report that is about the segments."""
     names = _segments(fs, directory)
     segments = {directory / str(name): SegmentReport(directory / str(name), name.first_index) for name in names}
     for segment in segments.values():
@@ -186,10 +174,6 @@ def inspect(
                 if report.metadata not in (None, found.data):
                     segment.damage = segment.damage or metadata_differs(found.path, found.offset, found.data)
                 report.metadata = found.data
-    last = segments[directory / str(names[-1])]
-    missing = classify_end(last.path, last.bytes, None, tail) or find_lost_segments(fs, last.path, last.bytes)
-    if last.records and missing:
-        last.damage, report.tail = last.damage or missing, None
     report.segments = [segment for segment in segments.values() if segment.size or segment.damage]  # others were purged
     return report
 
@@ -212,23 +196,6 @@ def _report_progress(
                 next_call = done + PROGRESS_BYTES
                 progress(done, total)
     progress(total, total)
-
-
-@legacy
-def verify(
-    path: str | os.PathLike[str], *, progress: Progress | None = None, fs: FileSystem = OPERATING_SYSTEM
-) -> LogReport:
-    """
-    Like ``inspect``, but raise the first damage. A torn write at the end is only reported.
-
-    Raises:
-        CorruptionError: The log is damaged.
-        WALNotFoundError: There is no log.
-    """
-    report = inspect(path, progress=progress, fs=fs)
-    if report.damage:
-        raise report.damage
-    return report
 
 
 def salvage(
@@ -287,7 +254,6 @@ def _salvage_segment(
     file: File, name: SegmentName, crc: int | None, *, may_be_last: bool
 ) -> Generator[RawRecord | CorruptionError, None, int | None]:
     """Yield what is intact in a segment. Return the CRC at its end, or ``None`` if that is not known."""
-    tail = read_tail(file.path.parent / TAIL, file.fs) if may_be_last else None
     segment = Decoder(file.read, file.size(), Position(0, crc), HEAD if name.sequence else FIRST_HEAD)
     left = _MAX_READS * segment.size
     is_damaged = False
@@ -302,13 +268,10 @@ def _salvage_segment(
             damage = CorruptionError(file.path, segment.stop.offset, "more is damaged or missing here")
         else:
             is_last = may_be_last and list_segments(file.fs, file.path.parent)[-1:] == [name]
-            damage = classify(segment, file.path, is_last=is_last)
-            is_locked = damage is not None and tail is not None and is_held(file.path.parent, fs=file.fs)
-            if damage is None or has_changed(segment, file):
+            is_written = is_last and has_shared_writer(file.fs, file.path.parent)
+            damage = judge_end(file, segment, is_last=is_last)
+            if damage is None or (is_written and isinstance(damage, TornWriteError)):  # a save is under way
                 return segment.end.crc
-            damage = classify_end(file.path, segment.end.offset, damage, tail) or damage
-            if is_locked and isinstance(damage, TornWriteError):
-                return segment.end.crc  # a writer is in the middle of this save
         yield damage
         if start is None:
             return None

@@ -26,6 +26,7 @@ from .._errors import CorruptionError, TornWriteError, WALNotFoundError
 from .._segment.decoder import FIRST_HEAD, HEAD, Block, Decoder, Frame, Position
 from .._segment.ending import classify
 from .directory import SegmentName, list_segments
+from .findings import Use, judge_end, raise_fatal
 
 _T = TypeVar("_T")
 
@@ -146,31 +147,17 @@ class SaveReader:
                 raise CorruptionError(self.directory, 0, f"a segment after {current} is missing")
             last = names
 
-    def check_end(self) -> TornWriteError | None:
-        """
-        Return the torn write after the last save, if there is one.
-
-        Raises:
-            CorruptionError: Something else is wrong there.
-        """
+    def judge_end(self, *, is_current: bool = False) -> CorruptionError | None:
+        """Return what is wrong after the last save that was read, or ``None``. See ``findings.judge_end``."""
         with self._open() as file:
             self._find_new_segments()
-            damage = classify(self.segment, self.path, is_last=self.is_last)
-            if damage is None or has_changed(self.segment, file):
-                return None
-        if isinstance(damage, TornWriteError):
-            return damage
-        raise damage
+            return judge_end(file, self.segment, is_last=self.is_last, is_current=is_current)
 
-
-def has_changed(segment: Decoder, file: File) -> bool:
-    """
-    Return whether a writer has completed or truncated what looked damaged at the end of the log.
-
-    Readers take no lock, so they may see part of a save that is just being written.
-    """
-    again = Decoder(file.read, file.size(), segment.end, segment.missing_head)
-    return next(iter(again), None) is not None or classify(again, file.path, is_last=True) is None
+    def check_end(self, use: Use = Use.OPEN, *, is_current: bool = False) -> TornWriteError | None:
+        """Like ``judge_end``, but raise a finding that is fatal for this use, and return only a torn write."""
+        finding = self.judge_end(is_current=is_current)
+        raise_fatal([finding], use)
+        return finding if isinstance(finding, TornWriteError) else None
 
 
 def retry_if_purged(read: Callable[[], _T]) -> _T:

@@ -9,6 +9,8 @@ and nothing is lost with it: the log itself says where it ends.
 from __future__ import annotations
 
 import errno
+import os
+import time
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
@@ -17,11 +19,10 @@ from typing import NamedTuple
 from zlib import crc32
 
 from .._disk import probe, processes
-from .._disk.files import OPERATING_SYSTEM, READ, File, FileSystem
-from .._errors import CorruptionError, WALFailedError
-from .._segment.decoder import Position
+from .._disk.files import OPERATING_SYSTEM, READ, File, FileSystem, is_from_handler
+from .._errors import WALFailedError
+from .._segment.decoder import Decoder, Position
 from .directory import SegmentName, list_segments
-from .saves import SaveReader
 
 TAIL = "tail"
 LIVE = "live"
@@ -41,8 +42,9 @@ LATENCIES = 24
 
 _MAGIC = b"waltail1"
 _FIELDS, _COUNT, _CHECK = Struct(f"<8s11Q{8 * LATENCIES}s"), Struct("<Q"), Struct("<I")
-_LATENCIES_AT, _CHECK_AT, TAIL_BYTES = 96, _FIELDS.size, _FIELDS.size + _CHECK.size
-_pack_numbers, _pack_check = Struct("<11Q").pack_into, _CHECK.pack_into
+_END_AT, _WRITER_AT, _LATENCIES_AT, _CHECK_AT = 8, 64, 96, _FIELDS.size
+_pack_end, _pack_writer, _pack_check = Struct("<7Q").pack_into, Struct("<4Q").pack_into, _CHECK.pack_into
+TAIL_BYTES = _FIELDS.size + _CHECK.size
 
 
 class Tail(NamedTuple):
@@ -81,22 +83,33 @@ class Tail(NamedTuple):
 NOTHING = Tail(0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, bytes(8 * LATENCIES))
 
 
-class TailEncoder:
+class TailWriter:
     """
-    Encodes one tail after another in the same buffer, since that is part of each commit.
+    Publishes one tail after another. That is part of each commit, so it encodes them in place.
 
     Attributes:
-        latencies: A view of that field, which carries over from one tail to the next.
+        file: Where to write, or ``None``.
+        segment, entry, flags: The fields that ``commit`` takes no argument for.
+        data: What was published last.
+        latencies: A view of that field in ``data``.
     """
 
-    def __init__(self) -> None:
-        self._data = bytearray(_MAGIC.ljust(TAIL_BYTES, b"\0"))
-        self._fields = memoryview(self._data)[:_CHECK_AT]
-        self.latencies = self._fields[_LATENCIES_AT:]
+    is_optional = False
+    """Whether the log works without the file, so that errors are ignored."""
 
-    def encode(self, numbers: tuple[int, ...], sync_s: float | None = None) -> bytearray:
-        """Encode the other fields of a ``Tail``. After a commit, pass how long its sync took, or 0 if it had none."""
-        data = self._data
+    def __init__(self, file: File | None = None, latencies: bytes = NOTHING.latencies) -> None:
+        self.file, self.segment, self.entry, self.flags = file, (0, 0), 0, 0
+        self.data = bytearray(_MAGIC.ljust(_LATENCIES_AT, b"\0") + latencies + bytes(_CHECK.size))
+        self._view = memoryview(self.data)
+        self._fields = self._view[:_CHECK_AT]
+        self.latencies = self._fields[_LATENCIES_AT:]
+        self._process, self._boot = os.getpid(), processes.boot_id()
+
+    def commit(
+        self, end: int, value: int, sync_s: float | None, time_ns: int = 0, crc: int = 0, zeros_end: int = 0
+    ) -> None:
+        """Publish the end of the log. ``sync_s`` is 0 for a commit without a sync, and ``None`` if there was none."""
+        file, data, flags, (sequence, first) = self.file, self.data, self.flags, self.segment
         if sync_s is not None:
             bucket = int(sync_s * 1e6).bit_length()
             at = _LATENCIES_AT + 8 * (bucket if bucket < LATENCIES else LATENCIES - 1)
@@ -104,9 +117,25 @@ class TailEncoder:
                 data[at] += 1
             else:
                 _COUNT.pack_into(data, at, _COUNT.unpack_from(data, at)[0] + 1)
-        _pack_numbers(data, len(_MAGIC), *numbers)
+            flags = flags if sync_s else flags | UNSYNCED
+        _pack_end(data, _END_AT, sequence, first, end, crc, self.entry, value, zeros_end or end)
+        _pack_writer(data, _WRITER_AT, flags, self._process, time_ns or time.time_ns(), self._boot)
         _pack_check(data, _CHECK_AT, crc32(self._fields))
-        return data
+        try:
+            if file:
+                file.fs.pwrite(file.fd, self._view, 0)
+        except OSError as error:
+            if not self.is_optional or is_from_handler(error):
+                raise
+
+
+def publish_failure(file: File, last: bytes | None, flags: int = 0) -> None:
+    """Publish that the log has stopped at the tail ``last``. The disk may have failed, so errors are ignored."""
+    tail = decode_tail(last or b"") or NOTHING
+    writer = TailWriter(file, tail.latencies)
+    writer.segment, writer.entry, writer.flags = tail[:2], tail.entry, flags | FAILED
+    with suppress(OSError):
+        writer.commit(tail.end, tail.value, None, tail.time_ns, tail.crc, tail.zeros_end)
 
 
 def decode_tail(data: bytes) -> Tail | None:
@@ -170,10 +199,11 @@ def _was_continued(fs: FileSystem, path: Path, name: SegmentName, end: Position)
     names = [later for later in list_segments(fs, path) if later >= name]
     if names[:1] != [name]:
         return bool(names)
-    try:
-        return len(list(islice(SaveReader(fs, path, names, start=end), 2))) == 2
-    except (CorruptionError, FileNotFoundError):
-        return len(names) > 1
+    saves = len(names) - 1  # the head of each later segment is one
+    for each, start in zip(names, (end, Position(0, None)), strict=False):
+        with suppress(FileNotFoundError), File(fs, path / str(each), READ) as file:
+            saves += len(list(islice(Decoder(file.read, file.size(), start), each != name, 2)))
+    return saves > 1
 
 
 def _sync_last_segment(fs: FileSystem, path: Path) -> None:

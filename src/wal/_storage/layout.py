@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -23,7 +24,7 @@ def find_layout(path: Path, fs: FileSystem = OPERATING_SYSTEM) -> Layout:
     A split storage is used in place, because either half may be a mount point or a symbolic link.
     """
     segments, snapshots = path / "wal", path / "snap"
-    if not (fs.is_directory(segments) and fs.is_directory(snapshots)) or exists(path, fs=fs):
+    if exists(path, fs=fs) or not (fs.is_directory(segments) and fs.is_directory(snapshots)):
         return Layout(path, path)
     # Snapshots alone count too: a storage that lost its segments must not pass for a new one.
     if exists(segments, fs=fs) or any(name.endswith(".snap") for name in fs.listdir(snapshots)):
@@ -33,10 +34,9 @@ def find_layout(path: Path, fs: FileSystem = OPERATING_SYSTEM) -> Layout:
 
 def find_backup_layout(path: Path, fs: FileSystem = OPERATING_SYSTEM) -> Layout:
     """Like ``find_layout``, but ``DIR/wal`` also names a split storage, so that its backup includes the snapshots."""
-    snapshots = path.parent / "snap"
-    if path.name == "wal" and fs.is_directory(snapshots) and fs.is_directory(path):
-        parent = find_layout(path.parent, fs)
-        has_own = bool(Snapshotter(path, fs=fs).indexes())
-        if parent.segments == path.resolve() and not has_own and Snapshotter(snapshots, fs=fs).indexes():
-            return parent
+    with suppress(NotADirectoryError):
+        if path.name == "wal" and Snapshotter(path.parent / "snap", fs=fs).indexes():
+            parent = find_layout(path.parent, fs)
+            if parent.segments == path.resolve() and not Snapshotter(path, fs=fs).indexes():
+                return parent
     return find_layout(path, fs)

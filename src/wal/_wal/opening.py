@@ -8,8 +8,8 @@ from typing import Any, NamedTuple
 
 from .._disk.files import make_directories, remove_directories, sync_parent
 from .._engine.directory import LogDirectory, SegmentName, list_segments
+from .._engine.findings import forget_witness
 from .._engine.kinds import check_not_shared, check_not_split
-from .._engine.lost_saves import log_lost_saves
 from .._engine.repair import RepairReport, truncate_tail
 from .._engine.saves import SaveReader
 from .._errors import RecordTypeError, WALExistsError, WALLockedError
@@ -82,6 +82,8 @@ def create_log(path: Path, metadata: bytes, settings: Settings, marshaller: Mars
             raise WALExistsError(path, "a log already exists here. Open it with WAL.open or read_wal")
         check_not_split(fs, path)
         directory.remove_temporary_files()
+        if forget_witness(fs, path):  # of an earlier log
+            directory.sync()
         sync_parent(fs, path)
         encoder = directory.start_segment(SegmentName(0, 0), 0, metadata, head, marked=marked)
         return Opened(settings, marshaller, directory, encoder, state, metadata, [empty], settings.segment_bytes)
@@ -119,7 +121,6 @@ def open_log(
         covered = replay.find_start()
 
         decoder, (_, file) = replay.reader.segment, directory.newest
-        log_lost_saves(fs, file.path, decoder.end.offset)
         repaired = truncate_tail(file, decoder.end.offset, replay.tail.reason) if replay.tail else None
         rewrite_unsynced(file, decoder)
 

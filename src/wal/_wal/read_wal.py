@@ -9,6 +9,7 @@ from typing import Any, Generic, Literal, NamedTuple, Unpack, overload
 
 from .._deprecation import legacy
 from .._engine.directory import exists
+from .._engine.findings import check_not_emptied
 from .._errors import WALExistsError, WALNotFoundError
 from .._locations import local_path
 from .._options import flag
@@ -87,7 +88,7 @@ def read_wal(
 
     >>> log, metadata, state, entries = read_wal("data", create=True)
     >>> with log:
-    ...     log.save(None, [Entry(log.last_index + 1, b"hello")])
+    ...     indexes = log.save(None, [Entry(NEXT, b"hello")])
 
     Args:
         path: The directory of the log.
@@ -113,6 +114,7 @@ def read_wal(
     entries = None if flag("lazy", lazy, default=False) else EntryList(after=start)
     created = None
     if flag("create", create, default=False) and not start and not exists(directory, fs=settings.fs):
+        check_not_emptied(settings.fs, directory)
         try:
             created = create_log(directory, metadata, settings, marshaller)
         except WALExistsError:

@@ -11,10 +11,10 @@ import typer
 
 import wal
 
+from ..._engine.repair import NOTHING_TO_REPAIR
 from ..._rows.local import LocalRows
 from ..._rows.row import Row
 from ..._segment.advice import salvage_advice
-from ..._storage.layout import find_layout
 from ..arguments import AsJson, argument, directory
 from ..exits import Exit, for_each
 from ..output import explain, say_json
@@ -44,11 +44,12 @@ def repair(
     def fix(path: Path) -> Exit:
         with progress_bar("Checking"):
             intact = _intact_after_damage(path) if force else 0
-            report = wal.repair(find_layout(path).segments, force=force, dry_run=dry_run)
+            report = wal.repair(path, force=force, dry_run=dry_run)
         if as_json:
             say_json(asdict(report) | {"intact_removed": intact})
         elif not report.bytes_cut and not report.backup:
-            explain(f"{path}: {report.reason}")
+            accepted = "" if dry_run or report.reason == NOTHING_TO_REPAIR else ". The loss was accepted"
+            explain(f"{path}: {report.reason}{accepted}")
         else:
             done = "would be removed" if dry_run else f"were moved to {report.backup}"
             explain(f"{report.path} at byte {report.offset:,}: {report.reason}")
@@ -56,7 +57,7 @@ def repair(
             if intact:
                 fate = f"would be removed too. {salvage_advice(path)}" if dry_run else "were removed too"
                 explain(f"{intact:,} intact values or records after the damage {fate}")
-        return Exit.FOUND if dry_run and report.bytes_cut else Exit.OK
+        return Exit.FOUND if dry_run and report.reason != NOTHING_TO_REPAIR else Exit.OK
 
     return for_each(paths, fix)
 

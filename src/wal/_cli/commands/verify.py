@@ -11,14 +11,11 @@ from pathlib import Path
 import wal
 
 from ..._backup.indexed import add_range, missing_ranges
-from ..._backup.log_start import LogStart, LostSnapshotError
 from ..._backup.scan import LogScan
-from ..._disk.files import OPERATING_SYSTEM
-from ..._engine.lost_saves import find_lost_saves
+from ..._engine.findings import LostSavesError
+from ..._engine.inspection import list_findings
 from ..._locations import check_not_a_store, is_url, local_path
 from ..._rows.remote import RemoteRows
-from ..._storage.layout import find_backup_layout, find_layout
-from ..._wal.snapshots import Snapshotter
 from ..arguments import AsJson, LogLocations
 from ..exits import Exit, for_each, report_damage
 from ..monitoring.monitor import find_logs
@@ -69,44 +66,19 @@ def _verify_remote(url: str, *, as_json: bool) -> Exit:
 def _verify_local(path: Path, *, as_json: bool) -> Exit:
     check_not_a_store(local_path(path))
     with progress_bar("Verifying") as progress:
-        report = wal.inspect(find_layout(path).segments, progress=progress)
-    snapshotter = Snapshotter(find_backup_layout(local_path(path)).snapshots)
-    snapshot_damage = _check_snapshots(report.path, snapshotter)
-    last, lost = report.segments[-1], None
-    if not last.damage:
-        lost = find_lost_saves(OPERATING_SYSTEM, last.path, last.bytes)
-    ending = lost or report.tail
+        report = wal.inspect(path, progress=progress)
+    found = list_findings(report)
     if as_json:
-        say_json(asdict(report) | {"snapshot_damage": snapshot_damage} | ({"lost_saves": lost} if lost else {}))
-    found = [damage for damage in (*(segment.damage for segment in report.segments), ending) if damage]
-    found += snapshot_damage
+        lost = next((finding for finding in found if isinstance(finding, LostSavesError)), None)
+        say_json(asdict(report) | ({"lost_saves": lost} if lost else {}))
     for damage in found:
         report_damage(damage)
-    if report.damage and not as_json:
+    if any(segment.damage for segment in report.segments) and not as_json:
         _explain_loss(path)
     if not found and not as_json:
         say(f"{path}: no damage in {report.records:,} records, {report.bytes:,} bytes")
-        if not snapshotter.indexes():
-            explain_external_snapshots(find_layout(path).segments)
+        explain_external_snapshots(path)
     return Exit.FOUND if found else Exit.OK
-
-
-def _check_snapshots(segments: Path, snapshotter: Snapshotter) -> list[wal.CorruptionError]:
-    """Return the damage in each snapshot file, or else the lack of a snapshot that the log needs."""
-    found, indexes = [], snapshotter.indexes()
-    for index in indexes:
-        try:
-            snapshotter._verify(index)
-        except FileNotFoundError:
-            continue  # the writer has just removed it
-        except wal.CorruptionError as error:
-            found.append(error)
-    try:
-        if not found:
-            LogStart.read(segments).check(snapshotter, intact=indexes)
-    except LostSnapshotError as error:
-        found.append(error)
-    return found
 
 
 def _explain_loss(path: Path) -> None:

@@ -21,14 +21,13 @@ from ..._engine.directory import SegmentName, list_segments
 from ..._engine.kinds import read_metadata
 from ..._engine.live import read_live
 from ..._engine.locks import has_writer, is_held
-from ..._engine.tail import CONSUMERS, FAILED, FULL, LIVE, OWNED, TAIL, Tail, published, read_tail
+from ..._engine.tail import CONSUMERS, FAILED, FULL, OWNED, Tail, published
 from ..._errors import CompactedError, CorruptionError, WALError, WALNotFoundError
 from ..._log.local.cursor import LocalValues, read_last_index
 from ..._log.local.locator import Locator
 from ..._log.local.position import committed_positions, position_files
 from ..._segment.batch import QUEUE
-from ..._segment.ending import footer
-from ..._segment.format import ALIGNMENT
+from ..._storage.diagnosis import check_quickly, find_closed_end
 from .job_meter import JobMeter
 from .processes import OpenFiles, describe_processes
 from .status import ConsumerStatus, LogStatus, QueueStatus
@@ -61,7 +60,7 @@ class Meter:
         self._looks: deque[_Look] = deque(maxlen=looks)
         self._sealed: dict[SegmentName, int] = {}  # the sizes of segments that no longer change
         self._locks: dict[str, int] | None = None
-        self._read_s = 0.0
+        self._read_at = 0.0, 0
         self._end: tuple[int | None, CorruptionError | None] = None, None
         self._is_queue: bool | None = None
         self._jobs: JobMeter | None = None
@@ -72,7 +71,7 @@ class Meter:
         self._locks = locks
         tail = published(self.path) or read_live(self.path)
         names, sizes = list_segments(_FS, self.path), {}
-        tail = tail or _matching_hint(self.path, names)
+        tail = tail or find_closed_end(_FS, self.path, names)
         for name in names:
             with suppress(FileNotFoundError):
                 sizes[name] = tail.end if tail and name == tail[:2] else self._sealed.get(name) or self._size(name)
@@ -90,10 +89,9 @@ class Meter:
         tail = new.tail
         processes = describe_processes(files.get(str(self.path), set()))
         is_open = has_writer(self.path)
-        is_current = tail and (tail.zeros_end == tail.end or is_open)
-        if not is_current and self._read_s != (modified_s := _modified_s(self.path)):
-            self._read_s, self._end = modified_s, _read_end(self.path)
-        index, damage = (None, None) if is_current else self._end
+        if not (tail and is_open) and self._read_at != (read_at := (_modified_s(self.path), new.bytes)):
+            self._read_at, self._end = read_at, _read_end(self.path, needs_index=not tail)
+        index, damage = (None, None) if tail and is_open else self._end
         index = tail.value if tail else index
         queue = None
         try:
@@ -163,17 +161,6 @@ class Meter:
         return None
 
 
-def _matching_hint(path: Path, names: list[SegmentName]) -> Tail | None:
-    """Return what the last writer published, whatever its boot id, if the log was closed there."""
-    tail = read_tail(path / TAIL) or read_tail(path / LIVE)
-    if not tail or tail.flags & FAILED or names[-1:] != [tail[:2]]:
-        return None
-    with File(_FS, path / str(names[-1]), READ) as file:
-        expected, offset = footer(tail.end, tail.crc)  # only its position: a WAL does not publish its CRC
-        is_closed_there = not any(file.read(tail.end, ALIGNMENT)) and any(file.read(offset, len(expected)))
-    return tail if is_closed_there else None
-
-
 def _counts(tail: Tail) -> list[int]:
     return list(memoryview(tail.latencies).cast("Q"))
 
@@ -192,10 +179,11 @@ def _latency(before: Tail | None, after: Tail | None) -> float | None:
     return None
 
 
-def _read_end(path: Path) -> tuple[int | None, CorruptionError | None]:
-    """Read the last segment of a log that was not closed, as the next program that opens it does."""
+def _read_end(path: Path, *, needs_index: bool) -> tuple[int | None, CorruptionError | None]:
+    """Return the last index of a value log, and what the next program that opens a log would find."""
     try:
-        return read_last_index(path), None
+        check_quickly(_FS, path)
+        return read_last_index(path) if needs_index else None, None
     except CorruptionError as error:
         return None, error
     except (WALError, OSError):

@@ -3,18 +3,25 @@
 
 from __future__ import annotations
 
-import os
 import time
 from contextlib import suppress
 
-from ..._disk import processes
 from ..._disk.files import READ_WRITE, File
 from ..._engine.creation import create_temporary, install, seal, write_head
 from ..._engine.directory import SegmentName, check_not_moved, list_unfinished
 from ..._engine.observer import Rotation
 from ..._engine.repair import RepairReport
 from ..._engine.sizing import fit_segment_bytes
-from ..._engine.tail import FAILED, FULL, NOTHING, OWNED, UNSYNCED, Tail, TailEncoder, check_failure, decode_tail
+from ..._engine.tail import (
+    FULL,
+    OWNED,
+    UNSYNCED,
+    Tail,
+    TailWriter,
+    check_failure,
+    decode_tail,
+    publish_failure,
+)
 from ..._errors import WALFailedError
 from ..._segment.encoder import Encoder
 from ..._segment.format import Payload, RecordType
@@ -48,14 +55,13 @@ class ActiveSegment:
         self.name = SegmentName(0, 0)
         self.entry = self.value = self.time_ns = 0
         self.flags = OWNED if owned else 0
-        self._tail = TailEncoder()
+        self._tail = TailWriter()
         self.latencies = self._tail.latencies
         self.full_at = self._segment_bytes = segment_bytes
         self.mirrored: bytes | None = None
         self.events: list[Rotation | RepairReport] = []
         self._file: File | None = None
         self._metadata = metadata
-        self._process, self._boot = os.getpid(), processes.boot_id()
         self.tail_file = TailFile(self.fs, self.path)
 
     def follow_tail(self) -> Tail | None:
@@ -99,34 +105,21 @@ class ActiveSegment:
 
     def publish(self, sync_s: float | None = None) -> None:
         """Write the tail file. After a commit, pass how long its sync took."""
-        encoder, (sequence, first_entry) = self.encoder, self.name
-        numbers = (
-            sequence,
-            first_entry,
-            encoder.offset,
-            encoder.crc,
-            self.entry,
-            self.value,
-            encoder.zeros_end,
-            self.flags if encoder.synced else self.flags | UNSYNCED,
-            self._process,
-            self.time_ns or time.time_ns(),
-            self._boot,
-        )
-        self.mirrored = data = bytes(self._tail.encode(numbers, sync_s))
-        self.fs.pwrite(self.tail_file.file.fd, data, 0)  # not through mapped memory: this wakes followers
+        encoder, tail = self.encoder, self._tail
+        tail.file, tail.segment, tail.entry = self.tail_file.file, self.name, self.entry
+        tail.flags = self.flags if encoder.synced else self.flags | UNSYNCED
+        # Not through mapped memory: the write wakes followers.
+        tail.commit(encoder.offset, self.value, sync_s, self.time_ns, encoder.crc, encoder.zeros_end)
+        self.mirrored = bytes(tail.data)
 
     def publish_failure(self, last: bytes | None) -> None:
         """Rule 6. ``last`` is ``mirrored`` from before the step that failed."""
         self.mirrored = None
-        tail = (decode_tail(last or b"") or NOTHING)._replace(flags=FAILED, process=self._process)
-        failure = self._tail.encode(tail[:-1])
-        with suppress(OSError):
-            self.tail_file.file.write(failure, 0)
+        publish_failure(self.tail_file.file, last)
         with suppress(OSError, WALFailedError):
             check_not_moved(self.path, self.directory)
             self.tail_file.reopen()  # rule 8
-            self.tail_file.file.write(failure, 0)
+            publish_failure(self.tail_file.file, last)
 
     def create_first(self) -> None:
         """Create and publish the first segment of a new log."""

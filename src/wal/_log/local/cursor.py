@@ -15,12 +15,11 @@ from typing import Self
 
 from ..._disk.files import OPERATING_SYSTEM, READ, File, FileSystem, open_directory
 from ..._engine.directory import SegmentName, segments_after
-from ..._engine.ending import classify_end
 from ..._engine.kinds import value_before
 from ..._engine.saves import SaveReader, retry_if_purged
 from ..._engine.tail import TAIL, Tail, check_tail, published, read_tail
 from ..._engine.value_cursor import ValueCursor
-from ..._errors import CompactedError, CorruptionError, TornWriteError, WALNotFoundError
+from ..._errors import CompactedError, CorruptionError, WALNotFoundError
 from ..._segment.advice import salvage_advice
 from ..._segment.batch import read_header, unpack, unpack_run
 from ..._segment.decoder import Block, Position
@@ -231,11 +230,8 @@ class Cursor(ValueCursor):
     def _check_end(self, reader: SaveReader) -> None:
         """Raise ``CorruptionError`` if something is missing at the end of what was read."""
         tail, end = self._limit.tail, reader.segment.end.offset
-        if tail and self._limit.applies and (reader.name.sequence, end) >= (tail.sequence, tail.end):
-            return
-        damage = classify_end(reader.path, end, reader.check_end(), tail, is_current=self._limit.applies)
-        if damage and not isinstance(damage, TornWriteError):
-            raise damage
+        if not (tail and self._limit.applies and (reader.name.sequence, end) >= (tail.sequence, tail.end)):
+            reader.check_end(is_current=self._limit.applies)
 
     def close(self) -> None:
         """Free everything."""

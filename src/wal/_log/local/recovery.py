@@ -9,14 +9,13 @@ from __future__ import annotations
 
 from ..._disk.files import READ, READ_WRITE, File
 from ..._engine.directory import SegmentName, check_not_moved, list_segments, segments_after, shrunk_error
-from ..._engine.ending import classify_end
+from ..._engine.findings import Use, judge_end, raise_fatal
 from ..._engine.repair import truncate_tail
 from ..._engine.tail import NOTHING, UNSYNCED, Tail
-from ..._errors import TornWriteError
 from ..._segment.batch import read_header
 from ..._segment.decoder import FIRST_HEAD, HEAD, START, Decoder, Position
 from ..._segment.encoder import Encoder, rewrite_unsynced
-from ..._segment.ending import classify, was_closed
+from ..._segment.ending import was_closed
 from ..._segment.format import RecordType
 from ..._segment.protobuf import read_varint
 from .active_segment import ZEROS, ActiveSegment
@@ -53,7 +52,7 @@ def restart_in_new_segment(active: ActiveSegment) -> None:
 
 
 def recover_last_segment(active: ActiveSegment, tail: Tail | None) -> None:
-    """Read the whole last segment, and publish its end. A tail, if there is one, reveals lost saves (rule 5)."""
+    """Read the whole last segment, and publish its end (rule 5)."""
     name = segments_after(active.fs, active.path, None)[-1]
     file = File(active.fs, active.path / str(name), READ_WRITE)
     start, head = (Position(0, None), HEAD) if name.sequence else (START, FIRST_HEAD)
@@ -81,11 +80,10 @@ def _adopt_saves(active: ActiveSegment, file: File, decoder: Decoder, tail: Tail
         elif block.types[-1] == RecordType.STATE:
             active.value = read_varint(block.data[-1], 1)[0]
     end = decoder.end
-    damage = classify_end(file.path, end.offset, classify(decoder, file.path, is_last=True), tail)
-    if isinstance(damage, TornWriteError):
-        active.events.append(truncate_tail(file, end.offset, damage.reason, must_copy=False))  # rule 4
-    elif damage:
-        raise damage
+    finding = judge_end(file, decoder, is_last=True)
+    raise_fatal([finding], Use.OPEN)
+    if finding:
+        active.events.append(truncate_tail(file, end.offset, finding.reason, must_copy=False))  # rule 4
     if end != start:
         rewrite_unsynced(file, decoder)  # rules 3 and 7
     encoder = Encoder(file, end.offset, end.crc or 0)

@@ -72,16 +72,12 @@ from ..._disk.files import (
 from ..._disk.forks import call_in_child
 from ..._engine.commit import Rejected
 from ..._engine.directory import CHECK_S, check_not_moved, list_segments
+from ..._engine.findings import check_not_emptied
 from ..._engine.kinds import check_appendable, value_before
 from ..._engine.locks import LOCK_TIMEOUT_S, wait_for_lock
 from ..._engine.sizing import max_file_bytes
 from ..._engine.tail import CONSUMERS, FAILED, FULL, OWNED, TAIL_BYTES, decode_tail, has_shared_writer
-from ..._errors import (
-    CorruptionError,
-    EntryTooLargeError,
-    IndexOrderError,
-    WALLockedError,
-)
+from ..._errors import EntryTooLargeError, IndexOrderError, WALLockedError
 from ..._segment.batch import LOG, pack
 from ..._segment.encoder import MAX_ZEROS_AHEAD, Encoder, encode_frame, zeros_after
 from ..._segment.format import RecordType
@@ -192,9 +188,7 @@ class SharedWriter:
         tail = decode_tail(active.tail_file.read())
         has_failed = tail is not None and tail.flags & FAILED
         if not names:
-            if tail is not None and tail.value:  # the first segment was durable before this was published
-                reason = "all segments are missing. Restore them, or delete the directory to start a new log"
-                raise CorruptionError(self.path, 0, reason)
+            check_not_emptied(self._fs, self.path)
             sync_parent(self._fs, self.path)
             active.create_first()
         elif tail is None or (has_failed and not is_alone):

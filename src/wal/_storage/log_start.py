@@ -15,20 +15,18 @@ from pathlib import Path
 
 from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._engine.directory import SegmentName, list_segments
+from .._engine.findings import LostSnapshotError
 from .._engine.kinds import Head, read_head, value_before
 from .._engine.saves import SaveReader, retry_if_purged
 from .._errors import CorruptionError
 from .._segment.advice import salvage_advice
-from .._segment.batch import STATE_MACHINE
+from .._segment.batch import MAKERS, STATE_MACHINE
 from .._segment.format import RecordType
 from .._segment.truncation import Truncation, decode_truncation
+from .._wal.coverage import Coverage
 from .._wal.head import read_truncation
+from .._wal.records.defaults import SnapshotMarker
 from .._wal.snapshots import Snapshotter
-from .record_indexes import RecordIndexes
-
-
-class LostSnapshotError(CorruptionError):
-    """No intact snapshot covers the start of a log."""
 
 
 @dataclass
@@ -37,19 +35,16 @@ class LogStart:
     Which snapshot a log needs.
 
     Attributes:
-        index: The lowest index that it may have, or 0 if the log needs none.
+        complete_after, first_entry: As in ``Coverage``.
+        newest: The index of the newest snapshot at the last truncation, or 0 unless its marker has the default class.
         metadata: The metadata of the log.
-        is_truncated: Whether a truncation has dropped entries. The newest snapshot then stays valid at any index.
-        has_gap: Whether entries that the truncation left were removed too. The snapshot must then cover them.
-        last_snapshot: The index of the newest snapshot at the last truncation, or 0 if its marker has an unknown class.
-        path, fs: Where the segments of a local ``WAL`` are. ``check`` may have to search them for a marker.
+        path, fs: Where the segments of a local ``WAL`` are. ``check`` searches them for a marker.
     """
 
-    index: int = 0
+    complete_after: int = 0
+    first_entry: int = 0
+    newest: int = 0
     metadata: bytes | None = None
-    is_truncated: bool = False
-    has_gap: bool = False
-    last_snapshot: int = 0
     path: Path | None = None
     fs: FileSystem = OPERATING_SYSTEM
 
@@ -64,8 +59,7 @@ class LogStart:
                 if head.is_shared:
                     return cls.of_values(head.metadata, value_before(fs, path, name) + 1)
                 start.add_head(name, head)
-            if found := read_truncation(fs, path, names[-1]):
-                start.has_gap = start.index >= found[0].first_index
+            if start.is_truncated and (found := read_truncation(fs, path, names[-1])):
                 start._truncate(*found)
             return start
 
@@ -77,45 +71,59 @@ class LogStart:
     @classmethod
     def of_values(cls, metadata: bytes, first_index: int) -> LogStart:
         """Return the start of a log of values. Only a state machine depends on its snapshots."""
-        return cls(first_index - 1 if metadata == STATE_MACHINE else 0, metadata)
+        return cls(first_index - 1 if metadata == STATE_MACHINE else 0, metadata=metadata)
 
     def add_head(self, name: SegmentName, head: Head) -> None:
         """Apply the head of a ``WAL`` segment. Call it for each segment, in order."""
         is_start = self.metadata is None or head.marker is not None  # the first segment, or a restart
-        self.index = name.first_index if is_start else min(self.index, name.first_index)
-        self.metadata, self.is_truncated = head.metadata, False
+        self.complete_after = name.first_index if is_start else min(self.complete_after, name.first_index)
+        self.metadata, self.first_entry = head.metadata, 0
         if head.truncation:
             with suppress(ValueError):  # whatever reads that record reports it
                 self._truncate(*decode_truncation(head.truncation))
 
-    def _truncate(self, truncation: Truncation, marker: bytes) -> None:
-        self.index, self.is_truncated = max(self.index, truncation.first_index - 1), True
-        index = RecordIndexes().marker(marker) or 0
-        self.last_snapshot = index if index <= truncation.last_index else 0  # a custom class may resemble a known one
+    def _truncate(self, truncation: Truncation, data: bytes) -> None:
+        self.first_entry, self.newest = truncation.first_index, 0
+        with suppress(ValueError):  # one number and nothing else: any other marker would take its class, or a guess
+            marker = SnapshotMarker.unmarshal(data)
+            if marker.marshal() == data and marker.index <= truncation.last_index:
+                self.newest = marker.index
+
+    @property
+    def index(self) -> int:
+        """The last index that the log has removed, or 0."""
+        return max(self.complete_after, self.first_entry - 1)
+
+    @property
+    def is_truncated(self) -> bool:
+        """Whether the log has a truncation record."""
+        return self.first_entry > 0
 
     @property
     def needs_snapshot(self) -> bool:
         """Whether the log is known not to open without any snapshot."""
-        return bool(self.index and (not self.is_truncated or self.has_gap or self.last_snapshot))
+        return not self._opens_at(0, 0)
+
+    def _opens_at(self, index: int, newest_file: int) -> bool:
+        # Heads alone, as in a replica, miss the last truncation, which may have removed segments.
+        complete_after = self.complete_after if self.path or not self.is_truncated else 0
+        return Coverage(complete_after, self.first_entry, max(self.newest, newest_file)).opens_at(index)
 
     def check(self, snapshots: Snapshotter, intact: Collection[int] = ()) -> None:
         """Raise ``LostSnapshotError`` unless the log opens with these snapshots, or with one known to be ``intact``."""
         if not self.index:
             return
-        checked, usable, allows_older = None, [], self.is_truncated and not self.has_gap
+        checked, usable = None, []
         # List again after a failure, since the writer may have replaced the snapshots meanwhile.
         while (indexes := sorted({*snapshots.indexes(), *intact}, reverse=True)) != checked:
-            if not indexes and self.metadata != STATE_MACHINE:
-                if self.path and not allows_older:
+            usable = [index for index in indexes if self._opens_at(index, indexes[0])]
+            is_elsewhere = not indexes and self.metadata not in MAKERS
+            if is_elsewhere or any(index in intact or snapshots.is_intact(index) for index in usable):
+                if self.path and self.complete_after >= max(self.first_entry, 1):
                     _check_marker(self.fs, self.path)
                 return
-            usable = [index for index in indexes if index >= self.index]
-            if allows_older and not usable:
-                usable = [index for index in indexes[:1] if index >= self.last_snapshot]
-            if any(index in intact or snapshots.is_intact(index) for index in usable):
-                return
             checked = indexes
-        needed = min(self.index, self.last_snapshot) if allows_older and self.last_snapshot else self.index
+        needed = min(self.index, self.newest) if self.newest and self._opens_at(self.newest, 0) else self.index
         reason = f"the log needs a snapshot at index {needed} or later, and has no intact one"
         raise LostSnapshotError(snapshots.path / f"{usable[0] if usable else needed:016x}.snap", 0, reason)
 

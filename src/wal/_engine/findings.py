@@ -1,0 +1,159 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+Whether a log is whole. A *finding* is a ``CorruptionError``, and ``FATAL_FOR`` says whom each kind stops.
+
+Segments cannot show that their end is gone: a file that was cut short looks like a torn write, or like a shorter log.
+That takes a *witness*: the file ``tail`` of a shared log, or ``live`` of a ``WAL``. It is written after each sync, so
+any version of it that a power cut leaves is a lower bound. If the log ends before its witness does, the first row that
+applies counts:
+
+==========================================================================================  ==================
+the segment is damaged (see ``_segment.ending``)                                            that damage
+the witness names this segment, and is marked as failed or unsynced                         torn, or whole
+part of a save follows                                                                      saves are lost
+``tail``: the log was closed there, or it is from this boot                                 saves are lost
+``live``: the segment stops at its last save, so it was cut short or had a successor        saves are lost
+``live``: no footer follows, and the file is not a copy                                     saves are lost
+anything else: the witness may be from another log, or was copied later than the segments   whole
+==========================================================================================  ==================
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from enum import Flag, auto
+from pathlib import Path
+
+from .._disk import processes
+from .._disk.files import OPERATING_SYSTEM, File, FileSystem, is_from_handler
+from .._errors import CorruptionError, TornWriteError
+from .._segment.decoder import Decoder
+from .._segment.ending import classify, was_closed
+from .._segment.format import ALIGNMENT
+from .directory import SegmentName, exists, list_segments
+from .kinds import is_shared
+from .live import is_original
+from .tail import FAILED, LIVE, TAIL, UNSYNCED, Tail, is_from_this_boot, read_tail
+
+
+class LostSavesError(CorruptionError):
+    """The log is known to have lost acknowledged saves at its end."""
+
+
+class LostSnapshotError(CorruptionError):
+    """No intact snapshot covers the start of a log."""
+
+
+class DamagedSnapshotError(CorruptionError):
+    """A snapshot file is damaged. The log may still open with another one."""
+
+
+class Use(Flag):
+    """What a log is read for. ``OPEN`` is recovery, and any reader; ``FORCE`` is ``repair(force=True)``."""
+
+    OPEN = auto()
+    COPY = auto()
+    VERIFY = auto()
+    REPAIR = auto()
+    FORCE = auto()
+
+
+FATAL_FOR: dict[type[CorruptionError], Use] = {
+    TornWriteError: Use(0),  # readers and copies stop before it, and writers truncate it
+    CorruptionError: ~Use.FORCE,  # which truncates only the last segment, and never its head
+    LostSavesError: ~Use.FORCE,
+    LostSnapshotError: ~Use.OPEN,  # recovery has the classes and the caller's snapshot, so it asks ``Coverage`` itself
+    DamagedSnapshotError: Use.VERIFY,
+}
+
+
+def is_fatal(finding: CorruptionError, use: Use) -> bool:
+    """Return whether a finding rules out a use of the log."""
+    return use in FATAL_FOR.get(type(finding), FATAL_FOR[CorruptionError])
+
+
+def raise_fatal(findings: Iterable[CorruptionError | None], use: Use) -> None:
+    """Raise the first finding that is fatal for this use."""
+    for finding in findings:
+        if finding and is_fatal(finding, use):
+            raise finding
+
+
+def judge_end(file: File, segment: Decoder, *, is_last: bool, is_current: bool = False) -> CorruptionError | None:
+    """
+    Return what is wrong with the end of a segment, or ``None``. This needs no lock.
+
+    Args:
+        file: The segment.
+        segment: Its decoder, which has read all of it.
+        is_last: Whether it is the last segment of the log.
+        is_current: Readers rely on the tail (see ``published``), so the log must reach it, durable or not.
+    """
+    found = classify(segment, file.path, is_last=is_last)
+    is_torn = isinstance(found, TornWriteError)
+    witness = _find_witness(file, segment.end.offset) if is_last and (is_torn or not found) else None
+    if not found and not witness:
+        return None
+    # Look again, now that the witness was read: a writer may have completed or truncated a save, or added one.
+    again = Decoder(file.read, file.size(), segment.end, segment.missing_head)
+    if next(iter(again), None):
+        return None
+    if found and not classify(again, file.path, is_last=True):
+        found, is_torn = None, False
+    if witness is None or list_segments(file.fs, file.path.parent)[-1:] != [SegmentName.parse(file.path.name)]:
+        return found
+    name, tail = witness
+    if not is_current and not _proves_loss(name, tail, file.path, again, is_torn=is_torn):
+        return found
+    reason = (
+        f"the rest of the log is damaged or missing, and was acknowledged: the log had reached index {tail.value} in"
+        f" {SegmentName(tail.sequence, tail.first_entry)}. To keep it, put back the segments that were deleted or"
+        " changed. To accept the loss, call wal.repair(path, force=True)"
+    )
+    return LostSavesError(file.path, segment.end.offset, reason)
+
+
+def _find_witness(last: File, end: int) -> tuple[str, Tail] | None:
+    """Return the name and the content of the witness, if it says that the log was longer."""
+    fs, path, sequence = last.fs, last.path.parent, SegmentName.parse(last.path.name).sequence
+    for name, tail in (TAIL, read_tail(path / TAIL, fs)), (LIVE, _read_live(fs, path)):
+        if tail and (sequence, end) < (tail.sequence, tail.end) and is_shared(path, fs=fs) == (name == TAIL):
+            return name, tail
+    return None
+
+
+def _read_live(fs: FileSystem, path: Path) -> Tail | None:
+    try:
+        live = read_tail(path / LIVE) if fs is OPERATING_SYSTEM else None
+    except OSError as error:  # the log works without it
+        if is_from_handler(error):
+            raise
+        return None
+    if live and live.entry == live.value and any(live.latencies[:8]) and not is_from_this_boot(live):
+        return live._replace(flags=live.flags | UNSYNCED)  # 0.1 counted commits without a sync, but set no flag
+    return live
+
+
+def _proves_loss(name: str, tail: Tail, last: Path, segment: Decoder, *, is_torn: bool) -> bool:
+    if tail.flags & (FAILED | UNSYNCED) and tail.sequence == SegmentName.parse(last.name).sequence:
+        return False
+    if name == TAIL:
+        return is_torn or tail.zeros_end == tail.end or tail.boot == processes.boot_id()
+    is_cut = segment.size < segment.end.offset + ALIGNMENT
+    return is_torn or is_cut or (not was_closed(segment) and is_original(last.parent, tail))
+
+
+def check_not_emptied(fs: FileSystem, path: Path) -> None:
+    """Raise ``LostSavesError`` if a new log in this directory would hide that all segments of one are gone."""
+    tail = read_tail(path / TAIL, fs) or _read_live(fs, path)
+    if tail and (tail.value or any(tail.latencies)) and not exists(path, fs=fs):
+        reason = "all segments are missing. To keep the log, put them back. To start a new one, delete the directory"
+        raise LostSavesError(path, 0, reason)
+
+
+def forget_witness(fs: FileSystem, path: Path) -> bool:
+    """Remove the record of how long a log was, and return whether there was one. Sync the directory afterwards."""
+    names = sorted({TAIL, LIVE}.intersection(fs.listdir(path)))
+    for name in names:
+        fs.unlink(path / name)
+    return bool(names)

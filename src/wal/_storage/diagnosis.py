@@ -1,0 +1,140 @@
+# SPDX-License-Identifier: Apache-2.0
+"""``inspect``, ``verify`` and ``repair``: the findings about a whole directory, with its snapshots."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Collection
+from pathlib import Path
+
+from .._deprecation import legacy
+from .._disk.files import OPERATING_SYSTEM, READ, File, FileSystem
+from .._engine.directory import SegmentName, exists, segments_after
+from .._engine.findings import DamagedSnapshotError, LostSnapshotError, Use, raise_fatal
+from .._engine.inspection import LogReport, Progress, inspect_segments, list_findings
+from .._engine.repair import RepairReport, repair_end
+from .._engine.saves import SaveReader
+from .._engine.tail import FAILED, LIVE, TAIL, Tail, read_tail
+from .._errors import CorruptionError
+from .._locations import local_path
+from .._options import flag
+from .._segment.ending import footer
+from .._segment.format import ALIGNMENT
+from .._wal.snapshots import Snapshotter
+from .layout import find_backup_layout, find_layout
+from .log_start import LogStart
+
+
+def inspect(
+    path: str | os.PathLike[str], *, progress: Progress | None = None, fs: FileSystem = OPERATING_SYSTEM
+) -> LogReport:
+    """
+    Scan a whole log and its snapshots, checking every CRC, and return a report. Damage is reported, not raised.
+
+    This takes no lock, changes nothing, and needs no record classes.
+
+    Args:
+        path: The directory of the log.
+        progress: Called as ``progress(bytes_done, bytes_total)`` about once per MiB.
+        fs: The file system.
+
+    Raises:
+        WALNotFoundError: There is no log.
+    """
+    segments, snapshots = _find(fs, local_path(path))
+    report, indexes = inspect_segments(fs, segments, progress), snapshots.indexes()
+    if indexes or not report.segments or SegmentName.parse(report.segments[0].path.name).sequence:  # else all is there
+        report.snapshot_damage = _find_damaged(snapshots, indexes) or _find_lost_start(fs, segments, snapshots, indexes)
+    return report
+
+
+@legacy
+def verify(
+    path: str | os.PathLike[str], *, progress: Progress | None = None, fs: FileSystem = OPERATING_SYSTEM
+) -> LogReport:
+    """
+    Like ``inspect``, but raise the first damage. A torn write at the end is only reported.
+
+    Raises:
+        CorruptionError: The log or a snapshot is damaged, or something that was acknowledged is missing.
+        WALNotFoundError: There is no log.
+    """
+    report = inspect(path, progress=progress, fs=fs)
+    raise_fatal(list_findings(report), Use.VERIFY)
+    return report
+
+
+@legacy
+def repair(
+    path: str | os.PathLike[str], *, force: bool = False, dry_run: bool = False, fs: FileSystem = OPERATING_SYSTEM
+) -> RepairReport:
+    """
+    Truncate a torn write at the end of a log, and keep a copy. Do nothing if there is none.
+
+    Opening a log for appending does the same, so this is mainly for ``force``. It needs no record classes.
+
+    Args:
+        path: The directory of the log, which must not be open for writing.
+        force: Also truncate at other damage in the last segment, and accept that saves at the end are lost. This can
+            remove acknowledged saves, which then exist only in the copy.
+        dry_run: Only report what would be done. This takes no lock and changes nothing.
+        fs: The file system.
+
+    Raises:
+        CorruptionError: The log has damage that this does not repair. Nothing has changed.
+        WALLockedError: A writer has the log open.
+        WALNotFoundError: There is no log.
+    """
+    use = Use.FORCE if flag("force", force, default=False) else Use.REPAIR
+    segments, snapshots = _find(fs, local_path(path))
+    if exists(segments, fs=fs):
+        raise_fatal(_find_lost_start(fs, segments, snapshots), use)
+    return repair_end(fs, segments, use, dry_run=flag("dry_run", dry_run, default=False))
+
+
+def check_quickly(fs: FileSystem, path: Path) -> None:
+    """Like ``verify``, but read only how a log starts and, unless it was closed where its witness says, how it ends."""
+    names, (segments, snapshots) = segments_after(fs, path, None), _find(fs, path)
+    if not find_closed_end(fs, path, names):
+        reader = SaveReader(fs, path, names[-1:])
+        for _ in reader.blocks():
+            pass
+        reader.check_end(Use.VERIFY)
+    raise_fatal(_find_lost_start(fs, segments, snapshots, snapshots.indexes()), Use.VERIFY)
+
+
+def find_closed_end(fs: FileSystem, path: Path, names: list[SegmentName]) -> Tail | None:
+    """Return what the last writer published, whatever its boot id, if the log was closed there."""
+    tail = read_tail(path / TAIL, fs) or read_tail(path / LIVE, fs)
+    if not tail or tail.flags & FAILED or names[-1:] != [tail[:2]]:
+        return None
+    with File(fs, path / str(names[-1]), READ) as file:
+        expected, offset = footer(tail.end, tail.crc)  # only its position: a WAL does not publish its CRC
+        is_closed_there = not any(file.read(tail.end, ALIGNMENT)) and any(file.read(offset, len(expected)))
+    return tail if is_closed_there else None
+
+
+def _find(fs: FileSystem, path: Path) -> tuple[Path, Snapshotter]:
+    return find_layout(path, fs).segments, Snapshotter(find_backup_layout(path, fs).snapshots, fs=fs)
+
+
+def _find_damaged(snapshots: Snapshotter, indexes: list[int]) -> list[CorruptionError]:
+    found: list[CorruptionError] = []
+    for index in indexes:
+        try:
+            snapshots._verify(index)
+        except FileNotFoundError:
+            continue  # the writer has just removed it
+        except CorruptionError as error:
+            found.append(DamagedSnapshotError(error.path, error.offset, error.reason))
+    return found
+
+
+def _find_lost_start(
+    fs: FileSystem, segments: Path, snapshots: Snapshotter, intact: Collection[int] = ()
+) -> list[CorruptionError]:
+    try:
+        LogStart.read(segments, fs).check(snapshots, intact)
+    except LostSnapshotError as error:
+        return [error]
+    return []

@@ -1,0 +1,381 @@
+"""Every way of opening, checking and copying a log comes to the same verdict, for each kind of damage and of log."""
+
+import json
+import os
+import shutil
+from contextlib import closing
+from dataclasses import dataclass
+from functools import partial
+
+import pytest
+
+import wal
+from support.commands import run
+from support.damage import flip_bit, overwrite, remove_footer, zero
+from support.logs import SMALL, segments, tree
+from wal._cli.commands import ls
+from wal._cli.exits import Exit
+from wal._disk import processes
+from wal._engine.tail import TailWriter, read_tail
+from wal._log.local.cursor import Cursor, first_index
+from wal._log.state_machine import machine
+from wal.stores import MemoryStore
+
+COUNT = 30
+DATA = "x" * 400
+
+
+@dataclass
+class Put(wal.JSONRecord, wal.LogEntry):
+    index: int
+    value: str
+
+
+REGISTRY = wal.RecordRegistry(entry=Put)
+
+
+class Records:
+    """A ``WAL``. Each method that reads returns the number of entries."""
+
+    witness = "live"
+
+    def __init__(self, **options):
+        self.options = {"registry": REGISTRY, "segment_bytes": SMALL, **options}
+
+    def writer(self, path):
+        return wal.read_wal(path, create=True, **self.options)[0]
+
+    def append(self, log, index):
+        log.save(wal.CommitState(index), [Put(index, DATA)])
+
+    def open(self, path):
+        with self.writer(path) as log:
+            return log.last_index
+
+    def read(self, path):
+        return len(wal.WALReader(path, registry=REGISTRY).read_all().entries)
+
+    def last_index(self, path):
+        return wal.WALReader(path, registry=REGISTRY).last_index
+
+
+class Storage(Records):
+    def writer(self, path):
+        return wal.open_storage(path, **self.options)[0]
+
+
+class Values:
+    witness = "tail"
+
+    def writer(self, path):
+        return wal.Log(path, None, segment_bytes=SMALL)
+
+    def append(self, log, index):
+        log.append(DATA.encode())
+
+    def open(self, path):
+        with self.writer(path):
+            return self.read(path)
+
+    def read(self, path):
+        with wal.open(path, "r") as reader:
+            return len(list(reader))
+
+    last_index = read
+
+
+class Jobs(Values):
+    class Queue(wal.Queue):
+        _segment_bytes = SMALL
+
+    def writer(self, path):
+        return self.Queue(path)
+
+    def append(self, log, index):
+        log.put(DATA.encode())
+
+    def read(self, path):
+        with Cursor(path, first_index(path)) as cursor:  # as wal jobs and wal ls do
+            return sum(map(len, iter(cursor.read, [])))
+
+    last_index = read
+
+
+class Events(Values):
+    def writer(self, path):
+        return wal.StateMachine(path, lambda count, _: count + 1, 0)
+
+    def append(self, log, index):
+        log.update(DATA.encode())
+
+
+KINDS = {
+    "wal": Records(),
+    "packed": Records(packed=True),
+    "storage": Storage(),
+    "values": Values(),
+    "queue": Jobs(),
+    "machine": Events(),
+}
+
+
+@pytest.fixture(params=KINDS)
+def kind(request, monkeypatch):
+    monkeypatch.setattr(machine, "Log", partial(small_log, machine.Log))
+    monkeypatch.setattr(ls, "MEASURED_S", 0.0)
+    return KINDS[request.param]
+
+
+def small_log(make, *args, **options):
+    return make(*args, **options | {"segment_bytes": SMALL})
+
+
+def build(kind, path, count=COUNT, *, killed=False):
+    """Write a log, and return its witness after each save."""
+    witnesses = []
+    with kind.writer(path) as log:
+        for index in range(1, count + 1):
+            kind.append(log, index)
+            witnesses.append((path / kind.witness).read_bytes())
+    if killed:
+        remove_footer(segments(path)[-1])
+        (path / kind.witness).write_bytes(witnesses[-1])
+    return witnesses
+
+
+def last_save(path):
+    """Return the last segment, and where its last save starts and ends."""
+    records = [record for record in wal.salvage(path) if record.path == segments(path)[-1]]
+    size = 2 if records[-1].type is wal.RecordType.STATE else 1
+    assert records[-size - 1].end > 400, "the segment should have an earlier save"
+    return records[-1].path, records[-size].offset, records[-1].end
+
+
+def tear(path):
+    segment, start, end = last_save(path)
+    overwrite(segment, end, segment.read_bytes()[start : start + 100])
+    overwrite(segment, end + 12, b"?")  # in its CRC
+
+
+def cut(path, extra):
+    segment, start, _ = last_save(path)
+    os.truncate(segment, start + extra)
+
+
+WHOLE, TORN, LOST_END, DAMAGED_END, DAMAGED, GAP, LOST_START = range(7)
+
+DAMAGES = {
+    "none": (WHOLE, lambda path: None),
+    "torn write": (TORN, tear),
+    "newest segment deleted": (LOST_END, lambda path: segments(path)[-1].unlink()),
+    "two segments deleted": (LOST_END, lambda path: [segment.unlink() for segment in segments(path)[-2:]]),
+    "cut between saves": (LOST_END, partial(cut, extra=0)),
+    "cut inside a save": (LOST_END, partial(cut, extra=100)),
+    "last save zeroed": (LOST_END, lambda path: zero(*last_save(path))),
+    "last save changed": (DAMAGED_END, lambda path: flip_bit(segments(path)[-1], 8 * last_save(path)[1] + 1600)),
+    "newest segment emptied": (GAP, lambda path: os.truncate(segments(path)[-1], 0)),
+    "middle segment deleted": (GAP, lambda path: segments(path)[1].unlink()),
+    "middle segment cut": (DAMAGED, lambda path: os.truncate(segments(path)[1], 1000)),
+    "early save changed": (DAMAGED, lambda path: flip_bit(segments(path)[0], 8 * 300)),
+    "first segment deleted": (LOST_START, lambda path: segments(path)[0].unlink()),
+}
+
+
+def command(*arguments):
+    code, output = run(*arguments)
+    if code == Exit.FOUND:
+        raise wal.CorruptionError(arguments[1], 0, output)
+    assert code == Exit.OK, output
+
+
+def inspect(kind, path):
+    if damage := wal.inspect(path).damage:
+        raise damage
+
+
+def list_log(kind, path):
+    code, output = run("ls", "--json", path)
+    if damage := json.loads(output)["damage"]:
+        assert code == Exit.FOUND
+        raise wal.CorruptionError(path, 0, str(damage))
+
+
+def copy(kind, path):
+    command("copy", path, new := path.with_name("copy"))
+    return kind.open(new)
+
+
+def replicate(kind, path):
+    with closing(wal.Replicator(path, store := MemoryStore())) as replicator:
+        replicator.sync()
+    wal.restore(store, new := path.with_name("restored"))
+    return kind.open(new)
+
+
+def repair(kind, path, **options):
+    wal.repair(path, **options)
+
+
+WAYS = {  # those that change a log come last
+    "read": lambda kind, path: kind.read(path),
+    "last_index": lambda kind, path: kind.last_index(path),
+    "verify": lambda kind, path: wal.verify(path) and None,
+    "inspect": inspect,
+    "wal verify": lambda kind, path: command("verify", path),
+    "wal ls": list_log,
+    "wal repair --dry-run": lambda kind, path: command("repair", "--dry-run", path),
+    "wal copy": copy,
+    "replicate": replicate,
+    "repair": repair,
+    "wal repair": lambda kind, path: command("repair", path),
+    "open": lambda kind, path: kind.open(path),
+}
+
+
+def expected_to_fail(kind, verdict):
+    if verdict == TORN:  # nothing is lost, but these tell a script that there is something to repair
+        return {"wal verify", "wal repair --dry-run"}
+    if verdict == WHOLE or (verdict == LOST_START and type(kind) in (Values, Jobs)):  # as after a trim
+        return set()
+    if verdict == LOST_START:  # a reader of single entries needs no snapshot
+        return set(WAYS) - ({"read", "last_index"} if type(kind) is Events else {"last_index"})
+    return set(WAYS)
+
+
+@pytest.mark.proof
+@pytest.mark.parametrize("damage", DAMAGES)
+def test_all_agree(memory, kind, damage, effort):
+    first = list(KINDS.values()).index(kind) + list(DAMAGES).index(damage)
+    for turn in range(first, first + effort(quick=1, full=2, deep=2)):
+        check_all_agree(memory / str(turn) / "log", kind, damage, killed=bool(turn % 2))
+
+
+def check_all_agree(path, kind, damage, killed):
+    verdict, apply = DAMAGES[damage]
+    build(kind, path, killed=killed or verdict == TORN)
+    apply(path)
+    before, failed, counts = contents(path), set(), set()
+    for name, way in WAYS.items():
+        try:
+            counts.add(way(kind, path))
+        except (wal.CorruptionError, wal.SnapshotNotFoundError):
+            failed.add(name)
+    expected = expected_to_fail(kind, verdict)
+    is_inside = verdict == DAMAGED or (damage.startswith("last save") and not killed)
+    if is_inside and not isinstance(kind, Jobs):  # it reads the jobs of a queue, but otherwise only an unclosed end
+        expected -= {"wal ls"}
+    assert failed == expected
+    if verdict in (WHOLE, TORN):
+        assert counts == {None, COUNT}
+    elif verdict in (LOST_END, DAMAGED_END) or isinstance(kind, Records):  # a value log opens before it is read
+        assert contents(path) == before
+
+    if verdict in (LOST_END, DAMAGED_END):
+        assert wal.repair(path, force=True, dry_run=True).reason != "nothing to repair"
+        assert ". To " not in wal.repair(path, force=True).reason
+        command("verify", path)
+        assert 0 < kind.read(path) == kind.open(path) < COUNT
+    elif "repair" in failed:
+        with pytest.raises(wal.CorruptionError):
+            wal.repair(path, force=True)
+
+
+def contents(path):
+    return {segment.name: segment.read_bytes() for segment in segments(path)}
+
+
+def test_a_loss_says_what_to_do_and_ends_when_the_file_is_back(memory, kind):
+    build(kind, path := memory / "log")
+    newest = segments(path)[-1]
+    newest.rename(memory / "aside")
+    for _ in range(2):
+        with pytest.raises(wal.CorruptionError, match=rf"index {COUNT} in {newest.name}.*put back.*force=True"):
+            kind.open(path)
+    assert "wal repair --force" in run("verify", path)[1]
+    (memory / "aside").rename(newest)
+    assert kind.open(path) == COUNT
+
+
+def test_a_log_that_has_lost_all_segments_is_not_replaced_by_an_empty_one(memory, kind):
+    build(kind, memory, 3)
+    segments(memory)[0].unlink()
+    with pytest.raises(wal.CorruptionError, match="all segments are missing"):
+        kind.open(memory)
+
+
+@pytest.mark.parametrize("killed", [False, True], ids=["closed", "killed"])
+def test_an_old_or_missing_witness_raises_nothing(memory, kind, killed):
+    witnesses = build(kind, memory, killed=killed)
+    for data in *witnesses[::5], witnesses[-1][:100], b"", bytes(300), None:
+        (memory / kind.witness).unlink() if data is None else (memory / kind.witness).write_bytes(data)
+        assert (wal.verify(memory).damage, kind.read(memory)) == (None, COUNT)
+    assert kind.open(memory) == COUNT
+
+
+WAL = KINDS["wal"]
+
+
+def test_the_live_file_of_an_earlier_log_raises_nothing(memory):
+    earlier = build(WAL, memory)[-1]
+    for segment in segments(memory):
+        segment.unlink()
+    with wal.WAL.create(memory, registry=REGISTRY) as log:
+        WAL.append(log, 1)
+    (memory / "live").write_bytes(earlier)
+    assert WAL.read(memory) == WAL.open(memory) == 1
+
+
+def test_a_new_log_removes_the_live_file_of_an_earlier_one_first(memory, monkeypatch):
+    build(WAL, memory)
+    for segment in segments(memory):
+        segment.unlink()
+    with monkeypatch.context() as patch:
+        patch.setattr("wal._wal.local.LiveNumbers", lambda *_: 1 / 0)  # as if the process had died there
+        with pytest.raises(ZeroDivisionError):
+            wal.WAL.create(memory, registry=REGISTRY)
+    assert WAL.open(memory) == 0
+
+
+@pytest.mark.parametrize("later", [4, COUNT])
+def test_a_live_file_that_was_copied_after_the_segments_raises_nothing(memory, later):
+    path, new = memory / "log", memory / "new"
+    with WAL.writer(path) as log:
+        for index in range(1, later + 1):
+            WAL.append(log, index)
+            if index == 3:
+                new.mkdir()
+                shutil.copy(segments(path)[0], new)
+        shutil.copy(path / "live", new)
+    assert WAL.read(new) == WAL.open(new) == 3
+
+
+@pytest.mark.parametrize("extra", [0, 100])
+def test_saves_that_were_never_synced_are_not_a_loss(memory, extra):
+    build(Records(sync=False), memory, killed=True)
+    cut(memory, extra)
+    assert WAL.read(memory) == WAL.open(memory) == COUNT - 1
+
+
+@pytest.mark.parametrize("sync", [False, True])
+def test_a_live_file_of_0_1_counts_after_a_reboot_only_if_every_save_was_synced(memory, sync, monkeypatch):
+    build(WAL, memory)
+    live, writer = read_tail(memory / "live"), TailWriter()
+    writer.segment, writer.entry, writer.latencies[0] = live[:2], live.value, int(not sync)
+    writer.commit(live.end, live.value, None)
+    (memory / "live").write_bytes(writer.data)
+    monkeypatch.setattr(processes, "boot_id", lambda: live.boot + 1)
+    cut(memory, 0)
+    assert bool(wal.inspect(memory).damage) == sync
+
+
+def test_a_damaged_snapshot_fails_verify_but_not_what_can_do_without_it(memory):
+    with KINDS["storage"].writer(path := memory / "log") as storage:
+        WAL.append(storage, 1)
+        storage.save_snap(wal.SnapshotData(1, b"state"))
+    (snapshot,) = path.glob("*.snap")
+    snapshot.write_bytes(snapshot.read_bytes().replace(b"state", b"stale"))
+    before = tree(path)
+    with pytest.raises(wal.CorruptionError, match=snapshot.name):
+        wal.verify(path)
+    assert (run("verify", path)[0], wal.repair(path).reason, tree(path)) == (Exit.FOUND, "nothing to repair", before)
+    assert KINDS["storage"].open(path) == 1
