@@ -175,6 +175,13 @@ async def async_record_log(path):
             yield opened
 
 
+async def async_storage(location):
+    async with (await wal.aio.open_storage(location))[0] as opened:
+        for index in count(1):
+            assert await opened.save(None, [entry(index)]) == range(index, index + 1)
+            yield opened
+
+
 async def async_follower(path):
     with wal.WAL.create(path) as writer:
         async with wal.aio.follow(wal.WALReader(path), 1) as records:
