@@ -14,7 +14,7 @@ from typing import Any
 import wal
 
 from .._cli.exits import Exit, attempt
-from .._cli.output import complain
+from .._cli.output import complain, discard_output
 from .._errors import UsageError
 from .._wal.records.registry import DEFAULT_REGISTRY
 from . import commands
@@ -76,8 +76,7 @@ def main(arguments: Sequence[str]) -> int:
     except KeyboardInterrupt:
         return Exit.INTERRUPTED
     except BrokenPipeError:
-        with open(os.devnull, "wb") as nowhere:  # or the flush at exit fails again
-            os.dup2(nowhere.fileno(), sys.stdout.fileno())
+        discard_output()
         return Exit.BROKEN_PIPE
 
 

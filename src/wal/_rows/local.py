@@ -88,7 +88,7 @@ class LocalRows:
         return list(rows)
 
     def follow(self, count: int) -> Iterator[Iterable[Row]]:
-        """Yield the last rows, and then repeatedly those written since. Exhaust each lot before taking the next."""
+        """Yield the last rows, and then repeatedly those written since. Exhaust each group before the next."""
         path, names = self._scan.path, self._scan.names
         reader: SaveReader
         next_check = time.monotonic()

@@ -5,10 +5,11 @@ from __future__ import annotations
 
 import time
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property, partial
+from itertools import chain, islice
 from typing import Any
 
 from .._backup import replica
@@ -26,7 +27,7 @@ from .._storage.remote.format import KIND, Marker, read_payloads
 from .._storage.remote.snapshots import StoredSnapshots
 from .._wal.records.registry import RecordRegistry
 from .read_only_store import ReadOnlyStore
-from .row import Row, paginate, record_rows, value_rows
+from .row import Row, record_rows, value_rows
 
 _MAX_PROBES = 100
 """Seeking fetches objects one by one. Where it makes little progress, a scan that prefetches is faster."""
@@ -122,14 +123,16 @@ class RemoteRows:
             with suppress(CompactedError):
                 return list(deque(self._rows(self._cursor_for_last(count)), count))
 
-    def follow(self, count: int) -> Iterator[list[Row]]:
-        """Yield the last ones, and then repeatedly those written since, a page at a time."""
+    def follow(self, count: int) -> Iterator[Iterable[Row]]:
+        """See ``LocalRows.follow``."""
         self._check_kind()
         read = partial(self._rows, self._cursor_for_last(count))
         yield list(deque(read(), count))
         while True:
-            next_look = time.monotonic() + self._values.poll_s
-            yield from paginate(read())
+            next_look, rows = time.monotonic() + self._values.poll_s, read()
+            for first in rows:  # a busy writer may never let this end, so other logs get a turn in between
+                yield chain([first], islice(rows, 1000))
+            yield []
             while time.monotonic() < next_look:
                 yield []
 

@@ -3,16 +3,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from typing import NamedTuple
 
 from .._backup.record_indexes import RecordIndexes
 from .._segment.batch import Batch
 from .._segment.entries import batch_range, batch_records
 from .._segment.format import RecordType
-
-PAGE_BYTES = 1 << 18
-_ROW_BYTES = 200  # the memory of a row without its data
 
 
 class Row(NamedTuple):
@@ -52,16 +49,3 @@ def record_rows(segment: str, offset: int, type: RecordType, data: bytes, indexe
         yield Row(segment, offset, "ENTRY", found[0] if found else None, data)
     elif type is not RecordType.CRC:
         yield Row(segment, offset, type.name, indexes.marker(data) if type is RecordType.SNAPSHOT else None, data)
-
-
-def paginate(rows: Iterable[Row]) -> Iterator[list[Row]]:
-    """Group rows into lists of about ``PAGE_BYTES``. Without any rows, yield one empty list."""
-    page: list[Row] = []
-    size = 0
-    for row in rows:
-        if size >= PAGE_BYTES:
-            yield page
-            page, size = [], 0
-        page.append(row)
-        size += _ROW_BYTES + len(row.data)
-    yield page
