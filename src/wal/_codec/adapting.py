@@ -11,12 +11,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
+from functools import lru_cache
 from itertools import chain, repeat
 from typing import Any
 
 from .classes import is_model, is_pydantic
 from .comparison import same
 from .drift import warn_about_record
+from .exactness import is_plain_schema
 from .shapes import Field, Shape
 
 
@@ -26,9 +28,13 @@ def needs_building(shape: Shape) -> bool:
     if attributes := getattr(cls, "__attrs_attrs__", None):
         has_own_code = any(each.converter or getattr(each.default, "takes_self", False) for each in attributes)
         return has_own_code or _caches_hash(cls)
-    return is_pydantic(cls) and not is_model(cls)
+    if not is_pydantic(cls) or is_model(cls):
+        return False
+    has_declarations = any(hasattr(each.default, "validation_alias") for each in cls.__dataclass_fields__.values())
+    return has_declarations or not (cls.__pydantic_complete__ and is_plain_schema(cls.__pydantic_core_schema__))
 
 
+@lru_cache(maxsize=1024)
 def _caches_hash(cls: type) -> bool:
     return "_attrs_cached_hash" in getattr(getattr(cls.__hash__, "__code__", None), "co_names", ())
 
@@ -53,19 +59,20 @@ class Adapter:
         # A model's own __init__ validates again, and there pydantic knows only the aliases.
         has_init = any(getattr(each.origin, "__pydantic_custom_init__", False) for each in shapes)
         self._uses_aliases = has_init and any(field.aliases for each in shapes for field in each.fields)
+        self._models = {each for each in shapes if is_model(each.origin)}
         self.builds = bool(self._built)
         self.is_needed = self.builds or self._uses_aliases
 
     def finish(self, shape: Shape, adapted: Any) -> Any:
         """Return the value for what ``adapt`` has returned, outside any pydantic model."""
-        is_built = shape in self._built and type(adapted) is shape.origin
-        return adapted if is_built else self._convert(adapted, shape.annotation)
+        is_done = type(adapted) is shape.origin and not shape.args and (shape in self._built or not shape.fields)
+        return adapted if is_done else self._convert(adapted, shape.annotation)
 
     def adapt(self, shape: Shape, stored: Any, in_model: bool, warns: bool) -> Any:
         """Return parsed JSON as its decoder needs it. What does not fit its shape is left for the decoder to report."""
         if type(stored) not in (dict, list):
             return stored
-        in_model = in_model or is_model(shape.origin)
+        in_model = in_model or shape in self._models
         if shape.is_choice:
             return self.adapt(min(shape.args, key=lambda each: _misfit(each, stored)), stored, in_model, warns)
         if type(stored) is list:
@@ -80,9 +87,10 @@ class Adapter:
         if warns:
             warn_about_record(shape, stored)
         for field in shape.fields:
-            if (key := next((key for key in (field.key, *field.aliases) if key in stored), None)) is not None:
+            key = field.key if field.key in stored else next(filter(stored.__contains__, field.aliases), None)
+            if key is not None:
                 stored[key] = self.adapt(field.shape, stored[key], in_model, warns)
-                if (new_key := self._key_to_decode(field, key, in_model)) != key:
+                if field.aliases and (new_key := self._key_to_decode(field, key, in_model)) != key:
                     stored[new_key] = stored.pop(key)
             elif field.is_foreign:
                 if field.default is None:
@@ -109,7 +117,7 @@ class Adapter:
                     unfit[field.name] = stored[field.key]
             else:  # an AliasPath
                 unfit |= {key: stored[key] for key in field.aliases if key in stored}
-        if is_pydantic(shape.origin) and (instance := _validate(shape, values, unfit)) is not None:
+        if not hasattr(shape.origin, "__attrs_attrs__") and (instance := _validate(shape, values, unfit)) is not None:
             return instance
         return _assemble(shape, values, unfit)
 
@@ -167,10 +175,7 @@ def _assemble(shape: Shape, values: dict[str, Any], unfit: dict[str, Any]) -> An
     for field in shape.fields:
         name, convert = field.name, _converter(field.declaration, instance)
         if name in values:
-            value = values[name]
-            with suppress(Exception):  # the converter does not take its own results
-                if same(converted := convert(value), convert(converted)):
-                    value = converted
+            value = _convert_again(convert, values[name])
         elif name in unfit:
             value = convert(unfit[name])
         elif field.default:
@@ -184,8 +189,16 @@ def _assemble(shape: Shape, values: dict[str, Any], unfit: dict[str, Any]) -> An
             validator(instance, field.declaration, getattr(instance, field.name))
     if _caches_hash(shape.origin):
         object.__setattr__(instance, "_attrs_cached_hash", None)
-    _call_hook(instance, "__post_init__" if is_pydantic(shape.origin) else "__attrs_post_init__")
+    _call_hook(instance, "__attrs_post_init__" if hasattr(instance, "__attrs_attrs__") else "__post_init__")
     return instance
+
+
+def _convert_again(convert: Callable[[Any], Any], value: Any) -> Any:
+    try:
+        converted = convert(value)
+        return converted if converted is value or same(converted, convert(converted)) else value
+    except Exception:  # the converter does not take its own results
+        return value
 
 
 def _converter(attribute: Any, instance: Any) -> Callable[[Any], Any]:

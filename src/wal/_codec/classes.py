@@ -12,6 +12,7 @@ from typing import Any
 from .._errors import RecordTypeError
 
 
+@lru_cache
 def import_msgspec(user: str = "wal.JSON") -> Any:
     """Import msgspec, an optional dependency."""
     try:

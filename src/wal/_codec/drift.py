@@ -51,6 +51,7 @@ def warn_about_record(shape: Shape, stored: dict[str, Any]) -> None:
         warn_once(shape.origin, "volatile", f"{message}. Use a constant default, or {_NEW_NAME}")
 
 
+@lru_cache(maxsize=1024)
 def _expected(shape: Shape) -> list[Field]:
     """Return the fields that have a default, and that the class stores."""
     if getattr(getattr(shape.origin, "__pydantic_decorators__", None), "model_serializers", None):

@@ -189,7 +189,7 @@ def _is_plain(shape: Shape, in_model: bool) -> bool:
     if len(keys) > len(set(keys)) or not all(_is_plain_field(cls, each, in_model) for each in fields):
         return False
     if is_pydantic(cls):
-        return bool(cls.__pydantic_complete__) and _is_plain_schema(cls.__pydantic_core_schema__)
+        return bool(cls.__pydantic_complete__) and is_plain_schema(cls.__pydantic_core_schema__)
     return not getattr(getattr(cls, "__struct_config__", None), "omit_defaults", False)
 
 
@@ -206,14 +206,14 @@ def _own_attributes(cls: type) -> set[str]:
     return {name for base in bases for name in vars(base)}
 
 
-def _is_plain_schema(schema: Any) -> bool:
+def is_plain_schema(schema: Any) -> bool:
     """Return whether a pydantic core schema has nothing that could reject or change a value of the right type."""
     if isinstance(schema, (list, tuple)):
-        return all(_is_plain_schema(each) for each in schema if not isinstance(each, str))
+        return all(is_plain_schema(each) for each in schema if not isinstance(each, str))
     for key, value in schema.items():
         if key in _SUBSCHEMAS:
             is_table = key in ("fields", "choices") and type(value) is dict
-            is_plain = _is_plain_schema([*value.values()] if is_table else value)
+            is_plain = is_plain_schema([*value.values()] if is_table else value)
         elif key in ("type", "discriminator"):
             is_plain = value in _PLAIN_SCHEMAS if key == "type" else not callable(value)
         else:

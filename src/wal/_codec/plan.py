@@ -22,7 +22,7 @@ from .drift import make_probes, warn_about_class
 from .exactness import exactness_check
 from .messages import describe, explain_error, hidden_values, mask
 from .shapes import shape_of
-from .unset import MARK, add_unset, restore_unset, split_unset
+from .unset import MARK, add_unset, all_set, restore_unset, split_unset
 
 
 class Plan:
@@ -79,8 +79,11 @@ class Plan:
         return read if self.has_models else parse
 
     def dump_many(self, values: Sequence[Any]) -> bytes:
-        """Encode values without any check, each followed by a newline. Compact JSON has no other."""
-        return self._dump_lines(values) if self._dump_lines else b"\n".join([*map(self.dump, values), b""])
+        """Encode values that are exact, each followed by a newline. Compact JSON has no other."""
+        if self._dump_lines:
+            return self._dump_lines(values)
+        is_all_set = self.has_models and not self._has_inner_models and all_set(values, len(self.shape.fields))
+        return b"\n".join([*map(self._serialize if is_all_set else self.dump, values), b""])
 
     def dump_any(self, value: Any) -> bytes:
         """Encode anything, as it would be encoded within this class."""
@@ -124,14 +127,7 @@ class Plan:
         return ""
 
     def _dump_with_unset(self, value: Any) -> bytes:
-        body = self._serialize(value)
-        if (
-            self._has_inner_models
-            or len(value.__pydantic_fields_set__) != len(self.shape.fields)
-            or value.__pydantic_extra__
-        ):
-            return add_unset(body, value, self._has_inner_models)
-        return body
+        return add_unset(self._serialize(value), value, self._has_inner_models)
 
     def _probe_and_parse(self, body: bytes) -> Any:
         for probe in self._probes or ():
@@ -163,7 +159,12 @@ def _model_functions(cls: Any) -> tuple[Callable[[Any], bytes], Callable[[bytes]
         data: bytes = cls.__pydantic_serializer__.to_json(model, by_alias=not by_name, round_trip=True, warnings=False)
         return data
 
-    return encode, partial(cls.model_validate_json, by_name=True) if by_name else cls.model_validate_json
+    decode = cls.model_validate_json
+    if cls.__pydantic_complete__ and decode.__module__.startswith("pydantic."):  # skip a call, and an argument
+        decode = cls.__pydantic_validator__.validate_json
+        if "validation_alias" not in repr(cls.__pydantic_core_schema__):
+            return encode, decode
+    return encode, partial(decode, by_name=True) if by_name else decode
 
 
 @lru_cache(maxsize=1)

@@ -9,9 +9,10 @@ A record stores all its fields, so that a later default cannot change it, and th
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import lru_cache
+from operator import attrgetter
 from typing import Any
 
 from .classes import field_names, parts
@@ -20,23 +21,27 @@ KEY = "__unset__"
 MARK = b'"__unset__"'
 
 _SCALARS = (str, int, float, bool, type(None))
+_fields_set = attrgetter("__pydantic_fields_set__")
+
+
+def all_set(models: Sequence[Any], count: int) -> bool:
+    """Return whether models with this number of fields, and no extra ones, have them all set."""
+    return {*map(len, map(_fields_set, models))} == {count}
 
 
 def add_unset(body: bytes, value: Any, is_nested: bool) -> bytes:
     """Return the JSON of a value with its unset fields. ``is_nested`` says whether it may contain other models."""
-    paths = tuple(
-        path + name
-        for path, model in (_models(value, "") if is_nested else [("", value)])
-        for name in field_names(model.__class__) or ()
-        if name not in model.__pydantic_fields_set__
-    )
+    paths: list[str] = []
+    for path, model in _models(value, "") if is_nested else [("", value)]:
+        given = _fields_set(model)
+        paths += [path + name for name in field_names(model.__class__) or () if name not in given]
     if not paths or body[-1:] != b"}":
         return body
-    return body[:-1] + (b"" if body == b"{}" else b",") + _ending(paths)
+    return body[:-1] + (b"" if body == b"{}" else b",") + _ending(*paths)
 
 
 @lru_cache(maxsize=256)
-def _ending(paths: tuple[str, ...]) -> bytes:
+def _ending(*paths: str) -> bytes:
     return b"%b:%b}" % (MARK, json.dumps(paths, separators=(",", ":")).encode())
 
 
@@ -44,8 +49,10 @@ def split_unset(body: bytes) -> tuple[bytes, frozenset[str]]:
     """Undo ``add_unset``."""
     start, _, ending = body.rpartition(b"," + MARK + b":")
     if start and ending.endswith(b"]}"):
-        with suppress(ValueError):  # unless it is a key of something nested
+        try:
             return start + b"}", _parse_paths(ending[:-1])
+        except ValueError:
+            pass  # it is a key of something nested
     fields = json.loads(body)
     paths = fields.pop(KEY, None) if isinstance(fields, dict) else None
     return (body, frozenset()) if paths is None else (json.dumps(fields).encode(), frozenset(paths))
@@ -61,7 +68,7 @@ def restore_unset(value: Any, paths: frozenset[str], is_nested: bool) -> None:
     for path, model in _models(value, "") if is_nested else [("", value)]:
         for key, name in _keys(model.__class__).items():
             if path + key in paths:
-                model.__pydantic_fields_set__.discard(name)
+                _fields_set(model).discard(name)
 
 
 @lru_cache(maxsize=1024)
