@@ -13,6 +13,7 @@ The record API, for databases and Raft nodes:
     read_wal, WAL                    recover a log, and save to it
     LogEntry, HardState, Snapshot    the record types to subclass
     JSONRecord, RecordRegistry       serialize and register your classes
+    stored_as                        rename and reshape them later
     open_storage, Storage            a log with managed snapshots
 
 The value API, which assigns indexes and allows several writing processes:
@@ -162,6 +163,7 @@ __all__ = [
     "repair",
     "restore",
     "salvage",
+    "stored_as",
     "valid_snapshots",
     "verify",
 ]
@@ -179,6 +181,7 @@ if TYPE_CHECKING:
     from ._backup.restore import restore
     from ._codec.codec import Codec
     from ._codec.json import JSON
+    from ._codec.stored_names import stored_as
     from ._engine.inspection import LogReport, RawRecord, SegmentReport, salvage
     from ._log.consumer import Consumer, consumer, remove_consumer
     from ._log.log import Log, Pending
@@ -211,6 +214,7 @@ else:
         "_backup.restore": ["restore"],
         "_codec.codec": ["Codec"],
         "_codec.json": ["JSON"],
+        "_codec.stored_names": ["stored_as"],
         "_engine.inspection": ["LogReport", "RawRecord", "SegmentReport", "salvage"],
         "_log.consumer": ["Consumer", "consumer", "remove_consumer"],
         "_log.log": ["Log", "Pending"],
