@@ -250,11 +250,18 @@ def test_a_stale_last_index_does_not_replace_a_save_in_progress(backend, state):
         assert log.entries(1, log.last_index + 1) == [Entry(1, b"first")]
 
 
-@pytest.mark.parametrize("next_index", [lambda _: NEXT, lambda log: log.last_index + 1])
-def test_a_stale_last_index_does_not_replace_an_append_that_has_completed_since(path, next_index):
+def test_a_stale_last_index_does_not_replace_a_numbered_save_that_it_missed(path):
+    with wal.WAL.create(path) as log:
+        pending, late = log.submit(None, [Entry(NEXT)]), Entry(log.last_index + 1)
+        pending.wait()
+        with pytest.raises(wal.IndexOrderError, match="concurrent save"):
+            log.save_entry([late])
+
+
+def test_a_stale_last_index_does_not_replace_an_append_that_has_completed_since(path):
     with wal.WAL.create(path) as log:
         late = Entry(log.last_index + 1, b"late")
-        in_thread(lambda: log.save_entry([Entry(next_index(log), b"acknowledged")]))
+        in_thread(lambda: log.save_entry([Entry(log.last_index + 1, b"acknowledged")]))
         with pytest.raises(wal.IndexOrderError, match="concurrent save"):
             log.save_entry([late])
         log.truncate_after(0)

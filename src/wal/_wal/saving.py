@@ -8,6 +8,8 @@ Giving a save its place in the log.
    after it, means to append. If another save got there first, replacing that would lose acknowledged entries, so the
    save is refused. A reading counts for one save, and only in the thread or task that made it: otherwise a thread that
    merely watches the log would make a deliberate replacement fail.
+3. A reading may be old, and what was saved since may be replaced on purpose. So once the other save is complete, rule 2
+   protects it only if it came from a reading, too, or if it has ``NEXT`` and was in progress during the reading.
 """
 
 from __future__ import annotations
@@ -35,6 +37,8 @@ class Reading:
 
     log: object
     index: int
+    missed_next: bool
+    """Whether a save with ``NEXT`` was in progress."""
 
 
 last_reading: ContextVar[Reading | None] = ContextVar("wal.last_index", default=None)
@@ -68,6 +72,7 @@ class Saver:
         self._commits = backend.commits
         self._sync = backend.sync
         self.identity = object()  # a reading must not keep the log alive
+        self._numbered_to = 0
         self._stale_reading: LogState | None = None  # by any thread, while a save was in progress
 
     @property
@@ -79,10 +84,10 @@ class Saver:
     def last_index(self) -> int:
         """See ``WAL.last_index``."""
         state: LogState = self._commits.state
-        if state.last_entry < self._commits.submitted_state.last_entry:
+        if is_stale := state.last_entry < self._commits.submitted_state.last_entry:
             self._stale_reading = state
         index = state.last_index
-        last_reading.set(Reading(self.identity, index))
+        last_reading.set(Reading(self.identity, index, is_stale and index < self._numbered_to))
         return index
 
     def prepare(self, state: HardState | None, entries: Iterable[Any] | None) -> Draft:
@@ -145,7 +150,7 @@ class Saver:
         if isinstance(state, Unnumbered):
             state = state.numbered(last + len(entries))[0]
         draft.records[:], draft.size, draft.indexes, draft.state_data = self.marshaller.marshal_save(state, entries)
-        draft.follows = last
+        draft.follows, self._numbered_to = last, last + len(entries)
         return entries
 
     def _advance(self, before: LogState, draft: Draft) -> LogState:
@@ -167,12 +172,12 @@ class Saver:
         return after
 
     def _appends(self, before: LogState, draft: Draft) -> bool:
-        """Return whether a draft must not replace anything (rule 2)."""
-        first = draft.indexes.start
-        if draft.entries is not None or draft.reading is None or first != draft.reading.index + 1:
-            return draft.entries is not None
-        # What is complete and has explicit indexes is Raft's to replace, even if the reading is older.
-        return not before.appended_to < first <= min(before.last_entry, self._commits.state.last_entry)
+        """Return whether a draft must not replace anything (rules 2 and 3)."""
+        first, reading = draft.indexes.start, draft.reading
+        if draft.entries is not None or reading is None or first != reading.index + 1:
+            return False
+        is_complete = before.appended_to < first <= min(before.last_entry, self._commits.state.last_entry)
+        return reading.missed_next or not is_complete
 
     def _warn_if_unintended(self, draft: Draft) -> None:
         before, first = self._commits.submitted_state, draft.indexes.start
