@@ -12,18 +12,20 @@ import time
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import Generic, Self
+from typing import Any, Generic, Self
 
 from .._deprecation import legacy
 from .._disk.clock import monotonic
 from .._disk.files import FileSystem
 from .._disk.ownership import Uncopyable
 from .._disk.watch import PAUSE_S, RECHECK_S, Watch
-from .._engine.directory import exists, segments_after
+from .._engine.directory import SegmentName, exists, segments_after
 from .._engine.saves import SaveReader
+from .._engine.tail import LIVE, read_tail
 from .._errors import CompactedError, SnapshotNotFoundError, WALNotFoundError
 from .._segment.format import RecordType
 from .._times import Duration, timeout
+from .entries import EntryReader
 from .records import EntryT, RecordRegistry
 from .replay import LogRecord, Replay
 
@@ -41,6 +43,8 @@ class Follower(Uncopyable, Generic[EntryT]):
     It yields every record of every complete save exactly once, in the order of writing, across rotations, purges, and
     restarts of the writer. To mirror the log, let each entry replace all earlier ones from its index on, and drop the
     entries outside the bounds of a ``TRUNCATE`` record. ``truncate_after(i)`` usually arrives as entry i, saved again.
+    Whatever drops entries after the follower was created arrives in one of these two ways, even if they precede the
+    index at which it started.
 
     **A record may arrive just before the writer has synced it.** It survives a crash of the writer's process, but a
     power failure can still remove it, and the next writer then reuses its index.
@@ -63,19 +67,18 @@ class Follower(Uncopyable, Generic[EntryT]):
         self.path = path
         self._fs = fs
         self._timeout_s = timeout("timeout_s", timeout_s)
-        self._skip_to = index
+        self._is_seeking = index is not None
         if index is None:
             self._replay = Replay(fs, path, start, registry)
         else:
-            try:
-                reader = SaveReader(fs, path, segments_after(fs, path, index))
-            except SnapshotNotFoundError:
-                raise CompactedError(index, f"{path}: entry {index} was purged") from None
+            reader = SaveReader(fs, path, _segments_with(fs, path, index, registry))
             self._replay = Replay(fs, path, index - 1, registry, reader=reader)
         truncated = self._replay.skip_truncated()
         if index is not None and index <= truncated:
             raise CompactedError(index, f"{path}: entry {index} was truncated; the first one is {truncated + 1}")
-        self._reading = self._replay.read()
+        live = read_tail(path / LIVE, fs)  # without it, all counts as news, which only yields more records
+        self._news_from = (live.sequence, live.end) if live else (0, 0)
+        self._reading = self._replay.read(self._news_from)
         self._batch: Iterator[LogRecord] = iter(())
         self._failure: Exception | None = None
         self._last_read = monotonic()
@@ -143,14 +146,14 @@ class Follower(Uncopyable, Generic[EntryT]):
 
     def _read(self, records: list[LogRecord]) -> None:
         for record in self._reading:
-            if self._skip_to:
-                if record.type is not RecordType.ENTRY and self._replay.last_entry < self._skip_to - 1:
+            if self._is_seeking:
+                if record.type is not RecordType.ENTRY and self._replay.is_before_start:
                     continue
-                self._skip_to = None
+                self._is_seeking = False
             records.append(record)
             if len(records) == BATCH_RECORDS or not 0 <= record.offset - records[0].offset <= BATCH_BYTES:
                 return
-        self._reading = self._replay.read()
+        self._reading = self._replay.read(self._news_from)
 
     def _check(self) -> None:
         """Find out whether the log is idle or damaged."""
@@ -179,3 +182,21 @@ class Follower(Uncopyable, Generic[EntryT]):
 
     def __repr__(self) -> str:
         return f"<Follower of {str(self.path)!r} after entry {self._replay.last_entry}>"
+
+
+def watch_of(follower: Follower[Any]) -> Watch:
+    """Return what a follower waits on, for the asyncio API, which does the waiting itself."""
+    return follower._watch
+
+
+def _segments_with(
+    fs: FileSystem, path: Path, index: int, registry: RecordRegistry[EntryT] | None
+) -> list[SegmentName]:
+    """Return the segments that hold an entry and all later ones."""
+    try:
+        return segments_after(fs, path, index)
+    except SnapshotNotFoundError:  # but the first segment may have replaced entries from before its name
+        names = segments_after(fs, path, None)
+        if index < EntryReader(fs, path, None, registry).first_index:
+            raise CompactedError(index, f"{path}: entry {index} was purged") from None
+        return names

@@ -65,8 +65,8 @@ class RemoteReader(Uncopyable, Generic[EntryT, StateT]):
         """
         return RemoteFollower(self._find_start, index, self._registry, timeout("timeout_s", timeout_s))
 
-    def _find_start(self, index: int | None) -> tuple[StoredCursor, int]:
-        """Return where to start reading, and the first entry to return."""
+    def _find_start(self, index: int | None) -> tuple[StoredCursor, int, int]:
+        """See ``RemoteFollower``."""
         extent = self._values.look()
         newest = Marker.of(extent)
         index = index or newest.next_entry
@@ -74,8 +74,8 @@ class RemoteReader(Uncopyable, Generic[EntryT, StateT]):
             raise CompactedError(index, f"entry {index} was truncated; the first one is {newest.first_entry}")
         for marker in find_markers(self._values, extent):
             if index > marker.last_entry:
-                return marker.cursor(self._values), index
-        return Marker(start=newest.first_object).cursor(self._values), index
+                return marker.cursor(self._values), index, extent.number
+        return Marker(start=newest.first_object).cursor(self._values), index, extent.number
 
     def close(self) -> None:
         """Close all connections."""
