@@ -14,6 +14,7 @@ from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._disk.ownership import Uncopyable
 from .._log import consumer as blocking
 from .._log.checkpoint import Start
+from .._log.internals import PollSteps
 from .._times import Duration, timeout
 from .awaitable import Opening
 from .waiting import StoreChanges, Waiting, changes_of
@@ -41,20 +42,21 @@ class Consumer(Uncopyable, Generic[V]):
         self.name = consumer.name
         self._worker = worker
         self._consumer = consumer
+        self._steps = steps = PollSteps(consumer)
         self._changes: Waiting
-        if consumer._source.is_polled:  # with one reader, reading is as cheap as asking for changes
-            self._changes = StoreChanges(consumer.path, consumer._source.interval_s, object)
+        if steps.source.is_polled:  # with one reader, reading is as cheap as asking for changes
+            self._changes = StoreChanges(consumer.path, steps.source.interval_s, object)
         else:
-            self._changes = changes_of(consumer._source)
+            self._changes = changes_of(steps.source)
         self._is_in_call = False
 
     async def poll(self, max_values: int = 1000, timeout_s: Duration | None = 1.0) -> list[tuple[int, V]]:
         """Return the pairs after the last commit, waiting if there are none. See ``wal.Consumer.poll``."""
-        read = partial(self._worker.call, self._consumer._read, blocking.batch_limit(max_values))
+        read = partial(self._worker.call, self._steps.read, blocking.batch_limit(max_values))
         with self._call():
             found = await self._changes.first(read, timeout("timeout_s", timeout_s))
             if found:
-                self._consumer._delivered = found[-1][0]  # not before: nobody gets what a cancelled call has read
+                self._steps.deliver(found[-1][0])  # not before: nobody gets what a cancelled call has read
             else:
                 self._worker.check()  # it may have been closed
             return found
@@ -67,7 +69,7 @@ class Consumer(Uncopyable, Generic[V]):
     @property
     def lag(self) -> int:
         """The number of values after ``position``. For a store, get it with ``asyncio.to_thread``."""
-        if self._consumer._source.is_polled:
+        if self._steps.source.is_polled:
             refuse_in_loop("events.lag")
         return self._consumer.lag
 

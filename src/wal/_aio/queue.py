@@ -19,12 +19,14 @@ from .._disk.ownership import Uncopyable
 from .._engine.calls import find_interrupt
 from .._engine.observer import Observer
 from .._errors import WALClosedError
+from .._log.internals import AppendSteps
 from .._queue import events
 from .._queue.attempts import Job
 from .._queue.jobs import FailedJob
 from .._queue.queue import Queue as SyncQueue
+from .._queue.queue import QueueSteps
 from .._queue.retry import INTERRUPTS
-from .._queue.session import DRAIN_POLL_S
+from .._queue.session import DRAIN_POLL_S, Session
 from .._queue.workers import Standby, check_run
 from .._remote.store import Store
 from .._times import Duration, timeout
@@ -86,7 +88,7 @@ class Queue(Uncopyable, Generic[V]):
         self._new_queue: Callable[[], Any] = partial(
             SyncQueue, path, codec, attempts=attempts, retry_delay_s=retry_delay_s, observer=observer, fs=fs
         )
-        self._opened: tuple[SyncQueue[V], Worker, Batcher[Append]] | None = None
+        self._opened: tuple[QueueSteps[V], Worker, Batcher[Append]] | None = None
         self._dispatcher: AsyncDispatcher | None = None
         self._users: Counter[asyncio.Task[Any] | None] = Counter()  # in how many calls of ``take`` and ``run`` they are
         self._pools: set[TaskPool] = set()  # one for each call of ``run``
@@ -100,10 +102,11 @@ class Queue(Uncopyable, Generic[V]):
         if self._opened is None:
             worker = Worker(self._path)
             queue = await worker.open(self._new_queue, SyncQueue.close)
-            self._opened = queue, worker, Batcher(worker, partial(append_group, queue._log))
+            steps = QueueSteps(queue)
+            self._opened = steps, worker, Batcher(worker, partial(append_group, AppendSteps(steps.session.log)))
         return self
 
-    def _get(self) -> tuple[SyncQueue[V], Worker, Batcher[Append]]:
+    def _get(self) -> tuple[QueueSteps[V], Worker, Batcher[Append]]:
         if self._opened is None:
             raise RuntimeError(f"{self._path} is not open yet: use `async with wal.aio.Queue(...) as queue`")
         return self._opened
@@ -111,7 +114,7 @@ class Queue(Uncopyable, Generic[V]):
     @property
     def path(self) -> Path:
         """The directory of the queue, or its name in a store."""
-        return self._get()[0].path
+        return self._get()[0].queue.path
 
     def __len__(self) -> int:
         """
@@ -119,7 +122,7 @@ class Queue(Uncopyable, Generic[V]):
 
         This blocks on I/O, so call it in a thread: ``await asyncio.to_thread(len, queue)``.
         """
-        queue = self._get()[0]
+        queue = self._get()[0].queue
         refuse_in_loop("len(queue)")
         return len(queue)
 
@@ -128,8 +131,8 @@ class Queue(Uncopyable, Generic[V]):
 
     def put(self, *jobs: V) -> Coroutine[Any, Any, range]:
         """Add jobs atomically, and return their indexes once they are durable. See ``wal.Queue.put``."""
-        queue, _, saves = self._get()
-        return saves.save(queue._records, jobs)
+        steps, _, saves = self._get()
+        return saves.save(steps.to_records, jobs)
 
     @asynccontextmanager
     async def take(self, timeout_s: Duration | None = None) -> AsyncIterator[V]:
@@ -147,17 +150,17 @@ class Queue(Uncopyable, Generic[V]):
             WALLockedError: Another process takes the jobs.
             FencedError: Another process has taken over the remote queue, and will redeliver the job.
         """
-        queue, _, saves = self._get()
+        steps, _, saves = self._get()
         with self._use():
             dispatcher = self._get_dispatcher()
             job = await dispatcher.next(timeout("timeout_s", timeout_s), self._users[asyncio.current_task()] > 1)
             cancelled = _times_cancelled()
             try:
-                yield queue._decode(job.data)
+                yield steps.decode(job.data)
             except BaseException as error:
                 await dispatcher.release(job, None if self._is_interrupt(error, cancelled) else error)
                 raise
-            await saves.save(partial(_finishing, queue), job)
+            await saves.save(partial(_finishing, steps.session), job)
 
     @contextmanager
     def _use(self) -> Iterator[None]:
@@ -172,12 +175,12 @@ class Queue(Uncopyable, Generic[V]):
                 del self._users[user]
 
     def _get_dispatcher(self) -> AsyncDispatcher:
-        queue, worker, _ = self._get()
+        steps, worker, _ = self._get()
         worker.check()
         if self._is_closing:
-            raise WALClosedError(f"{queue.path} is closed")
+            raise WALClosedError(f"{self.path} is closed")
         if self._dispatcher is None:
-            self._dispatcher = AsyncDispatcher(queue._session)
+            self._dispatcher = AsyncDispatcher(steps.session)
         return self._dispatcher
 
     async def run(self, handler: Callable[[V], object], *, workers: int = 1) -> None:
@@ -198,7 +201,7 @@ class Queue(Uncopyable, Generic[V]):
             WALFailedError: A write or a sync failed. Close and reopen the queue.
         """
         workers = check_run(handler, workers)
-        session = self._get()[0]._session
+        session = self._get()[0].session
         with self._use():
             pool = TaskPool()
             self._pools.add(pool)
@@ -212,13 +215,13 @@ class Queue(Uncopyable, Generic[V]):
                 self._pools.remove(pool)
 
     async def _work(self, handler: Callable[[V], object], pool: TaskPool, standby: Standby) -> None:
-        queue, _, saves = self._get()
+        steps, _, saves = self._get()
         with self._use(), suppress(WALClosedError):  # the others complete their jobs
             while not pool.is_cancelled:
                 dispatcher, job = await self._next_job(standby)
                 cancelled = _times_cancelled()
                 try:
-                    result = handler(queue._decode(job.data))
+                    result = handler(steps.decode(job.data))
                     if inspect.isawaitable(result):
                         await result
                 except BaseException as error:
@@ -228,9 +231,9 @@ class Queue(Uncopyable, Generic[V]):
                         raise
                     attempt = job.attempts
                     delay_s = await dispatcher.release(job, error)
-                    events.attempt_failed(queue.path, job.number, attempt, delay_s, error)
+                    events.attempt_failed(self.path, job.number, attempt, delay_s, error)
                 else:
-                    await saves.save(partial(_finishing, queue), job)
+                    await saves.save(partial(_finishing, steps.session), job)
 
     def _is_interrupt(self, error: BaseException, cancelled: int) -> bool:
         """Return whether an attempt was interrupted, and has not failed."""
@@ -250,18 +253,18 @@ class Queue(Uncopyable, Generic[V]):
 
     async def failed(self) -> list[FailedJob[V]]:
         """Return the dead-lettered jobs. See ``wal.Queue.failed``."""
-        queue, worker, _ = self._get()
-        return await worker.call(queue.failed)
+        steps, worker, _ = self._get()
+        return await worker.call(steps.queue.failed)
 
     async def retry(self, *indexes: int) -> None:
         """Requeue dead-lettered jobs. See ``wal.Queue.retry``."""
-        queue, worker, _ = self._get()
-        await worker.call(queue.retry, *indexes)
+        steps, worker, _ = self._get()
+        await worker.call(steps.queue.retry, *indexes)
 
     async def discard(self, *indexes: int) -> None:
         """Delete dead-lettered jobs. See ``wal.Queue.discard``."""
-        queue, worker, _ = self._get()
-        await worker.call(queue.discard, *indexes)
+        steps, worker, _ = self._get()
+        await worker.call(steps.queue.discard, *indexes)
 
     async def close(self) -> None:
         """
@@ -307,6 +310,6 @@ def _times_cancelled() -> int:
     return task.cancelling() if task else 0
 
 
-def _finishing(queue: SyncQueue[Any], job: Job) -> Append:
+def _finishing(session: Session, job: Job) -> Append:
     """Return a function that acknowledges a job in the worker thread."""
-    return lambda: queue._session.open_dispatcher().finish(job)
+    return lambda: session.open_dispatcher().finish(job)

@@ -11,7 +11,7 @@ from typing import Any, Generic, Literal, NamedTuple, Self, TypeVar, Unpack, ove
 
 from .._deprecation import legacy
 from .._disk.ownership import Uncopyable
-from .._wal.follower import Follower
+from .._wal.follower import Follower, watch_of
 from .._wal.options import Options
 from .._wal.read_wal import read_wal as _read_wal
 from .._wal.reader import WALReader
@@ -280,7 +280,7 @@ def follow(reader: WALReader[EntryT, StateT], index: int | None = None) -> Async
         index: Start with this entry, which need not exist yet.
     """
     follower: Follower[EntryT] = reader.follow(index)
-    changes = Changes(follower.path, follower._watch, object)
+    changes = Changes(follower.path, watch_of(follower), object)
 
     def close() -> None:
         changes.close()

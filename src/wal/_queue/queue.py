@@ -281,3 +281,10 @@ class Queue(Uncopyable, Generic[V]):
 def _finish(dispatcher: Dispatcher, job: Job) -> None:
     dispatcher.finish(job).wait()
     dispatcher.compactor.run_if_due()
+
+
+class QueueSteps(Generic[V]):
+    """The steps of putting and taking jobs, for the asyncio API, which may use nothing else that is not public."""
+
+    def __init__(self, queue: Queue[V]) -> None:
+        self.queue, self.session, self.to_records, self.decode = queue, queue._session, queue._records, queue._decode
