@@ -307,7 +307,7 @@ class Tags(wal.JSONRecord, wal.LogEntry):
 def test_changing_an_entry_does_not_change_the_next_lookup(path):
     with wal.WAL.create(path, registry=wal.RecordRegistry(entry=Tags), fs=UNSYNCED) as log:
         log.save(None, [Tags(1, ["saved"])])
-        for _ in range(4):
+        for _ in range(7):
             found = log.entry(1)
             assert found == Tags(1, ["saved"])
             found.tags.append("changed")
@@ -318,9 +318,9 @@ def test_a_cached_entry_is_compacted_once_it_is_purged(path):
         for index in range(1, LAST + 1):
             log.save(CommitState(index), [entry(index)])
         log.save_snap(SnapshotMarker(200))
-        assert [log.entry(1) for _ in range(3)] == [entry(1)] * 3
+        assert [log.entry(1) for _ in range(6)] == [entry(1)] * 6
         log.release(SnapshotMarker(200))
-        assert [log.entry(1) for _ in range(3)] == [entry(1)] * 3
+        assert [log.entry(1) for _ in range(6)] == [entry(1)] * 6
         assert wal.purge(path, SnapshotMarker(200), fs=UNSYNCED)
         with pytest.raises(wal.CompactedError):
             log.entry(1)
@@ -405,7 +405,7 @@ def test_the_cache_stays_within_its_budget(path, monkeypatch):
             log.save(None, [Entry(index + at, bytes(1000)) for at in range(10)])
         tracemalloc.start()
         try:
-            for index in range(1, 2000, 2):
+            for index in range(1, 2000):
                 log.entry(index)
             assert tracemalloc.get_traced_memory()[0] < 300_000
         finally:

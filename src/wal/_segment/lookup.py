@@ -25,30 +25,42 @@ def read_entry(read: Read, start: Position, end: int, first: int, index: int) ->
     """
     chunk = read(start.offset, end - start.offset + _HEADER_BYTES)
     try:
-        previous, at = _find_frame(chunk, end - start.offset, index - first + 1, index)
-        frame, before = parse_frame(chunk, at), parse_frame(chunk, previous)
+        is_packed = _size_and_type(chunk)[1] == _BATCH
+        previous, at = _find_batch(chunk, end - start.offset, index) if is_packed else _find_entry(chunk, index - first)
+        frame, before = parse_frame(chunk, at), parse_frame(chunk, previous) if at else start
         if frame and frame.end > len(chunk) and read(start.offset + frame.end - 1, 1):  # its size may be damaged
             frame = parse_frame(read(start.offset + at, frame.end - at), 0)
-        if frame and before and extend(before.crc if at else start.crc or 0, frame.data) == frame.crc:
-            return frame.data if frame.type == _ENTRY else batch_record(frame.data, index)
+        if frame and before and extend(before.crc or 0, frame.data) == frame.crc:
+            return batch_record(frame.data, index) if is_packed else frame.data
     except (error, IndexError, ValueError):
         pass
     return None
 
 
-def _find_frame(chunk: bytes, end: int, count: int, index: int) -> tuple[int, int]:
-    """Return where the frame before an entry starts, and its own. That is among the first ``count`` with entries."""
-    places = []
-    previous = at = type = 0
-    while at < end and count:
+def _find_entry(chunk: bytes, skipped: int) -> tuple[int, int]:
+    """Return where the frame before an entry starts, and its own, given the number of entries before it."""
+    previous = at = 0
+    while True:
         size, type = _size_and_type(chunk, at)
-        if type in (_ENTRY, _BATCH):
+        if type == _ENTRY:
+            if not skipped:
+                return previous, at
+            skipped -= 1
+        previous = at
+        at += size + 15 & -8
+
+
+def _find_batch(chunk: bytes, end: int, index: int) -> tuple[int, int]:
+    """The same for the batch that holds an entry."""
+    places = []
+    previous = at = 0
+    while at < end:
+        size, type = _size_and_type(chunk, at)
+        if type == _BATCH:
             places.append((previous, at))
-            count -= 1
-        previous, at = at, at + (size + 15 & ~7)
-    if type == _ENTRY or len(places) == 1:
-        return places[-1]
-    return places[bisect_right(places, index, key=lambda place: _first_index(chunk, place[1])) - 1]
+        previous = at
+        at += size + 15 & -8
+    return places[bisect_right(places, index, 1, key=lambda place: _first_index(chunk, place[1])) - 1]
 
 
 def _first_index(chunk: bytes, at: int) -> int:

@@ -5,8 +5,8 @@ Reading entries by index.
 The first lookup scans the log to build its index (see ``index``), unless recovery has done that. Later ones scan only
 what was written since, and a writer skips most of that (see ``stretches``).
 
-A single entry is read by itself. If its span is asked for again, all of that is verified and cached (see ``recent``),
-but only while the writer's lock keeps the segment from being purged.
+A single entry is read by itself. If its span is asked for repeatedly, all of that is verified and cached (see
+``recent``), but only while the writer's lock keeps the segment from being purged.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from typing import Any, Generic, NamedTuple
 from .._disk.files import READ, File, FileSystem
 from .._disk.forks import call_in_child
 from .._disk.threads import RLock
+from .._engine.calls import raise_interrupt
 from .._engine.directory import segments_after
 from .._engine.saves import Limit, SaveReader, retry_if_purged
 from .._errors import (
@@ -53,12 +54,13 @@ class Writer(NamedTuple):
 
     Attributes:
         limit: Returns where its completed saves end.
-        first_locked: Returns the sequence number of its oldest locked segment, or ``None`` once it is closed.
+        version: Returns the sequence number of its oldest locked segment and its ``LogState.generation``, or ``None``
+            once it is closed. While that stays the same, the entries in the locked segments do.
         stretches: What it has appended.
     """
 
     limit: Limit
-    first_locked: Callable[[], int | None]
+    version: Callable[[], tuple[int, int] | None]
     stretches: Stretches
 
 
@@ -125,9 +127,16 @@ class EntryReader(Generic[EntryT]):
     def entries(self, lo: int, hi: int, max_size: int | None = None) -> list[EntryT]:
         """See ``WAL.entries``."""
         found: list[EntryT] = []
-        size = 0
+        size, recent = 0, self._recent
+        version = self._writer.version() if self._writer else None  # before the index, which must not be older
+        if hi == lo + 1 and recent.version == version and (record := recent.records.get(lo)):
+            try:
+                if (entry := self._registry.entry_codec.unmarshal(record)).index == lo:
+                    return [entry]
+            except Exception as error:
+                raise_interrupt(error)
         with self._lock:
-            for entries in self._read(self._index_with(lo, hi), lo, hi):
+            for entries in self._read(self._index_with(lo, hi), lo, hi, version):
                 if max_size is not None:
                     for count, entry in enumerate(entries):
                         size += entry_size(entry)
@@ -164,16 +173,17 @@ class EntryReader(Generic[EntryT]):
             self._replay.check_certain(lo)
         return index
 
-    def _read(self, index: EntryIndex, lo: int, hi: int) -> Iterable[list[EntryT]]:
+    def _read(self, index: EntryIndex, lo: int, hi: int, version: tuple[int, int] | None) -> Iterable[list[EntryT]]:
         """Return entries in parts, the cheapest way. If a shortcut fails, the decoder finds out why."""
         codec, remember = self._registry.entry_codec, False
         if 0 < hi - lo <= _FEW_ENTRIES:
-            locked = self._writer and self._writer.first_locked()
-            if self._recent.version != (index.version, locked):
-                self._recent = RecentEntries((index.version, locked))
+            if self._recent.version != version or self._recent.index_version is not index.version:
+                self._recent = RecentEntries(version, index.version)
             if not (records := self._recent.get(lo, hi)):
                 span = index.find(lo)
-                remember = locked is not None and span.sequence >= locked and self._recent.note_miss(span.first_index)
+                remember = (
+                    version is not None and span.sequence >= version[0] and self._recent.note_miss(span.first_index)
+                )
                 records = self._read_one(span, lo) if hi - lo == 1 and not remember else None
             if records and (entries := unmarshal_run(codec, records, lo)):
                 return [entries]
@@ -202,9 +212,10 @@ class EntryReader(Generic[EntryT]):
                 index.forget(span.path)
                 _check_range(index, lo, hi)
                 raise
-            if remember:
+            if remember and self._replay:
                 with suppress(RecordDecodeError):  # it may concern only entries that were not asked for
-                    for run, start, stop in _select(runs, span, span.first_index, span.next_index):
+                    self._replay.check_certain(first := max(span.first_index, index.first_index))
+                    for run, start, stop in _select(runs, span, first, span.next_index):
                         self._recent.add(start, run.marshalled(start, stop))
             yield from _select(runs, span, at, min(span.next_index, hi))
             at = span.next_index

@@ -69,7 +69,7 @@ class LocalBackend:
         self._readable_end = segment.sequence, self._encoder.offset
         self._stretches = Stretches()
         self._mark(opened.state)
-        writer = Writer(self._limit, self._first_locked, self._stretches)
+        writer = Writer(self._limit, self._version, self._stretches)
         reader = partial(EntryReader, settings.fs, self.path, registry=self.marshaller.registry, writer=writer)
         self._recovered = reader(opened.start.index if opened.start else None, replay=opened.replay)
         self._entries = reader() if opened.start else self._recovered  # lookups also reach behind the snapshot
@@ -200,8 +200,9 @@ class LocalBackend:
     def _limit(self) -> tuple[int, int]:
         return self._readable_end
 
-    def _first_locked(self) -> int | None:
-        return self._directory.segments[0][0].sequence if self._directory.is_open else None
+    def _version(self) -> tuple[int, int] | None:
+        commits = self.commits
+        return None if commits.closed else (self._directory.segments[0][0].sequence, commits.state.generation)
 
     def first_index(self) -> int:
         try:

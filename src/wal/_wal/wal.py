@@ -279,7 +279,8 @@ class WAL(Uncopyable, Storage[EntryT, StateT]):
 
     def entry(self, index: int) -> EntryT:
         """Return one entry. See ``entries`` for the errors."""
-        return self.entries(index, index + 1)[0]
+        entry: EntryT = self._commits.call(self._backend.entries, index, index + 1, None)[0]
+        return entry
 
     def entries(self, lo: int, hi: int, max_size: int | None = None) -> list[EntryT]:
         """
