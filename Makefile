@@ -11,7 +11,7 @@ unexport PYTHONPATH PYTHONHOME PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL = help
 .NOTPARALLEL:
-.PHONY: help demo demo-cluster test check proof bench bench-stores docs package format lock clean
+.PHONY: help demo demo-cluster test test-slow check proof bench bench-stores docs package format lock clean
 
 help:  ## Show this list.
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' Makefile | expand -t 21
@@ -22,8 +22,11 @@ demo: $(VENV)/.installed  ## Kill a small key-value store while it writes, and r
 demo-cluster: $(VENV)/.dev  ## Kill the leader of three etcd members while a log is written to them. Needs etcd.
 	@$(BIN)/python examples/etcd_cluster.py
 
-test: check  ## Check format, style and types, and run the tests: about seven minutes with every server. OPTIONS='-k torn'
-	$(PYTEST) --numprocesses auto --dist worksteal $(OPTIONS)
+test: check  ## Check format, style and types, and run all but the slow tests. OPTIONS='-k torn'
+	$(PYTEST) -m 'not slow' --numprocesses auto --dist worksteal $(OPTIONS)
+
+test-slow: $(VENV)/.dev  ## Run the other tests: with servers, repeated in the packed format, and the proofs in brief.
+	$(PYTEST) -m slow --numprocesses auto --dist worksteal $(OPTIONS)
 
 check: $(VENV)/.dev  ## Check format, style and types only.
 	$(BIN)/ruff format --check

@@ -44,6 +44,9 @@ def pytest_itemcollected(item):
     fixtures = {*item.fixturenames, *(value for value in parameters if isinstance(value, str))}
     if fixtures & {"azure", "cluster", "etcd", "pgbouncer", "postgres", "s3"}:
         item.add_marker("server")
+    is_repeat = hasattr(item, "callspec") and item.callspec.params.get("packed") is True
+    if is_repeat or item.get_closest_marker("server") or item.get_closest_marker("proof"):
+        item.add_marker("slow")
 
 
 @pytest.fixture
