@@ -82,7 +82,7 @@ class Follower(Uncopyable, Generic[EntryT]):
         self._batch: Iterator[LogRecord] = iter(())
         self._failure: Exception | None = None
         self._last_read = monotonic()
-        self._next_check = self._last_read + RECHECK_S
+        self._next_check = 0.0  # as soon as it has caught up for the first time
         self._is_closed = False
         self._watch = Watch(path)
 
@@ -128,9 +128,9 @@ class Follower(Uncopyable, Generic[EntryT]):
         self._last_read = monotonic()
         try:
             self._read(records)
-            if records:
+            if records and self._next_check:
                 self._next_check = max(self._next_check, self._last_read + RECHECK_S)
-            elif self._last_read >= self._next_check:
+            elif not records and self._last_read >= self._next_check:
                 self._check()
         except Exception as error:
             self._failure = self._explain(error)
