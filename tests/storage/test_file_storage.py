@@ -266,7 +266,7 @@ def test_a_snapshot_that_cannot_be_read_is_not_damaged(path: Path) -> None:
 
 def test_damage_to_the_log_changes_nothing(path: Path) -> None:
     """Snapshots do not replace acknowledged entries."""
-    grown(path, 20, 5, 18)
+    grown(path, 26, 5, 18)
     flip_bit(segments(path)[-2], 8 * 500)
     before = tree(path)
 

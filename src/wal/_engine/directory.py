@@ -277,6 +277,12 @@ class LogDirectory:
                 finally:
                     _unlock_and_close(file, self.fs.unlock)
 
+    def lock_oldest(self) -> None:
+        """Keep a purge away from the segments before those that were opened, too."""
+        with suppress(WALNotFoundError):
+            if (oldest := list_segments(self.fs, self.path)[0]) < self.segments[0][0]:
+                self.segments.insert(0, (oldest, self._open_locked(oldest)))
+
     def unlock_before(self, index: int) -> None:
         """Unlock the segments that are not needed to read entries after ``index``."""
         names = list_segments(self.fs, self.path)

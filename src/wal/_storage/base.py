@@ -4,11 +4,15 @@
 from __future__ import annotations
 
 from abc import abstractmethod
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, ExitStack, contextmanager
+from typing import BinaryIO, cast
 
 from .._disk.threads import RLock
 from .._errors import IndexOrderError, SnapshotNotFoundError
 from .._wal.backend import Backend
 from .._wal.records import EntryT, Snapshot, StateT
+from .._wal.snapshot_streams import PartWriter
 from .._wal.snapshots import SnapshotData, marker_of
 from .._wal.state import LogState
 from .._wal.truncation import Bounds
@@ -24,6 +28,7 @@ class BaseStorage(WAL[EntryT, StateT]):
         self._retention = retention
         self._covered = covered  # the index of the newest snapshot known to be intact
         self._snapshot_lock = RLock()  # reentrant, for a signal handler that interrupts its owner
+        self._streamed: set[int] = set()  # the snapshots whose ``write_snapshot`` block is running
 
     def save_snap(
         self, snapshot: Snapshot | SnapshotData, state: StateT | None = None, *, marker: Snapshot | None = None
@@ -44,18 +49,57 @@ class BaseStorage(WAL[EntryT, StateT]):
             OSError, StoreUnavailableError, StoreRefusedError: The data could not be stored. Nothing has changed.
             WALFailedError: The marker could not be written, and the log has stopped.
         """
+        self._commits.call(self._commits.check_open)
+        marker = marker_of(self.registry, snapshot, marker)
+        with self._snapshot_lock:
+            self._check_snapshot(marker, state, self._streamed)
+            data = snapshot if isinstance(snapshot, SnapshotData) else SnapshotData(marker.index)
+            self._save_snapshot(data, marker, state)
+            self._covered = marker.index
+
+    @contextmanager
+    def write_snapshot(
+        self, index: int, *, state: StateT | None = None, marker: Snapshot | None = None, metadata: bytes = b""
+    ) -> Iterator[BinaryIO]:
+        """
+        Save a snapshot of any size: a context manager that yields a binary file for its data.
+
+        The snapshot is durable, with its marker, when the block ends. An exception in the block leaves nothing. Saves,
+        truncations and ``release`` continue meanwhile. The file cannot seek.
+
+        See ``save_snap`` for the other arguments and for the errors, which are raised both before the block and after
+        it: a newer snapshot may have been saved meanwhile.
+
+        Args:
+            index: The index of the last entry that the snapshot covers.
+            metadata: Recovered as ``SnapshotData.metadata``.
+        """
+        marker = marker_of(self.registry, SnapshotData(index, b"", metadata), marker)
+        with ExitStack() as writing:
+            with self._snapshot_lock:
+                self._check_snapshot(marker, state, self._streamed)
+                writing.callback(self._streamed.discard, index)
+                self._streamed.add(index)
+                file = writing.enter_context(self._write_snapshot(bytes(metadata), marker, state))
+            yield cast(BinaryIO, file)
+            with self._snapshot_lock:
+                self._check_snapshot(marker, state, set())
+                writing.close()
+                self._covered = index
+
+    def _check_snapshot(self, marker: Snapshot, state: StateT | None, streamed: set[int]) -> None:
+        """Validate a snapshot. It must be newer than those being written, so that no two share a file or a number."""
         marshaller, commits = self._marshaller, self._commits
         commits.call(commits.check_open)
-        marker = marker_of(self.registry, snapshot, marker)
         record, index = marshaller.marshal_snapshot(marker), marker.index
         state_data = None if state is None else marshaller.marshal_state(state)
-        with self._snapshot_lock:
-            marshaller.advance_to_snapshot(commits.submitted_state, [], record, index, state_data)  # only validates
-            if self._has_snapshot_from(index):
-                reason = f"the storage has snapshot {self._covered}; a new one must cover more entries"
-                raise IndexOrderError(index, self._covered + 1, reason)
-            self._save_snapshot(snapshot if isinstance(snapshot, SnapshotData) else SnapshotData(index), marker, state)
-            self._covered = index
+        marshaller.advance_to_snapshot(commits.submitted_state, [], record, index, state_data)
+        if index <= (newest := max(streamed.copy(), default=-1)):
+            reason = f"snapshot {newest} is being written; a new one must cover more entries"
+            raise IndexOrderError(index, newest + 1, reason)
+        if not index or self._has_snapshot_from(index):
+            reason = f"the storage has snapshot {self._covered}; a new one must cover more entries"
+            raise IndexOrderError(index, self._covered + 1, reason)
 
     def _has_snapshot_from(self, index: int) -> bool:
         """Return whether an intact snapshot has this index or a greater one."""
@@ -64,6 +108,12 @@ class BaseStorage(WAL[EntryT, StateT]):
     @abstractmethod
     def _save_snapshot(self, snapshot: SnapshotData, marker: Snapshot, state: StateT | None) -> None:
         """Make the data of a validated snapshot durable, and then its marker."""
+
+    @abstractmethod
+    def _write_snapshot(
+        self, metadata: bytes, marker: Snapshot, state: StateT | None
+    ) -> AbstractContextManager[PartWriter]:
+        """Like ``_save_snapshot``, with the data that the block writes."""
 
     def _truncate(self, bounds: Bounds, index: int) -> None:
         def checked(state: LogState, old_first: int, index: int) -> tuple[int, int]:

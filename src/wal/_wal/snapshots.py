@@ -9,6 +9,9 @@ A file is named ``<index>.snap``, with 16 hexadecimal digits, and holds two prot
 
 Go programs write the same. A file is written and synced under a temporary name, and then renamed. So it is complete
 or not there. Whatever else can be wrong with it is damage, which the CRC shows.
+
+The head, up to the length of the data, consists of varints, so its size is known only at the end. A writer leaves the
+room that it expects to need, and moves the data if it was wrong: for one large snapshot in 16, whose CRC is short.
 """
 
 from __future__ import annotations
@@ -17,12 +20,13 @@ import logging
 import os
 import re
 import time
-from collections.abc import Container
-from contextlib import suppress
+from collections.abc import Callable, Container, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
-from io import BytesIO
+from functools import partial
+from io import BufferedReader, BytesIO
 from pathlib import Path
-from typing import Any, cast
+from typing import TYPE_CHECKING, Any, BinaryIO, NamedTuple, cast
 
 from .._deprecation import legacy
 from .._disk.files import (
@@ -36,33 +40,74 @@ from .._disk.files import (
     sync_parent,
 )
 from .._engine.observer import Observer, SnapshotSave, notify
-from .._errors import CorruptionError, RecordTypeError
+from .._errors import CorruptionError, RecordTypeError, SnapshotNotFoundError
 from .._locations import local_path
 from .._segment.checksum import extend
 from .._segment.protobuf import data_field, read_varint, varint
 from .records import RecordRegistry, Snapshot
+from .snapshot_streams import PartReader, PartWriter
 
-CHUNK_BYTES = 1 << 20
+CHUNK_BYTES = 1 << 18
+
+_STREAM_BYTES = 1 << 30
+"""The size that a stream is expected to have. Any from 256 MiB to 32 GiB needs the same head."""
+
+_ONES = 0xFFFFFFFF
 
 _NAME = re.compile(r"([0-9a-f]{16})\.snap(\.tmp)?", re.ASCII)
 
 _logger = logging.getLogger("wal")
 
 
+class _Unloaded:
+    """Gives ``SnapshotData`` a slot that is not a field, and so is not compared, copied or pickled."""
+
+    __slots__ = ("_open",)
+    _open: Callable[[], PartReader] | None
+
+
 @dataclass(frozen=True, slots=True)
-class SnapshotData:
+class SnapshotData(_Unloaded):
     """
     A snapshot of the application's state.
 
     Attributes:
         index: The index of the last entry that it covers.
-        data: The state, in the application's own format.
+        data: The state, in the application's own format. After ``open_storage(lazy=True)``, it is read on first use.
         metadata: Additional bytes, such as the cluster membership.
     """
 
     index: int
     data: bytes = b""
     metadata: bytes = b""
+
+    def open(self) -> BinaryIO:
+        """
+        Return ``data`` as a seekable binary file. After ``open_storage(lazy=True)``, it takes bounded memory.
+
+        Raises:
+            SnapshotNotFoundError: The data was never read, and ``release`` has deleted the snapshot.
+        """
+        open = getattr(self, "_open", None)
+        return BufferedReader(open()) if open else BytesIO(self.data)
+
+    if not TYPE_CHECKING:
+
+        def __getattr__(self, name: str) -> bytes:
+            if name != "data":
+                raise AttributeError(f"'SnapshotData' object has no attribute {name!r}", name=name, obj=self)
+            with self.open() as file:
+                object.__setattr__(self, "data", file.read())
+            object.__setattr__(self, "_open", None)
+            return self.data
+
+
+def unloaded_snapshot(index: int, open: Callable[[], PartReader], metadata: bytes) -> SnapshotData:
+    """Return a snapshot whose data is read only if it is used."""
+    snapshot = SnapshotData(index, b"", metadata)
+    object.__delattr__(snapshot, "data")
+    object.__setattr__(snapshot, "_open", open)
+    return snapshot
 
 
 def marker_of(registry: RecordRegistry[Any], snapshot: Snapshot | SnapshotData, marker: Snapshot | None) -> Snapshot:
@@ -118,8 +163,14 @@ class Snapshotter:
             raise RecordTypeError(f"{snapshot!r:.80} is not a SnapshotData")
         if snapshot.index < 1:
             raise ValueError(f"a snapshot covers at least entry 1, not {snapshot.index}")
-        pieces, fs, path = _encode(snapshot), self._fs, self._file(snapshot.index)
-        started, size = time.perf_counter(), 0
+        with self._write(snapshot.index, snapshot.metadata, memoryview(snapshot.data).nbytes) as file:
+            file.write(snapshot.data)
+        return self._file(snapshot.index)
+
+    @contextmanager
+    def _write(self, index: int, metadata: bytes, expected_bytes: int = _STREAM_BYTES) -> Iterator[PartWriter]:
+        """Yield a file for the data of a snapshot, which is durable after the block. An exception leaves nothing."""
+        fs, path, started = self._fs, self._file(index), time.perf_counter()
         temporary = path.with_name(f"{path.name}.tmp")
         make_directories(fs, self.path)
         sync_parent(fs, self.path)  # the process that created the directory may have been killed before
@@ -127,10 +178,9 @@ class Snapshotter:
             fs.unlink(temporary)
         try:
             with File(fs, temporary, CREATE) as file:
-                for piece in pieces:
-                    file.write(piece, size)
-                    size += len(piece)
-                written = time.perf_counter()
+                with _encode(file, index, bytes(metadata), expected_bytes) as writer:
+                    yield writer
+                size, written = file.size() if self._observer else 0, time.perf_counter()
                 fs.fsync(file.fd)
                 sync_s = time.perf_counter() - written
             fs.rename(temporary, path)
@@ -142,7 +192,6 @@ class Snapshotter:
         if self._observer:
             event = SnapshotSave(path, size, sync_s, time.perf_counter() - started)
             notify(self._observer.saved_snapshot, event)
-        return path
 
     def load(self, indexes: Container[int] | None = None) -> SnapshotData | None:
         """
@@ -163,7 +212,7 @@ class Snapshotter:
                 except FileNotFoundError:
                     continue  # it has just been removed
                 except CorruptionError as error:
-                    _log_damage(error)
+                    log_damage(error)
                     self.skipped += (error,)
         if self.skipped:
             raise self.skipped[0]
@@ -171,9 +220,29 @@ class Snapshotter:
 
     def read(self, index: int) -> SnapshotData:
         """Return one snapshot. Raise ``CorruptionError`` if it is damaged."""
+        return self._read(index, lazy=False)
+
+    def _read(self, index: int, *, lazy: bool) -> SnapshotData:
+        """Verify a snapshot, and return it. With ``lazy``, data of more than one chunk stays on disk."""
         with File(self._fs, self._file(index), READ) as file:
-            data, metadata = _check(file, index)
-            return SnapshotData(index, _read(file, *data), _read(file, *metadata))
+            layout = check_snapshot(file, index)
+            metadata = _read(file, layout.metadata)
+            if lazy and len(layout.data) > CHUNK_BYTES:
+                return unloaded_snapshot(index, partial(self._open, index, layout), metadata)
+            return SnapshotData(index, _read(file, layout.data), metadata)
+
+    def _open(self, index: int, layout: _Layout) -> PartReader:
+        try:
+            file = File(self._fs, self._file(index), READ)
+        except FileNotFoundError:
+            raise SnapshotNotFoundError(index, f"{self._file(index)} was deleted before it was read") from None
+        start, data = layout.start, layout.data
+
+        def read_chunk(position: int) -> bytes:
+            return file.read(start + position * CHUNK_BYTES, CHUNK_BYTES)
+
+        window = range(data.start - start, data.stop - start)
+        return PartReader(file.path, read_chunk, CHUNK_BYTES, layout.crcs, window, file.close)
 
     def is_intact(self, index: int) -> bool:
         """Read a snapshot, and return whether it exists and is intact."""
@@ -182,7 +251,7 @@ class Snapshotter:
         except FileNotFoundError:
             return False
         except CorruptionError as error:
-            _log_damage(error)
+            log_damage(error)
             return False
         return True
 
@@ -194,7 +263,7 @@ class Snapshotter:
     def _verify(self, index: int) -> None:
         """Like ``read``, but in bounded memory, and without a result."""
         with File(self._fs, self._file(index), READ) as file:
-            _check(file, index)
+            check_snapshot(file, index)
 
     def indexes(self) -> list[int]:
         """Return the indexes of all snapshots, the newest first."""
@@ -227,28 +296,56 @@ class Snapshotter:
         return self.path / f"{index:016x}.snap"
 
 
-def _encode(snapshot: SnapshotData) -> list[bytes]:
-    """Return the content of a file in pieces, so that the data, which may be large, is not copied."""
-    data, metadata = b"".join([snapshot.data]), b"".join([snapshot.metadata])  # copies buffers, but not bytes
-    start = b"\x08" + varint(snapshot.index) + (b"\x12" + varint(len(data)) if data else b"")
+@contextmanager
+def _encode(file: File, index: int, metadata: bytes, expected_bytes: int) -> Iterator[PartWriter]:
+    """Write a snapshot whose data comes from the block."""
     end = data_field(len(metadata)) + metadata
-    crc = 0
-    for piece in (start, data, end):
-        crc = extend(crc, piece)
-    length = len(start) + len(data) + len(end)
-    return [(b"\x08" + varint(crc) if crc else b"") + b"\x12" + varint(length) + start, data, end]
+
+    def payload_start(size: int) -> bytes:
+        return b"\x08" + varint(index) + (b"\x12" + varint(size) if size else b"")
+
+    def head(size: int, crc: int) -> bytes:
+        start = payload_start(size)
+        return (b"\x08" + varint(crc) if crc else b"") + b"\x12" + varint(len(start) + size + len(end)) + start
+
+    room = len(head(expected_bytes, _ONES))
+    with PartWriter(lambda chunk, offset: file.write(chunk, room + offset), CHUNK_BYTES) as writer:
+        yield writer
+    size, last = writer.tell(), writer.finish(end)
+    chunks = range(0, writer.stored, CHUNK_BYTES)
+
+    # A CRC is linear: that of A + B is that of B, plus what remains of that of A after as many zeros as B has bytes.
+    crc, zeros = extend(0, payload_start(size)) ^ _ONES, bytes(CHUNK_BYTES if chunks else 0)
+    for _ in chunks:
+        crc = extend(crc, zeros)
+    first = head(size, extend(crc ^ _ONES ^ writer.crc, last))
+    if chunks and len(first) != room:
+        for offset in chunks if len(first) < room else reversed(chunks):
+            file.write(file.read(room + offset, CHUNK_BYTES), len(first) + offset)
+        file.fs.truncate(file.fd, len(first) + writer.stored)
+    file.write(first, 0)
+    file.write(last, len(first) + writer.stored)
 
 
-def _read(file: File, offset: int, length: int) -> bytes:
+def _read(file: File, field: range) -> bytes:
     """Read a large field. Joining chunks would hold it twice, whereas ``getvalue`` hands over the buffer."""
     buffer = BytesIO()
-    for at in range(0, length, CHUNK_BYTES):
-        buffer.write(file.read(offset + at, min(CHUNK_BYTES, length - at)))
+    for at in field[::CHUNK_BYTES]:
+        buffer.write(file.read(at, min(CHUNK_BYTES, field.stop - at)))
     return buffer.getvalue()
 
 
-def _check(file: File, index: int) -> tuple[tuple[int, int], tuple[int, int]]:
-    """Check a whole file, in chunks. Return the offset and the length of the data, and those of the metadata."""
+class _Layout(NamedTuple):
+    """The offsets of the payload and of its fields, and the running checksum before each chunk and after the last."""
+
+    start: int
+    data: range
+    metadata: range
+    crcs: list[int]
+
+
+def check_snapshot(file: File, index: int) -> _Layout:
+    """Check a whole file, in chunks. Raise ``CorruptionError`` if it is damaged."""
 
     def number(at: int, tag: int) -> tuple[int, int]:
         """Return the number of the field at this place, and where it ends. A field that is 0 is left out."""
@@ -271,16 +368,17 @@ def _check(file: File, index: int) -> tuple[tuple[int, int], tuple[int, int]]:
         raise CorruptionError(file.path, 0, "this is not a snapshot, or its start is damaged") from None
     if start + length != size or metadata + metadata_length != size:
         raise CorruptionError(file.path, 0, f"the file has {size:,} bytes, which is not the length of this snapshot")
-    crc = 0
+    crcs = [0]
     for at in range(start, size, CHUNK_BYTES):
-        crc = extend(crc, file.read(at, CHUNK_BYTES))
-    if crc != expected:
+        crcs.append(extend(crcs[-1], file.read(at, CHUNK_BYTES)))
+    if crcs[-1] != expected:
         raise CorruptionError(file.path, 0, "the checksum is wrong")
     if found != index:
         raise CorruptionError(file.path, 0, f"this is snapshot {found}, under a wrong name")
-    return (data, data_length), (metadata, metadata_length)
+    return _Layout(start, range(data, data + data_length), range(metadata, size), crcs)
 
 
-def _log_damage(error: CorruptionError) -> None:
+def log_damage(error: CorruptionError) -> None:
+    """Report a snapshot that is passed over."""
     extra = {"wal_event": "damaged_snapshot", "wal_path": str(error.path), "wal_offset": error.offset}
     _logger.error("%s. The snapshot is ignored; save a new snapshot", error, extra=extra)

@@ -4,26 +4,35 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable
-from contextlib import suppress
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
+from itertools import islice
 from typing import Any
 
 from ..._engine.commit import MAX_GROUP_BYTES, GroupCommit, PendingSave, Report
 from ..._engine.observer import Commit, Observer, notify, report_failure
 from ..._engine.repair import RepairReport
-from ..._errors import EntryTooLargeError, StoreRefusedError, StoreUnavailableError, WALClosedError, WALExistsError
+from ..._errors import (
+    EntryTooLargeError,
+    StoreRefusedError,
+    StoreUnavailableError,
+    WALClosedError,
+    WALError,
+    WALExistsError,
+)
 from ..._remote.values import Extent, ValueWriter
 from ..._segment.format import Payload, Records, RecordType, flatten
 from ..._wal.marshal import MAX_SAVE_BYTES, Marshaller
 from ..._wal.records import HardState
+from ..._wal.snapshot_streams import PartWriter
 from ..._wal.snapshots import SnapshotData
 from ..._wal.state import LogState
 from ..marshal import StorageMarshaller
 from .format import Marker, find_markers
 from .recovery import Recovery
-from .snapshots import StoredSnapshots
+from .snapshots import PART_BITS, StoredSnapshots
 
 RECORD_BYTES = 5
 """The overhead of a record: its length and its type."""
@@ -111,7 +120,7 @@ class RemoteBackend:
                 marker = marker._replace(first_entry=0, first_object=0)
             if has_restarted or index > last:
                 first = index + 1
-        elif after.first_entry > first:
+        elif after.first_entry > first or (first > last and not self._serves_fallback(first)):
             first = after.first_entry
             start = (first <= last and entries.object_from(first)) or number
             marker = marker._replace(start=max(marker.start, start), first_entry=first, first_object=start)
@@ -119,6 +128,11 @@ class RemoteBackend:
         report = self._create_object([*state, records[-1]], 1, marker.note if any(marker) else None)
         entries.keep(first, last)
         return report
+
+    def _serves_fallback(self, first: int) -> bool:
+        """Return whether an older snapshot needs earlier entries, which reopening hides from ``first_index``."""
+        markers = islice(find_markers(self._values, self._values.extent()), 1, 2)
+        return any(marker.last_entry + 1 < first for marker in markers)
 
     def _create_object(self, records: list[Payload], saves: int, note: object = None) -> Report:
         if not records:
@@ -134,27 +148,47 @@ class RemoteBackend:
 
     # --------------------------------------------------------------------------------------------- snapshots
 
+    def _next_snapshot_number(self) -> int:
+        self._snapshot_number = (self._snapshot_number or self._snapshots.last_used()) + 1
+        return self._snapshot_number
+
     def store_snapshot(self, snapshot: SnapshotData) -> int:
         """Store the data of a snapshot under the next free number, and return that."""
-        self._snapshot_number = self._snapshot_number or max(self._snapshots.indexes(), default=0)
         while True:
-            self._snapshot_number += 1
-            with suppress(WALExistsError):  # a previous owner was storing a snapshot, too
-                self._snapshots.save(replace(snapshot, index=self._snapshot_number))
-                return self._snapshot_number
+            number = self._next_snapshot_number()
+            with suppress(WALExistsError):  # a previous owner is storing a snapshot, too
+                self._snapshots.save(replace(snapshot, index=number))
+                return number
 
-    def commit_snapshot(self, snapshot: SnapshotData, record: Payload, state_data: bytes | None) -> None:
-        """Store a snapshot, and then its marker. The save carries the snapshot's number as an extra, last item."""
-        size = self._check_fits([record], state_data or self.commits.submitted_state.state_data)
-        number = self.store_snapshot(snapshot)
+    @contextmanager
+    def stream_snapshot(self, metadata: bytes) -> Iterator[tuple[int, PartWriter]]:
+        """Yield the next free number, and a file for the data. After an exception, delete what was stored."""
+        number = self._next_snapshot_number()
+        try:
+            with self._snapshots._write_at(number << PART_BITS, metadata) as file:
+                yield number, file
+        except StoreUnavailableError:
+            raise  # a later ``release`` deletes it
+        except BaseException:
+            with suppress(WALError):  # a new owner may have stored the same bytes under this number
+                if self._values.objects.read_last().owner == self._values.log.fence.owner:
+                    self._snapshots.remove(number)
+            raise
+
+    def marker_size(self, record: Payload, state_data: bytes | None) -> int:
+        """Return the size of the save with a snapshot's marker, if it fits in an object."""
+        return self._check_fits([record], state_data or self.commits.submitted_state.state_data)
+
+    def commit_snapshot(self, index: int, number: int, record: Payload, state_data: bytes | None) -> None:
+        """Save the marker of a stored snapshot. The save carries the snapshot's number as an extra, last item."""
         records: list[Any] = []
 
         def advance(before: LogState) -> LogState:
-            after = self.marshaller.advance_to_snapshot(before, records, record, snapshot.index, state_data)
-            records.append(Marker(snapshot.index, number))
+            after = self.marshaller.advance_to_snapshot(before, records, record, index, state_data)
+            records.append(Marker(index, number))
             return after
 
-        self.commits.submit(records, size, True, advance, alone=True).wait()
+        self.commits.submit(records, self.marker_size(record, state_data), True, advance, alone=True).wait()
 
     # ----------------------------------------------------------------------------------------------- reading
 

@@ -3,26 +3,33 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
-from ..._errors import CorruptionError
+from ..._errors import CorruptionError, RecordDecodeError
 from ..._remote.values import Extent, StoredValues
 from ..._segment.format import Payload, RecordType
 from ..._segment.truncation import decode_truncation
 from ..._wal.records import RecordRegistry
+from ..._wal.runs import read_index, unmarshal_record
 from ..._wal.snapshots import SnapshotData
 from ..._wal.state import LogState
 from ..recovered import Recovered
 from .entries import RemoteEntries
 from .format import Marker, decode_record, find_markers, read_payloads
-from .snapshots import StoredSnapshots
+from .snapshots import PART_BITS, StoredSnapshots
+
+
+class _Refused(NamedTuple):
+    """Stands in for an entry that cannot be decoded, since a later record may drop it."""
+
+    index: int  # type: ignore[assignment]
 
 
 class Recovery:
     """
-    One pass over a storage, up to ``extent``. With ``lazy``, entries are indexed but not retained.
+    One pass over a storage, up to ``extent``. With ``lazy``, entries are indexed but not retained, and a large
+    snapshot is verified but not loaded.
 
     Attributes:
         covered: The index of the snapshot, or 0.
@@ -45,6 +52,8 @@ class Recovery:
         self._skipped: list[CorruptionError] = []
         self._entries: list[Any] = []
         self._state_data: bytes | None = None
+        self._state_at = Path(), 0
+        self._refused: tuple[int, RecordDecodeError] | None = None  # the first entry that may need a missing class
         self._marker: object = None
         self._newest_marker_data = b""
         self._last_snapshot = 0
@@ -60,13 +69,15 @@ class Recovery:
                     break
                 if not payloads:
                     raise CorruptionError(cursor.path, 0, "the objects after this one are missing")
+        if self._refused:
+            raise self._refused[1]
 
     def _find_snapshot(
         self, values: StoredValues, extent: Extent, snapshots: StoredSnapshots
     ) -> tuple[Marker, SnapshotData | None]:
         for marker in find_markers(values, extent):
             try:
-                return marker, replace(snapshots.read(marker.number), index=marker.last_entry)
+                return marker, snapshots._read_at(marker.number << PART_BITS, lazy=self._lazy, index=marker.last_entry)
             except CorruptionError as error:
                 self._skipped.append(error)
             except FileNotFoundError:
@@ -78,7 +89,11 @@ class Recovery:
     def _apply_object(self, payloads: list[tuple[int, Payload]], number: int, path: Path) -> None:
         run: list[Any] = []
         for position, (offset, (type, data)) in enumerate(payloads):
-            value = decode_record(self._registry, type, data, path, offset)
+            value: Any = None
+            if type == RecordType.ENTRY:
+                value = self._decode_entry(data, path, offset, (run[-1].index if run else self.index.last_index) + 1)
+            elif type != RecordType.STATE:  # only the last one needs its class
+                value = decode_record(self._registry, type, data, path, offset)
             if run and (type != RecordType.ENTRY or value.index != run[-1].index + 1):
                 self._add_run(run, number, position - len(run))
                 run = []
@@ -89,7 +104,7 @@ class Recovery:
                     raise CorruptionError(path, offset, f"the entries before entry {value.index} are missing")
                 run.append(value)
             elif type == RecordType.STATE:
-                self._state_data = data
+                self._state_data, self._state_at = data, (path, offset)
             elif type == RecordType.SNAPSHOT:
                 self._add_marker(value, data)
             else:
@@ -98,6 +113,20 @@ class Recovery:
                     self._add_marker(decode_record(self._registry, RecordType.SNAPSHOT, marker, path, offset), marker)
         if run:
             self._add_run(run, number, len(payloads) - len(run))
+
+    def _decode_entry(self, data: bytes, path: Path, offset: int, next_index: int) -> Any:
+        """Return an entry, or a stand-in. Without its index, it may have replaced any entry: see ``_wal.replay``."""
+        codec, first, refused = self._registry.entry_codec, self.index.first_index, None
+        try:
+            entry = unmarshal_record(codec, data, path, offset)
+        except RecordDecodeError as error:
+            index = read_index(codec, data)
+            entry = _Refused(index if isinstance(index, int) else next_index)
+            if entry.index >= first:
+                refused = index if isinstance(index, int) else first, error
+        if not self._refused or entry.index <= self._refused[0] or (refused and refused[0] < self._refused[0]):
+            self._refused = refused
+        return entry
 
     def _add_run(self, run: list[Any], number: int, position: int) -> None:
         self.index.add(run[0].index, run[-1].index, number, position)
@@ -109,6 +138,8 @@ class Recovery:
         """Apply a truncation. The note has already accounted for its lower bound."""
         del self._entries[max(last + 1 - self.index.first_index, 0) :]
         self.index.keep(self.index.first_index, last)
+        if self._refused and last < self._refused[0]:
+            self._refused = None
 
     def _add_marker(self, marker: Any, data: bytes) -> None:
         if marker.index == self.covered:
@@ -130,6 +161,8 @@ class Recovery:
     def recovered(self) -> Recovered[Any, Any, Any]:
         """Return the contents of the storage."""
         codec = self._registry.state_codec
-        state = codec.empty() if self._state_data is None else codec.unmarshal(self._state_data)
+        state = (
+            codec.empty() if self._state_data is None else unmarshal_record(codec, self._state_data, *self._state_at)
+        )
         recovered = Recovered(self._snapshot, self.metadata, state, self._entries, None, tuple(self._skipped))
         return recovered._with_marker(self._marker)

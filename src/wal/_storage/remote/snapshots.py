@@ -17,17 +17,19 @@ durable, so it is as good as one of the new owner. A storage numbers its snapsho
 from __future__ import annotations
 
 import struct
-from collections.abc import Container
-from contextlib import suppress
+from collections.abc import Container, Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
 from io import BytesIO
 from pathlib import Path
 
-from ..._errors import CorruptionError, WALExistsError
+from ..._errors import CorruptionError, EntryTooLargeError, SnapshotNotFoundError, WALExistsError
 from ..._remote.requests import RepeatedRequests
 from ..._remote.store import Store
 from ..._remote.values import StoredValues
 from ..._segment.checksum import extend
-from ..._wal.snapshots import SnapshotData, Snapshotter
+from ..._wal.snapshot_streams import PartReader, PartWriter
+from ..._wal.snapshots import SnapshotData, Snapshotter, unloaded_snapshot
 
 PART_BITS = 16
 PART_BYTES = 8 << 20
@@ -57,24 +59,31 @@ class StoredSnapshots(Snapshotter):
         return self._save_at(snapshot.index << PART_BITS, snapshot)
 
     def _save_at(self, number: int, snapshot: SnapshotData) -> Path:
-        data, metadata = bytes(snapshot.data), bytes(snapshot.metadata)
+        with self._write_at(number, bytes(snapshot.metadata)) as file:
+            file.write(snapshot.data)
+        return self.path / str(number)
+
+    @contextmanager
+    def _write_at(self, number: int, metadata: bytes) -> Iterator[PartWriter]:
+        """Yield a file for the data of a snapshot, which is complete after the block."""
         size = min(PART_BYTES, self._requests.max_bytes - _END.size)
 
-        def part(start: int) -> bytes:
-            """Slice ``data + metadata`` without building it."""
-            return data[start : start + size] + metadata[max(start - len(data), 0) : max(start + size - len(data), 0)]
+        def store(part: bytes, offset: int) -> None:
+            if (position := offset // size + 1) >> PART_BITS:
+                limit = size << PART_BITS
+                raise EntryTooLargeError(limit + 1, limit, f"a snapshot in this store is limited to {limit:,} bytes")
+            self._create(number + position, part)
 
-        *starts, last = range(0, len(data) + len(metadata) or 1, size)
-        for position, start in enumerate(starts, 1):
-            self._create(number + position, part(start))
-        self._create(number, part(last) + _END.pack(len(starts), len(metadata), _checksum(number, data, metadata)))
-        self._intact.add(snapshot.index)
-        return self.path / str(number)
+        with PartWriter(store, size, _first_crc(number, len(metadata))) as writer:
+            yield writer
+        last = writer.finish(metadata)
+        self._create(number, last + _END.pack(writer.stored // size, len(metadata), extend(writer.crc, last)))
+        self._intact.add(number >> PART_BITS)
 
     def _is_at(self, number: int, snapshot: SnapshotData) -> bool:
         """Return whether the snapshot that ends with this object has the checksum of the given one."""
         end = self._requests.read(number) or b""
-        crc = _checksum(number, snapshot.data, snapshot.metadata)
+        crc = extend(extend(_first_crc(number, len(snapshot.metadata)), snapshot.data), snapshot.metadata)
         return len(end) >= _END.size and _END.unpack(end[-_END.size :])[2] == crc
 
     def _create(self, number: int, data: bytes) -> None:
@@ -100,37 +109,61 @@ class StoredSnapshots(Snapshotter):
     def read(self, index: int) -> SnapshotData:
         return self._read_at(index << PART_BITS)
 
-    def _read_at(self, number: int) -> SnapshotData:
-        index, path, end = number >> PART_BITS, self.path / str(number), self._requests.read(number)
+    def _read_at(self, number: int, *, lazy: bool = False, index: int | None = None) -> SnapshotData:
+        """Verify a snapshot, and return it under an index. With ``lazy``, data of several parts stays in the store."""
+        path, end = self.path / str(number), self._requests.read(number)
+        index = number >> PART_BITS if index is None else index
         if end is None:
             raise FileNotFoundError(f"{path} does not exist")
         if len(end) < _END.size:
             raise CorruptionError(path, 0, "this is not the end of a snapshot")
         count, metadata_bytes, crc = _END.unpack(end[-_END.size :])
+        lazy, crcs, sizes = lazy and count > 0, [_first_crc(number, metadata_bytes)], []
         buffer = BytesIO()  # ``getvalue`` hands it over without a copy
-        for position in range(1, count + 1):
-            if not buffer.write(self._requests.read(number + position) or b""):
+        for position in range(1, count + 2):
+            part = self._requests.read(number + position) if position <= count else end[: -_END.size]
+            if part is None:
                 raise CorruptionError(path, 0, f"part {position} of this snapshot is missing")
-        buffer.write(memoryview(end)[: -_END.size])
-        size = buffer.seek(max(buffer.tell() - metadata_bytes, 0))
-        metadata = buffer.read()
-        buffer.truncate(size)
-        data = buffer.getvalue()
-        if _checksum(number, data, metadata) != crc:
+            crcs.append(extend(crcs[-1], part))
+            sizes.append(len(part))
+            buffer.write(b"" if lazy else part)
+        if crcs[-1] != crc:
             raise CorruptionError(path, 0, "checksum mismatch in this snapshot")
-        self._intact.add(index)
-        return SnapshotData(index, data, metadata)
+        self._intact.add(number >> PART_BITS)
+        size = sum(sizes) - metadata_bytes
+        if not lazy:
+            buffer.seek(size)
+            metadata = buffer.read()
+            buffer.truncate(size)
+            return SnapshotData(index, buffer.getvalue(), metadata)
+
+        def read_part(position: int) -> bytes:
+            if (part := self._requests.read(number + (position + 1) % (count + 1))) is None:
+                raise SnapshotNotFoundError(index, f"{path} was deleted before it was read")
+            return part if position < count else part[: -_END.size]
+
+        open = partial(PartReader, path, read_part, sizes[0], crcs)
+        with open(range(size, size + metadata_bytes)) as file:
+            return unloaded_snapshot(index, partial(open, range(size)), file.readall())
 
     def is_intact(self, index: int) -> bool:
         """See ``Snapshotter``. What this object has written or read counts as intact."""
         if index not in self._intact:
             with suppress(CorruptionError, FileNotFoundError):
-                self.read(index)
+                self._read_at(index << PART_BITS, lazy=True)
         return index in self._intact
 
     def indexes(self) -> list[int]:
         numbers = self._requests.numbers()
         return [number >> PART_BITS for number in reversed(numbers) if not number % (1 << PART_BITS)]
+
+    def last_used(self) -> int:
+        """Return the greatest index that has an object, whether or not its snapshot is complete."""
+        return max(self._requests.numbers(), default=0) >> PART_BITS
+
+    def remove(self, index: int) -> None:
+        """Delete a snapshot, or what there is of it."""
+        self._requests.delete([n for n in self._requests.numbers(index << PART_BITS) if n >> PART_BITS == index])
 
     def remove_before(self, index: int) -> None:
         """Delete the snapshots that are older than this index, and what an interrupted ``save`` has left."""
@@ -140,5 +173,5 @@ class StoredSnapshots(Snapshotter):
         """Do nothing: ``remove_before`` deletes them."""
 
 
-def _checksum(number: int, data: bytes, metadata: bytes) -> int:
-    return extend(extend(extend(0, struct.pack("<QI", number, len(metadata))), data), metadata)
+def _first_crc(number: int, metadata_bytes: int) -> int:
+    return extend(0, struct.pack("<QI", number, metadata_bytes))

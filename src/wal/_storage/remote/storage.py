@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import Any
 
 from ..._deprecation import legacy
@@ -13,6 +15,7 @@ from ..._remote.values import ValueWriter
 from ..._wal.lazy import LazyEntries
 from ..._wal.options import Settings
 from ..._wal.records import EntryT, RecordRegistry, Snapshot, StateT, snapshot_index
+from ..._wal.snapshot_streams import PartWriter
 from ..._wal.snapshots import SnapshotData
 from ..base import BaseStorage
 from ..recovered import Recovered
@@ -49,9 +52,23 @@ class RemoteStorage(BaseStorage[EntryT, StateT]):
         super().__init__(RemoteBackend(values, snapshots, marshaller, recovery, observer), retention, recovery.covered)
 
     def _save_snapshot(self, snapshot: SnapshotData, marker: Snapshot, state: StateT | None) -> None:
+        commit = self._prepare_marker(marker, state)
+        commit(self._backend.store_snapshot(snapshot))
+
+    @contextmanager
+    def _write_snapshot(self, metadata: bytes, marker: Snapshot, state: StateT | None) -> Iterator[PartWriter]:
+        commit = self._prepare_marker(marker, state)
+        with self._backend.stream_snapshot(metadata) as (number, file):
+            yield file
+        commit(number)
+
+    def _prepare_marker(self, marker: Snapshot, state: StateT | None) -> Callable[[int], None]:
+        """Reject a marker that does not fit. Return the function that saves it, given the number of the snapshot."""
+        record = self._marshaller.marshal_snapshot(marker)
         state_data = None if state is None else self._marshaller.marshal_state(state)
-        self._warn_if_restart_is_unintended(snapshot.index, state)
-        self._backend.commit_snapshot(snapshot, self._marshaller.marshal_snapshot(marker), state_data)
+        self._warn_if_restart_is_unintended(marker.index, state)
+        self._backend.marker_size(record, state_data)
+        return lambda number: self._backend.commit_snapshot(marker.index, number, record, state_data)
 
     def release(self, snapshot: Snapshot | SnapshotData) -> None:
         """

@@ -1,0 +1,90 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+Recovering a storage in a directory from its newest intact snapshot.
+
+The log is read from that snapshot on. Earlier segments are read only to fall back to an older one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from .._disk.files import OPERATING_SYSTEM, FileSystem
+from .._engine.saves import retry_if_purged
+from .._errors import CorruptionError, SnapshotNotFoundError
+from .._wal.records import RecordRegistry
+from .._wal.replay import Replay
+from .._wal.runs import EntryList
+from .._wal.snapshots import SnapshotData, Snapshotter, log_damage
+from .layout import find_layout
+from .recovered import Recovered
+
+Scan = Callable[[int | None, EntryList | None], Replay[Any]]
+"""``scan(start, entries)`` reads the log from a snapshot on, or all of it, and returns the finished replay."""
+
+
+def recover(
+    snapshotter: Snapshotter, scan: Scan, *, lazy_entries: bool, lazy_snapshot: bool
+) -> tuple[Recovered[Any, Any, Any], Replay[Any]]:
+    """Return what a storage holds, and the scan that it comes from. Lazy entries are left to the caller."""
+    tried: set[int] = set()
+    skipped: list[CorruptionError] = []
+    while True:
+        start = max(set(snapshotter.indexes()) - tried, default=None)  # a writer may have added one meanwhile
+        tried.add(start or 0)
+        entries = None if lazy_entries else EntryList(after=start or 0)
+        try:
+            replay = scan(start, entries)
+        except SnapshotNotFoundError:
+            if start is None:
+                raise
+            continue  # a crash has left the file without its marker, or the log has dropped what follows it
+        markers = {marker.index: marker for marker in replay.valid_snapshots()}
+        snapshot: SnapshotData | None = None
+        if start is None:
+            if 0 in markers:
+                break
+            raise skipped[0] if skipped else _missing_snapshot(replay.reader.directory, max(markers, default=0))
+        try:
+            if start in markers:
+                snapshot = snapshotter._read(start, lazy=lazy_snapshot)
+                break
+        except FileNotFoundError:
+            pass  # it has just been released
+        except CorruptionError as error:
+            log_damage(error)
+            skipped.append(error)
+    snapshotter.skipped = tuple(skipped)
+    found = entries.after(replay.find_start()) if entries else []
+    recovered = Recovered(snapshot, replay.metadata or b"", replay.state, found, None, snapshotter.skipped)
+    return recovered._with_marker(markers[start] if snapshot else None), replay
+
+
+def scan_log(
+    fs: FileSystem, path: Path, registry: RecordRegistry[Any, Any] | None, start: int | None, entries: EntryList | None
+) -> Replay[Any]:
+    """A ``Scan`` that changes nothing."""
+    replay = Replay(fs, path, start, registry)
+    replay.scan_to_end(entries)
+    replay.find_start()
+    return replay
+
+
+def read_file_storage(
+    path: Path, registry: RecordRegistry[Any, Any] | None, fs: FileSystem = OPERATING_SYSTEM
+) -> Recovered[Any, Any, Any]:
+    """Return what ``open_storage`` would recover, without a lock or a write. A large snapshot is not loaded."""
+    segments, snapshots = find_layout(path, fs)
+    snapshotter, scan = Snapshotter(snapshots, fs=fs), partial(scan_log, fs, segments, registry)
+    return retry_if_purged(partial(recover, snapshotter, scan, lazy_entries=False, lazy_snapshot=True))[0]
+
+
+def _missing_snapshot(path: Path, index: int) -> SnapshotNotFoundError:
+    reason = (
+        f"{path}: the log has no entries from before snapshot {index}, and that snapshot is missing. If you keep"
+        " snapshots elsewhere, open the log with read_wal"
+    )
+    return SnapshotNotFoundError(index, reason)

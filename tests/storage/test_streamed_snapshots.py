@@ -1,0 +1,268 @@
+"""``write_snapshot`` and ``SnapshotData.open``."""
+
+import copy
+import dataclasses
+import io
+import pickle
+import threading
+import zipfile
+from array import array
+from contextlib import suppress
+from itertools import count
+from random import Random
+
+import pytest
+
+import wal
+from storage.test_growth import peak_bytes
+from support.damage import flip_bit
+from support.failing_store import FailingStore
+from support.logs import Disk
+from support.storages import entries, snapshot_file
+from support.unsynced import UNSYNCED
+from wal import CommitState, SnapshotData, SnapshotMarker
+from wal._segment.checksum import extend
+from wal._segment.protobuf import data_field, varint
+from wal.stores import DirectoryStore
+
+PART = 1000
+DATA = Random(1).randbytes(5 * PART + 17)
+
+
+@pytest.fixture(autouse=True)
+def _small_parts(monkeypatch):
+    monkeypatch.setattr("wal._wal.snapshots.CHUNK_BYTES", PART)
+    monkeypatch.setattr("wal._storage.remote.snapshots.PART_BYTES", PART)
+
+
+def stream(storage, index, data=DATA, **options):
+    with storage.write_snapshot(index, **options) as file:
+        for start in range(0, len(data), 333):
+            assert file.tell() == start
+            file.write(data[start : start + 333])
+
+
+def test_a_streamed_snapshot_is_recovered(location):
+    for index, size in enumerate([0, 1, PART - 5, PART, PART + 1, 2 * PART, len(DATA)], 1):
+        expected = SnapshotData(index, DATA[:size], b"members" * (index % 3 * 100))
+        with location()[0] as storage:
+            storage.save(CommitState(index), entries(index, index + 1))
+            stream(storage, index, expected.data, metadata=expected.metadata)
+            storage.release(SnapshotMarker(index))
+            storage.save_state(CommitState(index))
+        for lazy in False, True:
+            storage, recovered = location(lazy=lazy)
+            with storage, recovered.snapshot.open() as file:
+                assert file.read() == expected.data
+                assert (recovered.snapshot, recovered.marker) == (expected, SnapshotMarker(index))
+                assert recovered.entries == entries(index + 1, index + 1)
+
+
+def test_a_streamed_file_has_the_bytes_that_go_writes(memory, monkeypatch):
+    """The head is shorter or longer than expected, depending on the size and the checksum."""
+    checksum_bytes = set()
+    for index in range(1, 80):
+        data = DATA * (1 + index % 2 * 3)
+        payload = b"\x08" + varint(index) + b"\x12" + varint(len(data)) + data + data_field(2) + b"me"
+        crc = varint(extend(0, payload))
+        checksum_bytes.add(len(crc))
+        for expected_bytes in 0, len(data), 1 << 30:
+            with wal.Snapshotter(memory, fs=UNSYNCED)._write(index, b"me", expected_bytes) as file:
+                file.write(data)
+            assert snapshot_file(memory, index).read_bytes() == b"\x08%b\x12%b%b" % (crc, varint(len(payload)), payload)
+    assert checksum_bytes >= {4, 5}
+
+
+def test_the_files_serve_the_standard_library(location):
+    state = {"numbers": array("d", range(1000)), "text": "ü" * 5000}
+
+    def recover(load):
+        storage, recovered = location(lazy=True)
+        with storage, recovered.snapshot.open() as file:
+            return load(file)
+
+    with location()[0] as storage, storage.write_snapshot(1) as file:
+        pickle.dump(state, file)
+    assert recover(pickle.load) == state
+    with location()[0] as storage, storage.write_snapshot(2) as file, io.TextIOWrapper(file, "utf-8") as text:
+        text.write(state["text"])  # closes the file
+    assert recover(lambda file: file.readline().decode()) == state["text"]
+    with location()[0] as storage, storage.write_snapshot(3) as file, zipfile.ZipFile(file, "w") as archive:
+        archive.writestr("data", DATA)
+    assert recover(lambda file: zipfile.ZipFile(file).read("data")) == DATA  # seeks
+    with location()[0] as storage, storage.write_snapshot(4) as file:
+        assert file.write(state["numbers"]) == 8000
+    assert recover(lambda file: file.read()) == state["numbers"].tobytes()
+    with pytest.raises(ValueError, match="closed"):
+        file.write(b"late")
+
+
+def test_an_unloaded_snapshot_behaves_like_any_other(location):
+    with location()[0] as storage:
+        stream(storage, 1)
+    expected = SnapshotData(1, DATA)
+    for use in copy.copy, dataclasses.replace, dataclasses.astuple, hash, repr, pickle.dumps:
+        assert use(location.recover(lazy=True).snapshot) == use(expected)
+    memory = wal.MemoryStorage()
+    memory.apply_snapshot(location.recover(lazy=True).snapshot)
+    assert memory.snapshot.open().read() == memory.snapshot.data == DATA
+
+
+def test_an_exception_in_the_block_leaves_nothing(location):
+    with location()[0] as storage:
+        storage.save(CommitState(2), entries(1, 2))
+        before = location.stored()
+        with pytest.raises(KeyboardInterrupt), storage.write_snapshot(2) as file:
+            file.write(DATA)
+            raise KeyboardInterrupt
+        assert location.stored() == before
+        stream(storage, 2)
+    assert location.recover().snapshot == SnapshotData(2, DATA)
+
+
+def test_a_failed_write_that_the_application_ignores_saves_nothing(path):
+    fs = Disk()
+    with wal.open_storage(path, fs=fs)[0] as storage:
+        with pytest.raises(OSError, match="error"), storage.write_snapshot(1) as file:
+            fs.fail("pwrite")
+            with suppress(OSError):
+                file.write(DATA)
+            fs.faults.clear()
+        assert not list(path.glob("*.snap*"))
+
+
+def test_whichever_call_fails_the_snapshot_is_whole_or_absent(tmp_path):
+    for number in count(1):
+        path, fs, is_saved = tmp_path / str(number), Disk(), False
+        with wal.open_storage(path, fs=fs)[0] as storage:
+            storage.save(CommitState(1), entries(1, 2))
+            fs.fail("any", number=number)
+            with suppress(OSError, wal.WALFailedError):
+                stream(storage, 1)
+                is_saved = True
+            is_done = bool(fs.faults)
+            fs.faults.clear()
+        storage, recovered = wal.open_storage(path, fs=UNSYNCED)
+        storage.close()
+        found = recovered.snapshot, recovered.entries
+        assert found == (SnapshotData(1, DATA), entries(2, 2)) or (not is_saved and found == (None, entries(1, 2)))
+        if is_done:
+            break
+    assert number > 20
+
+
+def test_other_threads_continue_during_the_block(location):
+    with location()[0] as storage:
+        storage.save(CommitState(2), entries(1, 2))
+        stream(storage, 1)
+
+        def work():
+            storage.save(CommitState(3), entries(3, 5))
+            storage.truncate_after(4)
+            storage.release(SnapshotMarker(1))
+
+        with storage.write_snapshot(2) as file:
+            file.write(DATA)
+            thread = threading.Thread(target=work)
+            thread.start()
+            thread.join()
+    recovered = location.recover()
+    assert (recovered.snapshot, recovered.entries) == (SnapshotData(2, DATA), entries(3, 4))
+
+
+def test_a_snapshot_is_validated_before_and_after_the_block(location):
+    with location()[0] as storage:
+        storage.save(CommitState(3), entries(1, 4))
+        for index, metadata in (0, b""), (4, b""), (2, "text"):
+            with (
+                pytest.raises((wal.IndexOrderError, wal.RecordTypeError)),
+                storage.write_snapshot(index, metadata=metadata),
+            ):
+                pytest.fail("the block has run")
+        with pytest.raises(wal.IndexOrderError, match="has snapshot 3"), storage.write_snapshot(2) as file:
+            file.write(DATA)
+            for save in lambda: stream(storage, 2), lambda: storage.save_snap(SnapshotData(1)):
+                with pytest.raises(wal.IndexOrderError, match="being written"):
+                    save()
+            storage.save_snap(SnapshotData(3, b"newer"))
+        assert len(location.snapshots()) == 1
+        with pytest.raises(wal.WALClosedError), storage.write_snapshot(9, state=CommitState(9)):
+            storage.close()
+    assert location.recover().snapshot == SnapshotData(3, b"newer")
+
+
+def test_a_streamed_snapshot_from_a_leader_restarts_the_log(location):
+    with location()[0] as storage:
+        storage.save(CommitState(1), entries(1, 4))
+        stream(storage, 3, state=CommitState(3))
+    recovered = location.recover()
+    assert (recovered.snapshot, recovered.state, recovered.entries) == (SnapshotData(3, DATA), CommitState(3), [])
+
+
+def test_a_fenced_writer_does_not_delete_the_same_snapshot_of_its_successor():
+    store = FailingStore()
+    old, _ = wal.open_storage(store)
+    with pytest.raises(wal.FencedError), old.write_snapshot(1) as file:
+        with wal.open_storage(store)[0] as new:
+            stream(new, 1)
+        file.write(DATA)
+        old.save_state(CommitState(1))
+    old.close()
+    assert wal.open_reader(store).read_all().snapshot == SnapshotData(1, DATA)
+
+
+def test_lazy_recovery_verifies_the_snapshot_and_falls_back(path):
+    with wal.open_storage(path, fs=UNSYNCED)[0] as storage:
+        storage.save(CommitState(2), entries(1, 2))
+        stream(storage, 1)
+        stream(storage, 2)
+    flip_bit(snapshot_file(path, 2), 8 * 3 * PART)
+    storage, recovered = wal.open_storage(path, fs=UNSYNCED, lazy=True)
+    with storage:
+        assert (recovered.snapshot.index, len(recovered.skipped), recovered.entries) == (1, 1, entries(2, 2))
+    flip_bit(snapshot_file(path, 1), 8 * 3 * PART)
+    with recovered.snapshot.open() as file, pytest.raises(wal.CorruptionError, match="changed since"):
+        file.read()
+
+
+def test_an_unloaded_snapshot_that_was_released_is_an_error(location):
+    with location()[0] as storage:
+        stream(storage, 1)
+    storage, recovered = location(lazy=True, retention=wal.Retention(1))
+    with storage:
+        stream(storage, 2)
+        storage.release(SnapshotMarker(2))
+        with pytest.raises(wal.SnapshotNotFoundError):
+            len(recovered.snapshot.data)
+
+
+@pytest.mark.parametrize("locate", [str, DirectoryStore])
+def test_a_streamed_snapshot_is_never_in_memory(memory, locate, monkeypatch):
+    monkeypatch.setattr("wal._wal.snapshots.CHUNK_BYTES", 1 << 18)
+    monkeypatch.setattr("wal._storage.remote.snapshots.PART_BYTES", 1 << 18)
+    wal.open_storage(locate(memory))[0].close()  # imports
+
+    def write_and_read():
+        with wal.open_storage(locate(memory))[0] as storage, storage.write_snapshot(1) as file:
+            for _ in range(200):
+                file.write(bytes(100_000))
+        with wal.open_storage(locate(memory), lazy=True)[0] as storage:
+            storage.release(SnapshotMarker(1))
+        storage, recovered = wal.open_storage(locate(memory), lazy=True)
+        with storage, recovered.snapshot.open() as file:
+            assert sum(map(len, iter(lambda: file.read(100_000), b""))) == 20_000_000
+
+    assert peak_bytes(write_and_read) < 3_000_000
+
+
+def test_no_write_of_a_snapshot_exceeds_a_chunk(path):
+    """macOS refuses one of 2 GiB."""
+
+    class Limited(Disk):
+        def pwrite(self, fd, data, offset):
+            assert len(data) <= PART
+            return super().pwrite(fd, data, offset)
+
+    snapshotter = wal.Snapshotter(path, fs=Limited())
+    snapshotter.save(SnapshotData(1, DATA, DATA))
+    assert snapshotter.read(1) == SnapshotData(1, DATA, DATA)
