@@ -7,12 +7,14 @@ how many steps does the log hold? All that were acknowledged must be there, then
 as a whole.
 
 Plans with an odd seed are for ``wal.open_storage``, which also keeps the snapshots. The others are for a ``WAL`` alone.
+A storage streams two snapshots in three, saves entries meanwhile where it can, and sometimes abandons a first attempt.
 """
 
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -188,20 +190,37 @@ def newest_snapshot(path: Path, **fs: Any) -> SnapshotMarker:
     return max(markers, key=lambda marker: marker.index)
 
 
-def snapshot_data(index: int) -> SnapshotData:
+def snapshot_data(plan: Plan, index: int) -> SnapshotData:
     """Return the snapshot that covers entries up to an index."""
-    return SnapshotData(index, b"state at %d;" % index * (1 + index % 300))
+    return SnapshotData(
+        index, b"state at %d;" % index * (20 + index % 300) * max(max(plan.sizes) // 3000, 1), b"members"
+    )
+
+
+@contextmanager
+def streamed(storage: Any, snapshot: SnapshotData, state: CommitState | None) -> Iterator[None]:
+    """Write half of a snapshot before the block, and half after it."""
+    if snapshot.index % 4 == 0:
+        with suppress(LookupError), storage.write_snapshot(snapshot.index, state=state) as file:
+            file.write(b"abandoned" * 40)
+            raise LookupError
+    with storage.write_snapshot(snapshot.index, state=state, metadata=snapshot.metadata) as file:
+        file.write(snapshot.data[: len(snapshot.data) // 2])
+        yield
+        file.write(snapshot.data[len(snapshot.data) // 2 :])
 
 
 def recover(path: Path, plan: Plan, **options: Any) -> tuple[wal.WAL[Any], Contents]:
     """Open a log at its newest snapshot, as an application does after a crash, and return what it holds."""
     if plan.is_for_storage:
-        storage, recovered = wal.open_storage(path, METADATA, retention=Retention(snapshots=1), **options)
+        storage, recovered = wal.open_storage(
+            path, METADATA, retention=Retention(snapshots=1), lazy=plan.seed % 4 == 3, **options
+        )
         assert isinstance(storage, wal.FileStorage)
         assert isinstance(recovered.state, CommitState)
         assert (recovered.metadata, recovered.skipped) == (METADATA, ())
         index = recovered.snapshot.index if recovered.snapshot else 0
-        assert recovered.snapshot in (None, snapshot_data(index))
+        assert recovered.snapshot in (None, snapshot_data(plan, index))
         base = storage.last_index - len(recovered.entries)
         return storage, Contents(tuple(recovered.entries), recovered.state, index, base)
     newest = newest_snapshot(path, **fs_of(options))
@@ -256,19 +275,30 @@ def write(path: Path, plan: Plan, number: int, steps: int, report: Report, *, sy
             group = [plan.step(number + 1)]
             while isinstance(group[-1], Save) and len(group) < 4 and rng.random() < 0.15:
                 group.append(plan.step(number + len(group) + 1))
+            if isinstance(group[-1], Save) and isinstance(snap := plan.step(number + len(group) + 1), Snap):
+                group.append(snap)
             report("begun", number + len(group))
             saves = [step for step in group if isinstance(step, Save)]
-            for step in saves[:-1]:
-                log.submit(step.state, step.entries)
-            if saves:
-                log.save(saves[-1].state, saves[-1].entries)  # this completes the others, too
+            snap = group[-1]
+            is_streamed = isinstance(snap, Snap) and plan.is_for_storage and snap.marker.index % 3 > 0
+            with ExitStack() as stream:
+                if is_early := is_streamed and snap.marker.index <= plan.contents(number).state.committed:
+                    stream.enter_context(streamed(log, snapshot_data(plan, snap.marker.index), snap.state))
+                for step in saves[:-1]:
+                    log.submit(step.state, step.entries)
+                if saves:
+                    log.save(saves[-1].state, saves[-1].entries)  # this completes the others, too
+                    reached(number + len(saves), synced=sync)
+                if is_streamed and not is_early:
+                    stream.enter_context(streamed(log, snapshot_data(plan, snap.marker.index), snap.state))
             if is_cut := isinstance(cut := group[-1], Cut):
                 getattr(log, cut.method)(cut.argument)
-            if isinstance(snap := group[-1], Snap):
-                data: Any = snapshot_data(snap.marker.index) if plan.is_for_storage else snap.marker
-                log.save_snap(data, snap.state)
+            if isinstance(snap, Snap) and not is_streamed:
+                log.save_snap(
+                    snapshot_data(plan, snap.marker.index) if plan.is_for_storage else snap.marker, snap.state
+                )
             number += len(group)
-            reached(number, synced=sync or is_cut)
+            reached(number, synced=sync or is_cut or (isinstance(snap, Snap) and plan.is_for_storage))
             action = rng.random()
             if action < 0.05:
                 log.sync()

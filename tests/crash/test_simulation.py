@@ -11,7 +11,7 @@ import pytest
 import wal
 from crash.crashes import PATH, Watch, check
 from crash.plan import SMALL, Plan, recover, write
-from support.formats import BOTH_FORMATS
+from support.formats import BOTH_FORMATS, stream_in_chunks_of
 from wal.testing import SimulatedDisk
 
 pytestmark = [BOTH_FORMATS, pytest.mark.proof]
@@ -23,6 +23,11 @@ Count = Callable[..., None]
 @pytest.fixture(autouse=True)
 def _quiet(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.CRITICAL, logger="wal")  # thousands of repairs
+
+
+@pytest.fixture(autouse=True)
+def _large_snapshots(monkeypatch: pytest.MonkeyPatch) -> None:
+    stream_in_chunks_of(200, monkeypatch)
 
 
 @pytest.mark.parametrize("sync", [True, False], ids=["sync", "no sync"])

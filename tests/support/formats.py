@@ -26,3 +26,8 @@ def write_in_pieces_above(size, monkeypatch):
     """Make a ``WAL`` treat any save above this size as a large one."""
     for name in "_segment.encoder.PIECE_BYTES", "_wal.local.PIECE_BYTES", "_segment.entries.BATCH_BYTES":
         monkeypatch.setattr(f"wal.{name}", size)
+
+
+def stream_in_chunks_of(size, monkeypatch):
+    """Make a snapshot above this size a large one, which is written and read in several calls."""
+    monkeypatch.setattr("wal._wal.snapshots.CHUNK_BYTES", size)

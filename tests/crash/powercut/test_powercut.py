@@ -12,7 +12,7 @@ import wal
 from crash.plan import NO_LOG, SMALL, Plan, recovered_steps, write
 from crash.powercut.cuts import Note, Work, cut_power
 from crash.powercut.disks import CANNOT_DELETE, TYPES, loop_device, make_image, mounted, recorded, run, why_not
-from support.formats import BOTH_FORMATS, write_in_pieces_above
+from support.formats import BOTH_FORMATS, stream_in_chunks_of, write_in_pieces_above
 from wal import Entry
 from wal._disk.files import OperatingSystem
 from wal._log.log import Log
@@ -67,7 +67,8 @@ class Steps(Work):
 def test_no_power_cut_loses_an_acknowledged_save(name, packed, recorder, ram, effort, count, monkeypatch):
     """After any power cut, all acknowledged saves are there, even if recoveries were cut before."""
     write_in_pieces_above(50_000, monkeypatch)
-    work = Steps(effort(quick=30, full=150, deep=150), seed=6 + (list(TYPES).index(name) + packed) % 2)
+    stream_in_chunks_of(5000, monkeypatch)
+    work = Steps(effort(quick=30, full=150, deep=150), seed=5 + (list(TYPES).index(name) + packed) % 3)
     runs, cuts = effort(quick=2, full=10, deep=200), effort(quick=15, full=400, deep=400)
     count(power_cuts=cut_power(recorder, ram, name, work, runs=runs, cuts=cuts))
 
