@@ -82,7 +82,8 @@ class Follower(Uncopyable, Generic[EntryT]):
         self._batch: Iterator[LogRecord] = iter(())
         self._failure: Exception | None = None
         self._last_read = monotonic()
-        self._next_check = 0.0  # as soon as it has caught up for the first time
+        self._next_check = self._last_read + RECHECK_S
+        self._was_checked = False
         self._is_closed = False
         self._watch = Watch(path)
 
@@ -128,9 +129,9 @@ class Follower(Uncopyable, Generic[EntryT]):
         self._last_read = monotonic()
         try:
             self._read(records)
-            if records and self._next_check:
+            if records:
                 self._next_check = max(self._next_check, self._last_read + RECHECK_S)
-            elif not records and self._last_read >= self._next_check:
+            elif self._last_read >= self._next_check or self._has_stopped_short():
                 self._check()
         except Exception as error:
             self._failure = self._explain(error)
@@ -155,8 +156,14 @@ class Follower(Uncopyable, Generic[EntryT]):
                 return
         self._reading = self._replay.read(self._news_from)
 
+    def _has_stopped_short(self) -> bool:
+        """Return whether reading has stopped before the end that the writer had published, and nobody knows why."""
+        reader = self._replay.reader
+        return not self._was_checked and (reader.name.sequence, reader.segment.end.offset) < self._news_from
+
     def _check(self) -> None:
         """Find out whether the log is idle or damaged."""
+        self._was_checked = True
         self._replay.reader.check_end()
         now = monotonic()
         self._next_check = now + max(RECHECK_S, (now - self._last_read) * CHECK_SHARE)
