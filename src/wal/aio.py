@@ -27,7 +27,7 @@ from ._aio.consumer import Consumer, consumer
 from ._aio.follower import AsyncFollower
 from ._aio.log import Log, open
 from ._aio.queue import Queue
-from ._aio.storage import AsyncStorage, open_storage
+from ._aio.storage import AsyncSnapshotFile, AsyncStorage, open_storage
 from ._aio.wal import AsyncOpenedLog, AsyncPendingSave, AsyncWAL, follow, read_wal
 from ._deprecation import legacy_name
 
@@ -35,6 +35,7 @@ __all__ = [
     "AsyncFollower",
     "AsyncOpenedLog",
     "AsyncPendingSave",
+    "AsyncSnapshotFile",
     "AsyncStorage",
     "AsyncWAL",
     "Consumer",

@@ -129,3 +129,25 @@ def test_a_storage_is_recovered_from_its_snapshot(any_backend):
         assert recovered[:4] == (snapshot, b"node", CommitState(4), [Entry(5)])
 
     run(main)
+
+
+def test_saves_continue_while_a_snapshot_is_streamed(backend):
+    async def main():
+        log, _ = await wal.aio.open_storage(backend())
+        async with log:
+            log.submit(CommitState(NEXT), [Entry(NEXT)] * 2)
+            with pytest.raises(KeyError):
+                async with log.write_snapshot(2) as file:
+                    await file.write(b"abandoned")
+                    raise KeyError
+            async with log.write_snapshot(1, metadata=b"v2") as file:
+                await file.write(b"one, ")
+                await log.save(None, [Entry(NEXT)])
+                await asyncio.to_thread(file.file.write, b"two")
+            with pytest.raises(wal.IndexOrderError):
+                await log.write_snapshot(1).__aenter__()
+        log, recovered = await wal.aio.open_storage(backend())
+        await log.close()
+        assert (recovered.snapshot, recovered.entries) == (SnapshotData(1, b"one, two", b"v2"), [Entry(2), Entry(3)])
+
+    run(main)

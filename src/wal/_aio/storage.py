@@ -4,14 +4,18 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
-from typing import TYPE_CHECKING, Literal, Unpack, overload
+from asyncio import CancelledError
+from collections.abc import AsyncIterator, Sequence
+from contextlib import ExitStack, asynccontextmanager
+from functools import partial
+from typing import TYPE_CHECKING, BinaryIO, Literal, Unpack, overload
 
+from .._storage.base import BaseStorage
 from .._storage.opening import open_storage as _open_storage
 from .._storage.recovered import Recovered
 from .._storage.retention import DEFAULT_RETENTION, Retention
 from .._wal.options import Options
-from .._wal.records import EntryT, NewEntryT, NewStateT, RecordRegistry, StateT
+from .._wal.records import EntryT, NewEntryT, NewStateT, RecordRegistry, Snapshot, StateT
 from .wal import AsyncWAL
 from .worker import Worker
 
@@ -26,6 +30,50 @@ class AsyncStorage(AsyncWAL[EntryT, StateT]):
     As in ``FileStorage`` and ``RemoteStorage``, it is recovered from its newest snapshot, and ``release`` deletes what
     precedes one.
     """
+
+    log: BaseStorage[EntryT, StateT]
+
+    @asynccontextmanager
+    async def write_snapshot(
+        self, index: int, *, state: StateT | None = None, marker: Snapshot | None = None, metadata: bytes = b""
+    ) -> AsyncIterator[AsyncSnapshotFile]:
+        """
+        Save a snapshot of any size, with ``async with``. See ``FileStorage.write_snapshot``.
+
+        It has a thread of its own, so saves continue meanwhile.
+        """
+        await self._call(int)  # the snapshot may depend on earlier calls that the worker has yet to make
+        worker, block = Worker(self.log.path), ExitStack()
+        writing = self.log.write_snapshot(index, state=state, marker=marker, metadata=metadata)
+        file = await worker.open(partial(block.enter_context, writing), lambda _: _abandon(block))
+        try:
+            yield AsyncSnapshotFile(worker, file)
+            await self._call(int)
+            await worker.call(block.close)
+        finally:
+            await worker.close()
+
+
+class AsyncSnapshotFile:
+    """
+    The data of a snapshot that is being written.
+
+    Attributes:
+        file: The blocking file, for code that you run with ``asyncio.to_thread``, such as ``pickle.dump``.
+    """
+
+    def __init__(self, worker: Worker, file: BinaryIO) -> None:
+        self.file: BinaryIO = file
+        self._worker = worker
+
+    async def write(self, data: bytes | bytearray | memoryview) -> int:
+        """Append data, and return its length."""
+        return await self._worker.call(self.file.write, data)
+
+
+def _abandon(block: ExitStack) -> None:
+    """End a block as an exception would, unless it has ended."""
+    block.__exit__(CancelledError, CancelledError(), None)
 
 
 @overload
