@@ -25,9 +25,9 @@ from enum import Flag, auto
 from pathlib import Path
 
 from .._disk import processes
-from .._disk.files import OPERATING_SYSTEM, File, FileSystem, is_from_handler
+from .._disk.files import OPERATING_SYSTEM, READ, File, FileSystem, is_from_handler
 from .._errors import CorruptionError, TornWriteError
-from .._segment.decoder import Decoder
+from .._segment.decoder import Decoder, Position
 from .._segment.ending import classify, was_closed
 from .._segment.format import ALIGNMENT
 from .directory import SegmentName, exists, list_segments
@@ -141,6 +141,15 @@ def _proves_loss(name: str, tail: Tail, last: Path, segment: Decoder, *, is_torn
         return is_torn or tail.zeros_end == tail.end or tail.boot == processes.boot_id()
     is_cut = segment.size < segment.end.offset + ALIGNMENT
     return is_torn or is_cut or (not was_closed(segment) and is_original(last.parent, tail))
+
+
+def find_closed_end(fs: FileSystem, path: Path, names: list[SegmentName]) -> Tail | None:
+    """Return the witness if the footer of the last segment confirms it. Then nothing is torn or lost."""
+    tail = read_tail(path / TAIL, fs) or _read_live(fs, path)
+    if not tail or tail.flags & FAILED or names[-1:] != [tail[:2]]:
+        return None
+    with File(fs, path / str(names[-1]), READ) as file:
+        return tail if was_closed(Decoder(file.read, file.size(), Position(tail.end, tail.crc or None))) else None
 
 
 def check_not_emptied(fs: FileSystem, path: Path) -> None:

@@ -113,7 +113,8 @@ def classify(segment: Decoder, path: Path, *, is_last: bool) -> CorruptionError 
 
 def was_closed(segment: Decoder) -> bool:
     """Return whether the log was closed where a reader starts. Then nothing follows but the footer."""
-    return next(iter(segment), None) is None and _read_rest(segment) == (True, segment.end)
+    only_zeros, closed = (False, None) if next(iter(segment), None) else _read_rest(segment)
+    return only_zeros and closed is not None and segment.end in (closed, Position(closed.offset, None))
 
 
 def _read_rest(segment: Decoder) -> tuple[bool, Position | None]:

@@ -8,18 +8,15 @@ from collections.abc import Collection
 from pathlib import Path
 
 from .._deprecation import legacy
-from .._disk.files import OPERATING_SYSTEM, READ, File, FileSystem
+from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._engine.directory import SegmentName, exists, segments_after
-from .._engine.findings import DamagedSnapshotError, LostSnapshotError, Use, raise_fatal
+from .._engine.findings import DamagedSnapshotError, LostSnapshotError, Use, find_closed_end, raise_fatal
 from .._engine.inspection import LogReport, Progress, inspect_segments, list_findings
 from .._engine.repair import RepairReport, repair_end
 from .._engine.saves import SaveReader
-from .._engine.tail import FAILED, LIVE, TAIL, Tail, read_tail
 from .._errors import CorruptionError
 from .._locations import local_path
 from .._options import flag
-from .._segment.ending import footer
-from .._segment.format import ALIGNMENT
 from .._wal.snapshots import Snapshotter
 from .layout import find_backup_layout, find_layout
 from .log_start import LogStart
@@ -101,17 +98,6 @@ def check_quickly(fs: FileSystem, path: Path) -> None:
             pass
         reader.check_end(Use.VERIFY)
     raise_fatal(_find_lost_start(fs, segments, snapshots, snapshots.indexes()), Use.VERIFY)
-
-
-def find_closed_end(fs: FileSystem, path: Path, names: list[SegmentName]) -> Tail | None:
-    """Return what the last writer published, whatever its boot id, if the log was closed there."""
-    tail = read_tail(path / TAIL, fs) or read_tail(path / LIVE, fs)
-    if not tail or tail.flags & FAILED or names[-1:] != [tail[:2]]:
-        return None
-    with File(fs, path / str(names[-1]), READ) as file:
-        expected, offset = footer(tail.end, tail.crc)  # only its position: a WAL does not publish its CRC
-        is_closed_there = not any(file.read(tail.end, ALIGNMENT)) and any(file.read(offset, len(expected)))
-    return tail if is_closed_there else None
 
 
 def _find(fs: FileSystem, path: Path) -> tuple[Path, Snapshotter]:

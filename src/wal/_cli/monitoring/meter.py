@@ -18,16 +18,17 @@ from ..._disk.files import OPERATING_SYSTEM, READ, File
 from ..._disk.processes import locking_pid
 from ..._disk.system import disk_space
 from ..._engine.directory import SegmentName, list_segments
+from ..._engine.findings import find_closed_end
 from ..._engine.kinds import read_metadata
 from ..._engine.live import read_live
 from ..._engine.locks import has_writer, is_held
 from ..._engine.tail import CONSUMERS, FAILED, FULL, OWNED, Tail, published
 from ..._errors import CompactedError, CorruptionError, WALError, WALNotFoundError
-from ..._log.local.cursor import LocalValues, read_last_index
+from ..._log.local.cursor import LocalValues, last_index
 from ..._log.local.locator import Locator
 from ..._log.local.position import committed_positions, position_files
 from ..._segment.batch import QUEUE
-from ..._storage.diagnosis import check_quickly, find_closed_end
+from ..._storage.diagnosis import check_quickly
 from .job_meter import JobMeter
 from .processes import OpenFiles, describe_processes
 from .status import ConsumerStatus, LogStatus, QueueStatus
@@ -183,7 +184,7 @@ def _read_end(path: Path, *, needs_index: bool) -> tuple[int | None, CorruptionE
     """Return the last index of a value log, and what the next program that opens a log would find."""
     try:
         check_quickly(_FS, path)
-        return read_last_index(path) if needs_index else None, None
+        return last_index(path) if needs_index else None, None
     except CorruptionError as error:
         return None, error
     except (WALError, OSError):

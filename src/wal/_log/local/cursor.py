@@ -279,11 +279,6 @@ def last_index(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> int:
     """Return the index of the last published value, or 0."""
     if tail := published(path, fs=fs):
         return tail.value
-    return read_last_index(path, fs=fs)
-
-
-def read_last_index(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> int:
-    """Read the last segment, and return the index of the last value, or 0. Raise ``CorruptionError`` for damage."""
     names = segments_after(fs, path, None)
     with Cursor(path, value_before(fs, path, names[-1]) + 1, fs=fs) as cursor:
         return cursor.skip_to_end()

@@ -7,26 +7,17 @@ All of this runs under the commit lock. Numbered rules are those of ``shared_wri
 
 from __future__ import annotations
 
-from ..._disk.files import READ, READ_WRITE, File
-from ..._engine.directory import SegmentName, check_not_moved, list_segments, segments_after, shrunk_error
+from ..._disk.files import READ_WRITE, File
+from ..._engine.directory import check_not_moved, list_segments, segments_after, shrunk_error
 from ..._engine.findings import Use, judge_end, raise_fatal
 from ..._engine.repair import truncate_tail
 from ..._engine.tail import NOTHING, UNSYNCED, Tail
 from ..._segment.batch import read_header
 from ..._segment.decoder import FIRST_HEAD, HEAD, START, Decoder, Position
 from ..._segment.encoder import Encoder, rewrite_unsynced
-from ..._segment.ending import was_closed
 from ..._segment.format import RecordType
 from ..._segment.protobuf import read_varint
 from .active_segment import ZEROS, ActiveSegment
-
-
-def was_closed_at(active: ActiveSegment, tail: Tail, last: SegmentName) -> bool:
-    """Return whether the footer of the last segment confirms the tail."""
-    if last != tail[:2]:
-        return False
-    with File(active.fs, active.path / str(last), READ) as file:
-        return was_closed(Decoder(file.read, file.size(), Position(tail.end, tail.crc)))
 
 
 def resync_tail(active: ActiveSegment) -> None:

@@ -72,7 +72,7 @@ from ..._disk.files import (
 from ..._disk.forks import call_in_child
 from ..._engine.commit import Rejected
 from ..._engine.directory import CHECK_S, check_not_moved, list_segments
-from ..._engine.findings import check_not_emptied
+from ..._engine.findings import check_not_emptied, find_closed_end
 from ..._engine.kinds import check_appendable, value_before
 from ..._engine.locks import LOCK_TIMEOUT_S, wait_for_lock
 from ..._engine.sizing import max_file_bytes
@@ -83,7 +83,7 @@ from ..._segment.encoder import MAX_ZEROS_AHEAD, Encoder, encode_frame, zeros_af
 from ..._segment.format import RecordType
 from ..._segment.values import LENGTH_BYTES, split_values
 from .active_segment import ZEROS, ActiveSegment
-from .recovery import recover_last_segment, restart_in_new_segment, resync_tail, was_closed_at
+from .recovery import recover_last_segment, restart_in_new_segment, resync_tail
 
 LONG_SYNC_S = 0.01
 FREE_PART = 0.02
@@ -193,7 +193,7 @@ class SharedWriter:
             active.create_first()
         elif tail is None or (has_failed and not is_alone):
             restart_in_new_segment(active)
-        elif is_alone and (has_failed or not was_closed_at(active, tail, names[-1])):
+        elif is_alone and not find_closed_end(self._fs, self.path, names):
             recover_last_segment(active, tail)
         else:
             self._catch_up()
