@@ -55,6 +55,10 @@ class Records:
     def read(self, path):
         return len(wal.WALReader(path, registry=REGISTRY).read_all().entries)
 
+    def follow(self, path):
+        with wal.WALReader(path, registry=REGISTRY).follow(timeout_s=0) as records:
+            return sum(record.type is wal.RecordType.ENTRY for record in records)
+
     def last_index(self, path):
         return wal.WALReader(path, registry=REGISTRY).last_index
 
@@ -81,7 +85,7 @@ class Values:
         with wal.open(path, "r") as reader:
             return len(list(reader))
 
-    last_index = read
+    follow = last_index = read
 
 
 class Jobs(Values):
@@ -98,7 +102,7 @@ class Jobs(Values):
         with Cursor(path, first_index(path)) as cursor:  # as wal jobs and wal ls do
             return sum(map(len, iter(cursor.read, [])))
 
-    last_index = read
+    follow = last_index = read
 
 
 class Events(Values):
@@ -218,6 +222,7 @@ def repair(kind, path, **options):
 
 WAYS = {  # those that change a log come last
     "read": lambda kind, path: kind.read(path),
+    "follow": lambda kind, path: kind.follow(path),
     "last_index": lambda kind, path: kind.last_index(path),
     "verify": lambda kind, path: wal.verify(path) and None,
     "inspect": inspect,
@@ -237,8 +242,8 @@ def expected_to_fail(kind, verdict):
         return {"wal verify", "wal repair --dry-run"}
     if verdict == WHOLE or (verdict == LOST_START and type(kind) in (Values, Jobs)):  # as after a trim
         return set()
-    if verdict == LOST_START:  # a reader of single entries needs no snapshot
-        return set(WAYS) - ({"read", "last_index"} if type(kind) is Events else {"last_index"})
+    if verdict == LOST_START:  # a reader of single records needs no snapshot
+        return set(WAYS) - {"follow", "last_index", "read" if type(kind) is Events else None}
     return set(WAYS)
 
 
@@ -313,6 +318,16 @@ def test_an_old_or_missing_witness_raises_nothing(memory, kind, killed):
 
 
 WAL = KINDS["wal"]
+
+
+def test_a_file_that_stops_inside_its_last_record_opens_like_a_torn_one_but_is_not_copied(memory):
+    build(WAL, path := memory / "log")
+    segment, _, end = last_save(path)
+    os.truncate(segment, end - 10)
+    assert "acknowledged" in wal.verify(path).tail.reason
+    assert run("copy", path, memory / "copy")[0] == run("verify", path)[0] == Exit.FOUND
+    wal.repair(path)
+    assert WAL.open(path) == COUNT - 1
 
 
 def test_the_live_file_of_an_earlier_log_raises_nothing(memory):

@@ -18,7 +18,7 @@ import wal
 from .._backup.staging import is_unfinished
 from .._deprecation import LegacyFormatError
 from .._disk.shell import shell_quote
-from .._engine.findings import LostSavesError
+from .._engine.findings import CutRecordError, LostSavesError
 from .._segment.advice import salvage_advice
 from .output import complain, discard_output, visible
 
@@ -95,6 +95,8 @@ def describe(error: Exception) -> str:
 def next_step(error: Exception) -> str:
     """Return what to do about an error."""
     match error:
+        case CutRecordError():
+            return "Put the file back. Otherwise the next writer drops that save."
         case wal.TornWriteError():
             return (
                 "Usually no action is needed: the write was never acknowledged, and the next writer moves it to a"

@@ -10,12 +10,15 @@ applies counts:
 ==========================================================================================  ==================
 the segment is damaged (see ``_segment.ending``)                                            that damage
 the witness names this segment, and is marked as failed or unsynced                         torn, or whole
+``live``: the file stops inside the very last record                                        torn: see below
 part of a save follows                                                                      saves are lost
 ``tail``: the log was closed there, or it is from this boot                                 saves are lost
 ``live``: the segment stops at its last save, so it was cut short or had a successor        saves are lost
 ``live``: no footer follows, and the file is not a copy                                     saves are lost
 anything else: the witness may be from another log, or was copied later than the segments   whole
 ==========================================================================================  ==================
+
+The manual of 0.1 imitated a crash by taking a few bytes off the last record, and programs that do so must keep working.
 """
 
 from __future__ import annotations
@@ -25,7 +28,7 @@ from enum import Flag, auto
 from pathlib import Path
 
 from .._disk import processes
-from .._disk.files import OPERATING_SYSTEM, READ, File, FileSystem, is_from_handler
+from .._disk.files import OPERATING_SYSTEM, READ, File, FileSystem, is_from_handler, sync_directory
 from .._errors import CorruptionError, TornWriteError
 from .._segment.decoder import Decoder, Position
 from .._segment.ending import classify, was_closed
@@ -38,6 +41,10 @@ from .tail import FAILED, LIVE, TAIL, UNSYNCED, Tail, is_from_this_boot, read_ta
 
 class LostSavesError(CorruptionError):
     """The log is known to have lost acknowledged saves at its end."""
+
+
+class CutRecordError(TornWriteError):
+    """The file of a ``WAL`` stops inside its last record, which was acknowledged."""
 
 
 class LostSnapshotError(CorruptionError):
@@ -60,6 +67,7 @@ class Use(Flag):
 
 FATAL_FOR: dict[type[CorruptionError], Use] = {
     TornWriteError: Use(0),  # readers and copies stop before it, and writers truncate it
+    CutRecordError: Use.COPY,
     CorruptionError: ~Use.FORCE,  # which truncates only the last segment, and never its head
     LostSavesError: ~Use.FORCE,
     LostSnapshotError: ~Use.OPEN,  # recovery has the classes and the caller's snapshot, so it asks ``Coverage`` itself
@@ -90,27 +98,18 @@ def judge_end(file: File, segment: Decoder, *, is_last: bool, is_current: bool =
         is_current: Readers rely on the tail (see ``published``), so the log must reach it, durable or not.
     """
     found = classify(segment, file.path, is_last=is_last)
-    is_torn = isinstance(found, TornWriteError)
-    witness = _find_witness(file, segment.end.offset) if is_last and (is_torn or not found) else None
+    is_damaged = found and not isinstance(found, TornWriteError)
+    witness = _find_witness(file, segment.end.offset) if is_last and not is_damaged else None
     if not found and not witness:
         return None
     # Look again, now that the witness was read: a writer may have completed or truncated a save, or added one.
     again = Decoder(file.read, file.size(), segment.end, segment.missing_head)
     if next(iter(again), None):
         return None
-    if found and not classify(again, file.path, is_last=True):
-        found, is_torn = None, False
-    if witness is None or list_segments(file.fs, file.path.parent)[-1:] != [SegmentName.parse(file.path.name)]:
-        return found
-    name, tail = witness
-    if not is_current and not _proves_loss(name, tail, file.path, again, is_torn=is_torn):
-        return found
-    reason = (
-        f"the rest of the log is damaged or missing, and was acknowledged: the log had reached index {tail.value} in"
-        f" {SegmentName(tail.sequence, tail.first_entry)}. To keep it, put back the segments that were deleted or"
-        " changed. To accept the loss, call wal.repair(path, force=True)"
-    )
-    return LostSavesError(file.path, segment.end.offset, reason)
+    found = found if found and classify(again, file.path, is_last=True) else None
+    if witness and list_segments(file.fs, file.path.parent)[-1:] == [SegmentName.parse(file.path.name)]:
+        return _find_loss(file.path, again, *witness, is_torn=bool(found), is_current=is_current) or found
+    return found
 
 
 def _find_witness(last: File, end: int) -> tuple[str, Tail] | None:
@@ -134,13 +133,27 @@ def _read_live(fs: FileSystem, path: Path) -> Tail | None:
     return live
 
 
-def _proves_loss(name: str, tail: Tail, last: Path, segment: Decoder, *, is_torn: bool) -> bool:
-    if tail.flags & (FAILED | UNSYNCED) and tail.sequence == SegmentName.parse(last.name).sequence:
-        return False
+def _find_loss(
+    last: Path, segment: Decoder, name: str, tail: Tail, *, is_torn: bool, is_current: bool
+) -> CorruptionError | None:
+    """Apply the table at the top to a log that ends before its witness."""
+    newest, end, stop = SegmentName(tail.sequence, tail.first_entry), segment.end.offset, segment.stop.offset
+    if last.name == str(newest) and not is_current:
+        if tail.flags & (FAILED | UNSYNCED):
+            return None
+        record_end = stop + 8 + int.from_bytes(segment.read(stop, 4), "little")
+        if name == LIVE and is_torn and segment.size < tail.end and 0 <= tail.end - record_end < ALIGNMENT:
+            return CutRecordError(last, end, "the file was cut short inside this acknowledged save")
     if name == TAIL:
-        return is_torn or tail.zeros_end == tail.end or tail.boot == processes.boot_id()
-    is_cut = segment.size < segment.end.offset + ALIGNMENT
-    return is_torn or is_cut or (not was_closed(segment) and is_original(last.parent, tail))
+        is_lost = is_current or tail.zeros_end == tail.end or tail.boot == processes.boot_id()
+    else:
+        is_lost = segment.size < end + ALIGNMENT or (is_original(last.parent, tail) and not was_closed(segment))
+    reason = (
+        f"the rest of the log is damaged or missing, and was acknowledged: the log had reached index {tail.value} in"
+        f" {newest}. To keep it, put back the segments that were deleted or changed. To accept the loss, call"
+        " wal.repair(path, force=True)"
+    )
+    return LostSavesError(last, end, reason) if is_torn or is_lost else None
 
 
 def find_closed_end(fs: FileSystem, path: Path, names: list[SegmentName]) -> Tail | None:
@@ -160,9 +173,9 @@ def check_not_emptied(fs: FileSystem, path: Path) -> None:
         raise LostSavesError(path, 0, reason)
 
 
-def forget_witness(fs: FileSystem, path: Path) -> bool:
-    """Remove the record of how long a log was, and return whether there was one. Sync the directory afterwards."""
-    names = sorted({TAIL, LIVE}.intersection(fs.listdir(path)))
-    for name in names:
-        fs.unlink(path / name)
-    return bool(names)
+def forget_witness(fs: FileSystem, path: Path) -> None:
+    """Durably remove the record of how long a log was. This must precede making it shorter, or starting a new one."""
+    if names := sorted({TAIL, LIVE}.intersection(fs.listdir(path))):
+        for name in names:
+            fs.unlink(path / name)
+        sync_directory(fs, path)

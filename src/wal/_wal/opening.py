@@ -82,8 +82,7 @@ def create_log(path: Path, metadata: bytes, settings: Settings, marshaller: Mars
             raise WALExistsError(path, "a log already exists here. Open it with WAL.open or read_wal")
         check_not_split(fs, path)
         directory.remove_temporary_files()
-        if forget_witness(fs, path):  # of an earlier log
-            directory.sync()
+        forget_witness(fs, path)  # of an earlier log
         sync_parent(fs, path)
         encoder = directory.start_segment(SegmentName(0, 0), 0, metadata, head, marked=marked)
         return Opened(settings, marshaller, directory, encoder, state, metadata, [empty], settings.segment_bytes)
@@ -121,7 +120,7 @@ def open_log(
         covered = replay.find_start()
 
         decoder, (_, file) = replay.reader.segment, directory.newest
-        repaired = truncate_tail(file, decoder.end.offset, replay.tail.reason) if replay.tail else None
+        repaired = truncate_tail(file, decoder.end.offset, replay.tail) if replay.tail else None
         rewrite_unsynced(file, decoder)
 
         marshaller.packed = replay.packed

@@ -74,7 +74,7 @@ def _adopt_saves(active: ActiveSegment, file: File, decoder: Decoder, tail: Tail
     finding = judge_end(file, decoder, is_last=True)
     raise_fatal([finding], Use.OPEN)
     if finding:
-        active.events.append(truncate_tail(file, end.offset, finding.reason, must_copy=False))  # rule 4
+        active.events.append(truncate_tail(file, end.offset, finding, must_copy=False))  # rule 4
     if end != start:
         rewrite_unsynced(file, decoder)  # rules 3 and 7
     encoder = Encoder(file, end.offset, end.crc or 0)
