@@ -3,23 +3,30 @@
 
 from __future__ import annotations
 
+import warnings
 from contextlib import closing
 from dataclasses import asdict
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import wal
 
 from ..._backup.indexed import add_range, missing_ranges
 from ..._backup.scan import LogScan
-from ..._engine.findings import LostSavesError
+from ..._disk.files import OPERATING_SYSTEM
+from ..._engine.findings import LostSavesError, Use, is_fatal
 from ..._engine.inspection import list_findings
+from ..._engine.kinds import check_not_shared
 from ..._locations import check_not_a_store, is_url, local_path
 from ..._rows.remote import RemoteRows
-from ..arguments import AsJson, LogLocations
-from ..exits import Exit, for_each, report_damage
+from ..._storage.layout import find_backup_layout
+from ..._storage.recovery import read_file_storage
+from ..._wal.snapshots import Snapshotter
+from ..arguments import AsJson, LogLocations, RegistryOption
+from ..exits import Exit, UsageError, for_each, report_damage
 from ..monitoring.monitor import find_logs
-from ..output import explain, say, say_json
+from ..output import complain, explain, say, say_json
 from ..progress import progress_bar
 from ..snapshots import explain_external_snapshots
 from ..units import index_range, plural
@@ -28,7 +35,7 @@ _MAX_GAPS = 5
 """``wal salvage`` lists them all."""
 
 
-def verify(paths: LogLocations, as_json: AsJson = False) -> Exit:
+def verify(paths: LogLocations, registry: RegistryOption = None, as_json: AsJson = False) -> Exit:
     """
     Check every record and snapshot of a log for damage.
 
@@ -36,41 +43,47 @@ def verify(paths: LogLocations, as_json: AsJson = False) -> Exit:
 
     A torn write left by a crash is reported too, although the next writer repairs it.
 
+    --registry also runs recovery, read-only, to check changed record classes before you deploy them.
+
     \b
     Examples:
       wal verify events && echo "no damage"
       wal verify /var/lib/shop s3://bucket/orders
+      wal verify ledger --registry shop.records:REGISTRY
       wal verify events --json | jq ".segments[].entries"
     """
 
     def check(location: str) -> Exit:
         if is_url(location):
-            return _verify_remote(location, as_json=as_json)
+            return _verify_remote(location, registry, as_json=as_json)
         path = Path(location)
         logs = [path] if wal.exists(path) else find_logs([path], {}) or [path]
-        return for_each(logs, partial(_verify_local, as_json=as_json))
+        return for_each(logs, partial(_verify_local, registry=registry, as_json=as_json))
 
     return for_each(paths, check)
 
 
-def _verify_remote(url: str, *, as_json: bool) -> Exit:
+def _verify_remote(url: str, registry: RegistryOption, *, as_json: bool) -> Exit:
     with progress_bar("Verifying") as progress, closing(RemoteRows(url, progress=progress)) as log:
         count = log.verify()
+    recovery = _try_recovery(url, registry) if registry else {}
     if as_json:
-        say_json({"path": url, log.unit: count})
+        say_json({"path": url, log.unit: count} | recovery)
     else:
         say(f"{url}: no damage in {plural(count, log.unit.removesuffix('s'))}")
-    return Exit.OK
+    return _explain_recovery(url, recovery, as_json=as_json)
 
 
-def _verify_local(path: Path, *, as_json: bool) -> Exit:
+def _verify_local(path: Path, registry: RegistryOption, *, as_json: bool) -> Exit:
     check_not_a_store(local_path(path))
     with progress_bar("Verifying") as progress:
         report = wal.inspect(path, progress=progress)
     found = list_findings(report)
+    is_readable = not any(is_fatal(finding, Use.OPEN) for finding in found)
+    recovery = _try_recovery(str(path), registry) if registry and is_readable else {}
     if as_json:
         lost = next((finding for finding in found if isinstance(finding, LostSavesError)), None)
-        say_json(asdict(report) | ({"lost_saves": lost} if lost else {}))
+        say_json(asdict(report) | ({"lost_saves": lost} if lost else {}) | recovery)
     for damage in found:
         report_damage(damage)
     if any(segment.damage for segment in report.segments) and not as_json:
@@ -78,7 +91,42 @@ def _verify_local(path: Path, *, as_json: bool) -> Exit:
     if not found and not as_json:
         say(f"{path}: no damage in {report.records:,} records, {report.bytes:,} bytes")
         explain_external_snapshots(path)
-    return Exit.FOUND if found else Exit.OK
+    code = _explain_recovery(path, recovery, as_json=as_json)
+    return Exit.FOUND if found else code
+
+
+def _try_recovery(location: str, registry: wal.RecordRegistry[Any]) -> dict[str, Any]:
+    """Return fields for the report: how many entries recovery returns, or why it fails."""
+    try:
+        with warnings.catch_warnings(record=True, action="always", category=RuntimeWarning) as caught:
+            count = len(_recover(location, registry))
+        return {"recovered_entries": count, "warnings": [warning.message for warning in caught]}
+    except wal.WALExistsError:
+        raise UsageError(f"--registry applies to a WAL or a storage, and {location} is neither") from None
+    except (wal.RecordDecodeError, wal.CorruptionError, wal.SnapshotNotFoundError) as error:
+        return {"recovery_error": error}
+
+
+def _recover(location: str, registry: wal.RecordRegistry[Any]) -> Any:
+    if is_url(location):
+        with wal.open_reader(location, registry=registry) as reader:
+            return reader.read_all().entries
+    segments, snapshots = find_backup_layout(local_path(location))
+    check_not_shared(OPERATING_SYSTEM, segments)
+    if Snapshotter(snapshots).indexes():
+        return read_file_storage(local_path(location), registry).entries
+    return wal.WALReader(segments, registry=registry).read_all().entries
+
+
+def _explain_recovery(location: object, recovery: dict[str, Any], *, as_json: bool) -> Exit:
+    for warning in recovery.get("warnings", ()):
+        complain(f"{location}: warning: {warning}")
+    if "recovery_error" in recovery:
+        complain(f"{location} does not open with this registry: {recovery['recovery_error']}")
+        return Exit.FOUND
+    if recovery and not as_json:
+        say(f"{location}: opens with this registry, and recovers {plural(recovery['recovered_entries'], 'entry')}")
+    return Exit.OK
 
 
 def _explain_loss(path: Path) -> None:
