@@ -9,6 +9,7 @@ on a stored value, so their result is taken only if another run would leave it a
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable
 from contextlib import suppress
 from functools import lru_cache
@@ -70,6 +71,8 @@ class Adapter:
 
     def adapt(self, shape: Shape, stored: Any, in_model: bool, warns: bool) -> Any:
         """Return parsed JSON as its decoder needs it. What does not fit its shape is left for the decoder to report."""
+        if self.builds and shape.origin.__module__ == "msgspec" and shape.origin.__name__ == "Raw":
+            return shape.origin(json.dumps(stored, separators=(",", ":"), ensure_ascii=False))
         if type(stored) not in (dict, list):
             return stored
         in_model = in_model or shape in self._models

@@ -56,8 +56,8 @@ def _expected(shape: Shape) -> list[Field]:
     """Return the fields that have a default, and that the class stores."""
     if getattr(getattr(shape.origin, "__pydantic_decorators__", None), "model_serializers", None):
         return []
-    fields = [each for each in shape.fields if each.default and not getattr(each.declaration, "exclude", None)]
-    return [each for each in fields if each.has_factory or each.is_argument]
+    fields = [each for each in shape.fields if each.default and (each.has_factory or each.is_argument)]
+    return [f for f in fields if not any(getattr(f.declaration, name, None) for name in ("exclude", "exclude_if"))]
 
 
 def _may_be_volatile(field: Field) -> bool:

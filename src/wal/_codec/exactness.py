@@ -125,7 +125,7 @@ class _Generator:
             kinds = {type(each) for each in shape.literals}
             test = f"type({value}) in {self._constant(kinds)} and {value} in {self._constant(set(shape.literals))}"
             return test if kinds <= {str, int, NoneType} else "False"
-        if not isinstance(cls, type) or (in_model and "__get_pydantic_core_schema__" in _own_attributes(cls)):
+        if in_model and "__get_pydantic_core_schema__" in _own_attributes(cls):
             return "False"
         tests = [f"type({value}) is {self._constant(cls)}"]
         if (name := f"{cls.__module__}.{cls.__name__}") in _SCALARS:

@@ -92,7 +92,7 @@ def redefinition(value: object, classes: Iterable[type]) -> str | None:
     """Return advice if a value's class is not one of these, but has the same name."""
     if all(cls.__name__ != type(value).__name__ for cls in classes):
         return None
-    return "reopen the log with its class. It has another class of the same name, as after a reload or in a notebook"
+    return "reopen the log. It has another class of the same name, which was defined again, as in a notebook"
 
 
 def warn_once(cls: type, topic: str, message: str) -> None:

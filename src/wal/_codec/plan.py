@@ -38,10 +38,12 @@ class Plan:
     def __init__(self, cls: Any) -> None:
         self.cls, self.shape = cls, shape_of(cls, [])
         shapes = self.shape.walk()
-        self._has_inner_models = not getattr(cls, "__pydantic_complete__", True) or any(
-            is_model(part.origin) for each in shapes for part in each.parts
-        )
+        inner = {part.origin for each in shapes for part in each.parts}
+        self._has_inner_models = any(map(is_model, inner)) or (is_model(cls) and object in inner)
         self.has_models = self._has_inner_models or is_model(cls)
+        self._may_lack_defaults = not self.has_models and any(
+            field.default and each.origin.__dictoffset__ for each in shapes for field in each.fields
+        )
         self.is_exact = exactness_check(self.shape)
         self._dump_lines: Callable[[Sequence[Any]], bytes] | None = None
         self._serialize, self._parse = _model_functions(cls) if is_model(cls) else self._msgspec_functions()
@@ -97,7 +99,7 @@ class Plan:
         """Encode a value, decode it again, and raise ``RecordTypeError`` unless the two are the same."""
         data = b""
         try:
-            data = self.dump(value)
+            data = self.dump(_expose_fields(value) if self._may_lack_defaults and _lacks_default(value) else value)
             if not (difference := find_difference(value, self._read_back(data))):
                 return data
         except Warning:
@@ -200,21 +202,29 @@ def _convert(stored: Any, annotation: Any) -> Any:
 
 
 def _encode_with_private(value: Any) -> bytes:
-    data: bytes = _encoder().encode(_expose_private(value))
+    data: bytes = _encoder().encode(_expose_fields(value))
     return data
 
 
-def _expose_private(value: Any) -> Any:
-    """Replace attrs instances with dicts at any depth, because msgspec would omit their private fields."""
+def _expose_fields(value: Any) -> Any:
+    """Replace instances with dicts at any depth, because msgspec would omit the private fields of attrs classes."""
     kind, msgspec = value.__class__, import_msgspec()
     if isinstance(value, msgspec.Struct):
         value = copy.copy(value)
         for name in kind.__struct_fields__:
-            msgspec.structs.force_setattr(value, name, _expose_private(getattr(value, name)))
+            msgspec.structs.force_setattr(value, name, _expose_fields(getattr(value, name)))
     elif isinstance(value, dict):
-        return {key: _expose_private(item) for key, item in value.items()}
+        return {key: _expose_fields(item) for key, item in value.items()}
     elif isinstance(value, (list, tuple, set, frozenset)):
-        return [*map(_expose_private, value)]
+        return [*map(_expose_fields, value)]
     elif not is_model(kind) and (names := field_names(kind)) is not None:
-        return {name: _expose_private(item) for name in names if (item := getattr(value, name)) is not msgspec.UNSET}
+        return {name: _expose_fields(item) for name in names if (item := getattr(value, name)) is not msgspec.UNSET}
     return value
+
+
+def _lacks_default(value: Any) -> bool:
+    """msgspec leaves a default on the class when it decodes an old record, and would then omit that field."""
+    fields = getattr(value, "__dataclass_fields__", {})
+    absent = fields.keys() - getattr(value, "__dict__", fields).keys()
+    is_lacking = any(fields[name].init and name in (field_names(value.__class__) or ()) for name in absent)
+    return is_lacking or any(_lacks_default(part) for _, part in parts(value))

@@ -7,6 +7,7 @@ import dataclasses
 import typing
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from inspect import get_annotations
 from types import NoneType, UnionType
 from typing import Annotated, Any, Literal, TypeVar, Union, get_args, get_origin, get_type_hints
 
@@ -53,7 +54,7 @@ class Shape:
 
     Attributes:
         annotation: The type as it was written.
-        origin: Its class, ``Union``, ``Literal``, ``Any``, or something that we know nothing about.
+        origin: Its class, ``Union``, ``Literal``, ``Any``, or ``object`` if we know nothing about it.
         args: The members of a union, or the item types of a container.
         fields: The fields of a class, named tuple or typed dict.
         literals: The values of a ``Literal``.
@@ -108,6 +109,8 @@ def shape_of(annotation: Any, known: list[Shape]) -> Shape:
         return Shape(annotation, Union, [shape_of(args[0], known)], is_constrained=any(map(_is_constraint, args[1:])))
     elif origin is Literal:
         return Shape(annotation, Literal, literals=args)
+    elif not isinstance(origin, type) and origin not in (Union, None):
+        return Shape(annotation, object)
     # Only classes and aliases can be recursive. Other types may compare equal, and yet differ in their order.
     has_fields = isinstance(origin, type) and (field_names(origin) is not None or _is_typed_container(origin))
     if (has_fields or is_alias) and (shape := next((each for each in known if each.annotation == annotation), None)):
@@ -177,7 +180,7 @@ def _bind_hints(cls: Any, args: tuple[Any, ...], hints: dict[str, Any]) -> dict[
     for base in reversed(vars(cls).get("__orig_bases__", cls.__bases__)):
         if isinstance(origin := get_origin(base) or base, type):
             bound.update(_bind_hints(origin, tuple(map(bind, get_args(base))), hints))
-    own = hints if _is_typed_container(cls) else getattr(cls, "__annotations__", {})
+    own = hints if _is_typed_container(cls) else get_annotations(cls)
     return {**bound, **{name: bind(hints[name]) for name in own if name in hints}}
 
 
@@ -188,12 +191,12 @@ def _read_declaration(field: Field, declaration: Any) -> None:
             field.aliases.append(getattr(choice, "path", [choice])[0])
     elif field.is_foreign and getattr(declaration, "name", None):
         field.aliases.append(declaration.name)
-    default = getattr(declaration, "default", getattr(declaration, "_default", dataclasses.MISSING))
+    default = getattr(declaration, "_default", getattr(declaration, "default", dataclasses.MISSING))
     factory = getattr(declaration, "default_factory", getattr(declaration, "factory", None))
     if callable(factory):
         field.default, field.has_factory = factory, True
     elif any(each.__name__ in _DECLARATIONS and _is_library(each) for each in type(default).__mro__):
-        field.is_foreign = type(default).__name__ != "Factory" or not _is_library(type(declaration), "attr")
+        field.is_foreign |= type(default).__name__ != "Factory" or not _is_library(type(declaration), "attr")
         _read_declaration(field, default)
     elif default is not dataclasses.MISSING and type(default).__name__ not in _NO_DEFAULT:
         field.default = lambda: default

@@ -54,8 +54,9 @@ def split_unset(body: bytes) -> tuple[bytes, frozenset[str]]:
         except ValueError:
             pass  # it is a key of something nested
     fields = json.loads(body)
-    paths = fields.pop(KEY, None) if isinstance(fields, dict) else None
-    return (body, frozenset()) if paths is None else (json.dumps(fields).encode(), frozenset(paths))
+    if not isinstance(fields, dict) or not isinstance(paths := fields.pop(KEY, None), list):
+        return body, frozenset()
+    return json.dumps(fields).encode(), frozenset(paths)
 
 
 @lru_cache(maxsize=256)

@@ -35,7 +35,7 @@ class StorageMarshaller(Marshaller):
         self, before: LogState, records: Records, marker: Payload, index: int, state_data: bytes | None
     ) -> LogState:
         after = super().advance_to_snapshot(before, records, marker, index, state_data)
-        if after.state_data is not None:
+        if not self.registry.state_codec.is_initial(after.state_data):
             self._check_committed(after, index, is_new_state=False)
         return after
 

@@ -15,12 +15,14 @@ from operator import countOf
 from typing import Any
 
 from .._codec.bulk import encode_run
+from .._codec.messages import redefinition
 from .._errors import EntryTooLargeError, IndexOrderError, RecordTypeError
 from .._segment.entries import encode_batches, encode_one_plain, encode_plain
 from .._segment.format import Payload, Records, RecordType
 from .numbering import NEXT, is_next, mixed_indexes
 from .options import MAX_RECORD_BYTES
 from .records import CommitState, Entry, HardState, RecordCodec, RecordRegistry, Snapshot, SnapshotMarker
+from .records.registry import INITIAL
 from .restart import must_restart
 from .round_trip import check_round_trip
 from .state import MAX_INDEX, LogState
@@ -55,6 +57,7 @@ class Marshaller:
         self.packed = False
         self._plain_class = Entry if registry.entry is Entry else None
         self._max_plain_bytes = max_record_bytes - _MAX_PLAIN_OVERHEAD
+        self._is_json_state = registry.state_codec.checks_round_trip
         self._empty_state = registry.state_codec.marshal(registry.state_codec.empty())
 
     # ------------------------------------------------------------------------------------- objects to bytes
@@ -211,6 +214,8 @@ class Marshaller:
             elif appended_to >= indexes.start:
                 appended_to = indexes.start - 1
         if state_data is not None:
+            if self._is_json_state and state_data + INITIAL == (old_state or self._empty_state + INITIAL):
+                state_data += INITIAL
             # As in etcd, an unchanged state is repeated only next to entries.
             unchanged = self._empty_state if old_state is None else old_state
             if state_data != unchanged or (indexes and old_state is not None):
@@ -257,9 +262,8 @@ def _collect_plain(entries: list[Any], max_size: int) -> tuple[list[bytes], int,
 
 def _check_class(record: object, codec: RecordCodec) -> None:
     if not isinstance(record, codec.classes):
-        raise RecordTypeError(
-            f"{record!r:.80} is not of the registered class {codec.name}. Pass your classes in a RecordRegistry"
-        )
+        advice = redefinition(record, codec.classes) or "pass your classes in a RecordRegistry"
+        raise RecordTypeError(f"{record!r:.80} is not of the registered class {codec.name}: {advice}")
 
 
 def _check_first_index(entry: Any, previous: int) -> None:

@@ -26,7 +26,7 @@ from .._errors import CorruptionError, RecordDecodeError
 from .._segment.decoder import Block
 from .._segment.entries import batch_range, decode_batch, decode_plain, encode_plain
 from .._segment.format import RecordType
-from .records import CommitState, Entry, RecordCodec, SnapshotMarker
+from .records import Entry, RecordCodec
 
 _ENTRY, _STATE, _BATCH = RecordType.ENTRY, RecordType.STATE, RecordType.BATCH
 
@@ -96,7 +96,7 @@ class EntryRun:
             try:
                 entry = unmarshal(record)
             except Exception as error:
-                raise decode_error(codec, record, self.path, self.offset(index), error) from error
+                raise decode_error(codec, record, self.path, self.offset(index), error, index) from error
             if entry.index != index:
                 raise CorruptionError(self.path, self.offset(index), f"found entry {entry.index} in place of {index}")
             entries.append(entry)
@@ -249,12 +249,12 @@ def unmarshal_record(codec: RecordCodec, data: bytes, path: Path, offset: int) -
         raise decode_error(codec, data, path, offset, error) from error
 
 
-def decode_error(codec: RecordCodec, data: bytes, path: Path, offset: int, error: Exception) -> RecordDecodeError:
+def decode_error(
+    codec: RecordCodec, data: bytes, path: Path, offset: int, error: Exception, index: int | None = None
+) -> RecordDecodeError:
     """Return the error for an intact record that the registered class cannot decode."""
-    reason = f"{codec.name}.unmarshal refused {len(data):,} intact bytes: {error}"
-    if codec.declared in (Entry, CommitState, SnapshotMarker):
-        reason += ". Pass the registry that the log was written with"
-    return RecordDecodeError(path, offset, reason)
+    record = codec.noun if index is None else f"entry {index}"
+    return RecordDecodeError(path, offset, f"{record} cannot be read: {codec.explain(data, error)}")
 
 
 class EntryList:

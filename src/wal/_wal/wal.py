@@ -220,7 +220,8 @@ class WAL(Uncopyable, Storage[EntryT, StateT]):
 
     def _warn_if_restart_is_unintended(self, index: int, state: StateT | None) -> None:
         before = self._commits.submitted_state  # a Raft node saves a hard state before it gets a leader's snapshot
-        if before.state_data is None and 0 < index <= getattr(state, "committed", 0) and index < before.last_entry:
+        is_first = self.registry.state_codec.is_initial(before.state_data)
+        if is_first and 0 < index <= getattr(state, "committed", 0) and index < before.last_entry:
             warn_caller(
                 f"a snapshot that is saved with a state restarts the log, which drops entries {index + 1} to"
                 f" {before.last_entry}. To keep them, call save_state first, and then save_snap without a state"

@@ -7,12 +7,12 @@ from collections.abc import Callable
 from math import inf
 from typing import Generic, TypeVar
 
+from ..._codec.adapting import Adapter
 from ..._codec.classes import check_class, import_msgspec
 from ..._codec.comparison import find_difference, find_shared, same
+from ..._codec.shapes import shape_of
 from ..._engine.calls import raise_interrupt
-from ..._errors import (
-    RecordTypeError,
-)
+from ..._errors import RecordTypeError
 
 S = TypeVar("S")
 
@@ -21,7 +21,8 @@ class StateCodec(Generic[S]):
     """Stores states of one class as MessagePack, which is faster than JSON, and allows numbers as keys."""
 
     def __init__(self, initial: S) -> None:
-        msgpack = import_msgspec("wal.StateMachine").msgpack
+        msgspec = import_msgspec("wal.StateMachine")
+        msgpack = msgspec.msgpack
         if isinstance(initial, type):
             raise TypeError(f"the initial state is the class {initial.__name__}. Write {initial.__name__}()")
         try:
@@ -31,6 +32,12 @@ class StateCodec(Generic[S]):
         self._encode: Callable[[S], bytes] = msgpack.Encoder().encode
         self.decode: Callable[[bytes], S] = msgpack.Decoder(type(initial)).decode
         self.same = same
+        shape = shape_of(type(initial), [])
+        adapter = Adapter(shape, msgspec.convert, lambda default: default)
+        if adapter.builds or any(field.is_foreign for each in shape.walk() for field in each.fields):
+            self.decode = lambda data: adapter.finish(
+                shape, adapter.adapt(shape, msgpack.decode(data), in_model=False, warns=False)
+            )
 
     def encode(self, state: S, /, max_checked: float = inf, expected: bytes = b"") -> bytes:
         """

@@ -103,6 +103,6 @@ class RemoteEntries:
                     entry = unmarshal(data)
                 except Exception as error:
                     path, offset = self._values.objects.path / str(number), sum(map(len, records[:position]))
-                    raise decode_error(self._codec, data, path, offset, error) from error
+                    raise decode_error(self._codec, data, path, offset, error, position - shift) from error
                 yield entry
             lo = stop

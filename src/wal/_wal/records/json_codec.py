@@ -7,8 +7,10 @@ import json
 from contextlib import suppress
 from typing import Any
 
+from ..._codec.classes import field_names
 from ..._codec.json import JSON
-from ..._codec.stored_names import stored_names
+from ..._codec.plan import Plan
+from ..._codec.stored_names import Upgrade, stored_names
 from ..._errors import RecordTypeError
 from .base import HardState, LogEntry, Record
 from .defaults import CommitState, SnapshotMarker
@@ -24,24 +26,31 @@ class RecordJSON(JSON[Any]):
             return f"RecordRegistry(entry={' | '.join(names)} | {name})"
         return f"a registry with {name} in place of {names[0]}"
 
+    def _upgrade(self, plan: Plan, upgrade: Upgrade, body: bytes) -> Any:
+        new, old = super()._upgrade(plan, upgrade, body), json.loads(body)
+        if not isinstance(new, HardState) and isinstance(old, dict) and old.get("index", new.index) != new.index:
+            raise ValueError(f"it must keep the index {old['index']}, but has returned {new.index}")
+        return new
+
     def _decode_foreign(self, data: bytes) -> Any:
         """Read a default hard state or marker as if it were JSON with one field."""
-        cls = self._classes[0]
+        cls: type = self._classes[0]
         default, key = (CommitState, "committed") if issubclass(cls, HardState) else (SnapshotMarker, "index")
         old = None
         with suppress(ValueError):
             old = default.unmarshal(data)
         if issubclass(cls, LogEntry) or old is None or old.marshal() != data:
             return super()._decode_foreign(data)
-        name, number = default.__name__, getattr(old, key)
-        if name in stored_names(cls)[1]:
+        name, number, (new_name, upgrades) = default.__name__, getattr(old, key), stored_names(cls)
+        if name in upgrades:
             return self.decode(json.dumps({name: {key: number}}).encode())
         if number == 0:
             return (find_method(cls, "empty") or cls)()
-        with suppress(RecordTypeError):
-            if getattr(new := self.decode(json.dumps({stored_names(cls)[0]: {key: number}}).encode()), key) == number:
-                return new
-        advice = f'Add an upgrade with @wal.stored_as("{stored_names(cls)[0]}", upgrades={{"{name}": ...}})'
+        if key in (field_names(cls) or ()):
+            with suppress(RecordTypeError):
+                if getattr(new := self.decode(json.dumps({new_name: {key: number}}).encode()), key) == number:
+                    return new
+        advice = f'Add an upgrade with @wal.stored_as("{new_name}", upgrades={{"{name}": ...}})'
         raise RecordTypeError(f"it was stored as {name}, and {cls.__name__} cannot be built from `{key}`. {advice}")
 
 

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Sequence
 from functools import cached_property, partial
 from inspect import isclass
@@ -29,6 +30,10 @@ _BASES: dict[int, type[Any]] = {
     RecordType.STATE: HardState,
     RecordType.SNAPSHOT: Snapshot,
 }
+INITIAL = b"\n"
+"""Follows a JSON hard state that was the empty one when it was saved. A later version may have other defaults."""
+
+_JSON_RECORD = re.compile(rb'\{"([^"]+)":[{\[]')
 
 
 class RecordCodec:
@@ -39,6 +44,7 @@ class RecordCodec:
         declared: What was registered: a class, or a union of entry classes.
         classes: The same as a tuple.
         name: The same as text.
+        noun: What messages call a record of this type.
         checks_round_trip: Whether ``marshal`` itself rejects a record that would be read back changed.
     """
 
@@ -46,6 +52,7 @@ class RecordCodec:
         self.declared = declared
         self.classes: tuple[Any, ...] = _members(declared)
         self._key = "committed" if base is HardState else "index"
+        self.noun = "an entry" if base is LogEntry else "a hard state" if base is HardState else "a snapshot marker"
         for cls in self.classes:
             _check_subclass(cls, base)
         self.name = " | ".join(cls.__name__ for cls in self.classes)
@@ -87,6 +94,26 @@ class RecordCodec:
         if self.checks_round_trip:
             return json_codec(*self.classes).decode_many(datas)
         return [*map(self.unmarshal, datas)]
+
+    def explain(self, data: bytes, error: Exception) -> str:
+        """Say why ``unmarshal`` has rejected a record, and what to do about it."""
+        stored = _JSON_RECORD.match(data)
+        if self.checks_round_trip and stored:
+            return str(error)
+        reason = f"{self.name}.unmarshal refused {len(data):,} intact bytes: {error}"
+        if stored:
+            reason = f"it was stored as {stored[1].decode(errors='replace')}, and {reason}"
+        if self.checks_round_trip or self.declared in (Entry, CommitState, SnapshotMarker):
+            return (
+                str(error)
+                if "stored_as" in str(error)
+                else f"{reason}. Pass the registry that the log was written with"
+            )
+        return f"{reason}. It must read every format that is still in the log"
+
+    def is_initial(self, data: bytes | None) -> bool:
+        """Return whether a log with this hard state has only ever had the empty one, which limits no snapshot."""
+        return data is None or (self.checks_round_trip and data.endswith(INITIAL))
 
     def empty(self) -> Any:
         """Return the state or the marker of a new log."""

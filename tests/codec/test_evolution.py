@@ -1,0 +1,212 @@
+"""A later version of a class reads what an earlier one stored, or says what has changed."""
+
+import dataclasses
+import itertools
+import types
+import uuid
+from dataclasses import dataclass, field
+from datetime import date, datetime
+from decimal import Decimal
+from typing import Any, Literal
+
+import attrs
+import msgspec
+import pydantic
+import pytest
+
+import wal
+
+FACTORIES = {
+    "dataclass": lambda function: field(default_factory=function),
+    "attrs": attrs.Factory,
+    "msgspec": lambda function: msgspec.field(default_factory=function),
+    "pydantic": lambda function: pydantic.Field(default_factory=function),
+    "pydantic dataclass": lambda function: pydantic.Field(default_factory=function),
+}
+
+
+@pytest.fixture(params=FACTORIES)
+def kind(request):
+    return request.param
+
+
+def define(kind, name, annotations, /, **defaults):
+    body = {"__annotations__": annotations, "__module__": __name__, **defaults}
+    bases = {"msgspec": (msgspec.Struct,), "pydantic": (pydantic.BaseModel,)}.get(kind, ())
+    cls = types.new_class(name, bases, exec_body=lambda namespace: namespace.update(body))
+    decorators = {"dataclass": dataclass, "attrs": attrs.define, "pydantic dataclass": pydantic.dataclasses.dataclass}
+    return decorators.get(kind, lambda cls: cls)(cls)
+
+
+def read(cls, data):
+    """Decode in both ways."""
+    codec = wal.JSON(cls)
+    first, *others = codec.decode_many([data] * 3)
+    assert [type(each) for each in (*others, codec.decode(data))] == [type(first)] * 3
+    return first
+
+
+def test_a_class_can_be_renamed(kind):
+    cls = wal.stored_as("Old")(define(kind, "New", {"cents": int}))
+    assert wal.JSON(cls).encode(cls(cents=5)) == b'{"Old":{"cents":5}}'
+    assert read(cls, b'{"Old":{"cents":5}}') == cls(cents=5)
+
+
+def test_an_upgrade_may_return_the_types_of_the_fields(kind):
+    upgrades = {"Pay": lambda old: {"amount": Decimal(old["cents"]) / 100, "day": date(2025, 1, 1)}}
+    cls = wal.stored_as('Pay":2', upgrades=upgrades)(define(kind, "Pay", {"amount": Decimal, "day": date}))
+    expected = cls(amount=Decimal("1.5"), day=date(2025, 1, 1))
+    assert read(cls, b'{"Pay":{"cents":150}}') == read(cls, wal.JSON(cls).encode(expected)) == expected
+
+
+def test_classes_can_be_merged_and_split(kind):
+    debit = define(kind, "Debit", {"cents": int})
+    upgrades = {"Posted": lambda old: old if old["cents"] > 0 else debit(cents=-old["cents"]), "Bonus": dict}
+    credit = wal.stored_as("Credit", upgrades=upgrades)(define(kind, "Credit", {"cents": int}))
+    stored = [b'{"Posted":{"cents":5}}', b'{"Posted":{"cents":-6}}', b'{"Bonus":{"cents":7}}']
+    assert wal.JSON(credit, debit).decode_many(stored) == [credit(cents=5), debit(cents=6), credit(cents=7)]
+    with pytest.raises(wal.RecordTypeError, match=r"upgrade from Posted to Credit failed: .* returned Debit"):
+        wal.JSON(credit).decode(stored[1])
+    with pytest.raises(wal.RecordTypeError, match="upgrade from Posted to Credit failed: KeyError: 'cents'"):
+        wal.JSON(credit).decode(b'{"Posted":{}}')
+
+
+def test_a_stored_name_is_not_inherited():
+    @dataclass(slots=True)
+    @wal.stored_as("Old", upgrades={"Older": dict})
+    class Parent:
+        pass
+
+    class Child(Parent):
+        pass
+
+    assert wal.JSON(Parent, Child).encode_many([Parent(), Child()] * 2) == [b'{"Old":{}}', b'{"Child":{}}'] * 2
+
+
+def test_mistakes_with_stored_names_are_reported():
+    one, other = (wal.stored_as(name, upgrades={"Old": dict})(define("dataclass", name, {})) for name in "AB")
+    for call, error, text in [
+        (lambda: wal.stored_as(one), TypeError, r'as in @wal.stored_as\("Put"\)'),
+        (lambda: wal.stored_as("A", upgrades={"A": dict}), ValueError, "A.2"),
+        (lambda: wal.stored_as("A", upgrades={"Old": {}}), TypeError, "must be a function"),
+        (lambda: wal.stored_as("C")(one), TypeError, "already has a stored name"),
+        (lambda: wal.JSON(one, other), wal.RecordTypeError, r"name Old \(A and B\)"),
+    ]:
+        with pytest.raises(error, match=text):
+            call()
+
+
+def test_upgrades_of_a_nested_class_are_not_ignored_silently():
+    inner = wal.stored_as("Line.2", upgrades={"Line": dict})(define("dataclass", "Line", {"cents": int}))
+    with pytest.warns(RuntimeWarning, match="Line is not upgraded inside Order"):
+        wal.JSON(define("dataclass", "Order", {"lines": list[inner]}))
+
+
+NESTINGS = {
+    "plain": (lambda cls: cls, "%s"),
+    "list": (lambda cls: list[cls], "[%s]"),
+    "optional": (lambda cls: cls | None, "%s"),
+    "dict of tuples": (lambda cls: dict[str, tuple[int, cls]], '{"a":[1,%s]}'),
+}
+
+
+@pytest.mark.parametrize("nesting", [None, *NESTINGS])
+def test_a_renamed_field_is_warned_about_once(kind, nesting):
+    cls, body = define(kind, "Pay", {"amount": int, "fee": int}, amount=0, fee=0), "%s"
+    if nesting:
+        wrap, body = NESTINGS[nesting]
+        cls, body = define(kind, "Outer", {"amount": int, "inner": wrap(cls)}), f'{{"amount":1,"inner":{body}}}'
+    template = f'{{"{cls.__name__}":{body}}}'.encode()
+    for harmless in b'{"amount":5}', b'{"amount":5,"fee":1,"removed":2}':
+        read(cls, template % harmless)
+    with pytest.warns(RuntimeWarning, match="Pay was stored with cents, .* without amount, ") as caught:
+        read(cls, template % b'{"cents":500,"fee":1}')
+    assert [warning.filename for warning in caught] == [__file__]
+
+
+def test_only_the_stored_member_of_a_union_is_warned_about():
+    card = define("pydantic", "Card", {"kind": Literal["card"], "digits": str}, digits="")
+    cash = define("pydantic", "Cash", {"kind": Literal["cash"], "till": int}, till=0)
+    paid = define("pydantic", "Paid", {"method": card | cash})
+    read(paid, b'{"Paid":{"method":{"kind":"cash","till":1}}}')
+    with pytest.warns(RuntimeWarning, match="Cash was stored with digits"):
+        read(paid, b'{"Paid":{"method":{"kind":"cash","digits":"1"}}}')
+
+
+@pytest.mark.parametrize("factory", [uuid.uuid4, datetime.now, date.today, itertools.count().__next__])
+def test_a_default_that_differs_on_each_restart_is_warned_about(kind, factory):
+    cls = define(kind, "Order", {"id": type(factory())}, id=FACTORIES[kind](factory))
+    read(cls, wal.JSON(cls).encode(cls()))
+    with pytest.warns(RuntimeWarning, match="Order was stored without id, whose default differs") as caught:
+        read(cls, b'{"Order":{}}')
+    assert len(caught) == 1
+
+
+def test_a_constant_factory_is_not_warned_about(kind):
+    cls = define(kind, "Order", {"tags": list[str]}, tags=FACTORIES[kind](lambda: ["new"]))
+    assert read(cls, b'{"Order":{}}').tags == ["new"]
+
+
+def test_a_factory_is_not_called_unless_a_record_needs_it(kind):
+    numbers = itertools.count()
+    cls = define(kind, "Order", {"id": int}, id=FACTORIES[kind](numbers.__next__))
+    read(cls, wal.JSON(cls).encode(cls(id=7)))
+    assert next(numbers) == 0
+
+
+def test_fields_that_are_stored_by_position_are_warned_about():
+    cls = msgspec.defstruct("Pay", [("fee", int), ("amount", int)], array_like=True)
+    with pytest.warns(RuntimeWarning, match=r"Pay stores its fields by position \(fee, amount\)"):
+        wal.JSON(cls)
+
+
+DECLARATIONS = {
+    "msgspec": (msgspec.field, "default_factory", "name"),
+    "pydantic": (pydantic.Field, "default_factory", "validation_alias"),
+    "attrs": (attrs.field, "factory", None),
+    "dataclasses": (dataclasses.field, "default_factory", None),
+}
+
+
+@pytest.mark.parametrize("library", DECLARATIONS)
+def test_a_declaration_of_any_library_is_never_a_value(kind, library):
+    declare, factory, alias = DECLARATIONS[library]
+    assert read(define(kind, "A", {"tags": Any}, tags=declare(**{factory: list})), b'{"A":{}}').tags == []
+    assert read(define(kind, "A", {"amount": int}, amount=declare(default=3)), b'{"A":{}}').amount == 3
+    with pytest.raises(wal.RecordTypeError, match="amount"):
+        read(define(kind, "A", {"amount": int}, amount=declare()), b'{"A":{}}')
+    if alias:
+        cls = define(kind, "A", {"amount": int}, amount=declare(default=0, **{alias: "cents"}))
+        value = read(cls, b'{"A":{"cents":500}}')
+        assert value.amount == read(cls, wal.JSON(cls).encode(value)).amount == 500
+
+
+def test_the_state_of_a_machine_never_gets_a_declaration(path):
+    def add(state, event):
+        state.total += 1
+
+    with wal.StateMachine(path, add, define("dataclass", "S", {"total": int})(0), snapshot_every=1) as machine:
+        machine.update(b"")
+    newer = define("pydantic dataclass", "S", {"total": int, "tags": list}, tags=pydantic.Field(default_factory=list))
+    with wal.StateMachine(path, add, newer(0)) as machine:
+        assert machine.state == newer(1, [])
+
+
+def test_unset_fields_stay_unset_when_they_are_renamed():
+    old = define("pydantic", "Patch", {"name": str | None, "email": str | None}, name=None, email=None)
+    data, fields = wal.JSON(old).encode(old(name=None)), {"title": str | None, "mail": str | None}
+    aliases = {new: pydantic.Field("x", validation_alias=key) for new, key in [("title", "name"), ("mail", "email")]}
+    upgraded = wal.stored_as("Patch.2", upgrades={"Patch": lambda old: {"title": old["name"], "mail": old["email"]}})
+    for cls in (
+        define("pydantic", "Patch", fields, **aliases),
+        upgraded(define("pydantic", "P", fields, title="x", mail="x")),
+    ):
+        patch = read(cls, data)
+        assert (patch.model_dump(exclude_unset=True), patch.mail) == ({"title": None}, None)
+
+
+def test_a_decoding_error_gives_the_remedy_and_no_hidden_value():
+    cls = define("pydantic", "Login", {"pin": int, "user": str}, pin=pydantic.Field(repr=False))
+    with pytest.raises(wal.RecordTypeError, match=r'stored as Login: .*\$\.pin.*stored_as\("Login\.2"') as error:
+        read(cls, b'{"Login":{"pin":"hunter2"}}')
+    assert "hunter2" not in str(error.value) and error.value.__cause__ is None
