@@ -52,6 +52,9 @@ CHUNK_BYTES = 1 << 18
 _STREAM_BYTES = 1 << 30
 """The size that a stream is expected to have. Any from 256 MiB to 32 GiB needs the same head."""
 
+_SYNC_BYTES = 32 << 20
+"""A large snapshot is synced at this interval. One sync of gigabytes would stall every save on the same disk."""
+
 _ONES = 0xFFFFFFFF
 
 _NAME = re.compile(r"([0-9a-f]{16})\.snap(\.tmp)?", re.ASCII)
@@ -308,8 +311,13 @@ def _encode(file: File, index: int, metadata: bytes, expected_bytes: int) -> Ite
         start = payload_start(size)
         return (b"\x08" + varint(crc) if crc else b"") + b"\x12" + varint(len(start) + size + len(end)) + start
 
+    def write(chunk: bytes, offset: int) -> None:
+        file.write(chunk, room + offset)
+        if offset and not offset % _SYNC_BYTES:
+            file.sync()
+
     room = len(head(expected_bytes, _ONES))
-    with PartWriter(lambda chunk, offset: file.write(chunk, room + offset), CHUNK_BYTES) as writer:
+    with PartWriter(write, CHUNK_BYTES) as writer:
         yield writer
     size, last = writer.tell(), writer.finish(end)
     chunks = range(0, writer.stored, CHUNK_BYTES)
@@ -320,9 +328,10 @@ def _encode(file: File, index: int, metadata: bytes, expected_bytes: int) -> Ite
         crc = extend(crc, zeros)
     first = head(size, extend(crc ^ _ONES ^ writer.crc, last))
     if chunks and len(first) != room:
-        for offset in chunks if len(first) < room else reversed(chunks):
-            file.write(file.read(room + offset, CHUNK_BYTES), len(first) + offset)
-        file.fs.truncate(file.fd, len(first) + writer.stored)
+        old, room = room, len(first)
+        for offset in chunks if room < old else reversed(chunks):
+            write(file.read(old + offset, CHUNK_BYTES), offset)
+        file.fs.truncate(file.fd, room + writer.stored)
     file.write(first, 0)
     file.write(last, len(first) + writer.stored)
 
