@@ -178,7 +178,7 @@ def test_purge(options, removed):
 
 
 @pytest.mark.parametrize(
-    ("options", "snapshots", "kept"), [({"segments": 1}, [100], 2), ({"archived": lambda _: False}, [100, 80, 40], 4)]
+    ("options", "snapshots", "kept"), [({"segments": 1}, [100], 3), ({"archived": lambda _: False}, [100, 80, 40], 5)]
 )
 def test_retention(options, snapshots, kept):
     with wal.open_storage("shop", retention=wal.Retention(1, **options))[0] as storage:

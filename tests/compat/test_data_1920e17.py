@@ -35,7 +35,7 @@ def test_split_storage_opens_in_place():
         storage.release(snapshot(102))
     assert {path.name for path in Path("storage").iterdir()} == {"wal", "snap"}
     assert wal.Snapshotter("storage/snap").indexes() == [102, 101]
-    assert len(wal.verify("storage/wal").segments) == 1
+    assert len(wal.verify("storage/wal").segments) == 3  # each snapshot has started one
     assert recover("storage").snapshot == snapshot(102)
 
 

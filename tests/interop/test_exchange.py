@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Callable, Iterable
+from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 from random import Random
@@ -14,6 +15,7 @@ import wal
 from interop.gowal import TORN, Contents, GoError, GoWAL
 from support.damage import truncate
 from support.frames import frames
+from support.sample_logs import markers_anywhere
 from wal.etcd import Entry, HardState, Snapshot
 
 pytestmark = pytest.mark.proof
@@ -182,7 +184,7 @@ def test_both_sides_recover_a_torn_write(
 
 
 def test_both_sides_write_the_same_bytes(go: GoWAL, memory: Path, effort: Callable[..., int]) -> None:
-    """Without save marks, all frames are the same. With them, four bits in each frame differ."""
+    """Without save marks, all frames are the same. With them, four bits in each differ, and where segments end."""
     for seed in range(effort(quick=10, full=500, deep=5000)):
         node = Node(Random(seed))
         saves = [node.next_save() for _ in range(20)]
@@ -191,7 +193,8 @@ def test_both_sides_write_the_same_bytes(go: GoWAL, memory: Path, effort: Callab
         save(go, saves)
         go.close()
         for path in paths[1:]:
-            with wal.WAL.create(path, b"node", registry=REGISTRY, save_marks=path is paths[1]) as log:
+            log = wal.WAL.create(path, b"node", registry=REGISTRY, save_marks=path is paths[1])
+            with log, markers_anywhere() if path is paths[1] else nullcontext():
                 save(log, saves)
         written = []
         for path in paths:

@@ -40,6 +40,9 @@ class Backend(Protocol):
     def first_index(self) -> int:
         """See ``WAL.first_index``."""
 
+    def starts_before(self, index: int) -> bool:
+        """Return whether ``first_index`` is below an index, as far as the segments from that entry on can tell."""
+
     def entries(self, lo: int, hi: int, max_size: int | None) -> list[Any]:
         """See ``WAL.entries``."""
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 import logging
 import os
 import time
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -73,7 +74,7 @@ class LocalBackend:
         reader = partial(EntryReader, settings.fs, self.path, registry=self.marshaller.registry, writer=writer)
         self._recovered = reader(opened.start.index if opened.start else None, replay=opened.replay)
         self._entries = reader() if opened.start else self._recovered  # lookups also reach behind the snapshot
-        self._covered = opened.covered
+        self._covered, self._new_reader = opened.covered, reader
         self._live = LiveNumbers(settings.fs, self.path, segment, self._encoder.offset, opened.state.last_index)
         if self.repaired and settings.observer:
             notify(settings.observer.repaired, self.repaired)
@@ -214,6 +215,12 @@ class LocalBackend:
             self._entries = self._recovered
             self._warn("covered_unreadable", f"the entries before {first} cannot be read", error)
             return first
+
+    def starts_before(self, index: int) -> bool:
+        is_skipped = self._entries is not self._recovered and index <= self._covered + 1
+        with suppress(CorruptionError, RecordDecodeError):
+            return (self._new_reader(index - 1) if is_skipped else self._recovered).first_index < index
+        return False
 
     def entries(self, lo: int, hi: int, max_size: int | None) -> list[Any]:
         return self._reader_from(lo).entries(lo, hi, max_size)

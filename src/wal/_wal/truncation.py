@@ -79,7 +79,9 @@ def _try_to_truncate(backend: Backend, bounds: Bounds, index: int) -> LogState:
     commits.call(commits.check_open)
     commits.flush()
     seen: LogState = commits.state
-    old_first = commits.call(backend.first_index)
+    # Finding the first index may scan all that a snapshot covers. It does not matter if that entry is dropped.
+    drops_first = bounds(seen, 0, index)[0] > 0 and commits.call(backend.starts_before, index)
+    old_first = 0 if drops_first else commits.call(backend.first_index)
     first, last = bounds(seen, old_first, index)
     rewritten: Records = []
     if first <= last and seen.last_snapshot < last < seen.last_entry:  # rule 2

@@ -195,6 +195,9 @@ class RemoteBackend:
     def first_index(self) -> int:
         return self._entries.first_index
 
+    def starts_before(self, index: int) -> bool:
+        return self._entries.first_index < index
+
     def entries(self, lo: int, hi: int, max_size: int | None) -> list[Any]:
         if self.commits.closed:
             raise WALClosedError(f"{self.path} is closed")
