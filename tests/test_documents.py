@@ -127,7 +127,7 @@ def test_every_log_record_is_documented() -> None:
     source = "".join(path.read_text("utf-8") for path in (ROOT / "src").rglob("*.py"))
     table = (ROOT / "docs" / "operations.md").read_text("utf-8").partition("## Log records")[2]
     events = re.findall(r"^\| `(\w+)` \| \w+ \|", table, re.MULTILINE)
-    assert sorted(events) == sorted({*re.findall(r'"wal_event": "(\w+)"', source), "fenced"})
+    assert sorted(events) == sorted({*re.findall(r'(?:"wal_event": |_warn\()"(\w+)"', source), "fenced"})
 
 
 def test_the_reference_has_every_public_name() -> None:
