@@ -188,12 +188,17 @@ def run_legacy_command(arguments: Sequence[str]) -> int | None:
     command, *rest = arguments or [""]
     has_flag = any(word.partition("=")[0] in _FLAGS.get(command, "").split() for word in rest)
     names_archive = command == "restore" and any(
-        os.path.isdir(os.path.join(path, part)) for path in rest[:1] for part in ("manifest", "merged")
+        os.path.isdir(os.path.join(path, part)) for path in rest[:1] for part in ("manifest", "merged", "claims")
     )
     has_options = any(word.startswith("--") and word != "--" for word in rest)
     if command in ("archive", "stat") or has_flag or (names_archive and not has_options):
         return int(_adapter("cli.main")(arguments))
     return None
+
+
+def old_replicas() -> Any:
+    """Return the module for replicas that versions 0.1 and 0.2 wrote."""
+    return import_module("wal._compat.old_replica")
 
 
 def warn(old: str, advice: str) -> None:

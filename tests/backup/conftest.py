@@ -17,7 +17,7 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
 
 
 @pytest.fixture(params=[None, 5])
-def most_pieces(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Pieces are merged only when a segment is complete, or after every few."""
+def short_chains(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A point lists all files rarely, or after every few."""
     if request.param:
-        monkeypatch.setattr("wal._backup.replica_writer.MAX_PIECES", request.param)
+        monkeypatch.setattr("wal._backup.replica_writer.CHAIN_POINTS", request.param)

@@ -9,10 +9,12 @@ import pytest
 import wal
 from support.commands import run
 from support.logs import SMALL, segments
+from support.replicas import upload_in_old_format
 from wal import CommitState, Entry, SnapshotData
-from wal._backup.replica import ReplicaReader
+from wal._backup.points import Points
 from wal._backup.replica_writer import ReplicaWriter
 from wal._cli.exits import Exit
+from wal._compat.old_replica import OldReplica
 from wal._disk.files import OPERATING_SYSTEM
 from wal._wal.snapshots import Snapshotter
 from wal.stores import MemoryStore
@@ -37,6 +39,11 @@ def update(path, events, size=500, **options):
 
 def upload(path, store):
     ReplicaWriter(OPERATING_SYSTEM, path, store, None).copy()  # a Replicator would retry
+
+
+def snapshots_in(store):
+    points = Points(store)
+    return [int(name[:16], 16) for name in points.manifest(points.newest).names(".snap")]
 
 
 def restored(store, path, **point):
@@ -66,33 +73,13 @@ def interrupted_uploads(path, monkeypatch, prepare=lambda store: None):
         yield store
 
 
-@pytest.mark.parametrize("keep_events", [True, False])
-@pytest.mark.parametrize("snapshot_every", [10, 1000])
-def test_a_failover_after_any_part_of_an_upload(memory, monkeypatch, keep_events, snapshot_every):
-    update(memory / "old", b"o" * 35, keep_events=keep_events)
-    failovers = 0
-    for number, store in enumerate(interrupted_uploads(memory / "old", monkeypatch)):
-        new = memory / str(number)
-        try:
-            wal.restore(store, new)
-        except (wal.WALNotFoundError, wal.CompactedError):  # the upload had not got that far
-            continue
-        failovers += 1
-        upload(new, store)
-        state = update(new, b"n" * 32, size=1, snapshot_every=snapshot_every)
-        upload(new, store)
-        assert restored(store, memory / f"{number}.last") == state
-        assert restored(store, memory / f"{number}.32", to_index=32) == state[:32]
-    assert failovers >= 2
-
-
 @pytest.mark.parametrize("events", [30, 35])
-def test_a_restarted_replicator_uploads_the_snapshots_that_were_still_waiting(memory, monkeypatch, events):
+def test_a_restarted_replicator_completes_an_interrupted_first_upload(memory, monkeypatch, events):
     state = update(memory / "log", b"o" * events, keep_events=False)
     assert wal.open(memory / "log", "r").first_index > 1
     for number, store in enumerate(interrupted_uploads(memory / "log", monkeypatch)):
         upload(memory / "log", store)
-        assert ReplicaReader(store).snapshots.indexes() == [30, 20]
+        assert snapshots_in(store) == [20, 30]
         assert restored(store, memory / str(number)) == state
     assert number > 5
 
@@ -109,15 +96,15 @@ def test_a_state_machine_without_events_is_restored_from_its_snapshot(memory):
 
 
 @pytest.mark.parametrize("replicated", [0, 9, 10, 15])
-def test_a_snapshot_that_an_earlier_release_uploaded_ahead_of_its_events_is_deleted(memory, replicated):
+def test_a_snapshot_that_an_earlier_release_uploaded_ahead_of_its_events_is_not_used(memory, replicated):
     update(memory / "old", b"o" * replicated)
-    upload(memory / "old", store := MemoryStore())
+    upload_in_old_format(memory / "old", store := MemoryStore())
     update(memory / "old", b"o" * (20 - replicated))
-    ReplicaReader(store).snapshots.add(Snapshotter(memory / "old").read(20))
+    OldReplica(store).snapshots.save(Snapshotter(memory / "old").read(20))
     wal.restore(store, memory / "new")
     state = update(memory / "new", b"n" * 25, snapshot_every=1000)
     upload(memory / "new", store)
-    assert ReplicaReader(store).snapshots.indexes() == [10] * (replicated >= 10)
+    assert snapshots_in(store) == [10] * (replicated >= 10)
     assert restored(store, memory / "last") == state
 
 
@@ -146,15 +133,14 @@ def test_a_fenced_replicator_uploads_no_snapshot(memory):
         storage.save_snap(SnapshotData(1, b"old"))
         with pytest.raises(wal.FencedError):
             fenced.copy()
-    assert ReplicaReader(store).snapshots.indexes() == []
+    assert snapshots_in(store) == []
 
 
-@pytest.mark.parametrize("series", ["log", "merged/log"])
-def test_verify_finds_that_a_replica_has_lost_its_first_object(memory, series):
+def test_verify_finds_that_a_replica_has_lost_its_first_object(memory):
     update(memory / "log", b"o", size=1)
     wal.Replicator(memory / "log", url := (memory / "replica").as_uri()).close()
     assert run("verify", url)[0] == Exit.OK
-    (memory / "replica" / series / f"{1:020}").unlink()
+    (memory / "replica" / "log" / f"{1:020}").unlink()
     assert run("verify", url)[0] == Exit.FOUND
 
 
@@ -188,8 +174,8 @@ def restored_storage(store, path, **point):
 @pytest.mark.parametrize("is_running", [False, True])
 def test_a_foreign_snapshot_does_not_count_if_the_new_primary_has_released_its_own(memory, is_running):
     write(memory / "old", b"o", 5)
-    upload(memory / "old", store := MemoryStore())
-    ReplicaReader(store).snapshots.add(SnapshotData(10, b"o" * 10))  # and then the old primary dies
+    upload_in_old_format(memory / "old", store := MemoryStore())
+    OldReplica(store).snapshots.save(SnapshotData(10, b"o" * 10))  # and then the old primary dies
     wal.restore(store, memory / "new")
     writer = ReplicaWriter(OPERATING_SYSTEM, memory / "new", store, None)
     if is_running:
@@ -201,21 +187,18 @@ def test_a_foreign_snapshot_does_not_count_if_the_new_primary_has_released_its_o
 
 
 @pytest.mark.parametrize("how", ["release", "truncate", "receive"])
-def test_a_storage_is_restored_whole_or_not_at_all_after_any_part_of_a_backlog(memory, monkeypatch, how):
+def test_a_storage_is_restored_whole_after_any_part_of_a_backlog(memory, monkeypatch, how):
     def prepare(store):
         upload(memory / "early", store)
 
     write(memory / "early", b"o", 15, how)
     prepare(MemoryStore())  # so that the copy retains its segments
     state = write(shutil.copytree(memory / "early", memory / "log"), b"n", 55, how)
-    found, refused = [], 0
+    found = []
     for number, store in enumerate(interrupted_uploads(memory / "log", monkeypatch, prepare)):
-        try:
-            found.append(restored_storage(store, memory / str(number)))
-        except wal.CompactedError:
-            refused += 1
+        found.append(restored_storage(store, memory / str(number)))
         assert restored_storage(store, memory / f"{number}.early", to_index=15) == state[:15]
         upload(memory / "log", store)
         assert restored_storage(store, memory / f"{number}.last") == state
     assert all(state.startswith(each) and len(each) >= 15 for each in found)
-    assert len(found) > 5 and bool(refused) == (how != "release")
+    assert len(found) > 5

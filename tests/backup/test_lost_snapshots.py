@@ -56,6 +56,13 @@ def damage(directory):
     newest.write_bytes(newest.read_bytes()[:-1] + b"?")
 
 
+def lose(snapshot, replica):
+    """Delete a snapshot from a log and from its replica."""
+    (blob,) = (file for file in (replica / "blobs").iterdir() if file.read_bytes() == snapshot.read_bytes())
+    blob.unlink()
+    snapshot.unlink()
+
+
 def open_machine(path):
     return wal.StateMachine(path, lambda state, _: state + 1, 0, snapshot_every=5, keep_events=False)
 
@@ -106,25 +113,15 @@ def test_snapshots_may_be_kept_elsewhere(memory, url):
         assert found == entries(19, 20)
 
 
-def test_verify_finds_a_replica_that_has_lost_the_snapshot_it_needs(memory, url):
-    with build("restarted"):
-        wal.Snapshotter("log").save(SnapshotData(1, b"outdated"))
-        wal.Replicator("log", url).close()
-    assert run("verify", url)[0] == Exit.OK
-    max((memory / "replica" / "snapshots").iterdir()).unlink()
-    code, output = run("verify", url)
-    assert (code, "snapshot at index 18" in output) == (Exit.FOUND, True)
-
-
 def test_a_state_machine_without_snapshots_is_not_backed_up_but_salvaged(memory, url):
     with open_machine("log") as machine:
         for _ in range(20):
             machine.update(bytes(SMALL))
     wal.Replicator("log", url).close()
-    for file in [*(memory / "log").glob("*.snap"), *(memory / "replica" / "snapshots").iterdir()]:
-        file.unlink()
+    for file in (memory / "log").glob("*.snap"):
+        lose(file, memory / "replica")
     assert run("copy", "log", "new")[0] == run("copy", "log", f"{url}-1")[0] == run("verify", url)[0] == Exit.FOUND
-    with pytest.raises(wal.CompactedError, match="snapshot"):
+    with pytest.raises(wal.CorruptionError, match="missing"):
         wal.restore(url, "new")
     with pytest.raises(wal.CorruptionError, match="needs a snapshot"):
         wal.Replicator("log", f"{url}-2").close()
@@ -199,12 +196,12 @@ def test_the_check_and_salvage_agree_with_recovery(memory, packed, classes, effo
 def test_an_older_snapshot_does_not_stand_in_for_the_newest_of_a_truncated_log(memory, url, packed):
     build("truncated", packed, snapshots=2).close()
     wal.Replicator("log", url).close()
-    max((memory / "log").glob("*.snap")).unlink()
-    max((memory / "replica" / "snapshots").iterdir()).unlink()
-    for command in ("verify", "log"), ("copy", "log", "new"), ("verify", url):
+    lose(max((memory / "log").glob("*.snap")), memory / "replica")
+    assert run("verify", url)[0] == Exit.FOUND
+    for command in ("verify", "log"), ("copy", "log", "new"):
         code, output = run(*command)
         assert (code, "snapshot at index 18" in output) == (Exit.FOUND, True)
-    with pytest.raises(wal.CompactedError, match="snapshot"):
+    with pytest.raises(wal.CorruptionError, match="missing"):
         wal.restore(url, "new")
 
 

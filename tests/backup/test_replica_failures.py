@@ -27,7 +27,6 @@ from support.logs import HANG, SMALL, segments
 from support.replicas import open_log, replicator, values
 from support.unreliable import UnreliableStore
 from wal import Entry
-from wal._backup.replica import CopiedSegment, Piece, ReplicaReader
 from wal._backup.replica_writer import ReplicaWriter
 from wal._disk.files import OPERATING_SYSTEM
 from wal._disk.processes import process_state
@@ -43,7 +42,7 @@ def test_what_the_store_has_lost_is_reported(tmp_path: Path) -> None:
             log.append(bytes(200))
             copier.sync()
     everything, last = values(path), max(store.series("log").numbers())
-    for series in ("merged/log", "log"):
+    for series in ("blobs", "log"):
         objects = store.series(series)
         for number in list(objects.numbers()):
             data = objects.read(number)
@@ -80,23 +79,6 @@ def test_damage_does_not_replace_what_was_copied(tmp_path: Path) -> None:
     assert values(tmp_path / "new")[1] == b"value"
 
 
-def test_a_copy_with_a_gap_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """All objects have checksums, and so has the log itself."""
-    store, path = MemoryStore(), tmp_path / "events"
-    with open_log(path) as log, replicator(path, store):
-        for _ in range(50):
-            log.append(bytes(200))
-    read = ReplicaReader.pieces
-
-    def read_less(self: ReplicaReader, includes: Callable[[CopiedSegment], bool], progress) -> Iterator[Piece]:
-        for piece in read(self, includes):
-            yield piece._replace(records=piece.records[:-8])
-
-    monkeypatch.setattr(ReplicaReader, "pieces", read_less)
-    with pytest.raises(wal.CorruptionError, match="does not continue"):
-        wal.restore(store, tmp_path / "new")
-
-
 def test_nothing_is_overwritten(tmp_path: Path) -> None:
     store, path = MemoryStore(), tmp_path / "events"
     with wal.open(path) as log, replicator(path, store):
@@ -123,7 +105,7 @@ def test_nothing_is_copied_before_it_is_synced(tmp_path: Path, call: str) -> Non
         log.save_entry([Entry(1, b"value")])
         with pytest.raises(OSError, match="broken"):
             copier.copy()
-    for series in "log", "merged/log":
+    for series in "log", "blobs":
         copied = b"".join(data for _, data in store.series(series).objects(1))
         assert b"value" not in copied
         assert b"metadata" not in copied
@@ -149,7 +131,7 @@ class Small(MemoryStore):
 
 
 def test_a_store_may_accept_only_small_objects(memory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("wal._backup.replica_writer.MAX_PIECES", 3)
+    monkeypatch.setattr("wal._backup.replica_writer.CHAIN_POINTS", 3)
     store, path = Small(), memory / "events"
     with open_log(path) as log, replicator(path, store) as copier:
         for _ in range(150):
@@ -160,13 +142,13 @@ def test_a_store_may_accept_only_small_objects(memory: Path, monkeypatch: pytest
     assert values(memory / "new") == values(path)
 
 
-def test_histories_that_differ_only_in_merged_pieces_do_not_mix(tmp_path: Path) -> None:
+def test_histories_that_differ_only_in_blobs_do_not_mix(tmp_path: Path) -> None:
     store = Small()
     for value in (b"a", b"b"):
         with wal.open(tmp_path / value.decode()) as log:
             log.extend([value, bytes(100_000)])
     ReplicaWriter(OPERATING_SYSTEM, tmp_path / "a", store, None).copy()
-    assert len(list(store.series("merged/log").numbers())) > 2
+    assert len(list(store.series("blobs").numbers())) > 2
     with pytest.raises(wal.WALExistsError):
         replicator(tmp_path / "b", store)
     ReplicaWriter(OPERATING_SYSTEM, tmp_path / "a", store, None).copy()
@@ -293,7 +275,7 @@ class Chaos:
         return None
 
 
-@pytest.mark.usefixtures("most_pieces")
+@pytest.mark.usefixtures("short_chains")
 def test_a_failing_store_and_killed_replicators_lose_nothing(
     tmp_path: Path, effort: Callable[..., int], count: Callable[..., None]
 ) -> None:

@@ -8,9 +8,8 @@ import pytest
 import wal
 from support.histories import REGISTRIES, random_history, recover
 from support.logs import SMALL, segments
+from support.sample_logs import markers_anywhere
 from wal import CommitState, Entry, SnapshotData
-from wal._backup.replica_writer import ReplicaWriter
-from wal._disk.files import OPERATING_SYSTEM
 from wal.stores import MemoryStore
 
 
@@ -43,7 +42,7 @@ def test_a_replicator_resumes_after_any_history(memory, packed, classes, effort)
 
 def test_a_replicator_resumes_in_a_segment_of_which_it_has_only_the_head(memory, packed):
     path, store = memory / "log", MemoryStore()
-    with wal.open_storage(path, packed=packed, retention=wal.Retention(snapshots=1))[0] as storage:
+    with markers_anywhere(), wal.open_storage(path, packed=packed, retention=wal.Retention(snapshots=1))[0] as storage:
         with wal.Replicator(path, store) as replicator:
             replicator.sync()
             write(storage, 2, b"old")
@@ -62,7 +61,7 @@ def test_a_replicator_resumes_in_a_segment_of_which_it_has_only_the_head(memory,
 def repaired(memory, packed):
     """A storage that a forced repair has cut to entry 7. It has a valid snapshot 5, and an orphaned snapshot 10."""
     path = memory / "log"
-    with wal.open_storage(path, packed=packed)[0] as storage:
+    with markers_anywhere(), wal.open_storage(path, packed=packed)[0] as storage:
         for index in 5, 10:
             write(storage, index, b"old")
             storage.save_snap(SnapshotData(index, b"old state"))
@@ -86,40 +85,6 @@ def test_an_orphaned_snapshot_does_not_hide_a_new_one(memory, repaired, index, i
     if is_restarted:
         wal.Replicator(repaired, store).close()
     assert restored(store, memory / "new") == (snapshot, [Entry(11, b"new 11")])
-
-
-def test_a_replacement_that_is_interrupted_at_any_request_leaves_a_whole_snapshot(memory, monkeypatch):
-    monkeypatch.setattr("wal._storage.remote.snapshots.PART_BYTES", 10)
-    path, store, series = memory / "log", MemoryStore(), type(MemoryStore().series("snapshots"))
-    left, versions = [], [SnapshotData(1, bytes([version]) * 25) for version in range(1, 12)]
-
-    def failing(method):
-        def request(self, numbers, *arguments):
-            is_snapshot = min(numbers if isinstance(numbers, list) else [numbers], default=0) >= 1 << 16
-            if is_snapshot and left and not left.pop():
-                raise wal.StoreRefusedError("interrupted")
-            return method(self, numbers, *arguments)
-
-        return request
-
-    for name in "create", "delete":
-        monkeypatch.setattr(series, name, failing(getattr(series, name)))
-    with wal.WAL.create(path) as log:
-        write(log, 1, b"")
-        interrupted = 0
-        for count, snapshot in enumerate(versions):
-            log.save_snap(snapshot)
-            left[:] = [False] + [True] * (count - 1) if count else []
-            try:
-                ReplicaWriter(OPERATING_SYSTEM, path, store, None).copy()  # a Replicator would retry
-            except wal.StoreRefusedError:
-                interrupted += 1
-            left.clear()
-            assert restored(store, memory / str(count))[0] in versions[: count + 1]
-    wal.Replicator(path, store).close()
-    assert interrupted >= 5
-    assert restored(store, memory / "last")[0] == versions[-1]
-    assert len(list(store.series("snapshots").numbers(1))) == 3
 
 
 @pytest.mark.parametrize("failovers", [1, 2])

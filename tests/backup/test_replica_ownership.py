@@ -13,11 +13,8 @@ import wal
 from support.logs import SMALL
 from support.replicas import open_log, replicator, values
 from wal import Entry
-from wal._backup.replica import KIND
 from wal._backup.replica_writer import ReplicaWriter
 from wal._disk.files import OPERATING_SYSTEM
-from wal._remote.store import SubStore
-from wal._remote.values import ValueWriter
 from wal.stores import MemoryStore
 
 
@@ -65,7 +62,6 @@ def test_a_restored_log_continues_its_copy(tmp_path: Path) -> None:
 
 
 def test_a_log_with_another_history_does_not_disturb_its_copy(tmp_path: Path) -> None:
-    """Also if only one of the two logs of the copy shows that."""
     store, old, new = MemoryStore(), tmp_path / "old", tmp_path / "new"
     with open_log(old) as log, suppress(wal.FencedError), replicator(old, store) as copier:
         log.extend([b"a", b"b"])
@@ -73,7 +69,7 @@ def test_a_log_with_another_history_does_not_disturb_its_copy(tmp_path: Path) ->
         wal.restore(store, new)
         with open_log(new) as restored, replicator(new, store) as right:
             restored.append(bytes(SMALL))
-            restored.append(b"in a new segment, which is merged at once")
+            restored.append(b"in a new segment")
             right.sync()
             for _ in range(2):
                 with pytest.raises(wal.WALExistsError):
@@ -91,22 +87,6 @@ def test_after_an_error_nobody_takes_the_copy_back(tmp_path: Path) -> None:
         ReplicaWriter(OPERATING_SYSTEM, path, store, None)
         with pytest.raises(wal.FencedError):
             ReplicaWriter(OPERATING_SYSTEM, path, store, None, again.owner)
-
-
-def test_of_two_replicators_that_start_at_the_same_time_one_survives(tmp_path: Path) -> None:
-    """Each of them may have taken over one of the two logs of the copy."""
-    store, path = MemoryStore(), tmp_path / "events"
-    with open_log(path) as log:
-        copier = ReplicaWriter(OPERATING_SYSTEM, path, store, None)
-        late = ValueWriter(SubStore(store, "merged"), KIND)
-        log.extend([bytes(SMALL)] * 3)
-        with pytest.raises(wal.StoreUnavailableError, match="but not the replica"):
-            copier.copy()
-        ReplicaWriter(OPERATING_SYSTEM, path, store, None, copier.owner).copy()
-        with pytest.raises(wal.FencedError):
-            late.commit([b"late"])
-    wal.restore(store, tmp_path / "new")
-    assert values(tmp_path / "new") == values(path)
 
 
 def test_a_new_log_in_the_same_directory_is_noticed(tmp_path: Path) -> None:

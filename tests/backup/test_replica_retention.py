@@ -16,6 +16,7 @@ from support.formats import BOTH_FORMATS
 from support.logs import SMALL
 from support.replicas import Clock, open_log, replicator, values
 from wal import CommitState, Entry, SnapshotData
+from wal._backup.points import BLOB_BITS
 from wal._backup.replica_writer import ReplicaWriter
 from wal._disk.files import OPERATING_SYSTEM
 from wal._log.log import Log
@@ -34,7 +35,7 @@ def state_of(path: Path) -> tuple[int, int]:
     return numbers[-1], len(list(path.glob("*.snap")))
 
 
-@pytest.mark.usefixtures("most_pieces")
+@pytest.mark.usefixtures("short_chains")
 @BOTH_FORMATS
 def test_every_state_of_a_storage_can_be_restored(memory: Path, clock: Clock, effort: Callable[..., int]) -> None:
     """Whenever it was copied, by whichever replicator, and whatever it has released since."""
@@ -223,7 +224,7 @@ def test_old_files_are_removed_from_the_copy(tmp_path: Path, clock: Clock) -> No
                 known.append((index, log.first_index, clock.now))
             if index % 100 == 0:
                 log.trim(index - 50)
-    assert store.series("merged/log").read(3) is None
+    assert min(store.series("blobs").numbers()) >> BLOB_BITS > 50
     limit = clock.now - 300
     for index, first, moment in known:
         if moment > limit:

@@ -1,5 +1,6 @@
 """The target of a restore, copy or salvage is complete or unusable, also if it is a mount point."""
 
+import errno
 import shutil
 
 import pytest
@@ -75,3 +76,18 @@ def test_a_copy_in_a_shared_directory_is_shared(log, memory):
     memory.chmod(0o2770)
     assert run("copy", log, memory / "new")[0] == 0
     assert {path.stat().st_mode & 0o060 for path in [memory / "new", *files_in(memory / "new")]} == {0o060}
+
+
+@pytest.mark.parametrize("exists", [False, True])
+def test_a_blocked_rename_keeps_the_finished_restore(log, memory, monkeypatch, exists):
+    def blocked(old, new):
+        raise PermissionError(errno.EACCES, "Access is denied", str(old))
+
+    if exists:
+        (memory / "target").mkdir()
+    with monkeypatch.context() as patch, pytest.raises(PermissionError, match="The log is complete") as raised:
+        patch.setitem(vars(OPERATING_SYSTEM), "rename", blocked)
+        wal.restore(log.with_name("replica").as_uri(), memory / "target")
+    (kept,) = [memory / "target" / ".staging"] if exists else memory.glob("target.*.tmp")
+    assert str(kept) in raised.value.strerror
+    assert values(kept) == values(log)

@@ -101,7 +101,7 @@ def test_the_log_may_remove_what_was_copied(tmp_path: Path, monkeypatch: pytest.
             if place > 1:
                 (self.directory / str(self.names[place - 2])).unlink()
 
-    monkeypatch.setattr(copy, "SaveReader", Reader)
+    monkeypatch.setattr("wal._backup.capture.SaveReader", Reader)
     with ten_segments(tmp_path / "log") as log:
         copy.copy_log(log.path, tmp_path / "copy")
         assert log.first_index == 9
@@ -117,7 +117,7 @@ def test_a_copy_starts_again_if_a_segment_was_removed_before(tmp_path: Path, mon
             if len(self.names) > 5:
                 self.path.unlink()
 
-    monkeypatch.setattr(copy, "SaveReader", Reader)
+    monkeypatch.setattr("wal._backup.capture.SaveReader", Reader)
     with ten_segments(tmp_path / "log") as log:
         copy.copy_log(log.path, tmp_path / "copy")
         assert len(wal.open(tmp_path / "copy", "r")) == 5

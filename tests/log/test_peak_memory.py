@@ -28,7 +28,7 @@ def source(memory, values):
 
 @pytest.fixture
 def small_objects(monkeypatch):
-    monkeypatch.setattr(replica_writer, "MAX_OBJECT_BYTES", 500_000)
+    monkeypatch.setattr(replica_writer, "BLOB_BYTES", 500_000)
     monkeypatch.setattr(writer, "RECENT_BYTES", 1_000_000)
 
 
@@ -48,20 +48,24 @@ def test_a_replicator_holds_a_large_save_once(source, memory, values, small_obje
 
 
 @pytest.mark.posix("truncates an open file")
-def test_a_save_that_is_truncated_during_its_upload_is_not_restored(source, memory, small_objects, monkeypatch):
-    store, commit = DirectoryStore(memory / "replica"), writer.ValueWriter.commit
-
-    def commit_and_truncate(self, values, note=None):
-        if note is None:  # a part other than the last
-            os.truncate(next(source.glob("*.wal")), SIZE // 2)
-        return commit(self, values, note)
-
-    monkeypatch.setattr(writer.ValueWriter, "commit", commit_and_truncate)
+def test_a_save_that_is_truncated_during_its_upload_is_not_restored(source, memory, small_objects):
+    store = DirectoryStore(memory / "replica")
     with pytest.raises(wal.CorruptionError, match="truncated while it was copied"):
-        replica_writer.ReplicaWriter(OPERATING_SYSTEM, source, store, None).copy()
-    wal.restore(store, memory / "restored")
-    with wal.open(memory / "restored", "r") as log:
-        assert log[:] == []
+        replica_writer.ReplicaWriter(OPERATING_SYSTEM, source, store, None).copy(
+            lambda done, total: os.truncate(next(source.glob("*.wal")), SIZE // 2)
+        )
+    with pytest.raises(wal.WALNotFoundError):
+        wal.restore(store, memory / "restored")
+
+
+def test_a_snapshot_is_replicated_and_restored_in_pieces(memory, small_objects):
+    store = DirectoryStore(memory / "replica")
+    with wal.open_storage(memory / "log")[0] as storage:
+        storage.save_snap(snapshot := wal.SnapshotData(1, os.urandom(SIZE)), wal.CommitState(1))
+    upload = replica_writer.ReplicaWriter(OPERATING_SYSTEM, storage.path, store, None).copy
+    for step in upload, lambda: wal.restore(store, memory / "restored"):
+        assert measure(step)["memory"] < SIZE / 2
+    assert wal.Snapshotter(memory / "restored").read(1) == snapshot
 
 
 def test_a_snapshot_is_not_verified_next_to_a_copy_of_itself(memory, values):

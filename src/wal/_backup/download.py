@@ -17,7 +17,7 @@ from .._storage.remote.snapshots import StoredSnapshots
 from .._wal.snapshots import Snapshotter
 from .copy import NeedsReplicaError
 from .indexed import write_local_log
-from .replica import KIND
+from .points import KIND, OLD_KIND
 from .staging import clear_directory, new_directory
 
 _ATTEMPTS = 5
@@ -34,7 +34,7 @@ def copy_from_store(store: Store, target: Path, progress: Progress | None = None
     values = StoredValues(store, [*KINDS.values()])
     kind = values.objects.read_last().kind
     metadata = next((metadata for metadata in KINDS if KINDS[metadata] == kind), None)
-    if kind == KIND:
+    if kind in (KIND, OLD_KIND):
         raise NeedsReplicaError(values.objects.path.parent, "this is a replica")
     if metadata is None:
         raise WALExistsError(values.objects.path.parent, f"this is a {kind}, and wal copy cannot copy it")

@@ -2,41 +2,59 @@
 """
 Find the indexes of a ``WAL``'s entries and snapshot markers, if possible without the application's record classes.
 
-A packed log stores the indexes of its entries. The default classes, etcd's, and JSON objects with an ``index`` field
-are recognized by their bytes. Anything else needs a registry.
+``RecordIndexes`` returns only what it has decoded: with the registry, from the batches of a packed log, or from the
+bytes of the default classes, etcd's, or JSON with an ``index`` field. Since an entry of another class can resemble
+those, the log must first confirm them. Mere resemblance gives a ``Guess``, which is for display: it is not a number, so
+it cannot decide what is deleted, dropped or refused.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
+from dataclasses import dataclass
 from itertools import islice
 from typing import Any
 
 from .._engine.directory import SegmentName
 from .._engine.inspection import RawRecord
 from .._errors import CorruptionError, RecordTypeError
-from .._segment.entries import batch_range, decode_batch
+from .._segment.entries import batch_range, batch_records, decode_batch
 from .._segment.format import RecordType
 from .._segment.protobuf import decode_message, varint
 from .._segment.truncation import decode_truncation
+from .._wal.records.base import HardState, LogEntry, Snapshot
 from .._wal.records.defaults import Entry, SnapshotMarker
 from .._wal.records.registry import RecordCodec, RecordRegistry
+from .._wal.state import MAX_INDEX
 
 _SAMPLE = 200
 
 
+@dataclass(frozen=True)
+class Guess:
+    """The index that a record would have if it were of a known class."""
+
+    shown: int
+
+
 class RecordIndexes:
-    """Decodes indexes. Each method returns ``None`` if the record's class is unknown."""
+    """
+    Decodes indexes. Each method returns ``None`` if the record's class is unknown.
+
+    Attributes:
+        has_default_entries: Whether ``calibrate`` has found only entries of the class ``Entry``.
+    """
 
     def __init__(self, registry: RecordRegistry[Any] | None = None) -> None:
         self.registry = registry
-        self._recognizes_entries = True
+        self.has_default_entries = self._is_etcd = False
+        self._is_confirmed: bool | None = None
 
     def calibrate(self, records: Iterable[RawRecord | CorruptionError]) -> None:
-        """Stop recognizing entries if a sample shows that a custom class merely resembles a known one."""
-        last, steps, consecutive = None, 0, 0
+        """Recognize entries from now on, if those in a sample count up as the segment names and the markers demand."""
+        last, steps, consecutive, sample = None, 0, 0, []
         for found in islice(records, _SAMPLE):
             if isinstance(found, CorruptionError) or found.type is RecordType.TRUNCATE:
                 last = None
@@ -44,15 +62,21 @@ class RecordIndexes:
                 last = max(SegmentName.parse(found.path.name).first_index - 1, 0)
             elif found.type is RecordType.SNAPSHOT and last is not None:
                 last = max(last, _recognize_marker(found.data) or 0)
+            elif found.type is RecordType.BATCH and found.data:
+                first = next(iter(batch_records(found.data)))
+                sample.append(first if _recognize_entry(first) == batch_range(found.data).start else b"")
             elif found.type is RecordType.ENTRY:
                 index = _recognize_entry(found.data)
                 if not index or (last is not None and index > last + 2):  # a restart skips one
-                    self._recognizes_entries = False
+                    self._is_confirmed = False
                     return
                 steps += last is not None
                 consecutive += last is not None and index > last
                 last = index
-        self._recognizes_entries = 2 * consecutive >= steps
+                sample.append(found.data)
+        self._is_confirmed = 2 * consecutive >= steps
+        self._is_etcd = self._is_confirmed and bool(sample) and all(map(_etcd_entry, sample))
+        self.has_default_entries = self._is_confirmed and all(map(_default_entry, sample))
 
     def entries(self, type: RecordType, data: bytes) -> range | None:
         """Return the indexes in an ``ENTRY`` or ``BATCH`` record."""
@@ -61,18 +85,39 @@ class RecordIndexes:
         if self.registry:
             index: int | None = _unmarshal_index(self.registry.entry_codec, data)
         else:
-            index = _recognize_entry(data) if self._recognizes_entries else None
+            index = _recognize_entry(data) if self._is_confirmed else None
         return range(index, index + 1) if index else None
 
     def marker(self, data: bytes) -> int | None:
-        """Return the index of a snapshot marker."""
-        return _unmarshal_index(self.registry.snapshot_codec, data) if self.registry else _recognize_marker(data)
+        """Return the index of a snapshot marker. Outside etcd's logs, one like etcd's may have its fields swapped."""
+        if self.registry:
+            return _unmarshal_index(self.registry.snapshot_codec, data)
+        index = _recognize_marker(data)
+        return index if index is None or self._is_etcd or data == SnapshotMarker(index).marshal() else _json_index(data)
+
+    def guess(self, type: RecordType, data: bytes) -> Guess | None:
+        """Guess the index of an entry or a marker that cannot be decoded."""
+        if self._is_confirmed is False and type is RecordType.ENTRY:
+            return None
+        index = _recognize_entry(data) if type is RecordType.ENTRY else _recognize_marker(data)
+        return None if index is None else Guess(index)
+
+    def stand_ins(self) -> RecordRegistry[Any]:
+        """Return classes for a replay that needs only indexes. They reject a record whose index cannot be decoded."""
+        entry = _stand_in(LogEntry, "index", lambda data: (self.entries(RecordType.ENTRY, data) or [None])[0])
+        state = _stand_in(HardState, "committed", lambda data: MAX_INDEX)  # so no marker is refused as uncommitted
+        marker = _stand_in(Snapshot, "index", self.marker)
+        return RecordRegistry(entry=Entry if self.has_default_entries else entry, state=state, snapshot=marker)
 
 
-def unambiguous_marker(data: bytes) -> int | None:
-    """Return the index of a default or JSON marker. One that looks like etcd's may have its fields in another order."""
-    index = _recognize_marker(data)
-    return index if index is None or data == SnapshotMarker(index).marshal() else _json_index(data)
+def _stand_in(base: type, field: str, decode: Callable[[bytes], int | None]) -> Any:
+    def unmarshal(cls: type, data: bytes) -> object:
+        if (number := decode(data)) is None:
+            raise ValueError("the class of this record is unknown")
+        setattr(record := cls(), field, number)
+        return record
+
+    return type("StandIn", (base,), {field: 0, "marshal": lambda self: b"", "unmarshal": classmethod(unmarshal)})
 
 
 def empty_marker(registry: RecordRegistry[Any] | None, records: Iterable[RawRecord | CorruptionError]) -> bytes | None:
@@ -83,7 +128,7 @@ def empty_marker(registry: RecordRegistry[Any] | None, records: Iterable[RawReco
     for found in records:
         if isinstance(found, RawRecord) and found.type in (RecordType.SNAPSHOT, RecordType.TRUNCATE):
             data = found.data if found.type is RecordType.SNAPSHOT else decode_truncation(found.data)[1]
-            is_default = _recognize_marker(data) is not None and _json_index(data) is None
+            is_default = RecordIndexes().marker(data) is not None and _json_index(data) is None
             break
         if isinstance(found, RawRecord) and found.type is RecordType.ENTRY:
             is_default = _recognize_entry(found.data) is not None and _json_index(found.data) is None
@@ -102,15 +147,23 @@ def _unmarshal_index(codec: RecordCodec, data: bytes) -> int:
 
 
 def _recognize_entry(data: bytes) -> int | None:
+    return _etcd_entry(data) or _default_entry(data) or _json_index(data)
+
+
+def _etcd_entry(data: bytes) -> int | None:
     with suppress(ValueError):  # etcd writes its three numbers even if they are 0
         kind, term, index, _ = decode_message(data, b"\x08\x10\x18\x22")
-        if index and data.startswith(b"\x08%b\x10%b\x18" % (varint(kind), varint(term))):
+        if data.startswith(b"\x08%b\x10%b\x18" % (varint(kind), varint(term))):
             return int(index)
+    return None
+
+
+def _default_entry(data: bytes) -> int | None:
     with suppress(ValueError):
         entry = Entry.unmarshal(data)
         if entry.marshal() == data:
             return entry.index
-    return _json_index(data)
+    return None
 
 
 def _recognize_marker(data: bytes) -> int | None:

@@ -1,295 +1,297 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-Upload a local log to its replica. See ``replica`` for the format.
+Upload restore points of a local log. See ``points`` for the format. These rules keep every point restorable:
 
-Only what is durable here is copied. So the copy never has anything that this machine can lose in a power cut, and then
-write differently.
+1.  Only what is durable here is uploaded. Otherwise a power cut could make the log diverge from its replica.
+2.  The order is blobs, the point, the ``copied-*`` file, retention. So an interruption leaves only garbage, and the log
+    still has every segment from the end of the newest point on.
+3.  Blobs are numbered after the point that they are for, and that number belongs to one owner of the fenced log. So a
+    replicator that was replaced can add garbage, but cannot change a point.
+4.  A blob that a point no longer names is never named again. So retention needs only the oldest point that it keeps.
 """
 
 from __future__ import annotations
 
+import json
+import logging
 import time
-from bisect import bisect_left
+from collections.abc import Callable, Iterable
 from contextlib import suppress
+from dataclasses import replace
+from itertools import takewhile
 from pathlib import Path
 
-from .._disk.files import READ, File, FileSystem, sync_directory
-from .._engine.directory import SegmentName, list_segments, segments_after
+from .._deprecation import old_replicas
+from .._disk.files import FileSystem, sync_directory
+from .._engine.directory import SegmentName
 from .._engine.expiry import stored_cutoff
-from .._engine.findings import Use
 from .._engine.inspection import Progress
-from .._engine.kinds import is_shared, value_before
 from .._engine.removal import forget_copy, keep_uncopied
-from .._engine.saves import SaveReader
-from .._engine.tail import UNSYNCED, published
-from .._errors import CorruptionError, FencedError, StoreUnavailableError, WALExistsError, WALNotFoundError
-from .._remote.objects import LogObject, LogObjects
-from .._remote.store import Store, SubStore, former_identity_of, identity_of
+from .._engine.saves import retry_if_purged
+from .._errors import CorruptionError, FencedError, StoreRefusedError, StoreUnavailableError, WALExistsError
+from .._remote.objects import WENT_BACK, LogObject, LogObjects
+from .._remote.store import Store, former_identity_of, identity_of
 from .._remote.values import Extent, ValueWriter
-from .._segment.batch import MAKERS, MAX_HEADER_BYTES, read_header
-from .._segment.decoder import FRAME_START_BYTES, Frame, Position, parse_frame
-from .._segment.format import RecordType
-from .._storage.layout import find_backup_layout
-from .._wal.snapshots import Snapshotter
-from .progress import SegmentProgress
-from .replica import KIND, PIECE, CopiedSegment, ReplicaReader, needed_from
-from .replica_snapshots import ReplicaSnapshots
-from .snapshot_uploads import SnapshotUploads
+from .._segment.checksum import extend
+from .capture import Capture, End, Image, read_chunks, snapshot_index
+from .points import BLOB_BITS, KIND, OLD_KIND, Blob, Manifest, Point, Points, StoredFile, pack_text
+from .progress import ByteProgress
 
-MAX_OBJECT_BYTES = 4 << 20
-"""The longest object. Readers may have 32 of them in memory."""
+BLOB_BYTES = 4 << 20
+"""The longest blob, and the longest tail."""
 
-MAX_PIECES = 400
-"""Merge so many pieces, or reading them would take long."""
+CHAIN_POINTS = 256
+CHAIN_BYTES = 16 << 20
+"""A base follows after so many points or bytes. A restore reads that much besides the files."""
 
-_REFER_TO_SNAPSHOTS = RecordType.SNAPSHOT, RecordType.TRUNCATE
+_logger = logging.getLogger("wal")
+
+
+class _PointLog(ValueWriter):
+    """The fenced log of a replica. It takes over one in the old format too, whose kind the first point changes."""
+
+    def extent_of(self, last: LogObject) -> Extent:
+        return Extent.of(last) if last.kind == OLD_KIND else super().extent_of(last)
+
+    def add(self, point: Point, records: bytes, start: int) -> None:
+        """Commit a point. The objects before ``start`` are no longer needed."""
+        self.log.fence = replace(self.log.fence, kind=KIND)
+        self._append(records, self._extent.next()._replace(last_index=point.number, start=start, note=point))
 
 
 class ReplicaWriter:
     """
-    Copies a log, and owns the copy. If a method raises, make a new object. Not thread-safe.
+    Replicates a log, and owns the replica. If a method raises, make a new object. Not thread-safe.
 
     Args:
         fs: The file system.
         path: The directory of the log.
-        store: Where to copy it to.
-        keep_s: Remove from the copy what the log did not have any more this many seconds ago; ``None``: nothing.
-        owner: The ``owner`` of the object before, if that has raised. The copy must still be its own.
-        retains: Whether the log must keep its segments until they are copied.
+        store: Where to replicate it to.
+        keep_s: Remove the points that were superseded this many seconds ago; ``None``: none.
+        owner: The ``owner`` of the object before, if that has raised. The replica must still be its own.
+        retains: Whether the log must keep its segments until they are replicated.
 
     Raises:
         WALNotFoundError: There is no log.
-        WALExistsError: The store has a copy of another log, or something else.
+        WALExistsError: The store has a replica of another log, or something else.
         FencedError, CorruptionError, StoreUnavailableError, StoreRefusedError: See ``open_log``.
     """
 
     def __init__(
         self, fs: FileSystem, path: Path, store: Store, keep_s: float | None, owner: str = "", *, retains: bool = True
     ) -> None:
-        self._fs, self._retains = fs, retains
-        path, snapshots = find_backup_layout(path, fs)
-        self._path = path
-        self._name, self._identity = store.name, identity_of(store)
-        self._keep_s = keep_s
-        self._is_synced = self._needs_snapshots = False
-        self._listed: list[SegmentName] = []  # the segments that existed when snapshots were last copied
-        self._markers: list[bytes] = []  # the snapshot markers that were read but not uploaded
-        self._last_value = 0  # the index of the last value that was read, in a value log
-        names = segments_after(fs, path, None)
-        self._has_values = is_shared(path, fs=fs)
+        self._fs, self._store, self._keep_s, self._retains = fs, store, keep_s, retains
+        self._capture = Capture(fs, path)
+        path, identity = self._capture.path, identity_of(store)
         if keep_s is not None:
-            stored_cutoff(fs, path, keep_s)  # read the clocks before the first upload is timestamped
-        is_new = retains and keep_uncopied(fs, path, names[0], self._identity, replace=False)
+            stored_cutoff(fs, path, keep_s)  # read the clocks before the first point is timestamped
+        is_new = retains and keep_uncopied(fs, path, self._capture.first_segment, identity, replace=False)
         try:
-            self._open(store, owner)
+            self._take_over(owner)
         except StoreUnavailableError:
             raise  # nothing is removed until the store has answered
         except BaseException:
             if is_new:
-                forget_copy(fs, path, self._identity)
+                forget_copy(fs, path, identity)
             raise
-        names = [name for name in names if str(name) >= self._copied.name]
-        self._oldest = self._copied.oldest or str(names[0])
-        self._retain(names[0])
-        if (former := former_identity_of(store)) != self._identity:
+        newest = self._points.newest
+        self._retain(newest.end.segment or str(self._capture.first_segment))
+        if (former := former_identity_of(store)) != identity:
             sync_directory(fs, path)  # the new file must be durable before the one that it replaces is deleted
             with suppress(FileNotFoundError):
                 forget_copy(fs, path, former)
-        start = Position(self._copied.size, self._copied.crc) if self._copied.name else None
-        self._reader = SaveReader(fs, path, names, start=start, limit=self._limit)
-        self._uploads = SnapshotUploads(fs, path, Snapshotter(snapshots, fs=fs), self._snapshots)
-        if self._has_values:
-            self._resume_values()
+        self._manifest = self._points.manifest(newest) if newest.number else Manifest()
+        self._blob_bytes = min(BLOB_BYTES, self._points.blobs.max_bytes, self._log.max_bytes // 2)
+        self._chain_bytes = self._next_blob = 0
+        if newest.number:
+            base = Extent.of(self._log.objects.read(newest.base))
+            self._chain_bytes = self._points.extent.written_bytes - base.written_bytes
+        self._searched = 0.0  # the cutoff of the last search for expired points
+        self._is_start_checked = False
+        self._remove(self._remove_unfinished)
 
-    def _open(self, store: Store, owner: str) -> None:
-        """Take over the copy, or create it."""
-        end = CopiedSegment()
-        with suppress(WALNotFoundError):
-            # Look at all of it first, since taking over stops another replicator, which may be the right one.
-            end = ReplicaReader(store).look()[0]
-        self._check_history(end)
+    def _take_over(self, owner: str) -> None:
+        store = self._store
 
         def check(last: LogObject) -> None:
-            # One of the two logs may end earlier, in a segment that was replicated and has since been deleted.
-            if (copied := CopiedSegment.of(Extent.of(last))) > end:
-                self._check_history(copied)
-
-        def check_owner(last: LogObject) -> None:
             if owner and owner != last.owner:
                 raise FencedError(f"{store.name}: {LogObjects(store).opener(last)} has taken over the replica")
-            check(last)
+            if last.kind == OLD_KIND:
+                self._check_history(old_replicas().OldReplica(store).end())
+            else:
+                self._check_history(Point.of(Extent.of(last)).end)
 
-        self._newest = ValueWriter(store, KIND, owner=owner, check=check_owner)
-        self._merged = ValueWriter(SubStore(store, "merged"), KIND, check=check)
-        self._snapshots = ReplicaSnapshots(store, self._newest)
-        self.owner = self._newest.log.fence.owner
-        self._max_bytes = min(MAX_OBJECT_BYTES, self._merged.max_bytes - PIECE.size - 4)
-        self._copied, merged = (CopiedSegment.of(log.extent()) for log in (self._newest, self._merged))
-        if merged >= self._copied:
-            self._copied = merged
-            self._remove_newest()  # unless the process before this one has done that
-        self._read_up_to = self._copied
+        self._log = _PointLog(store, KIND, owner=owner, check=check)
+        self.owner = self._log.log.fence.owner
+        self._points = Points(store, self._log, self._log.log.fence)
+        if not self._points.newest.number and self._points.old:
+            self._check_history(end := old_replicas().stop_writer(store))
+            self._points.old *= bool(end.segment)
 
-    def _resume_values(self) -> None:
-        """Find the last value in the replica, and delete the snapshots that earlier releases uploaded ahead of it."""
-        if record := self._check_history(self._copied):
-            self._last_value = self._copied.first_index - 1
-            self._update_last_value(record)
-            self._needs_snapshots = True  # the replicator before may have ended with deferred ones
-        self._snapshots.remove_after(self._last_value)
+    def _check_history(self, end: End) -> None:
+        if end.segment and not self._capture.last_record(end):
+            reason = (
+                f"this log does not match the replica in {self._store.name}: it is another log, or was rolled back,"
+                " repaired or purged by hand. Replicate it to a new location"
+            )
+            raise WALExistsError(self._capture.path, reason)
 
-    def _limit(self) -> tuple[int, int] | None:
-        tail = published(self._path, fs=self._fs)
-        self._is_synced = tail is not None and not tail.flags & UNSYNCED
-        return (tail.sequence, tail.end) if tail else None
-
-    def _check_history(self, copied: CopiedSegment) -> Frame | None:
-        """Return the start of the last record that was copied. Raise ``WALExistsError`` if the log does not have it."""
-        found = None
-        if copied.name:
-            with suppress(FileNotFoundError), File(self._fs, self._path / copied.name, READ) as file:
-                found = parse_frame(file.read(copied.last, FRAME_START_BYTES + MAX_HEADER_BYTES), 0, copied.last)
-            if found is None or (found.end, found.crc) != (copied.size, copied.crc):
-                reason = (
-                    f"this log does not match the replica in {self._name}: it is another log, or was rolled back,"
-                    " repaired or purged by hand. Replicate it to a new location"
-                )
-                raise WALExistsError(self._path, reason)
-        return found
-
-    def copy(self, progress: Progress | None = None) -> None:
-        """Copy everything that is complete. When this returns, it is durable here and in the store."""
-        pending = self._reader.names[bisect_left(self._reader.names, self._reader.name) :]
-        meter = SegmentProgress(self._path, pending, progress)
-        try:
-            self._copy(meter)
-        except FencedError as error:
-            self._newest.look()  # raises FencedError if another process has taken over
-            raise StoreUnavailableError(f"{error}, but not the replica") from error  # it was too late for the other log
-
-    def _copy(self, meter: SegmentProgress) -> None:
-        before = self._copied
-        self._uploads.start_pass()
-        if self._needs_snapshots:
-            self._copy_snapshots()
-        for save in self._reader:
-            if str(self._reader.name) != self._copied.name:
-                self._copy_saves()
-                self._start_segment(self._reader.name, save)
-            elif save[-1].type in _REFER_TO_SNAPSHOTS and self._listed[-1:] <= [self._reader.name]:
-                self._needs_snapshots = True
-            self._remember(save)
-            meter.advance(self._reader.path, save[-1].end)
-            if self._read_up_to.size - self._copied.size >= self._max_bytes:
-                self._copy_saves()
-        self._copy_saves()
-        if self._copied == before:
-            # Another log or damage would look as if nothing was written.
-            self._check_history(before)
-        self._reader.check_end(Use.COPY)
-        meter.finish()
-
-    def _remember(self, save: list[Frame]) -> None:
-        self._read_up_to = self._copied._replace(size=save[-1].end, last=save[-1].offset, crc=save[-1].crc)
-        self._update_last_value(save[-1])
-        self._markers += [frame.data for frame in save if frame.type is RecordType.SNAPSHOT]
-
-    def _update_last_value(self, record: Frame) -> None:
-        if self._has_values and record.type is RecordType.ENTRY:
-            first, _, count = read_header(record.data)
-            self._last_value = first + count - 1
-
-    def _copy_saves(self) -> None:
-        """Copy what was read."""
-        copied, read = self._copied, self._read_up_to
-        if read == copied:
-            return
-        if self._needs_snapshots:
-            self._copy_snapshots()
-        self._uploads.confirm(self._markers)
-        self._markers.clear()
-        with File(self._fs, self._path / read.name, READ) as file:
-            if not self._is_synced:
-                # Nothing on disk says whether the last saves of a WAL are synced. Its writer stops if a sync fails.
-                file.sync()
-            self._upload(file, copied.size, read)
-        self._copied = read
-        self._uploads.copy_deferred(self._last_value)
-
-    def _upload(self, file: File, start: int, end: CopiedSegment) -> None:
-        """Upload a range of a segment as one piece. Only one part of it is in memory at a time."""
-        size, newest = end.size - start, self._newest.extent()
-        count = newest.last_index + 1 - newest.first_index
-        if not start or count >= MAX_PIECES or self._newest.size + size > self._max_bytes:
-            self._merge()
-        *offsets, last = range(start, end.size, self._max_bytes)
-        log = self._newest if start and not offsets else self._merged
-        for offset in offsets:  # readers ignore these parts unless the last one follows
-            log.commit([PIECE.pack(0, 0, 0) + _read_exactly(file, offset, self._max_bytes)])
-        log.commit([PIECE.pack(time.time(), start, len(offsets)) + _read_exactly(file, last, end.size - last)], end)
-
-    def _merge(self) -> None:
-        """Move the newest pieces to the others."""
-        pieces: list[bytes] = []
-        with self._newest.cursor(self._newest.first_index) as cursor:
-            while values := cursor.read_batch(1 << 62):
-                pieces += values
-        if pieces:
-            self._merged.commit(pieces, self._copied)
-            self._remove_newest()
-
-    def _remove_newest(self) -> None:
-        extent = self._newest.extent()
-        if extent.last_index >= extent.first_index:
-            self._newest.delete_trimmed()  # what was merged the last time; somebody may still read the rest
-            self._newest.trim(extent.next())
-
-    def _start_segment(self, name: SegmentName, head: list[Frame]) -> None:
-        """Start to copy a new segment. The one before is complete."""
-        fs, path = self._fs, self._path
-        sync_directory(fs, path)  # the writer may not have done that yet
-        self._merge()
-        if not self._listed or name >= self._listed[-1]:  # one listing serves a whole backlog
-            self._listed = list_segments(fs, path)
-            self._copy_snapshots()
-        self._remove_old()
-        has_values = len(head) > 1 and head[1].data in MAKERS  # a Go program writes each record separately
-        first_index = value_before(fs, path, name) + 1 if has_values else name.first_index
-        started = max(time.time(), self._copied.started)  # even if the clock was set back
-        self._copied = CopiedSegment(str(name), started=started, first_index=first_index, oldest=self._oldest)
-        self._last_value = first_index - 1
-        self._remember(head)
-        self._copy_saves()
-        if name == self._listed[-1] == list_segments(fs, path)[-1]:
-            self._oldest = str(self._listed[0])  # the next segment comes after all that these snapshots cover
-        self._retain(name)
-
-    def _retain(self, name: SegmentName) -> None:
+    def _retain(self, segment: str) -> None:
         if self._retains:
-            keep_uncopied(self._fs, self._path, name, self._identity)
+            keep_uncopied(self._fs, self._capture.path, SegmentName.parse(segment), identity_of(self._store))
         else:
             with suppress(OSError):  # left by a restore or a replicator; the directory may be read-only
-                forget_copy(self._fs, self._path, self._identity)
+                forget_copy(self._fs, self._capture.path, identity_of(self._store))
 
-    def _copy_snapshots(self) -> None:
-        self._needs_snapshots = False
-        self._uploads.copy(self._copied.first_index, self._last_value if self._has_values else None)
+    def copy(self, progress: Progress | None = None) -> None:
+        """Add a point with everything that is complete, unless nothing has changed. On return, it is durable."""
+        retry_if_purged(lambda: self._copy(progress))
 
-    def _remove_old(self) -> None:
-        """Remove what only a log from before the retained time needs."""
-        if self._keep_s is not None and self._copied.name:
-            limit = stored_cutoff(self._fs, self._path, self._keep_s)
-            first = needed_from(self._merged, self._merged.extent(), lambda segment: segment.started <= limit)
-            if first.number > self._merged.extent().start:
-                self._merged.trim(first)
-                self._merged.delete_trimmed()
-                start = CopiedSegment.of(first).first_index - 1
-                older = [index for index in self._snapshots.indexes() if index <= start]
-                self._snapshots.remove_before(max(older, default=start))  # a truncated log still needs that one
+    def _copy(self, progress: Progress | None) -> None:
+        before, old = self._points.newest, self._manifest.files
+        self._check_history(before.end)
+        with self._capture.take(before.end) as image:
+            captured, number = time.time(), self._log.log.next_number
+            self._next_blob = max(self._next_blob, number << BLOB_BITS)
+            is_base = not before.number or number - before.base >= CHAIN_POINTS or self._chain_bytes >= CHAIN_BYTES
+            meter = ByteProgress(progress, sum(image.sizes.values()) - before.end.size)
+            files = self._upload_snapshots(image, meter)
+            files |= {name: StoredFile([], pack_text(data)) for name, data in image.positions.items()}
+            files |= {name: old[name] for name in image.segments if name in old}
+            if files != old or image.end != before.end:
+                kept, tail = self._upload_segments(image, files, meter, is_base)
+                self._commit(self._next_point(image, files, captured, is_base), files, kept, tail)
+        meter.finish()
 
+    def _upload_snapshots(self, image: Image, meter: ByteProgress) -> dict[str, StoredFile]:
+        """Return the snapshots of the next point. If the log has lost the one that it needs, there is no such point."""
+        old, files = self._manifest, {}
+        for name, fingerprint in image.snapshots.items():
+            if name in old.files and old.files[name].text == fingerprint:
+                files[name] = old.files[name]
+            elif self._capture.is_intact(name, fingerprint):
+                with self._capture.open(name) as file:
+                    meter.total += file.size()
+                    blobs = self._upload(meter.count(read_chunks(file, 0, file.size(), self._blob_bytes)))
+                files[name] = StoredFile(blobs, fingerprint)
+        if not files and old.names(".snap") and self._capture.start().index:
+            # Or a storage that has lost its files would pass for a WAL that keeps its snapshots elsewhere.
+            files = {name: old.files[name] for name in old.names(".snap")}
+        is_same = sorted(files) == old.names(".snap") and image.segments[0] == self._points.newest.start
+        if not (is_same and self._is_start_checked):
+            self._capture.start().check(self._capture.snapshots, intact=list(map(snapshot_index, files)))
+            self._is_start_checked = True
+        return files
 
-def _read_exactly(file: File, offset: int, length: int) -> bytes:
-    data = file.read(offset, length)
-    if len(data) < length:
-        raise CorruptionError(file.path, offset, "the segment was truncated while it was copied")
-    return data
+    def _upload_segments(
+        self, image: Image, files: dict[str, StoredFile], meter: ByteProgress, is_base: bool
+    ) -> tuple[int, bytes]:
+        """Add the new saves to ``files``. Return how much of the old tail remains, and what the point adds to it."""
+        before, tail = self._points.newest.end, self._manifest.tail
+        if files.keys() != self._manifest.files.keys() or image.end.segment != before.segment:
+            for directory in {self._capture.path, self._capture.snapshots.path}:
+                sync_directory(self._fs, directory)  # the writer may not have done that yet
+        with self._capture.open(image.end.segment) as file:
+            file.sync()  # nothing on disk says whether the last saves of a WAL are synced
+        for name in (name for name in image.segments if name >= before.segment):
+            start, carried = (before.size, tail) if name == before.segment else (0, bytearray())
+            size, blobs = image.sizes[name], list(files[name].blobs if name in files else ())
+            split = min(start + self._blob_bytes - len(carried), size)
+            with self._capture.open(name) as file:
+                new = b"".join(meter.count(read_chunks(file, start, split, self._blob_bytes)))
+                if name == image.end.segment and split == size and not (is_base and carried):
+                    files[name] = StoredFile(blobs)
+                    return len(carried), new
+                if data := b"".join([carried, new]):
+                    # Merging as a binary counter does keeps the blobs of a slow log few, at a logarithmic cost.
+                    while blobs and blobs[-1][1] <= min(2 * len(data), self._blob_bytes - len(data)):
+                        data = b"".join([*self._points.read([blobs.pop()]), data])
+                    blobs += self._upload([data])
+                blobs += self._upload(meter.count(read_chunks(file, split, size, self._blob_bytes)))
+            files[name] = StoredFile(blobs)
+        return 0, b""
+
+    def _upload(self, chunks: Iterable[bytes]) -> list[Blob]:
+        blobs = []
+        for chunk in chunks:
+            number, self._next_blob = self._next_blob, self._next_blob + 1
+            if not self._points.blobs.create(number, chunk)[0]:
+                raise CorruptionError(self._points.path / "blobs" / str(number), 0, WENT_BACK)
+            blobs.append((number, len(chunk), extend(0, chunk)))
+        return blobs
+
+    def _next_point(self, image: Image, files: dict[str, StoredFile], captured: float, is_base: bool) -> Point:
+        before, number = self._points.newest, self._log.log.next_number
+        if not before.number:
+            before = Point(era=number, era_time=captured, oldest=number, migrated=self._points.old)
+        elif captured < before.era_time:  # this clock is the wrong one, as on a device that has just booted
+            captured = before.time
+        elif captured < before.time:
+            before = before._replace(era=number, era_time=captured)
+        return before._replace(
+            number=number,
+            time=captured,
+            end=image.end,
+            last_index=image.last_index,
+            reach=max(before.reach, image.last_index),
+            start=next(name for name in image.segments if name in files),
+            base=number if is_base else before.base,
+            has_values=self._capture.has_values,
+        )
+
+    def _commit(self, point: Point, files: dict[str, StoredFile], kept: int, tail: bytes) -> None:
+        points, before = self._points, self._points.newest
+        manifest = Manifest() if point.base == point.number else self._manifest
+        old = manifest.files
+        changes = {name: files.get(name) for name in old | files if files.get(name) != old.get(name)}
+        text = json.dumps([kept, changes], separators=(",", ":")).encode()
+        if len(text) >= self._blob_bytes:
+            text = json.dumps(changes).encode()
+            chunks = (text[at : at + self._blob_bytes] for at in range(0, len(text), self._blob_bytes))
+            text = json.dumps([kept, self._upload(chunks)]).encode()
+        records, start = b"%b\n%b" % (text, tail), points.extent.start if before.number else point.number
+        if oldest := self._oldest_to_keep():
+            point, start = point._replace(oldest=oldest.number, migrated=-abs(point.migrated)), oldest.base
+        self._log.add(point, records, start)
+        points.newest, points.extent = point, self._log.extent()
+        points.apply(manifest, records)
+        self._manifest = manifest
+        self._chain_bytes = 0 if point.base == point.number else self._chain_bytes + len(records)
+        if point.end.segment != before.end.segment:
+            self._retain(point.end.segment)
+        if oldest:
+            self._remove(lambda: self._remove_expired(oldest))
+
+    # ------------------------------------------------------------------------------------------------ retention
+
+    def _oldest_to_keep(self) -> Point | None:
+        """Return the newest point that is older than ``keep_s``. The search is skipped for 1% of that time."""
+        if self._keep_s is None or not self._points.newest.number:
+            return None
+        cutoff = stored_cutoff(self._fs, self._capture.path, self._keep_s)
+        if abs(cutoff - self._searched) < self._keep_s / 100:
+            return None
+        self._searched = cutoff
+        return self._points.around(lambda point: point.time <= cutoff)[0]
+
+    def _remove_expired(self, oldest: Point) -> None:
+        named = {blob[0] for blob in self._points.manifest(oldest).blobs()}
+        older = takewhile(lambda number: number >> BLOB_BITS <= oldest.number, self._points.blobs.series.numbers())
+        if garbage := [number for number in older if number not in named]:
+            self._points.blobs.delete(garbage)
+        self._log.delete_trimmed()
+        if self._points.newest.migrated:
+            old_replicas().remove(self._store)
+
+    def _remove_unfinished(self) -> None:
+        """Delete the blobs of uploads that were interrupted since the newest point."""
+        listed = self._points.blobs.numbers(self._points.newest.number + 1 << BLOB_BITS)
+        if garbage := [number for number in listed if number >> BLOB_BITS < self._log.log.next_number]:
+            self._points.blobs.delete(garbage)
+
+    def _remove(self, remove: Callable[[], None]) -> None:
+        try:
+            remove()
+        except (StoreRefusedError, StoreUnavailableError) as error:  # housekeeping must not stop replication
+            extra = {"wal_event": "not_removed", "wal_path": str(self._capture.path), "wal_error": repr(error)}
+            _logger.warning("%s: cannot delete unused objects: %s", self._store.name, error, extra=extra)

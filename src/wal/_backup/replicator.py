@@ -49,7 +49,7 @@ class Replicator(Uncopyable):
     """
     Replicate a local log to a store in a background thread. Use ``wal.restore`` to get it back.
 
-    This works for every kind of local log, whichever process writes it. Only durable data is replicated::
+    This works for every kind of local log, whichever process writes it. Each upload adds a restore point::
 
         with wal.open("events") as log, wal.Replicator("events", "s3://bucket/events"):
             log.append(b"a book")
@@ -64,9 +64,9 @@ class Replicator(Uncopyable):
         path: The log directory.
         store: A URL, or a store from ``wal.stores``. It must be empty or hold a replica of this log.
         interval_s: The pause between uploads, in seconds or as a ``timedelta``.
-        keep_s: How long the replica retains data that the log has removed; forever by default. This must be longer
-            than a restore takes.
-        progress: Called during each upload with the bytes done and the size of the pending segments.
+        keep_s: How far back the replica can be restored; by default, to its first upload. This must be longer than a
+            restore takes.
+        progress: Called during each upload with the bytes done and their estimated total.
 
     Raises:
         WALNotFoundError: There is no log at ``path``.
@@ -110,7 +110,7 @@ class Replicator(Uncopyable):
 
     def sync(self) -> None:
         """
-        Replicate everything that is durable now, and wait until the store has it.
+        Wait until the store has a restore point with everything that is durable now.
 
         Raises:
             FencedError: Another replicator took over. This one has stopped.

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import islice
 from pathlib import Path
 from typing import Any
@@ -19,6 +19,7 @@ from .._segment.format import RecordType
 from .._storage.log_start import LogStart
 from .._wal.records.defaults import Entry
 from .._wal.records.registry import RecordRegistry
+from .check import check_with_any_classes
 from .copy import copy_positions, copy_snapshots
 from .indexed import missing_ranges, write_local_log
 from .progress import SegmentProgress
@@ -42,6 +43,7 @@ class Salvaged:
         has_metadata: Whether the metadata of a ``WAL`` survived.
         stale: The entries of the new log that were rewritten or truncated after the damage.
         has_start: False if the first entries of a ``WAL`` are lost, and no snapshot stands in for them.
+        is_checked: False if the new log could not be replayed, for lack of its record classes.
     """
 
     damage: list[CorruptionError]
@@ -53,6 +55,7 @@ class Salvaged:
     has_metadata: bool = True
     stale: range = range(0)
     has_start: bool = True
+    is_checked: bool = True
 
 
 class UnsalvageableError(WALError):
@@ -82,6 +85,14 @@ def salvage_values(scan: LogScan, target: Path) -> Salvaged:
 
 def salvage_wal(scan: LogScan, target: Path, registry: RecordRegistry[Any] | None) -> Salvaged:
     """Salvage a ``WAL`` or a storage. ``survey`` explains what survives."""
+    result = _salvage_wal(scan, target, registry)
+    try:
+        return replace(result, is_checked=check_with_any_classes(target, registry))
+    except LostSnapshotError as error:
+        raise UnsalvageableError(f"{scan.path}: the intact data would not open: {error.reason}") from error
+
+
+def _salvage_wal(scan: LogScan, target: Path, registry: RecordRegistry[Any] | None) -> Salvaged:
     survey = _survey(scan, registry)
     if len(survey.sections) == 1 and (lost_start := _lost_start(scan, survey)):
         return _salvage_truncated(scan, survey, target, registry, lost_start)
@@ -135,7 +146,7 @@ def _salvage_truncated(
         raise UnsalvageableError(f"{damage}. A new log cannot be started without the record classes")
     kept = range(survey.current[0][1].start if survey.current else survey.last_index + 1, survey.last_index + 1)
     rewrite_truncated(survey, kept.start, _current_entries(scan, survey), marker, target)
-    copy_snapshots(scan.snapshots.path, target, ["*.snap.db"])  # no snapshot is valid in the new log
+    copy_snapshots(scan.snapshots.path, target, ".snap.db")  # no snapshot is valid in the new log
     return Salvaged(
         [damage, *survey.damage],
         count=len(kept),

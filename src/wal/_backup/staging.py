@@ -14,8 +14,7 @@ a read-only parent, so it is filled in place:
 from __future__ import annotations
 
 import secrets
-import shutil
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
@@ -25,6 +24,7 @@ from .._disk.files import (
     READ,
     READ_WRITE,
     File,
+    is_from_handler,
     make_directories,
     remove_directories,
     sync_directory,
@@ -75,12 +75,22 @@ def new_directory(target: Path, source: Path | None = None) -> Iterator[Path]:
     owner = source or (target if in_place else target.parent)
     with _stage_inside(target) if in_place else _stage_beside(target) as staging:
         yield staging
-        for path in [*staging.rglob("*"), staging]:
+        for path in _walk(staging):
             share_owner(path, owner)
-            if path.is_dir():
+            if _FS.is_directory(path):
                 sync_directory(_FS, path)
         if in_place:
             share_owner(target, owner)
+
+
+def write_file(path: Path, chunks: Iterable[bytes]) -> None:
+    """Create a file, and sync it."""
+    with File(_FS, path, CREATE) as file:
+        size = 0
+        for chunk in chunks:
+            file.write(chunk, size)
+            size += len(chunk)
+        _FS.fsync(file.fd)
 
 
 def is_unfinished(path: Path) -> bool:
@@ -96,9 +106,32 @@ def clear_directory(path: Path) -> None:
     """Delete the files of a log, and nothing else."""
     for name in filter(_is_log_file, _FS.listdir(path)):
         if _FS.is_directory(path / name):
-            shutil.rmtree(path / name)
+            _remove_tree(path / name)
         else:
             _FS.unlink(path / name)
+
+
+def _walk(path: Path) -> Iterator[Path]:
+    """Yield a file or a directory, after all that it contains."""
+    for name in _FS.listdir(path) if _FS.is_directory(path) and not path.is_symlink() else ():
+        yield from _walk(path / name)
+    yield path
+
+
+def _remove_tree(root: Path) -> None:
+    for path in _walk(root):
+        (_FS.rmdir if _FS.is_directory(path) and not path.is_symlink() else _FS.unlink)(path)
+
+
+@contextmanager
+def _keeping_result(advice: str) -> Iterator[None]:
+    """A virus scanner may block the last step of a restore that took hours. Say how to finish it by hand."""
+    try:
+        yield
+    except OSError as error:
+        if is_from_handler(error):
+            raise
+        raise OSError(error.errno, f"{error.strerror}. {advice}", error.filename) from error
 
 
 @contextmanager
@@ -107,11 +140,13 @@ def _stage_beside(target: Path) -> Iterator[Path]:
     made = make_directories(_FS, staging)
     try:
         yield staging
-        _FS.rename(staging, target)
     except BaseException:
-        shutil.rmtree(staging, ignore_errors=True)
+        with suppress(OSError):
+            _remove_tree(staging)
         remove_directories(_FS, made[:-1])
         raise
+    with _keeping_result(f"The log is complete in {staging}; rename that to {target}"):
+        _FS.rename(staging, target)
     sync_directory(_FS, target.parent)
 
 
@@ -125,17 +160,18 @@ def _stage_inside(target: Path) -> Iterator[Path]:
             clear_directory(target)
             _FS.mkdir(staging)
             yield staging
-            for name in _FS.listdir(staging):
-                _FS.rename(staging / name, target / name)
-            _FS.rmdir(staging)
-            sync_directory(_FS, target)
         except BaseException:
             with suppress(OSError):  # then the guard stays
                 clear_directory(target)
                 sync_directory(_FS, target)
                 _FS.unlink(guard.path)
             raise
-        _FS.unlink(guard.path)
+        with _keeping_result(f"The log is complete. Move what is left in {staging} up, then delete {guard.path}"):
+            for name in _FS.listdir(staging):
+                _FS.rename(staging / name, target / name)
+            _FS.rmdir(staging)
+            sync_directory(_FS, target)
+            _FS.unlink(guard.path)
     sync_directory(_FS, target)
     sync_parent(_FS, target)
 

@@ -31,6 +31,7 @@ from .._segment.checksum import extend
 from .._segment.decoder import FRAME_START_BYTES, Decoder, Frame, Position, find_frames, parse_frame, read_frame
 from .._segment.format import UNMARKED, RecordType
 from .._segment.truncation import decode_truncation
+from .._wal.coverage import Coverage
 from .record_indexes import RecordIndexes
 from .scan import LogScan
 
@@ -208,7 +209,7 @@ class Survey:
             section = Section(indexes.start - 1, indexes.start - 1, self.state, [section.spans.pop()])
             self.sections.append(section)
         if section.base is None and not section.entries and not section.floor:
-            section.base = min((index for index in self.markers if index >= section.before), default=None)
+            section.base = min(filter(Coverage(section.before, 0, 0).opens_at, self.markers), default=None)
         section.may_rewind |= len(self.sections) > 1 and indexes.start <= section.before
         self._drop_after(indexes.start - 1)
         ordinal, run = self.current[-1] if self.current else (0, range(0))
@@ -247,11 +248,11 @@ class Survey:
     def _update_base(self, index: int | None, marker: bytes) -> None:
         """Apply rule 2 to the newest marker. Only that one stays valid if entries after it were truncated."""
         section = self._section
-        if section.base is not None and section.base < section.floor:
+        if section.base is not None and not Coverage(0, section.floor + 1, -1).opens_at(section.base):
             section.base = None
         is_usable = index is None or self._remember(index, marker)
         floor = section.floor - section.may_rewind  # a head that starts exactly there would reject earlier entries
-        if is_usable and section.base is None and section.before <= max(floor, index or 0):
+        if is_usable and section.base is None and Coverage(section.before, floor + 1, index or 0).opens_at(index or 0):
             section.base = index or 0
 
     def _remember(self, index: int, marker: bytes) -> bool:

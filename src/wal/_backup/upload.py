@@ -8,16 +8,17 @@ the next attempt takes over and discards the partial copy.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from itertools import chain
 from pathlib import Path
 
 from .._disk.files import OPERATING_SYSTEM
 from .._engine.directory import segments_after
+from .._engine.findings import Use
 from .._engine.inspection import Progress
 from .._engine.kinds import read_metadata, value_before
-from .._engine.saves import retry_if_purged
+from .._engine.saves import SaveReader, retry_if_purged
 from .._errors import EntryTooLargeError, WALExistsError
 from .._log.local.position import committed_positions
 from .._log.remote.registry import Registry
@@ -25,13 +26,16 @@ from .._remote.objects import LogObject
 from .._remote.store import Store
 from .._remote.values import KINDS, Extent, ValueWriter
 from .._segment.batch import MAKERS, pack, unpack
+from .._segment.decoder import Frame
 from .._segment.format import RecordType
 from .._storage.layout import find_layout
 from .._storage.log_start import LogStart
 from .._storage.remote.snapshots import StoredSnapshots
 from .._wal.snapshots import Snapshotter
-from .copy import NeedsReplicaError, read_durable, verified_saves
+from .capture import read_durable
+from .copy import NeedsReplicaError
 from .indexed import write_indexed
+from .progress import SegmentProgress
 
 _FS = OPERATING_SYSTEM
 
@@ -126,7 +130,7 @@ def _copy(source: Path, store: Store, progress: Progress | None = None) -> str:
     LogStart.of_values(metadata, first).check(snapshots)
     reader = read_durable(source, names)
     writer = UploadWriter(store, KINDS[metadata], first)
-    frames = chain.from_iterable(verified_saves(reader, progress))
+    frames = chain.from_iterable(_verified_saves(reader, progress))
     written = write_indexed(writer, (unpack(frame.data) for frame in frames if frame.type is RecordType.ENTRY))
     last = written[-1][-1] if written else first - 1
     stored = StoredSnapshots(store, writer)
@@ -136,3 +140,13 @@ def _copy(source: Path, store: Store, progress: Progress | None = None) -> str:
     Registry(store, writer.objects.path.parent).add_all(first, positions)
     writer.finish(max(last, value_before(_FS, source, reader.name)))
     return MAKERS[metadata]
+
+
+def _verified_saves(reader: SaveReader, progress: Progress | None) -> Iterator[list[Frame]]:
+    """Yield the saves of a log, then raise ``CorruptionError`` if its end is damaged or missing."""
+    meter = SegmentProgress(reader.directory, reader.names, progress)
+    for save in reader:
+        meter.advance(reader.path, save[-1].end)
+        yield save
+    reader.check_end(Use.COPY)
+    meter.finish()

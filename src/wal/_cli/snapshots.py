@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Point out a backup that depends on a snapshot which it does not contain."""
+"""Point out a backup that depends on a snapshot which it does not contain, or that could not be checked."""
 
 from __future__ import annotations
 
@@ -29,3 +29,8 @@ def explain_external_snapshots(path: str | Path) -> None:
                 f"{path} has no snapshot files, and needs a snapshot at index {start.index:,} or later. It opens with"
                 " wal.read_wal, but not with wal.open_storage. Back up your snapshots separately."
             )
+
+
+def explain_unchecked(path: str | Path) -> None:
+    """Say that a new log could not be replayed."""
+    explain(f"Whether {path} opens was not checked, because that needs its record classes. Pass them with --registry.")

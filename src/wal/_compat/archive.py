@@ -14,12 +14,13 @@ from typing import Any, Protocol, runtime_checkable
 import wal
 from wal import stores
 
+from .._backup.capture import snapshot_index
+from .._backup.cut import Limit
+from .._backup.point_restore import PointRestore
 from .._backup.record_indexes import RecordIndexes
-from .._backup.replica import ReplicaReader
-from .._backup.restore import restore_files
-from .._backup.restore_point import RestorePoint
+from .._backup.replica import Replica
 from .._backup.scan import LogScan
-from .._backup.staging import clear_directory, new_directory
+from .._backup.staging import clear_directory, new_directory, write_file
 from .._backup.survey import Survey
 from .._deprecation import LegacyFormatError, warn
 from .._disk.files import CREATE, OPERATING_SYSTEM, File
@@ -27,6 +28,7 @@ from .._engine.kinds import is_shared
 from .._engine.removal import forget_copy
 from .._locations import local_path
 from .._log.local.cursor import last_index as last_value
+from .._remote.store import identity_of
 from .._remote.urls import locate
 from .._storage.log_start import LogStart
 from .archive_format import Archive, first_index
@@ -105,8 +107,9 @@ def restore(
         _restore_replica(store, path, index, registry, progress)
         try:
             last_index = last_index_of(wal.WALReader(path, registry=registry))
-        except wal.RecordDecodeError:  # count the entries instead; the result is too high if some were replaced
-            last_index = Survey(LogScan(path), RecordIndexes()).last_index
+        except wal.RecordDecodeError:  # counting the entries is a last resort: it is too high if some were replaced
+            point = Replica(store).points.newest
+            last_index = index or point.last_index or Survey(LogScan(path), RecordIndexes()).last_index
     report, snapshot = wal.verify(path), max(wal.Snapshotter(path).indexes(), default=None)
     return RestoreReport(path, last_index, snapshot, len(report.segments), _size(report), orphans)
 
@@ -180,16 +183,16 @@ def _restore_replica(store: Any, path: Path, index: int | None, registry: Any, p
     """Unlike ``wal.restore``, which stops at the first version of an entry, restore the version written last."""
     _check_index(index)
     with closing(store), new_directory(path) as new:
-        replica = ReplicaReader(store)
+        replica = Replica(store, progress)
         if index is not None:
             download = partial(_download_replica, replica, new, progress)
             report = download(index)
             if _can_rewrite(new):
                 return _rewrite_up_to(index, report, download, registry)
             clear_directory(new)
-        restore_files(replica, new, RestorePoint(index, None, registry), progress)
+        replica.restore(new, Limit.of(index, None, registry))
         with suppress(FileNotFoundError):
-            forget_copy(OPERATING_SYSTEM, new, replica.identity)  # an archive does not hold back retention
+            forget_copy(OPERATING_SYSTEM, new, identity_of(store))  # an archive does not hold back retention
 
 
 def _can_rewrite(path: Path) -> bool:
@@ -219,22 +222,30 @@ def _rewrite_up_to(index: int, report: wal.LogReport, download: Callable[[int], 
         history.write(log, log.save_snap)
 
 
-def _download_replica(replica: ReplicaReader, directory: Path, progress: Progress | None, limit: int) -> wal.LogReport:
+def _download_replica(replica: Replica, directory: Path, progress: Progress | None, limit: int) -> wal.LogReport:
     """Download the newest snapshot up to ``limit``, and all segments from there on."""
-    available = replica.snapshots.indexes()
-    snapshot = max((index for index in available if index <= limit), default=0)
-    pieces = replica.pieces(lambda segment: segment.first_index <= (snapshot if available else limit), progress)
-    for name, some in groupby(pieces, lambda piece: piece.segment.name):
-        with File(OPERATING_SYSTEM, directory / name, CREATE) as file:
-            for piece in some:
-                file.write(piece.records, piece.offset)
+    points, new = replica.points, PointRestore(replica.points, directory, progress)
+    before, after = points.around(lambda point: point.reach <= limit) if points.newest.number else (None, None)
+    if replica.old and not before:
+        available = replica.old.snapshots.indexes()
+        snapshot = max((index for index in available if index <= limit), default=0)
+        pieces = replica.old.pieces(lambda segment: segment.first_index <= (snapshot if available else limit), progress)
+        for name, some in groupby(pieces, lambda piece: piece.segment.name):
+            write_file(directory / name, (piece.records for piece in some))
+        if snapshot:
+            replica.old.snapshots.download(snapshot, directory)
+    else:
+        manifests = [points.manifest(point) for point in (before, after) if point]
+        available = {name: manifest.files[name] for manifest in manifests for name in manifest.names(".snap")}
+        newest = sorted(name for name in available if snapshot_index(name) <= limit)[-1:]
+        snapshot = snapshot_index(newest[0]) if newest else 0
+        list(new.download_segments(before or after or points.newest, points.newest))
+        new.download_snapshots({name: available[name] for name in newest})
     report = wal.verify(directory)
     if report.tail:
         raise report.tail
     if _can_rewrite(directory) and report.segments[0].first_index > (snapshot if available else limit):
-        raise wal.CompactedError(limit, f"{replica.path}: the replica does not reach back that far")
-    if snapshot:
-        wal.Snapshotter(directory).save(replica.snapshots.read(snapshot))
+        raise wal.CompactedError(limit, f"{points.path}: the replica does not reach back that far")
     return report
 
 

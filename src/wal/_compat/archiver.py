@@ -8,7 +8,7 @@ from typing import Any, Self
 
 import wal
 
-from .._backup.replica import ReplicaReader
+from .._backup.replica import Replica
 from .._deprecation import warn
 from .._disk.files import OPERATING_SYSTEM
 from .._engine.findings import LostSnapshotError
@@ -113,7 +113,9 @@ class Archiver:
 
     def _contents(self) -> tuple[str, set[str]]:
         try:
-            replica = ReplicaReader(self._store)
-            return replica.look()[0].name, {f"{index:016x}.snap" for index in replica.snapshots.indexes()}
+            replica = Replica(self._store)
+            if replica.old and not replica.points.newest.number:
+                return replica.old.look()[0].name, {f"{index:016x}.snap" for index in replica.old.snapshots.indexes()}
+            return replica.points.newest.end.segment, set(replica.points.manifest(replica.points.newest).names(".snap"))
         except wal.WALNotFoundError:
             return "", set()

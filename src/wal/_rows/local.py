@@ -13,7 +13,7 @@ from itertools import chain, starmap
 from pathlib import Path
 from typing import Any
 
-from .._backup.copy import read_durable
+from .._backup.capture import read_durable
 from .._backup.record_indexes import RecordIndexes
 from .._backup.scan import LogScan
 from .._disk.files import OPERATING_SYSTEM

@@ -12,8 +12,10 @@ from functools import cached_property, partial
 from itertools import chain, islice
 from typing import Any
 
-from .._backup import replica
+from .._backup.points import KIND as REPLICA_KIND
+from .._backup.points import OLD_KIND
 from .._backup.record_indexes import RecordIndexes
+from .._backup.replica import Replica
 from .._disk.shell import shell_quote
 from .._engine.inspection import Progress
 from .._errors import CompactedError, CorruptionError, WALExistsError, WALNotFoundError
@@ -48,6 +50,8 @@ class StoredStatus:
     bytes: int | None = None
     appended_s: float | None = None
     lags: dict[str, int] = field(default_factory=dict)
+    oldest_s: float | None = None
+    """Of a replica, the time of the oldest restore point. ``appended_s`` is that of the newest."""
 
 
 class RemoteRows:
@@ -72,7 +76,8 @@ class RemoteRows:
         self.kind = self._objects.read_last().kind
         self.is_queue = self.kind == KINDS[QUEUE]
         self.has_values = self.kind in KINDS.values()
-        self.unit = "values" if self.has_values else "files" if self.kind == replica.KIND else "records"
+        self.is_replica = self.kind in (REPLICA_KIND, OLD_KIND)
+        self.unit = "values" if self.has_values else "files" if self.is_replica else "records"
         self._values = StoredValues(self._store, [*KINDS.values(), KIND])
 
     def close(self) -> None:
@@ -94,11 +99,10 @@ class RemoteRows:
             registry = Registry(self._store, self._objects.path.parent)
             positions = registry.committed(registry.read())
             found.lags = {name: max(extent.last_index - position, 0) for name, position in positions.items()}
-        elif self.kind == replica.KIND:
+        elif self.is_replica:
             with suppress(WALNotFoundError):  # nothing was copied yet
-                _, *extents = replica.ReplicaReader(self._store).look()
-                found.appended_s = max(extent.time_s for extent in extents)
-                found.bytes = sum(extent.written_bytes - extent.trimmed_bytes for extent in extents)
+                extremes = Replica(self._store).extremes()
+                found.oldest_s, found.first_index, found.appended_s, found.last_index, found.bytes = extremes
         return found
 
     # --------------------------------------------------------------------------------------------------- rows
@@ -185,7 +189,7 @@ class RemoteRows:
         return self._value_rows(cursor) if self.has_values else self._records(cursor)
 
     def _check_kind(self) -> None:
-        if self.kind == replica.KIND:
+        if self.is_replica:
             reason = f"this is a replica. To read it, restore it first: wal restore {shell_quote(self.path)} restored"
             raise WALExistsError(self._objects.path.parent, reason)
 
@@ -218,14 +222,13 @@ class RemoteRows:
         Raises:
             CorruptionError: Something is damaged or missing.
         """
-        reader = replica.ReplicaReader(self._store) if self.kind == replica.KIND else None
-        snapshots = reader.snapshots if reader else StoredSnapshots(self._store, self._values)
+        if self.is_replica:
+            return Replica(self._store, self._progress).verify()
+        snapshots = StoredSnapshots(self._store, self._values)
         for index in snapshots.indexes():
             try:
                 snapshots.read(index)
             except (FileNotFoundError, CorruptionError):
                 if index in snapshots.indexes():  # otherwise the owner has just removed it
                     raise
-        if reader:
-            return reader.verify(self._progress) + len(snapshots.indexes())
         return sum(1 for _ in self.read())

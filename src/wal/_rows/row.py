@@ -44,8 +44,9 @@ def record_rows(segment: str, offset: int, type: RecordType, data: bytes, indexe
     if type is RecordType.BATCH:
         for index, entry in zip(batch_range(data), batch_records(data), strict=True):
             yield Row(segment, offset, "ENTRY", index, entry)
-    elif type is RecordType.ENTRY:
-        found = indexes.entries(type, data)
-        yield Row(segment, offset, "ENTRY", found[0] if found else None, data)
+    elif type in (RecordType.ENTRY, RecordType.SNAPSHOT):
+        known = indexes.marker(data) if type is RecordType.SNAPSHOT else (indexes.entries(type, data) or [None])[0]
+        guess = indexes.guess(type, data) if known is None and not indexes.registry else None
+        yield Row(segment, offset, type.name, guess.shown if guess else known, data)
     elif type is not RecordType.CRC:
-        yield Row(segment, offset, type.name, indexes.marker(data) if type is RecordType.SNAPSHOT else None, data)
+        yield Row(segment, offset, type.name, None, data)

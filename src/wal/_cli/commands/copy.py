@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from contextlib import closing
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 from ..._backup.copy import NeedsReplicaError, copy_log
 from ..._backup.download import copy_from_store
@@ -15,23 +15,25 @@ from ..._engine.inspection import Progress
 from ..._locations import is_url, local_path
 from ..._remote.urls import open_store
 from ..._rows.read_only_store import ReadOnlyStore
-from ..arguments import LogLocation, argument, location
+from ..arguments import LogLocation, RegistryOption, argument, location
 from ..exits import Exit, UsageError
 from ..output import complain, python_call, say
 from ..progress import progress_bar
-from ..snapshots import explain_external_snapshots
+from ..snapshots import explain_external_snapshots, explain_unchecked
 from ..units import size
 
 
 def copy(
     path: LogLocation,
     new: Annotated[str, argument("NEW", "A new or empty directory, or an unused URL.", location)],
+    registry: RegistryOption = None,
 ) -> Exit:
     """
     Copy a log, even while it is in use.
 
     The copy holds everything that was durable when the command started, including snapshots. Consumer positions are
-    copied from a directory, but not from a URL.
+    copied from a directory, but not from a URL. A new directory is checked by replaying it, for which a WAL with
+    custom record classes needs --registry.
 
     A copy at a URL can be opened there with wal.open, wal.Queue or wal.StateMachine. To move a log, stop its writers
     first. After an interruption, run the command again to start over.
@@ -47,7 +49,7 @@ def copy(
         raise UsageError("either PATH or NEW must be a directory", advice)
     try:
         with progress_bar("Copying") as progress:
-            summary = _copy(path, new, progress)
+            summary, is_checked = _copy(path, new, progress, registry)
     except NeedsReplicaError as error:
         command = "replicate" if is_url(new) else "restore"
         complain(error, f"Run this instead: wal {command} {shell_quote(path)} {shell_quote(new)}")
@@ -55,16 +57,20 @@ def copy(
     say(summary)
     if not is_url(new):
         explain_external_snapshots(new)
+    if not is_checked:
+        explain_unchecked(new)
     return Exit.OK
 
 
-def _copy(path: str, new: str, progress: Progress | None) -> str:
+def _copy(path: str, new: str, progress: Progress | None, registry: Any) -> tuple[str, bool]:
     if is_url(new):
         opener = copy_to_store(local_path(path), open_store(new), progress)
-        return f"{new} is complete. Open it with {python_call(opener, new)}"
+        return f"{new} is complete. Open it with {python_call(opener, new)}", True
+    is_checked = True
     if is_url(path):
         with closing(ReadOnlyStore(open_store(path))) as store:
             copy_from_store(store, local_path(new), progress)
     else:
-        copy_log(local_path(path), local_path(new), progress)
-    return f"Copied {size(sum(file.stat().st_size for file in Path(new).iterdir() if file.is_file()))} to {new}"
+        is_checked = copy_log(local_path(path), local_path(new), progress, registry)
+    copied = sum(file.stat().st_size for file in Path(new).iterdir() if file.is_file())
+    return f"Copied {size(copied)} to {new}", is_checked

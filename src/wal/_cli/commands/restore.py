@@ -10,7 +10,7 @@ import typer
 
 import wal
 
-from ..._backup.replica import ReplicaReader
+from ..._backup.replica import is_empty
 from ..._backup.staging import is_unfinished
 from ..._deprecation import LegacyFormatError
 from ..._engine.kinds import is_shared
@@ -81,5 +81,5 @@ def restore(
 def _is_empty(url: str) -> bool:
     """Return whether nothing was replicated. An outage or damage raises: starting with a new log would be wrong."""
     with closing(open_store(url)) as store, suppress(LegacyFormatError):  # which wal.restore imports
-        return ReplicaReader(store).is_empty()
+        return is_empty(store)
     return False

@@ -23,7 +23,7 @@ from ..exits import Exit, describe
 from ..monitoring.processes import process_names, users
 from ..output import complain, explain, python_call, say, say_json
 from ..progress import progress_bar
-from ..snapshots import explain_external_snapshots
+from ..snapshots import explain_external_snapshots, explain_unchecked
 from ..units import index_range, plural
 
 _REGISTRY_ADVICE = "If the log has custom record classes, pass --registry."
@@ -71,7 +71,8 @@ def salvage(
         complain(describe(damage))
     if as_json:
         stale = {"stale": _bounds([result.stale])} if result.stale else {}
-        say_json({"path": new, "saved": _bounds(result.saved), "lost": _bounds(result.lost), **stale})
+        unchecked = {} if result.is_checked else {"checked": False}
+        say_json({"path": new, "saved": _bounds(result.saved), "lost": _bounds(result.lost), **stale, **unchecked})
     else:
         runs = [(run, "saved") for run in result.saved or ()] + [(run, "lost ") for run in result.lost or ()]
         for run, fate in sorted(runs, key=lambda found: found[0].start):
@@ -117,6 +118,8 @@ def _explain_wal(result: Salvaged, path: Path, new: Path) -> None:
         explain("The hard state may be out of date. A Raft node must rejoin its cluster as a new member.")
     explain(f"{new} has {plural(result.count, 'entry')}. Open it with the same call as the original.")
     explain_external_snapshots(new)
+    if not result.is_checked:
+        explain_unchecked(new)
 
 
 def _export_advice(path: Path, new: Path) -> str:

@@ -12,6 +12,7 @@ from ..._disk.shell import shell_quote
 from ..._remote.values import KINDS
 from ..._rows.remote import StoredStatus
 from ..._segment.batch import QUEUE
+from ..._times import format_time
 from ..output import line_width, wrap
 from ..units import duration, size
 from .findings import findings, retries
@@ -73,8 +74,12 @@ def _stored_log(status: StoredStatus, width: int) -> list[str]:
     length = "" if status.bytes is None else size(status.bytes)
     last = "" if status.appended_s is None else _age(status.appended_s)
     rows = _row(shell_quote(status.path), width, _number(status.last_index), "", length, "", last, "", "")
-    start = "" if status.first_index is None else f", first index {status.first_index:,}"
+    start = "" if status.first_index is None or status.oldest_s else f", first index {status.first_index:,}"
     rows += wrap("  ", f"{status.kind}{start}, last opened by {status.owner}", width)
+    if status.oldest_s and status.appended_s:
+        ends = {"oldest": (status.oldest_s, status.first_index), "newest": (status.appended_s, status.last_index)}
+        for name, (time_s, index) in ends.items():
+            rows += wrap(f"  {name} restore point: ", f"{format_time(time_s)}, index {_number(index)}", width)
     if status.kind == KINDS[QUEUE]:
         rows += wrap("  ", f"To list dead-lettered jobs, run: wal jobs {shell_quote(status.path)}", width)
     for name, lag in status.lags.items():

@@ -130,6 +130,14 @@ def position_files(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> dict[str
     return {name: file for name, file in files if NAME.fullmatch(name) and not fs.is_directory(file)}
 
 
+def limit_position(file: bytes, last: int) -> bytes:
+    """Return the content of a position file for a log that was cut back to index ``last``."""
+    copies = [Checkpoint.decode(file[offset : offset + CHECKPOINT_BYTES]) for offset in (0, _SECTOR_BYTES)]
+    if all(copy.position <= last for copy in copies if copy):
+        return file
+    return Checkpoint(0, last, 0).encode().ljust(_SECTOR_BYTES, b"\0") + Checkpoint(1, last, 0).encode()
+
+
 def _read_all(fs: FileSystem, path: Path) -> Iterator[tuple[str, list[Checkpoint]]]:
     for name, file_path in position_files(path, fs=fs).items():
         with suppress(FileNotFoundError), File(fs, file_path, READ) as file:

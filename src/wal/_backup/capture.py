@@ -1,0 +1,239 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+Capture the files of a live log as a crash could have left them, without a lock and without decoding a record.
+
+A log recovers from any such image. The order of the steps makes it one:
+
+1.  List the segments, open the snapshots and read the consumer positions. What they refer to is in the log by now.
+2.  Read the log to its durable end. Files that are deleted meanwhile stay in the image, as if retention had been slow.
+3.  List the snapshots again. If there is a new one, the end may depend on it, so repeat. Each round reads only what is
+    new, so the rounds get short enough to fit between two snapshots of a busy writer.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, nullcontext, suppress
+from pathlib import Path
+from typing import NamedTuple
+
+from .._disk.files import OPERATING_SYSTEM, READ, File, FileSystem
+from .._engine.directory import SegmentName, segments_after
+from .._engine.findings import Use
+from .._engine.kinds import is_shared, value_before
+from .._engine.saves import SaveReader, retry_if_purged
+from .._engine.tail import CONSUMERS, LIVE, published, read_tail
+from .._errors import CorruptionError
+from .._log.local.position import position_files
+from .._segment.batch import MAX_HEADER_BYTES, read_header
+from .._segment.decoder import FRAME_START_BYTES, Frame, Position, parse_frame
+from .._segment.format import RecordType
+from .._storage.layout import find_backup_layout
+from .._storage.log_start import LogStart
+from .._wal.snapshots import Snapshotter, check_snapshot
+
+MAX_OPEN = 16
+"""How many of the newest segments, and of the newest snapshots, are held open so that the log can delete them."""
+
+
+class End(NamedTuple):
+    """
+    Where a log ends. Later ends compare greater.
+
+    Attributes:
+        segment: The name of its last segment.
+        size: Where the last save ends.
+        last: Where the last record starts.
+        crc: The CRC-32C of that record, which also covers everything before it.
+    """
+
+    segment: str = ""
+    size: int = 0
+    last: int = 0
+    crc: int = 0
+
+
+class Image(NamedTuple):
+    """
+    The files of a log at one instant.
+
+    Attributes:
+        end: Where it ends.
+        last_index: Its last index. For a ``WAL`` this is only a lower bound, as its writer has last published it.
+        segments: The names of the segments, in order.
+        sizes: The verified length of each segment from the one where reading started.
+        snapshots: A fingerprint of each snapshot file, by name. They are not verified.
+        positions: The content of each consumer's file, by its path in the log.
+    """
+
+    end: End
+    last_index: int
+    segments: list[str]
+    sizes: dict[str, int]
+    snapshots: dict[str, str]
+    positions: dict[str, bytes]
+
+
+def snapshot_name(index: int) -> str:
+    """Return the name of a snapshot file."""
+    return f"{index:016x}.snap"
+
+
+def snapshot_index(name: str) -> int:
+    """The reverse of ``snapshot_name``."""
+    return int(name[:16], 16)
+
+
+def read_durable(path: Path, names: list[SegmentName]) -> SaveReader:
+    """Return a reader that starts with these segments and stops at the last durable save."""
+    return _durable_reader(OPERATING_SYSTEM, path, names, None)
+
+
+def _durable_reader(fs: FileSystem, path: Path, names: list[SegmentName], start: Position | None) -> SaveReader:
+    def limit() -> tuple[int, int] | None:
+        tail = published(path, fs=fs)
+        return (tail.sequence, tail.end) if tail else None
+
+    return SaveReader(fs, path, names, start=start, limit=limit if is_shared(path, fs=fs) else None)
+
+
+class Capture:
+    """
+    Takes images of a log. Not thread-safe.
+
+    Attributes:
+        path: The directory of the segments.
+        snapshots: The snapshot files.
+        first_segment: The oldest segment when this object was made.
+        has_values: Whether it is a log of values.
+
+    Raises:
+        WALNotFoundError: There is no log.
+    """
+
+    def __init__(self, fs: FileSystem, path: Path) -> None:
+        self._fs = fs
+        self.path, snapshots = find_backup_layout(path, fs)
+        self.snapshots = Snapshotter(snapshots, fs=fs)
+        self.first_segment = segments_after(fs, self.path, None)[0]
+        self.has_values = is_shared(self.path, fs=fs)
+        self._end = End()
+        self._sizes: dict[str, int] = {}
+        self._held: dict[str, File] = {}
+        self._damaged: dict[str, str] = {}  # the fingerprints of snapshots that need not be read again
+
+    @contextmanager
+    def take(self, known: End | None = None) -> Iterator[Image]:
+        """
+        Yield an image. Within the block, read its files with ``open``.
+
+        Args:
+            known: Verify only what follows this end. By default, what follows the last image.
+
+        Raises:
+            CorruptionError: The log is damaged, or has lost saves.
+        """
+        if known is not None:
+            self._end, self._sizes = known, {known.segment: known.size}
+        while True:
+            with ExitStack() as stack:
+                if image := retry_if_purged(lambda: self._attempt(stack)):
+                    yield image
+                    return
+
+    def _attempt(self, stack: ExitStack) -> Image | None:
+        stack.close()
+        fs, self._held = self._fs, {}
+        names, positions = segments_after(fs, self.path, None), self._read_positions()
+        live = None if self.has_values else read_tail(self.path / LIVE, fs)
+        snapshots = {}
+        for number, name in enumerate(map(snapshot_name, self.snapshots.indexes())):
+            with suppress(FileNotFoundError):
+                if number < MAX_OPEN:
+                    self._held[name] = stack.enter_context(self._open(name))
+                with self.open(name) as file:
+                    snapshots[name] = file.read(0, 16).hex()  # its checksum and its length
+        held_snapshots = list(self._held.values())
+        for name in map(str, names[-MAX_OPEN:]):
+            self._held[name] = stack.enter_context(self._open(name))
+        reader = self._read_on(names)
+        if set(map(snapshot_name, self.snapshots.indexes())) - snapshots.keys():
+            return None
+        if not all(fs.is_at(file.fd, file.path) for file in held_snapshots[:1]):
+            return None  # it was replaced under the same name
+        reader.check_end(Use.COPY)
+        end, index = self._end, max(reader.name.first_index - 1, 0)
+        if self.has_values:
+            index = self._last_value(end)
+            # A forced repair may have cut the events that a snapshot covers.
+            snapshots = {name: found for name, found in snapshots.items() if snapshot_index(name) <= index}
+        elif live and (live.sequence, live.end) <= (reader.name.sequence, end.size):
+            index = live.value
+        segments = sorted(name for name in {*map(str, names), *map(str, reader.names)} if name <= end.segment)
+        return Image(end, index, segments, self._sizes, snapshots, positions)
+
+    def _read_on(self, names: list[SegmentName]) -> SaveReader:
+        """Verify the saves that follow the known end."""
+        end = self._end
+        start = Position(end.size, end.crc) if end.segment >= str(names[0]) else None
+        reader = _durable_reader(self._fs, self.path, [name for name in names if str(name) >= end.segment], start)
+        for block in reader.blocks():
+            self._end = End(str(reader.name), block.offsets[-1], block.offsets[-2], block.crcs[-1])
+            self._sizes[self._end.segment] = self._end.size
+        return reader
+
+    def _read_positions(self) -> dict[str, bytes]:
+        positions = {}
+        for path in position_files(self.path, fs=self._fs).values():
+            with suppress(FileNotFoundError), File(self._fs, path, READ) as file:
+                positions[f"{CONSUMERS}/{path.name}"] = file.read(0, file.size())
+        return positions
+
+    def _last_value(self, end: End) -> int:
+        record = self.last_record(end)
+        if record and record.type is RecordType.ENTRY:
+            first, _, count = read_header(record.data)
+            return first + count - 1
+        return value_before(self._fs, self.path, SegmentName.parse(end.segment))
+
+    def last_record(self, end: End) -> Frame | None:
+        """Return the start of the record before an end, or ``None`` if the log does not have that end."""
+        with suppress(FileNotFoundError), self._open(end.segment) as file:
+            found = parse_frame(file.read(end.last, FRAME_START_BYTES + MAX_HEADER_BYTES), 0, end.last)
+            if found and (found.end, found.crc) == (end.size, end.crc):
+                return found
+        return None
+
+    @contextmanager
+    def open(self, name: str) -> Iterator[File]:
+        """Open a segment or a snapshot of the image. If the log has deleted it, it may raise ``FileNotFoundError``."""
+        with nullcontext(self._held[name]) if name in self._held else self._open(name) as file:
+            yield file
+
+    def _open(self, name: str) -> File:
+        return File(self._fs, (self.snapshots.path if name.endswith(".snap") else self.path) / name, READ)
+
+    def is_intact(self, name: str, fingerprint: str) -> bool:
+        """Verify a snapshot of the image. A backup leaves out a damaged one, since recovery would skip it."""
+        if self._damaged.get(name) == fingerprint:
+            return False
+        try:
+            with self.open(name) as file:
+                check_snapshot(file, snapshot_index(name))
+        except CorruptionError:
+            self._damaged[name] = fingerprint
+            return False
+        return True
+
+    def start(self) -> LogStart:
+        """Return which snapshot the log needs now."""
+        return LogStart.read(self.path, self._fs)
+
+
+def read_chunks(file: File, start: int, stop: int, length: int) -> Iterator[bytes]:
+    """Yield a range of a file in chunks of this length."""
+    for offset in range(start, stop, length):
+        chunk = file.read(offset, min(length, stop - offset))
+        if offset + len(chunk) < min(offset + length, stop):
+            raise CorruptionError(file.path, offset, "the file was truncated while it was copied")
+        yield chunk

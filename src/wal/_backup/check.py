@@ -1,0 +1,68 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Check that a staged restore, copy or salvage opens, before it is published."""
+
+from __future__ import annotations
+
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from .._disk.files import OPERATING_SYSTEM
+from .._engine.directory import list_segments
+from .._engine.findings import LostSnapshotError
+from .._engine.inspection import salvage_segments
+from .._engine.kinds import is_shared
+from .._errors import CorruptionError, RecordDecodeError, RecordTypeError, SnapshotNotFoundError
+from .._storage.log_start import LogStart
+from .._storage.recovery import recover, scan_log
+from .._wal.records.registry import RecordRegistry
+from .._wal.snapshots import Snapshotter
+from .record_indexes import RecordIndexes
+
+
+def check_opens(directory: Path, registry: RecordRegistry[Any] | None, *, needs_file: bool = False) -> bool:
+    """
+    Run recovery, read-only, on a log whose files are verified.
+
+    Args:
+        directory: The log.
+        registry: Its record classes. If they are missing or do not fit, only the segment heads are checked.
+        needs_file: Whether the log is known to keep its snapshots in files, even if it has none here.
+
+    Returns:
+        Whether the check was complete.
+
+    Raises:
+        LostSnapshotError: The log does not open.
+    """
+    snapshots, start = Snapshotter(directory), LogStart.read(directory)
+    start.check(snapshots, intact=(files := snapshots.indexes()))
+    if needs_file and not files and start.needs_snapshot:
+        raise _lost(directory, start.index)
+    if (has_values := is_shared(directory)) or registry is None:
+        return has_values
+    scan = partial(scan_log, OPERATING_SYSTEM, directory, registry)
+    try:
+        if files or needs_file:
+            recover(snapshots, scan, lazy_entries=True, lazy_snapshot=True)
+        else:
+            scan(None, None)
+    except SnapshotNotFoundError as error:
+        raise _lost(directory, error.index) from None
+    except (CorruptionError, RecordDecodeError, RecordTypeError):  # the bytes are intact, so the classes do not fit
+        return False
+    return True
+
+
+def _lost(directory: Path, index: int) -> LostSnapshotError:
+    reason = f"the log needs a snapshot at index {index} or later, and has no intact one"
+    return LostSnapshotError(directory / f"{index:016x}.snap", 0, reason)
+
+
+def check_with_any_classes(directory: Path, registry: RecordRegistry[Any] | None, *, needs_file: bool = False) -> bool:
+    """Like ``check_opens``. Without a registry, a ``WAL`` is replayed if its records are of the default classes."""
+    if registry is None:
+        indexes = RecordIndexes()
+        indexes.calibrate(salvage_segments(OPERATING_SYSTEM, directory, list_segments(OPERATING_SYSTEM, directory)))
+        registry = indexes.stand_ins() if indexes.has_default_entries else None
+    return check_opens(directory, registry, needs_file=needs_file)

@@ -1,0 +1,223 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Find the place in a log at which a restore to an index or a time ends, and cut the log there."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from .._disk.files import OPERATING_SYSTEM, READ, READ_WRITE, File
+from .._engine.directory import SegmentName, list_segments
+from .._engine.inspection import salvage_segments
+from .._engine.kinds import read_head
+from .._errors import CompactedError, CorruptionError, RecordTypeError, UnavailableError
+from .._options import integer
+from .._segment.batch import MAKERS, pack, read_header, unpack
+from .._segment.decoder import FIRST_HEAD, HEAD, Decoder, Frame, Position
+from .._segment.encoder import Encoder
+from .._segment.entries import decode_batch, encode_batch
+from .._segment.format import Payload, RecordType
+from .._segment.truncation import decode_truncation
+from .._times import Time, timestamp
+from .._wal.records.registry import DEFAULT_REGISTRY, RecordRegistry
+from .record_indexes import RecordIndexes
+
+_FS = OPERATING_SYSTEM
+_CHANGES = {RecordType.SNAPSHOT, RecordType.TRUNCATE}  # a head without them only repeats what came before
+
+
+class Limit(NamedTuple):
+    """The index and the Unix time up to which a log is restored, and its record classes, as far as they are given."""
+
+    index: int | None = None  # type: ignore[assignment]
+    time: float | None = None
+    registry: RecordRegistry[Any] | None = None
+
+    @classmethod
+    def of(cls, index: int | None, time: Time | None, registry: RecordRegistry[Any] | None) -> Limit:
+        """Check the arguments of ``restore``."""
+        if registry is None and RecordRegistry() != DEFAULT_REGISTRY:
+            registry = DEFAULT_REGISTRY
+        index = None if index is None else integer("to_index", index, minimum=0)
+        return cls(index, None if time is None else timestamp("to_time", time, inclusive=True), registry)
+
+    @property
+    def is_latest(self) -> bool:
+        """Whether there is no limit."""
+        return self.index is None and self.time is None
+
+
+class Cut:
+    """
+    Reads segments in a directory up to a limit, and verifies them.
+
+    Args:
+        directory: Where the segments are downloaded to.
+        source: Names the replica in errors.
+        limit: The limit. Its time applies only to values, since the records of a ``WAL`` have none.
+
+    Attributes:
+        metadata: The metadata of the log.
+        indexes: Decodes the indexes of a ``WAL``.
+        segment, end: Where the last wanted save ends. ``segment`` is empty if there is none.
+        rest: What is wanted of the next save.
+        is_short: Whether the log goes on beyond the limit.
+        last_index: The highest index that was included.
+        markers: Where each included snapshot marker first occurs, by its index; ``None`` if its class is unknown.
+    """
+
+    def __init__(self, directory: Path, source: Path, limit: Limit) -> None:
+        self._directory, self._source, self._limit = directory, source, limit
+        self.metadata = b""
+        self.indexes = RecordIndexes(limit.registry if limit.index is not None else None)
+        self.segment, self.end, self._marked = "", Position(0, 0), True
+        self.rest: list[Payload] = []
+        self.is_short = False
+        self.last_index = 0
+        self.markers: dict[int | None, tuple[str, int]] = {}
+
+    @property
+    def has_values(self) -> bool:
+        """Whether this is a log of values, as opposed to a ``WAL`` or a storage."""
+        return self.metadata in MAKERS
+
+    def find(self, segments: Iterable[str], is_late: Callable[[int], bool] = lambda offset: False) -> None:
+        """
+        Read until the limit is passed.
+
+        Args:
+            segments: Downloads consecutive segments, and yields the name of each.
+            is_late: Says whether the save of a ``WAL`` that ends at an offset of the current segment is too new.
+
+        Raises:
+            UnavailableError: The log ends before the index.
+            RecordTypeError: The indexes cannot be decoded.
+        """
+        crc = None
+        for name in segments:
+            parsed = SegmentName.parse(name)
+            if crc is None:
+                self.metadata = read_head(_FS, self._directory, parsed).metadata
+                self.indexes.calibrate(salvage_segments(_FS, self._directory, [parsed]))
+            with File(_FS, self._directory / name, READ) as file:
+                start, head = (Position(0, crc), HEAD) if parsed.sequence else (Position(0, 0), FIRST_HEAD)
+                decoder = Decoder(file.read, file.size(), start, head)
+                if self._read(name, decoder, is_late):
+                    return
+            if decoder.end.offset < decoder.size:
+                reason = "the replica is damaged: this record does not continue the checksum chain"
+                raise CorruptionError(self._source / name, decoder.end.offset, reason)
+            crc = decoder.end.crc
+        if not self.is_short and crc is not None:
+            self.segment, self.end, self._marked = name, decoder.end, decoder.marked
+        self._check_reached()
+
+    def _read(self, name: str, decoder: Decoder, is_late: Callable[[int], bool]) -> bool:
+        """Read a segment, and return whether the limit is behind for good."""
+        before, is_late_here = decoder.end, False
+        for save in decoder:
+            is_head = not save[0].offset
+            if self._is_late(save) if self.has_values else is_late(save[-1].end):
+                self.is_short = is_late_here = True  # a later save may be in time, since clocks are sometimes wrong
+            elif (rest := self._take_save(name, save)) is not None:
+                self.is_short = True
+                if rest and not is_head:
+                    self.segment, self.end, self._marked, self.rest = name, before, decoder.marked, rest
+                return True
+            elif not is_head or not self.segment or {frame.type for frame in save} & _CHANGES:
+                self.segment, self.end, self._marked, self.is_short = name, decoder.end, decoder.marked, False
+            before = decoder.end
+        if is_late_here and self.segment != name:
+            self._check_reached()
+            return True
+        return False
+
+    def _check_reached(self) -> None:
+        index = self._limit.index
+        if index is not None and self.last_index < index:
+            raise UnavailableError(index, f"{self._source}: the replica ends with index {self.last_index}")
+
+    def apply(self) -> None:
+        """Remove what follows the cut from the directory, and close the log."""
+        for name in map(str, list_segments(_FS, self._directory)):
+            if name > self.segment:
+                _FS.unlink(self._directory / name)
+        with File(_FS, self._directory / self.segment, READ_WRITE) as file:
+            _FS.truncate(file.fd, self.end.offset)
+            encoder = Encoder(file, self.end.offset, self.end.crc or 0, marked=self._marked)
+            encoder.write([self.rest])
+            encoder.write_footer()
+
+    def _is_late(self, save: list[Frame]) -> bool:
+        time = self._limit.time
+        return time is not None and any(
+            frame.type is RecordType.ENTRY and read_header(frame.data)[1] / 1e9 > time for frame in save
+        )
+
+    def _take_save(self, name: str, save: list[Frame]) -> list[Payload] | None:
+        """Return the records to keep of a save that exceeds the index, or ``None`` to keep all of it."""
+        records: list[Payload] = []
+        for frame in save:
+            data = self._take_values(frame) if self.has_values else self._take_record(name, frame)
+            if data is not None:
+                records.append((frame.type, data))
+            if data != frame.data:
+                return records
+        return None
+
+    def _take_values(self, frame: Frame) -> bytes | None:
+        if frame.type is RecordType.ENTRY:
+            first, _, count = read_header(frame.data)
+            if (taken := self._take(range(first, first + count))) < count:
+                batch = unpack(frame.data)
+                return pack(batch.entry, batch.first, batch.time_ns, batch.values[:taken]) if taken else None
+        return frame.data
+
+    def _take_record(self, name: str, frame: Frame) -> bytes | None:
+        if frame.type is RecordType.TRUNCATE:
+            (_, last), marker = decode_truncation(frame.data)
+            if not self._take(range(last, last + 1)):
+                return None
+            self.markers.setdefault(self.indexes.marker(marker), (name, frame.end))
+        elif frame.type is RecordType.SNAPSHOT:
+            is_first = not SegmentName.parse(name).sequence and not self.markers
+            index = 0 if is_first else self.indexes.marker(frame.data)
+            if index is None and self._limit.index is not None:
+                raise _unknown_class("snapshot markers")
+            if index is not None and not self._take(range(index, index + 1)):
+                return None
+            self.markers.setdefault(index, (name, frame.end))
+        elif frame.type in (RecordType.ENTRY, RecordType.BATCH) and self._limit.index is not None:
+            indexes = self.indexes.entries(frame.type, frame.data)
+            if indexes is None:
+                raise _unknown_class("entries")
+            count = self._take(indexes)
+            if indexes and not count:
+                return None
+            if count < len(indexes):
+                first, values, plain = decode_batch(frame.data)
+                return encode_batch(first, values[:count], plain)
+        return frame.data
+
+    def _take(self, indexes: range) -> int:
+        """Include the indexes that are within the limit, and return their number."""
+        limit = self._limit.index
+        taken = indexes if limit is None else range(indexes.start, min(indexes.stop, limit + 1))
+        if taken:
+            self.last_index = max(self.last_index, taken[-1])
+        return len(taken)
+
+
+def out_of_reach(replica: Path, limit: Limit) -> CompactedError:
+    """Return the error for a state that cannot be rebuilt."""
+    reason = "the replica does not reach back that far, or lacks the snapshot for that point"
+    if limit.is_latest:
+        reason = "the snapshot that the log needs is missing. Restore an earlier time"
+    return CompactedError(limit.index or 0, f"{replica}: {reason}")
+
+
+def _unknown_class(records: str) -> RecordTypeError:
+    return RecordTypeError(
+        f"restoring to an index needs the class of the log's {records}. Pass registry=, or --registry MODULE:NAME"
+    )

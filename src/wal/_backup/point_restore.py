@@ -1,0 +1,199 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+Restore a log from restore points.
+
+The latest state, and a ``WAL`` at a time, are a point as it is. Any other limit may fall between two points. The log
+then has the files of the earlier one, the saves up to the limit, and those snapshots of the later one that the saves
+make valid. A snapshot that came and went in between is lost, so replay decides whether the result opens.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterable, Iterator
+from itertools import chain
+from pathlib import Path
+
+from .._disk.files import OPERATING_SYSTEM, make_directories
+from .._engine.directory import SegmentName
+from .._engine.findings import LostSnapshotError
+from .._engine.inspection import Progress
+from .._engine.kinds import value_before
+from .._engine.tail import CONSUMERS
+from .._errors import CorruptionError
+from .._log.local.cursor import last_index
+from .._log.local.position import limit_position
+from .._segment.batch import QUEUE
+from .._wal.coverage import Coverage
+from .capture import snapshot_index
+from .check import check_opens
+from .cut import Cut, Limit, out_of_reach
+from .points import Manifest, Point, Points, StoredFile, unpack_text
+from .progress import ByteProgress
+from .staging import clear_directory, write_file
+
+_FS = OPERATING_SYSTEM
+
+_logger = logging.getLogger("wal")
+
+
+class PointRestore:
+    """
+    One restore into an empty directory.
+
+    Attributes:
+        cut_at: The segment and the offset at which the limit was found, if it was.
+    """
+
+    def __init__(self, points: Points, directory: Path, progress: Progress | None) -> None:
+        self._points, self._directory = points, directory
+        self._meter = ByteProgress(progress, 0)
+        self._manifests: dict[int, Manifest] = {}
+        self.cut_at: tuple[str, int] | None = None
+
+    def verify(self) -> int:
+        """Read the files of the newest point without writing them, and return their number."""
+        manifest = self._manifest(self._points.newest)
+        self._meter.total = manifest.size()
+        for file in manifest.files.values():
+            for _ in self._read(file):
+                pass
+        self._meter.finish()
+        return len(manifest.files)
+
+    def restore(self, limit: Limit) -> None:
+        """Write the files, and sync them."""
+        points, last = self._points, self._points.newest
+        at_time = last if limit.time is None else points.at_time(limit.time)
+        if limit.time is not None and not last.has_values:
+            if at_time is None:
+                raise out_of_reach(points.path, limit)
+            last, limit = at_time, limit._replace(time=None)
+        start = at_time
+        if start and limit.index is not None:
+            index, number = limit.index, start.number
+            start = points.around(lambda point: point.number <= number and point.reach < index)[0]
+        start = last if limit.is_latest else start or points.at(last.oldest)
+        while True:
+            self._meter.total = self._meter.done + self._manifest(start).size()
+            cut = Cut(self._directory, points.path, limit)
+            cut.find(self.download_segments(start, last))
+            if not cut.segment:
+                raise out_of_reach(points.path, limit)
+            self.cut_at = cut.segment, cut.end.offset
+            before, after = self._around(self.cut_at, at_time, last)
+            if not before or before.start >= start.start:
+                break
+            start = before  # a WAL had reached the index earlier than its points say, and had more segments then
+            clear_directory(self._directory)
+        cut.apply()
+        is_between = not before or before.end[:2] != self.cut_at or bool(cut.rest)
+        self._finish(cut, limit, before, after if is_between else None)
+        self._meter.finish()
+
+    def _around(self, cut: tuple[str, int], at_time: Point | None, last: Point) -> tuple[Point | None, Point | None]:
+        """Return the last point within the limits, and the first one after it that has everything up to the cut."""
+        newest = at_time.number if at_time else 0
+        before = self._points.around(lambda point: point.number <= newest and point.end[:2] <= cut)[0]
+        passed = before.number if before else 0
+        after = self._points.around(lambda point: point.number <= passed or point.end[:2] < cut)[1]
+        return before, after if after and after.number <= last.number else None
+
+    def _manifest(self, point: Point) -> Manifest:
+        if point.number not in self._manifests:
+            self._manifests = dict(list(self._manifests.items())[-2:])
+            self._manifests[point.number] = self._points.manifest(point)
+        return self._manifests[point.number]
+
+    def _read(self, file: StoredFile) -> Iterator[bytes]:
+        return self._meter.count(self._points.read(file.blobs))
+
+    def download_segments(self, point: Point, last: Point) -> Iterator[str]:
+        """Download the segments of a point, and then those that follow, up to the end of ``last``."""
+        done = ""
+        while True:
+            manifest, open_segment = self._manifest(point), point.end.segment
+            is_last = point.end == last.end
+            for name in manifest.names(".wal"):
+                if name > done and (is_last or name < open_segment):
+                    tail = [bytes(manifest.tail)] if name == open_segment else []
+                    write_file(self._directory / name, chain(self._read(manifest.files[name]), tail))
+                    yield (done := name)
+            if is_last:
+                return
+            point = self._first_beyond(point, last)
+
+    def _first_beyond(self, point: Point, last: Point) -> Point:
+        """Return the first point that has all of the segment in which another one ends."""
+        found = self._points.around(lambda later: later.end.segment <= point.end.segment, point.number)[1]
+        return found if found and found.number < last.number else last
+
+    def _finish(self, cut: Cut, limit: Limit, before: Point | None, after: Point | None) -> None:
+        """Add the snapshots and the consumers, and check the result. Without ``after``, it is the point ``before``."""
+        directory, base = self._directory, before or after
+        assert base
+        old, new = (self._manifest(point) if point else Manifest() for point in (before, after))
+        last = last_index(directory) if cut.has_values else cut.last_index
+        if cut.segment < base.start or (limit.index is not None and max(last, _first_index(cut)) > limit.index):
+            raise out_of_reach(self._points.path, limit)
+        for name in _FS.listdir(directory):
+            if name < base.start:
+                _FS.unlink(directory / name)
+        if cut.has_values:
+            snapshots = {
+                name: m.files[name] for m in (old, new) for name in m.names(".snap") if snapshot_index(name) <= last
+            }
+            if not before and not self._has_start(cut, limit, base, snapshots):
+                raise out_of_reach(self._points.path, limit)
+            for name, file in (new.files | old.files).items():
+                if name.startswith(f"{CONSUMERS}/"):
+                    make_directories(_FS, directory / CONSUMERS)
+                    # Where a consumer was before its first point is unknown, so it gets all values again.
+                    highest = last if name in old.files else value_before(_FS, directory, SegmentName.parse(base.start))
+                    write_file(directory / name, [limit_position(unpack_text(file.text), highest)])
+        else:
+            # The file that a point has ahead of its marker may be one that a crash or a failover has left behind.
+            later = {index for index, at in cut.markers.items() if after and (not before or at > before.end[:2])}
+            snapshots = {name: old.files[name] for name in old.names(".snap") if snapshot_index(name) not in later}
+            snapshots |= {name: new.files[name] for name in new.names(".snap") if snapshot_index(name) in later}
+        damage = self.download_snapshots(snapshots)
+        registry = limit.registry or (cut.indexes.stand_ins() if after or damage else None)
+        try:
+            if after or damage or registry:  # a point by itself was checked when it was captured
+                check_opens(directory, registry, needs_file=bool(old.names(".snap") or new.names(".snap")))
+        except LostSnapshotError as error:
+            raise damage or error from None
+
+    def _has_start(self, cut: Cut, limit: Limit, first: Point, snapshots: Iterable[str]) -> bool:
+        """Return whether a log of values that ends before the oldest point has all that it needed then."""
+        name = SegmentName.parse(first.start)
+        removed = value_before(_FS, self._directory, name)
+        if not removed:
+            return True
+        if cut.last_index <= removed and (limit.time is not None or limit.index != removed):
+            return False  # nothing says when the removed values were appended
+        if first.end[:2] == self.cut_at and not cut.rest:
+            return True
+        if self._manifest(first).names(".snap"):  # a state machine, also one that has adopted a log of wal.open
+            return any(map(Coverage(removed, 0, 0).opens_at, map(snapshot_index, snapshots)))
+        return cut.metadata != QUEUE  # a queue may have had unfinished jobs in any segment
+
+    def download_snapshots(self, snapshots: dict[str, StoredFile]) -> CorruptionError | None:
+        """Download the snapshots. Return the damage of an older one, which the log may be able to do without."""
+        damage = None
+        for name, file in snapshots.items():
+            try:
+                write_file(self._directory / name, self._read(file))
+            except CorruptionError as error:
+                if name == max(snapshots):
+                    raise
+                _FS.unlink(self._directory / name)
+                extra = {"wal_event": "damaged_snapshot", "wal_path": str(error.path), "wal_offset": error.offset}
+                _logger.error("%s. The restore leaves out the older snapshot %s", error, name, extra=extra)
+                damage = error
+        return damage
+
+
+def _first_index(cut: Cut) -> int:
+    """Return the index that a ``WAL`` had reached when it started the segment of the cut."""
+    return 0 if cut.has_values else SegmentName.parse(cut.segment).first_index - 1

@@ -1,0 +1,223 @@
+"""
+Every restore and every copy gives a state that the log really had.
+
+An application works on a log, also in the middle of captures and uploads. Uploads are cut off, the replicator is
+restarted, the log fails over, and some replicas start in the old format. After each step, a copy of the original is
+opened to learn its state. The store is restored as it was after its writes, to the latest state, a time and an index.
+
+A restore is right if it opens with the original call and has a state that the original had, no older than the last
+completed upload. It may fail instead only while no such point is known to exist.
+"""
+
+import os
+import random
+import shutil
+import tempfile
+from collections import Counter
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+import wal
+from support.applications import Events, Jobs, Machine, Plain, Storage
+from support.logs import SMALL
+from support.replicas import HookedStore, upload_in_old_format
+from wal._backup import replica_writer
+from wal._backup.capture import Capture
+from wal._backup.copy import copy_log
+from wal._backup.replica import Replica
+from wal._disk.files import OPERATING_SYSTEM
+
+NEVER = 1 << 30
+
+
+class Trial:
+    def __init__(self, seed, root, clock, monkeypatch):
+        self.rng = rng = random.Random(seed)
+        self.root, self.clock, self.counts = root, clock, Counter()
+        self.app = rng.choice([Storage] * 7 + [Plain, Plain, Machine, Jobs, Events, Events])(rng)
+        self.keep_s, self.checks_all = rng.choice([None, None, 0, 150]), rng.random() < 0.2
+        self.objects, self.history, self.moments, self.synced = {}, [], [], []
+        self.writer, self.owner, self.path = None, "", root / "primary"
+        self.store = HookedStore(self.objects)
+        self.busy, self.steps_left = 0, 0
+        monkeypatch.setattr(replica_writer, "CHAIN_POINTS", rng.choice([2, 5, 256]))
+        monkeypatch.setattr(replica_writer, "BLOB_BYTES", rng.choice([1500, 1 << 20, 1 << 20]))
+        monkeypatch.setattr(Capture, "_read_on", lambda *arguments: self.while_working(READ_ON, *arguments))
+        self.app.open(self.path)
+        self.learn()
+
+    def learn(self):
+        copy = shutil.copytree(self.path, self.root / "copy", copy_function=shutil.copyfile)
+        self.history += self.app.learn(copy)
+        shutil.rmtree(copy)
+
+    def work(self, steps):
+        for _ in range(steps):
+            self.app.step()
+            self.learn()
+
+    def work_sometimes(self, times=1):
+        while self.steps_left and self.rng.random() < times * self.busy:
+            self.steps_left -= 1
+            self.work(1)
+
+    def while_working(self, read, *arguments):
+        self.work_sometimes(8)
+        result = read(*arguments)
+        self.work_sometimes(8)
+        return result
+
+    @property
+    def floor(self):
+        """The position in the history of the last completed upload, if any."""
+        return self.synced[-1] if self.synced else None
+
+    def completed(self, floor):
+        self.synced.append(floor)
+        self.moments.append((self.clock.time(), floor, len(self.history)))
+        assert self.check(self.objects, floor, len(self.history)) is not None
+
+    def upload(self):
+        """Run one upload, which may be cut off, and check the store as it was after each write."""
+        rng, images, floor = self.rng, [], len(self.history) - 1
+        writes_left = rng.choice([NEVER, NEVER, rng.randint(1, 12)])
+
+        def hook(has_written):
+            nonlocal writes_left
+            if has_written:
+                images.append(dict(self.objects))
+                self.moments.append((self.clock.time(), self.floor, len(self.history)))
+                writes_left -= 1
+            if writes_left <= 0:
+                raise wal.StoreUnavailableError("cut off")
+            self.work_sometimes()
+
+        self.store.hook, self.busy, self.steps_left = hook, rng.choice([0, 0, 0.08]), 8
+        writer, self.writer = self.writer, None
+        try:
+            writer = writer or replica_writer.ReplicaWriter(
+                OPERATING_SYSTEM, self.path, self.store, self.keep_s, self.owner
+            )
+            self.owner = writer.owner
+            writer.copy()
+            self.writer = writer
+        except wal.StoreUnavailableError:
+            assert writes_left <= 0
+        for image in images if self.checks_all else rng.sample(images, min(2, len(images))):
+            self.check(image, self.floor, len(self.history))
+        if self.writer:
+            self.completed(floor)
+
+    def check(self, objects, floor, ceiling, may_fail=False, keep_as=None, **limit):
+        """Restore, and return the position of the result in the history, or ``None`` if it was rightly refused."""
+        app, target, index = self.app, self.root / "restored", limit.get("to_index")
+        needs_registry = index is not None and getattr(app, "classes", "") in ("struct", "protobuf")
+        registry = app.registry if needs_registry or self.rng.random() < 0.5 else None
+        shutil.rmtree(target, ignore_errors=True)
+        self.counts["restores"] += 1
+        try:
+            wal.restore(HookedStore(objects), target, registry=registry, **limit)
+        except (wal.CompactedError, wal.UnavailableError, wal.WALNotFoundError):
+            if not may_fail and floor is not None:
+                raise
+            assert not target.exists()
+            if not limit:
+                with pytest.raises(wal.WALError):
+                    Replica(HookedStore(objects)).verify()
+            self.counts["refused_restores"] += 1
+            return None
+        if keep_as:
+            shutil.copytree(target, keep_as)
+        return self.find(app.read(target), floor or 0, ceiling, index)
+
+    def find(self, state, floor, ceiling, index=None):
+        had = [at for at, old in enumerate(self.history) if old[:2] == state[:2] and (not old.is_partial or index)]
+        assert had, "a state that never was"
+        fits = [at for at in had if floor <= at < ceiling and (index is None or self.stops_at(at, index))]
+        assert fits, f"a state from the wrong time: {had}, and not in {floor}..{ceiling}"
+        lowest, highest = self.history[floor].positions, self.history[ceiling - 1].positions
+        assert all(low <= at <= high for low, at, high in zip(lowest, state.positions, highest, strict=True))
+        return fits[0]
+
+    def stops_at(self, at, index):
+        """Return whether the log was at this index then, was about to jump past it, or had been cut back from it."""
+        last, following = self.history[at].last, self.history[at + 1 : at + 2]
+        highest = max(state.last for state in self.history[: at + 1])
+        return index in (last, highest) or (last < index and any(state.last > index for state in following))
+
+    def check_past(self):
+        rng, history = self.rng, self.history
+        for moment, floor, ceiling in rng.sample(self.moments, min(3, len(self.moments))):
+            has_expired = self.keep_s is not None and moment < self.clock.now - self.keep_s
+            self.check(self.objects, floor, ceiling, has_expired, to_time=moment)
+        for _ in range(3 if history[-1].last else 0):
+            index = rng.randint(1, history[-1].last)
+            passed = next((at for at, state in enumerate(history) if state.last > index), len(history))
+            is_known = self.keep_s is None and passed - 1 in self.synced and history[passed - 1].last == index
+            self.check(self.objects, 0, len(history), not is_known, to_index=index)
+
+    def copy(self):
+        floor, target = len(self.history) - 1, self.root / "copied"
+        self.busy, self.steps_left = 0.08, 8
+        copy_log(self.path, target, registry=self.rng.choice([self.app.registry, None]))
+        self.find(self.app.read(target), floor, len(self.history))
+        shutil.rmtree(target)
+        self.counts["copies"] += 1
+
+    def kill_replicator(self):
+        self.writer, self.owner = None, ""
+
+    def fail_over(self):
+        self.kill_replicator()
+        path = Path(tempfile.mkdtemp(dir=self.root), "primary")
+        at = self.check(self.objects, self.floor, len(self.history), keep_as=path)
+        if at is not None:
+            self.app.log.close()
+            del self.history[at + 1 :]
+            self.path = path
+            self.app.open(path)
+            self.learn()
+            self.moments = [(moment, floor, min(ceiling, at + 2)) for moment, floor, ceiling in self.moments]
+
+    def run(self):
+        rng = self.rng
+        try:
+            self.work(rng.choice([0, 0, 25]))  # before replication begins
+            if rng.random() < 0.25 and not isinstance(self.app, Events):  # the old format has no consumers
+                self.counts["migrations"] += 1
+                for _ in range(2):
+                    self.work(rng.choice([1, 3]))
+                    upload_in_old_format(self.path, self.store)
+                    self.completed(len(self.history) - 1)
+            for _ in range(8):
+                self.work(rng.choice([1, 3, 8, 16]))
+                self.upload()
+                rng.choice([self.kill_replicator, self.fail_over, self.check_past, self.copy])()
+            self.check_past()
+        finally:
+            self.app.log.close()
+
+
+READ_ON = Capture._read_on
+
+
+@pytest.mark.proof
+@pytest.mark.parametrize("half", [0, 1])
+def test_restores_and_copies_give_a_state_that_the_log_had(memory, clock, monkeypatch, effort, count, half):
+    monkeypatch.setattr("wal._log.state_machine.machine.Log", partial(wal.Log, segment_bytes=SMALL))
+    monkeypatch.setattr(wal.Queue, "_segment_bytes", SMALL)
+    first, restores = int(os.environ.get("WAL_SEED", 0)) + half, 0
+    for seed in range(first, NEVER, 2):
+        trial = Trial(seed, memory / str(seed), clock, monkeypatch)
+        try:
+            trial.run()
+        except Exception as error:
+            error.add_note(f"WAL_SEED={seed} repeats this trial of {trial.app.name}")
+            raise
+        shutil.rmtree(trial.root)
+        count(**trial.counts)
+        restores += trial.counts["restores"]
+        if restores >= effort(quick=100, full=2500, deep=25_000):
+            break
