@@ -247,7 +247,8 @@ def test_the_registry_shows_that_an_older_snapshot_hides_a_loss(memory):
         save(storage, 12)
         storage.truncate_before(11)
     max(storage.path.glob("*.snap")).unlink()
-    replicator(storage.path, store := MemoryStore()).close()
+    replicator(storage.path, store := (memory / "replica").as_uri()).close()
+    assert run("verify", store, "--registry", f"{__name__}:PROTOBUF")[0] == Exit.FOUND
     with pytest.raises(wal.CompactedError, match="snapshot"):
         wal.restore(store, memory / "new", registry=PROTOBUF)
     with pytest.raises(wal.CorruptionError, match="needs a snapshot"):

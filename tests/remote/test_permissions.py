@@ -71,7 +71,7 @@ def test_only_releasing_needs_permission_to_delete(store):
     assert wal.open_reader(store(READ)).read_all().entries[-1] == wal.Entry(3)
 
 
-@pytest.mark.parametrize("actions", [FREE], ids=["free"])
+@pytest.mark.parametrize("actions", [WRITE, FREE], ids=["write", "free"])
 def test_a_replicator_and_a_restore(store, tmp_path, actions, caplog):
     values = [b"%1000d" % number for number in range(12)]
     with wal.Log(tmp_path / "log", None, segment_bytes=2000) as log:

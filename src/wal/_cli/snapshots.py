@@ -33,4 +33,4 @@ def explain_external_snapshots(path: str | Path) -> None:
 
 def explain_unchecked(path: str | Path) -> None:
     """Say that a new log could not be replayed."""
-    explain(f"Whether {path} opens was not checked, because that needs its record classes. Pass them with --registry.")
+    explain(f"Whether {path} opens was not checked, because that needs a --registry with its record classes.")

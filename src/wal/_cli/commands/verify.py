@@ -8,6 +8,7 @@ from contextlib import closing
 from dataclasses import asdict
 from functools import partial
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
 
 import wal
@@ -43,7 +44,8 @@ def verify(paths: LogLocations, registry: RegistryOption = None, as_json: AsJson
 
     A torn write left by a crash is reported too, although the next writer repairs it.
 
-    --registry also runs recovery, read-only, to check changed record classes before you deploy them.
+    --registry also runs recovery, read-only, to check changed record classes before you deploy them. For that,
+    a replica is restored to a temporary directory.
 
     \b
     Examples:
@@ -66,7 +68,7 @@ def verify(paths: LogLocations, registry: RegistryOption = None, as_json: AsJson
 def _verify_remote(url: str, registry: RegistryOption, *, as_json: bool) -> Exit:
     with progress_bar("Verifying") as progress, closing(RemoteRows(url, progress=progress)) as log:
         count = log.verify()
-    recovery = _try_recovery(url, registry) if registry else {}
+    recovery = (_try_restore if log.is_replica else _try_recovery)(url, registry) if registry else {}
     if as_json:
         say_json({"path": url, log.unit: count} | recovery)
     else:
@@ -105,6 +107,16 @@ def _try_recovery(location: str, registry: wal.RecordRegistry[Any]) -> dict[str,
         raise UsageError(f"--registry applies to a WAL or a storage, and {location} is neither") from None
     except (wal.RecordDecodeError, wal.CorruptionError, wal.SnapshotNotFoundError) as error:
         return {"recovery_error": error}
+
+
+def _try_restore(url: str, registry: wal.RecordRegistry[Any]) -> dict[str, Any]:
+    """Like ``_try_recovery``, on the latest state of a replica."""
+    with TemporaryDirectory() as directory:
+        try:
+            wal.restore(url, restored := Path(directory, "restored"), registry=registry)
+        except wal.CompactedError as error:
+            return {"recovery_error": error}
+        return _try_recovery(str(restored), registry)
 
 
 def _recover(location: str, registry: wal.RecordRegistry[Any]) -> Any:

@@ -56,9 +56,7 @@ class StoredSnapshots(Snapshotter):
 
     def save(self, snapshot: SnapshotData) -> Path:
         """See ``Snapshotter``. There must be no snapshot with this index."""
-        return self._save_at(snapshot.index << PART_BITS, snapshot)
-
-    def _save_at(self, number: int, snapshot: SnapshotData) -> Path:
+        number = snapshot.index << PART_BITS
         with self._write_at(number, bytes(snapshot.metadata)) as file:
             file.write(snapshot.data)
         return self.path / str(number)
@@ -79,12 +77,6 @@ class StoredSnapshots(Snapshotter):
         last = writer.finish(metadata)
         self._create(number, last + _END.pack(writer.stored // size, len(metadata), extend(writer.crc, last)))
         self._intact.add(number >> PART_BITS)
-
-    def _is_at(self, number: int, snapshot: SnapshotData) -> bool:
-        """Return whether the snapshot that ends with this object has the checksum of the given one."""
-        end = self._requests.read(number) or b""
-        crc = extend(extend(_first_crc(number, len(snapshot.metadata)), snapshot.data), snapshot.metadata)
-        return len(end) >= _END.size and _END.unpack(end[-_END.size :])[2] == crc
 
     def _create(self, number: int, data: bytes) -> None:
         if not self._requests.create(number, data)[0]:
