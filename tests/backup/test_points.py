@@ -99,6 +99,23 @@ def test_retention_needs_nothing_from_an_earlier_process(memory, clock):
     assert sum(len(data) for (series, _), data in objects.items() if series == "blobs") < 30_000
 
 
+def test_damage_to_an_old_point_does_not_hold_up_new_ones(memory, clock, monkeypatch, caplog):
+    monkeypatch.setattr(replica_writer, "CHAIN_POINTS", 2)
+    store = HookedStore(objects := {})
+    with wal.open(memory / "log") as log:
+        writer = writer_of(log.path, store)
+        for _ in range(10):
+            log.append(b"old")
+            writer.copy()
+        for number in range(2, 9):
+            objects["log", number] = b"damaged"
+        log.append(b"new")
+        writer_of(log.path, store, keep_s=3600).copy()
+    assert [record.wal_event for record in caplog.records] == ["not_removed"]
+    wal.restore(store, memory / "new")
+    assert values(memory / "new")[11] == b"new"
+
+
 def test_the_blobs_of_an_interrupted_upload_are_deleted(memory):
     def cut_off(has_written):
         if sum(series == "blobs" for series, _ in objects) == 3:

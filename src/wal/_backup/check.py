@@ -22,7 +22,7 @@ from .record_indexes import RecordIndexes
 
 def check_opens(directory: Path, registry: RecordRegistry[Any] | None, *, needs_file: bool = False) -> bool:
     """
-    Run recovery, read-only, on a log whose files are verified.
+    Run recovery, read-only, on a log whose segments are verified.
 
     Args:
         directory: The log.
@@ -36,7 +36,8 @@ def check_opens(directory: Path, registry: RecordRegistry[Any] | None, *, needs_
         LostSnapshotError: The log does not open.
     """
     snapshots, start = Snapshotter(directory), LogStart.read(directory)
-    start.check(snapshots, intact=(files := snapshots.indexes()))
+    start.check(snapshots)
+    files = snapshots.indexes()
     if needs_file and not files and start.needs_snapshot:
         raise _lost(directory, start.index)
     if (has_values := is_shared(directory)) or registry is None:
@@ -49,8 +50,10 @@ def check_opens(directory: Path, registry: RecordRegistry[Any] | None, *, needs_
             scan(None, None)
     except SnapshotNotFoundError as error:
         raise _lost(directory, error.index) from None
-    except (CorruptionError, RecordDecodeError, RecordTypeError):  # the bytes are intact, so the classes do not fit
-        return False
+    except (CorruptionError, RecordDecodeError, RecordTypeError) as error:
+        if isinstance(error, CorruptionError) and error.path.suffix == ".snap":
+            raise LostSnapshotError(error.path, error.offset, error.reason) from None
+        return False  # the segments are intact, so the classes do not fit
     return True
 
 

@@ -15,8 +15,8 @@ from __future__ import annotations
 import json
 import logging
 import time
-from collections.abc import Callable, Iterable
-from contextlib import suppress
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from itertools import takewhile
 from pathlib import Path
@@ -108,7 +108,8 @@ class ReplicaWriter:
             self._chain_bytes = self._points.extent.written_bytes - base.written_bytes
         self._searched = 0.0  # the cutoff of the last search for expired points
         self._is_start_checked = False
-        self._remove(self._remove_unfinished)
+        with self._housekeeping():
+            self._remove_unfinished()
 
     def _take_over(self, owner: str) -> None:
         store = self._store
@@ -250,7 +251,10 @@ class ReplicaWriter:
             chunks = (text[at : at + self._blob_bytes] for at in range(0, len(text), self._blob_bytes))
             text = json.dumps([kept, self._upload(chunks)]).encode()
         records, start = b"%b\n%b" % (text, tail), points.extent.start if before.number else point.number
-        if oldest := self._oldest_to_keep():
+        oldest = None
+        with self._housekeeping():
+            oldest = self._oldest_to_keep()
+        if oldest:
             point, start = point._replace(oldest=oldest.number, migrated=-abs(point.migrated)), oldest.base
         self._log.add(point, records, start)
         points.newest, points.extent = point, self._log.extent()
@@ -260,7 +264,8 @@ class ReplicaWriter:
         if point.end.segment != before.end.segment:
             self._retain(point.end.segment)
         if oldest:
-            self._remove(lambda: self._remove_expired(oldest))
+            with self._housekeeping():
+                self._remove_expired(oldest)
 
     # ------------------------------------------------------------------------------------------------ retention
 
@@ -289,9 +294,11 @@ class ReplicaWriter:
         if garbage := [number for number in listed if number >> BLOB_BITS < self._log.log.next_number]:
             self._points.blobs.delete(garbage)
 
-    def _remove(self, remove: Callable[[], None]) -> None:
+    @contextmanager
+    def _housekeeping(self) -> Iterator[None]:
+        """A missing permission to delete, or damage to an old point, must not hold up new ones."""
         try:
-            remove()
-        except (StoreRefusedError, StoreUnavailableError) as error:  # housekeeping must not stop replication
+            yield
+        except (StoreRefusedError, StoreUnavailableError, CorruptionError) as error:
             extra = {"wal_event": "not_removed", "wal_path": str(self._capture.path), "wal_error": repr(error)}
             _logger.warning("%s: cannot delete unused objects: %s", self._store.name, error, extra=extra)
