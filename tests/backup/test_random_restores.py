@@ -130,14 +130,15 @@ class Trial:
             return None
         if keep_as:
             shutil.copytree(target, keep_as)
-        return self.find(app.read(target), floor or 0, ceiling, index)
+        return self.find(app.read(target), floor or 0, ceiling, index, may_fail)
 
-    def find(self, state, floor, ceiling, index=None):
+    def find(self, state, floor, ceiling, index=None, has_expired=False):
         had = [at for at, old in enumerate(self.history) if old[:2] == state[:2] and (not old.is_partial or index)]
         assert had, "a state that never was"
         fits = [at for at in had if floor <= at < ceiling and (index is None or self.stops_at(at, index))]
         assert fits, f"a state from the wrong time: {had}, and not in {floor}..{ceiling}"
-        lowest, highest = self.history[floor].positions, self.history[ceiling - 1].positions
+        # Before the oldest point, consumers start over.
+        lowest, highest = self.history[0 if has_expired else floor].positions, self.history[ceiling - 1].positions
         assert all(low <= at <= high for low, at, high in zip(lowest, state.positions, highest, strict=True))
         return fits[0]
 
