@@ -62,6 +62,7 @@ def damage(path: Path) -> None:
     with wal.WAL.create(path, b"node", **SMALL) as log:
         for index in range(1, 4):
             log.save(None, [Entry(index, b"save %d" % index)])
+    (path / "live").unlink()  # the segment alone must show it
     (file,) = path.glob("*.wal")
     intact = file.read_bytes()
     for number in (3, 2):

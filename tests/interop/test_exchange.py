@@ -154,11 +154,12 @@ def test_both_sides_recover_a_torn_write(
         with log:
             save(log, [node.next_save() for _ in range(rng.randint(1, 9))])
             before = node.contents(START)
-            last = node.next_save()
+            last, live = node.next_save(), (path / "live").read_bytes()
             save(log, [last])
             segment = sorted(path.glob("*.wal"))[-1]
             image = segment.read_bytes()
         segment.write_bytes(image)  # as if the writer had been killed
+        (path / "live").write_bytes(live)
         saved = frames(segment)
         first = [frame.offset for frame in saved if frame.synced_before][-1]
         truncate(segment, rng.randrange(first + 1, saved[-1].end - 7))
