@@ -53,6 +53,7 @@ class Key:
     _name: str
     tags: Any = attrs.field(default=(), converter=frozenset)
     doubled: int = attrs.field(default=1, converter=lambda number: number * 2)
+    seconds: int = attrs.field(default=5000, converter=lambda ms: ms // 1000)
     raw: bytes = attrs.field(default="ff", converter=bytes.fromhex)
 
 
@@ -65,6 +66,11 @@ class Priced:
 @pydantic.dataclasses.dataclass
 class Split:
     words: Annotated[list[str], pydantic.BeforeValidator(lambda text: text.split())]
+
+
+@pydantic.dataclasses.dataclass
+class Timed:
+    seconds: Annotated[int, pydantic.AfterValidator(lambda ms: ms // 1000)]
 
 
 class Mail(pydantic.BaseModel):
@@ -97,6 +103,7 @@ VALUES = [
     Key("a", "xyz", 3),
     Priced(b"\xff", amount=5),
     Split("a b"),
+    Timed(5000),
     Moved(Change[Path](Path("a/b")), PurePosixPath("c")),
     Derived("abc"),
     Mail(**{"from": "a"}),
@@ -246,7 +253,7 @@ class Color(Enum):
     [
         make_dataclass,
         msgspec.defstruct,
-        lambda name, fields: attrs.make_class(name, {key: attrs.field(type=kind) for key, kind in fields}),
+        lambda name, fields: attrs.define(type(name, (), {"__annotations__": dict(fields)})),
         lambda name, fields: pydantic.create_model(name, **{key: (kind, ...) for key, kind in fields}),
     ],
 )

@@ -4,7 +4,8 @@ Decoding what a library's decoder would get wrong, by walking the parsed JSON fi
 
 msgspec takes attrs classes and pydantic dataclasses for plain dataclasses, so it ignores their converters, validators
 and aliases. Those are built here, and msgspec accepts the instances. Converters and validators have already run once
-on a stored value, so their result is taken only if another run would leave it alone.
+on a stored value. So their result is taken only if another run would leave it alone, and never if it is another number:
+``ms // 1000`` would soon reach 0, and stay there.
 """
 
 from __future__ import annotations
@@ -14,13 +15,16 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import lru_cache
 from itertools import chain, repeat
+from numbers import Number
 from typing import Any
 
-from .classes import is_model, is_pydantic
+from .classes import import_msgspec, is_model, is_pydantic
 from .comparison import same
 from .drift import warn_about_record
 from .exactness import is_plain_schema
 from .shapes import Field, Shape
+
+_REJECTIONS = TypeError, ValueError, AttributeError, ArithmeticError, LookupError, AssertionError
 
 
 def needs_building(shape: Shape) -> bool:
@@ -114,7 +118,7 @@ class Adapter:
             if field.key in stored:
                 try:
                     values[field.name] = self.finish(field.shape, stored[field.key])
-                except (TypeError, ValueError) as error:
+                except (TypeError, import_msgspec().ValidationError) as error:
                     if not is_pydantic(shape.origin) and not field.declaration.converter:
                         raise ValueError(f"{error} - in `{shape.origin.__name__}.{field.name}`") from error
                     unfit[field.name] = stored[field.key]
@@ -165,7 +169,9 @@ def _validate(shape: Shape, values: dict[str, Any], unfit: dict[str, Any]) -> An
             object.__setattr__(instance, name, values[name])
     if unfit or all(same(value, getattr(instance, name)) for name, value in values.items()):
         return instance
-    with suppress(Exception):
+    if any(_is_other_number(value, getattr(instance, name)) for name, value in values.items()):
+        return None
+    with suppress(*_REJECTIONS):
         if same(instance, build({each.name: getattr(instance, each.name) for each in shape.fields})):
             return instance
     return None
@@ -199,9 +205,15 @@ def _assemble(shape: Shape, values: dict[str, Any], unfit: dict[str, Any]) -> An
 def _convert_again(convert: Callable[[Any], Any], value: Any) -> Any:
     try:
         converted = convert(value)
-        return converted if converted is value or same(converted, convert(converted)) else value
-    except Exception:  # the converter does not take its own results
+        if converted is value or _is_other_number(value, converted):
+            return value
+        return converted if same(converted, convert(converted)) else value
+    except _REJECTIONS:  # the converter does not take its own results
         return value
+
+
+def _is_other_number(value: Any, result: Any) -> bool:
+    return isinstance(value, Number) and isinstance(result, Number) and value != result
 
 
 def _converter(attribute: Any, instance: Any) -> Callable[[Any], Any]:

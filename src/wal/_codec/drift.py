@@ -42,7 +42,7 @@ def warn_about_record(shape: Shape, stored: dict[str, Any]) -> None:
     missing = [each for each in _expected(shape) if stored.keys().isdisjoint((each.key, *each.aliases))]
     if not missing:
         return
-    if unknown := stored.keys() - {*shape.tags(), *(key for f in shape.fields for key in (f.key, *f.aliases))}:
+    if unknown := stored.keys() - {KEY, *shape.tags(), *(key for f in shape.fields for key in (f.key, *f.aliases))}:
         lacks, has = ", ".join(each.name for each in missing), ", ".join(sorted(unknown))
         message = f" was stored with {has}, which is ignored, and without {lacks}, which gets its default"
         warn_once(shape.origin, "renamed", f"{message}. If a field was renamed, {_NEW_NAME}")
@@ -82,28 +82,39 @@ def _is_now(value: Any) -> bool:
     return type(value) in (int, float) and any(abs(value // unit - int(time.time())) < 3600 for unit in (1, 1000))
 
 
-def make_probes(root: Shape) -> list[Callable[[bytes], Any]] | None:
-    """Return functions of which one accepts a record unless it must be walked, or ``None`` if no record must be."""
-    if not _is_watched(root):
-        return None
+def may_drift(root: Shape) -> bool:
+    """Return whether a class has a default at any depth. If not, a missing field is an error anyway."""
+    return any(_expected(each) or any(field.is_foreign for field in each.fields) for each in root.walk())
+
+
+def make_probe(root: Shape) -> Callable[[bytes], bool]:
+    """Return a function that says whether a record is known to need no walk."""
     try:
-        decoder = import_msgspec().json.Decoder
-        return [decoder(_probe(root, allows_unknown, ())).decode for allows_unknown in (False, True)]
+        msgspec = import_msgspec()
+        decoders = [msgspec.json.Decoder(_probe(root, allows_unknown, ())).decode for allows_unknown in (False, True)]
     except (ModuleNotFoundError, TypeError, ValueError):  # msgspec cannot tell the members of a union apart
-        return []
+        decoders = []
 
+    def is_harmless(body: bytes) -> bool:
+        for decode in decoders:
+            try:
+                decode(body)
+            except msgspec.DecodeError:
+                continue
+            return True
+        return False
 
-def _is_watched(shape: Shape) -> bool:
-    return any(_expected(each) or any(field.is_foreign for field in each.fields) for each in shape.walk())
+    return is_harmless
 
 
 def _probe(shape: Shape, allows_unknown: bool, outer: tuple[Shape, ...]) -> Any:
     """Return a type that accepts either no missing fields, or no unknown ones and only harmless defaults."""
-    if shape in outer or not _is_watched(shape):  # within a record, all objects of a class have the same version
+    if shape in outer or not may_drift(shape):  # within a record, all objects of a class have the same version
         return Any
     args = [_probe(each, allows_unknown, (*outer, shape)) for each in shape.args]
     if shape.is_choice:
-        return Union[*(each for each in args if each is not Any), str, float, bool, None]
+        members = [each for each in args if each is not Any]
+        return Union[*members, str, float, bool, None] if members else Any
     if args:
         return (dict[str, args[1]] if len(args) == 2 else list[args[0]]) if shape.is_variadic else tuple[*args]  # type: ignore[valid-type]
     msgspec, fields, expected = import_msgspec(), [], _expected(shape)

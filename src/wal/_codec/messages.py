@@ -50,7 +50,8 @@ def describe(value: object) -> str:
 def hidden_values(record: Any) -> list[Any]:
     """Return what a record contains, but does not show in its ``repr``."""
     try:
-        shown = repr(record)[:100_000]
+        if len(shown := repr(record)) > 50_000:  # too long to search
+            return [LOST]
         return [each for each in leaves(record) if repr(each) not in shown]
     except (RecursionError, ValueError, AttributeError):
         return [LOST]

@@ -34,7 +34,7 @@ class RecordJSON(JSON[Any]):
 
     def _decode_foreign(self, data: bytes) -> Any:
         """Read a default hard state or marker as if it were JSON with one field."""
-        cls: type = self._classes[0]
+        cls: Any = self._classes[0]
         default, key = (CommitState, "committed") if issubclass(cls, HardState) else (SnapshotMarker, "index")
         old = None
         with suppress(ValueError):

@@ -1,0 +1,93 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The JSON functions of msgspec and pydantic, set up so that they omit nothing."""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Callable
+from datetime import date
+from functools import lru_cache, partial
+from inspect import signature
+from pathlib import PurePath
+from typing import Any
+
+from .classes import field_names, import_msgspec, is_model, parts
+from .comparison import real_class
+
+
+@lru_cache(maxsize=1024)
+def model_functions(cls: Any) -> tuple[Callable[[Any], bytes], Callable[[bytes], Any]]:
+    # A field's aliases for input and output can differ, so store its name. Before 2.11, pydantic reads aliases only.
+    by_name = "by_name" in signature(cls.model_validate_json).parameters
+
+    def encode(model: Any) -> bytes:
+        data: bytes = cls.__pydantic_serializer__.to_json(model, by_alias=not by_name, round_trip=True, warnings=False)
+        return data
+
+    decode = cls.model_validate_json
+    if cls.__pydantic_complete__ and decode.__module__.startswith("pydantic."):  # skip a call, and an argument
+        decode = cls.__pydantic_validator__.validate_json
+        if "validation_alias" not in repr(cls.__pydantic_core_schema__):
+            return encode, decode
+    return encode, partial(decode, by_name=True) if by_name else decode
+
+
+@lru_cache(maxsize=1)
+def encoder() -> Any:
+    return import_msgspec().json.Encoder(enc_hook=_encode_other)
+
+
+def _encode_other(value: Any) -> Any:
+    """Encode what msgspec does not know."""
+    if is_model(kind := value.__class__):
+        return import_msgspec().Raw(model_functions(kind)[0](value))
+    if isinstance(value, PurePath):
+        return str(value)
+    if isinstance(value, date) and (real := real_class(kind)) is not kind:
+        return real.fromisoformat(value.isoformat())  # type: ignore[attr-defined]
+    raise TypeError(f"JSON does not support {kind.__name__}. Store a str or a dataclass, or use a pydantic model")
+
+
+def decode_other(cls: Any, value: Any) -> Any:
+    """Decode what msgspec does not know. It checks the type of the result."""
+    if is_model(cls):
+        return model_functions(cls)[1](encoder().encode(value))
+    if isinstance(value, str) and isinstance(cls, type):
+        if issubclass(cls, PurePath):
+            return cls(value)
+        if real_class(cls) is not cls:
+            return cls.fromisoformat(value)  # type: ignore[attr-defined]
+    return value
+
+
+def convert(stored: Any, annotation: Any) -> Any:
+    return import_msgspec().convert(stored, annotation, str_keys=True, dec_hook=decode_other)
+
+
+def encode_with_private(value: Any) -> bytes:
+    data: bytes = encoder().encode(expose_fields(value))
+    return data
+
+
+def expose_fields(value: Any) -> Any:
+    """Replace instances with dicts at any depth, because msgspec would omit the private fields of attrs classes."""
+    kind, msgspec = value.__class__, import_msgspec()
+    if isinstance(value, msgspec.Struct):
+        value = copy.copy(value)
+        for name in kind.__struct_fields__:
+            msgspec.structs.force_setattr(value, name, expose_fields(getattr(value, name)))
+    elif isinstance(value, dict):
+        return {key: expose_fields(item) for key, item in value.items()}
+    elif isinstance(value, (list, tuple, set, frozenset)):
+        return [*map(expose_fields, value)]
+    elif not is_model(kind) and (names := field_names(kind)) is not None:
+        return {name: expose_fields(item) for name in names if (item := getattr(value, name)) is not msgspec.UNSET}
+    return value
+
+
+def lacks_default(value: Any) -> bool:
+    """msgspec leaves a default on the class when it decodes an old record, and would then omit that field."""
+    fields = getattr(value, "__dataclass_fields__", {})
+    absent = fields.keys() - getattr(value, "__dict__", fields).keys()
+    is_lacking = any(fields[name].init and name in (field_names(value.__class__) or ()) for name in absent)
+    return is_lacking or any(lacks_default(part) for _, part in parts(value))
