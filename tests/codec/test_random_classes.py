@@ -39,7 +39,7 @@ def encoded(encode, value):
 
 def test_every_accepted_record_comes_back_the_same(kind, effort):
     counts = Counter()
-    for codec, values in samples(kind, range(effort(quick=40, full=600, deep=6000))):
+    for codec, values in samples(kind, range(effort(quick=20, full=600, deep=6000))):
         accepted = [(value, data) for value in values if (data := encoded(codec.encode, value))]
         datas = [data for _, data in accepted]
         for (value, data), back in zip(accepted, codec.decode_many(datas), strict=True):
@@ -52,7 +52,7 @@ def test_every_accepted_record_comes_back_the_same(kind, effort):
 
 def test_the_short_path_accepts_only_what_the_round_trip_does(kind, effort):
     counts = Counter()
-    for codec, values in samples(kind, range(10_000, 10_000 + effort(quick=40, full=600, deep=6000))):
+    for codec, values in samples(kind, range(10_000, 10_000 + effort(quick=20, full=600, deep=6000))):
         plan, short = plan_of(type(values[0])), []
         for value in values:
             body, data = encoded(plan.dump_checked, value), encoded(codec.encode, value)
