@@ -266,3 +266,14 @@ def test_no_write_of_a_snapshot_exceeds_a_chunk(path):
     snapshotter = wal.Snapshotter(path, fs=Limited())
     snapshotter.save(SnapshotData(1, DATA, DATA))
     assert snapshotter.read(1) == SnapshotData(1, DATA, DATA)
+
+
+def test_every_store_streams_snapshots(any_backend):
+    with wal.open_storage(any_backend())[0] as storage:
+        with suppress(LookupError), storage.write_snapshot(1) as file:
+            file.write(DATA[::-1])
+            raise LookupError
+        stream(storage, 1, metadata=b"members")
+    storage, recovered = wal.open_storage(any_backend(), lazy=True)
+    with storage, recovered.snapshot.open() as file:
+        assert (file.read(), recovered.snapshot.metadata) == (DATA, b"members")
