@@ -250,18 +250,11 @@ def test_a_stale_last_index_does_not_replace_a_save_in_progress(backend, state):
         assert log.entries(1, log.last_index + 1) == [Entry(1, b"first")]
 
 
-def test_a_stale_last_index_does_not_replace_a_numbered_save_that_it_missed(path):
-    with wal.WAL.create(path) as log:
-        pending, late = log.submit(None, [Entry(NEXT)]), Entry(log.last_index + 1)
-        pending.wait()
-        with pytest.raises(wal.IndexOrderError, match="concurrent save"):
-            log.save_entry([late])
-
-
-def test_a_stale_last_index_does_not_replace_an_append_that_has_completed_since(path):
+@pytest.mark.parametrize("next_index", [lambda _: NEXT, lambda log: log.last_index + 1])
+def test_a_stale_last_index_does_not_replace_an_append_that_has_completed_since(path, next_index):
     with wal.WAL.create(path) as log:
         late = Entry(log.last_index + 1, b"late")
-        in_thread(lambda: log.save_entry([Entry(log.last_index + 1, b"acknowledged")]))
+        in_thread(lambda: log.save_entry([Entry(next_index(log), b"acknowledged")]))
         with pytest.raises(wal.IndexOrderError, match="concurrent save"):
             log.save_entry([late])
         log.truncate_after(0)
@@ -276,6 +269,21 @@ def test_a_raft_follower_overwrites_its_pipelined_entries(backend):
             assert log.last_index == start - 1
             log.save(None, [Entry(start + 1, b"term 3")])
         assert [entry.data for entry in log.entries(1, 5)] == [b"term 2", b"term 3"] * 2
+
+
+@pytest.mark.filterwarnings("ignore:this save replaces a save in progress")
+def test_a_new_term_overwrites_even_after_a_reading_of_last_index(path):
+    def append_entries(previous, term):
+        assert previous <= log.last_index
+        log.submit(None, [wal.etcd.Entry(index=previous + offset, term=term) for offset in (1, 2)])
+
+    with wal.WAL.create(path, registry=wal.etcd.registry()) as log:
+        append_entries(0, term=1)
+        append_entries(0, term=2)
+        with pytest.raises(wal.IndexOrderError, match="concurrent save"):
+            append_entries(0, term=2)
+        log.sync()
+        assert [entry.term for entry in log.entries(1, 3)] == [2, 2]
 
 
 def test_a_thread_that_watches_the_log_does_not_make_a_replacement_fail(path):

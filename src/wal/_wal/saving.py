@@ -8,8 +8,8 @@ Giving a save its place in the log.
    after it, means to append. If another save got there first, replacing that would lose acknowledged entries, so the
    save is refused. A reading counts for one save, and only in the thread or task that made it: otherwise a thread that
    merely watches the log would make a deliberate replacement fail.
-3. A reading may be old, and what was saved since may be replaced on purpose. So once the other save is complete, rule 2
-   protects it only if it came from a reading, too, or if it has ``NEXT`` and was in progress during the reading.
+3. Raft is the exception, since a follower reads ``last_index`` and then overwrites on purpose. It may replace complete
+   saves that were not meant to append; and any save, with entries of another ``term``.
 """
 
 from __future__ import annotations
@@ -37,8 +37,6 @@ class Reading:
 
     log: object
     index: int
-    missed_next: bool
-    """Whether a save with ``NEXT`` was in progress."""
 
 
 last_reading: ContextVar[Reading | None] = ContextVar("wal.last_index", default=None)
@@ -72,7 +70,7 @@ class Saver:
         self._commits = backend.commits
         self._sync = backend.sync
         self.identity = object()  # a reading must not keep the log alive
-        self._numbered_to = 0
+        self.last_term: object = None  # of the entries that were passed last
         self._stale_reading: LogState | None = None  # by any thread, while a save was in progress
 
     @property
@@ -84,10 +82,10 @@ class Saver:
     def last_index(self) -> int:
         """See ``WAL.last_index``."""
         state: LogState = self._commits.state
-        if is_stale := state.last_entry < self._commits.submitted_state.last_entry:
+        if state.last_entry < self._commits.submitted_state.last_entry:
             self._stale_reading = state
         index = state.last_index
-        last_reading.set(Reading(self.identity, index, is_stale and index < self._numbered_to))
+        last_reading.set(Reading(self.identity, index))
         return index
 
     def prepare(self, state: HardState | None, entries: Iterable[Any] | None) -> Draft:
@@ -101,6 +99,11 @@ class Saver:
             entries = iter(entries or ())
             head = list(islice(entries, 1))
             entries = chain(head, entries)
+        if head:
+            term, last_term = getattr(head[0], "term", None), self.last_term
+            self.last_term = term
+            if reading is not None and type(term) is type(last_term) is int and term != last_term:  # rule 3
+                reading.log, reading = None, None
         commits_all = state is not None and is_next(state, "committed")
         if head and is_next(head[0], "index"):
             unnumbered = Unnumbered(islice(entries, MAX_SAVE_ENTRIES + 1), "index")
@@ -150,7 +153,7 @@ class Saver:
         if isinstance(state, Unnumbered):
             state = state.numbered(last + len(entries))[0]
         draft.records[:], draft.size, draft.indexes, draft.state_data = self.marshaller.marshal_save(state, entries)
-        draft.follows, self._numbered_to = last, last + len(entries)
+        draft.follows = last
         return entries
 
     def _advance(self, before: LogState, draft: Draft) -> LogState:
@@ -175,9 +178,8 @@ class Saver:
         """Return whether a draft must not replace anything (rules 2 and 3)."""
         first, reading = draft.indexes.start, draft.reading
         if draft.entries is not None or reading is None or first != reading.index + 1:
-            return False
-        is_complete = before.appended_to < first <= min(before.last_entry, self._commits.state.last_entry)
-        return reading.missed_next or not is_complete
+            return draft.entries is not None
+        return not before.appended_to < first <= min(before.last_entry, self._commits.state.last_entry)
 
     def _warn_if_unintended(self, draft: Draft) -> None:
         before, first = self._commits.submitted_state, draft.indexes.start

@@ -162,6 +162,7 @@ class WAL(Uncopyable, Storage[EntryT, StateT]):
         marshaller, reading = self._marshaller, last_reading.get()
         reading = reading if reading is not None and reading.log is saver.identity else None
         records, size, indexes, state_data = marshaller.marshal_save(state, entries)
+        saver.last_term = getattr(entries[0], "term", None)  # type: ignore[index]
         appends = reading is not None and first == reading.index + 1
         commits.commit(records, size, self._backend.sync, marshaller.advance, records, indexes, state_data, appends)
         if reading is not None:
