@@ -83,6 +83,32 @@ def test_whatever_drops_entries_reaches_every_running_follower(backend, packed, 
         assert [mirror.catch_up() for mirror in mirrors] == [contents(log)] * len(mirrors)
 
 
+@pytest.mark.parametrize("snapshot", [4, 5, 10])
+def test_a_follower_that_resumes_after_its_committed_entries_sees_a_leaders_snapshot(backend, snapshot):
+    with open_storage(backend) as log:
+        log.save(CommitState(3), [Put(NEXT, "old")] * 3)
+        committed = contents(log)
+        log.save_snap(SnapshotData(snapshot), CommitState(snapshot))
+        log.save(None, [Put(NEXT, "new")])
+        mirror = Mirror(backend, committed, 4)
+        with mirror.records:
+            assert mirror.catch_up() == contents(log)
+
+
+@pytest.mark.parametrize("unread", [0, 1])
+def test_release_ends_only_a_follower_that_has_missed_something(backend, unread):
+    with open_storage(backend, retention=wal.Retention(snapshots=1)) as log:
+        log.save(CommitState(1), [Put(NEXT, "old")] * 3)
+        mirror = Mirror(backend, [], 1)
+        with mirror.records, pytest.raises(wal.CompactedError) if unread else ExitStack():
+            assert mirror.catch_up() == contents(log)
+            log.save(None, [Put(NEXT, "unread")] * unread)
+            log.save_snap(SnapshotData(10), CommitState(10))
+            log.release(SnapshotData(10))
+            log.save(None, [Put(NEXT, "new")])
+            assert mirror.catch_up() == [Put(11, "new")]
+
+
 def test_every_entry_that_a_lookup_returns_can_be_followed(backend):
     with open_storage(backend, retention=wal.Retention(snapshots=1)) as log:
         log.save(None, [Put(NEXT, "old" * 300)] * 10)  # fills a segment
@@ -128,6 +154,7 @@ def test_the_log_and_its_mirrors_equal_a_list(backend, packed, seed, effort):
             list(pool.map(write, [*saves, ["valid"]], timeout=HANG))
             model += sorted(saved, key=lambda put: put.index)
             assert [put.index for put in model[-len(saved) :]] == list(range(next_index, next_index + len(saved)))
+            assert log.last_index == model[-1].index
             for mirror in mirrors:  # a slow one would find the segments deleted
                 assert mirror.catch_up() == model
             index = random.randint(max(covered, committed, model[0].index - 1) + 1, model[-1].index)

@@ -279,6 +279,8 @@ def follow(reader: WALReader[EntryT, StateT], index: int | None = None) -> Async
         reader: Reads the log.
         index: Start with this entry, which need not exist yet.
     """
+    if not isinstance(reader, WALReader):
+        raise TypeError("wal.aio.follow needs a WALReader. Iterate over a remote storage's follower in a thread")
     follower: Follower[EntryT] = reader.follow(index)
     changes = Changes(follower.path, watch_of(follower), object)
 

@@ -17,13 +17,13 @@ it right:
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TypeVar
 
 from .._disk.files import READ, File, FileSystem
 from .._errors import CorruptionError, TornWriteError, WALNotFoundError
-from .._segment.decoder import FIRST_HEAD, HEAD, Block, Decoder, Frame, Position
+from .._segment.decoder import FIRST_HEAD, HEAD, Block, Decoder, Frame, Position, read_into
 from .._segment.ending import classify
 from .directory import SegmentName, list_segments
 from .findings import Use, judge_end, raise_fatal
@@ -146,6 +146,19 @@ class SaveReader:
             if names == last:  # otherwise, the directory has changed while it was listed
                 raise CorruptionError(self.directory, 0, f"a segment after {current} is missing")
             last = names
+
+    def leave_removed_segment(self) -> bool:
+        """Move on if the current segment was removed after all of it had been read, which the CRC chain shows."""
+        names, end = list_segments(self.fs, self.directory), self.segment.end
+        if not end.offset or not names or names[0].sequence != self.name.sequence + 1:
+            return False
+        block = Block.at(Position(0, end.crc))
+        with suppress(FileNotFoundError), File(self.fs, self.directory / str(names[0]), READ) as file:
+            read_into(block, file.read, file.size(), 1)
+        if block.data:
+            self.names[self._current + 1 :] = names[:1]
+            self._enter(self._current + 1, Position(0, end.crc))
+        return bool(block.data)
 
     def judge_end(self, *, is_current: bool = False) -> CorruptionError | None:
         """Return what is wrong after the last save that was read, or ``None``. See ``findings.judge_end``."""

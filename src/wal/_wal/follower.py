@@ -128,11 +128,7 @@ class Follower(Uncopyable, Generic[EntryT]):
         self._watch.wait(0)  # forget the changes so far
         self._last_read = monotonic()
         try:
-            self._read(records)
-            if records:
-                self._next_check = max(self._next_check, self._last_read + RECHECK_S)
-            elif self._last_read >= self._next_check or self._has_stopped_short():
-                self._check()
+            self._poll(records)
         except Exception as error:
             self._failure = self._explain(error)
             if not records:
@@ -144,6 +140,19 @@ class Follower(Uncopyable, Generic[EntryT]):
             if self._is_closed:
                 self._reading.close()
         return records
+
+    def _poll(self, records: list[LogRecord]) -> None:
+        try:
+            self._read(records)
+            if records:
+                self._next_check = max(self._next_check, self._last_read + RECHECK_S)
+            elif self._last_read >= self._next_check or self._has_stopped_short():
+                self._check()
+        except WALNotFoundError:
+            if not exists(self.path, fs=self._fs) or not self._replay.reader.leave_removed_segment():
+                raise
+            self._reading = self._replay.read(self._news_from)
+            self._poll(records)
 
     def _read(self, records: list[LogRecord]) -> None:
         for record in self._reading:
