@@ -195,10 +195,10 @@ if TYPE_CHECKING:
     from ._storage.entry_source import EntrySource
     from ._storage.file_storage import FileStorage
     from ._storage.memory import MemoryStorage
-    from ._storage.opening import exists, open_reader, open_storage
+    from ._storage.open_storage import exists, open_reader, open_storage
     from ._storage.purge import purge
     from ._storage.recovered import Recovered
-    from ._storage.remote.reader import RemoteReader
+    from ._storage.remote.remote_reader import RemoteReader
     from ._storage.remote.storage import RemoteStorage
     from ._storage.retention import Retention
     from ._wal.follower import Follower
@@ -228,10 +228,10 @@ else:
         "_storage.entry_source": ["EntrySource"],
         "_storage.file_storage": ["FileStorage"],
         "_storage.memory": ["MemoryStorage"],
-        "_storage.opening": ["exists", "open_reader", "open_storage"],
+        "_storage.open_storage": ["exists", "open_reader", "open_storage"],
         "_storage.purge": ["purge"],
         "_storage.recovered": ["Recovered"],
-        "_storage.remote.reader": ["RemoteReader"],
+        "_storage.remote.remote_reader": ["RemoteReader"],
         "_storage.remote.storage": ["RemoteStorage"],
         "_storage.retention": ["Retention"],
         "_wal.follower": ["Follower"],

@@ -135,7 +135,8 @@ _MOVED_MODULES = {
     "wal._aio": "opening reader",
     "wal._doors": "jobs",
     "wal._log": "inspection observer opening reader records repair replay",
-    "wal._storage": "protocol",
+    "wal._storage": "opening protocol",
+    "wal._storage.remote": "reader",
 }
 
 

@@ -37,6 +37,8 @@ def test_released_pickle_loads_before_wal_is_imported():
     [
         ("wal._log.opening", "open", wal.open),
         ("wal._log.reader", "LogReader", wal.LogReader),
+        ("wal._storage.opening", "open_storage", wal.open_storage),
+        ("wal._storage.remote.reader", "RemoteReader", wal.RemoteReader),
         ("wal._aio.reader", "LogReader", wal.aio.LogReader),
         ("wal._aio.opening", "Opening", wal.aio.Opening),
     ],

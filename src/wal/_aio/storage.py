@@ -11,7 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING, BinaryIO, Literal, Unpack, overload
 
 from .._storage.base import BaseStorage
-from .._storage.opening import open_storage as _open_storage
+from .._storage.open_storage import open_storage as _open_storage
 from .._storage.recovered import Recovered
 from .._storage.retention import DEFAULT_RETENTION, Retention
 from .._wal.options import Options

@@ -21,7 +21,7 @@ from .retention import DEFAULT_RETENTION, Retention
 
 if TYPE_CHECKING:
     from .._remote.store import Store
-    from .remote.reader import RemoteReader
+    from .remote.remote_reader import RemoteReader
     from .remote.storage import RemoteStorage
 
 
@@ -155,7 +155,7 @@ def open_reader(
         registry: The record classes.
     """
     from .._remote.urls import open_store
-    from .remote.reader import RemoteReader
+    from .remote.remote_reader import RemoteReader
 
     return RemoteReader(open_store(path, "path"), registry=registry)
 
