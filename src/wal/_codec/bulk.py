@@ -18,7 +18,7 @@ RUN_VALUES = 1024
 
 
 def encode_run(
-    encode_many: Callable[[Sequence[Any]], list[bytes]], values: Sequence[Any], max_bytes: int, max_total: int
+    encode_many: Callable[[Sequence[Any]], list[bytes] | None], values: Sequence[Any], max_bytes: int, max_total: int
 ) -> tuple[list[bytes], int] | None:
     """Return the encoded values and their size, unless one is rejected, or one or all of them are too large."""
     data: list[bytes] = []
@@ -41,7 +41,7 @@ def decode_run(codec: object, found: list[tuple[int, bytes]]) -> list[tuple[int,
     return None
 
 
-def convert_run(convert_many: Callable[[Sequence[Any]], list[Any]], values: Sequence[Any]) -> list[Any] | None:
+def convert_run(convert_many: Callable[[Sequence[Any]], list[Any] | None], values: Sequence[Any]) -> list[Any] | None:
     """Return the converted values, unless one is rejected."""
     try:
         return convert_many(values)

@@ -11,6 +11,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable, Iterable, Sequence
+from copy import copy
 from functools import partial
 from typing import Any, Generic, NoReturn, TypeVar, overload
 
@@ -179,16 +180,28 @@ class JSON(Generic[V]):
 
     def encode_many(self, values: Sequence[V], /) -> list[bytes]:
         """Serialize several values, faster than ``encode`` would one by one. Raise what it raises."""
-        if len(values) > 2 and getattr(self.encode, "__func__", None) is JSON.encode:
-            try:
-                if len(self._classes) == 1 and self._classes[0] is not float:  # its check admits an int
-                    return self._encode_run(self._classes[0], values)
-                return _in_groups([*map(type, values)], values, self._encode_run)
-            except _OneByOne:
-                pass
-            except Exception as error:
-                raise_interrupt(error)
-        return [*map(self.encode, values)]
+        is_bulk = len(values) > 2 and getattr(self.encode, "__func__", None) is JSON.encode
+        return (is_bulk and self._encode_exact(values)) or [*map(self.encode, values)]
+
+    def _encode_exact(self, values: Sequence[V]) -> list[bytes] | None:
+        """Serialize values if all of them take the short path."""
+        try:
+            if len(values) == 1 or (len(self._classes) == 1 and self._classes[0] is not float):  # that admits an int
+                return self._encode_run(type(values[0]), values)
+            return _in_groups([*map(type, values)], values, self._encode_run)
+        except _OneByOne:
+            pass
+        except Exception as error:
+            raise_interrupt(error)
+        return None
+
+    def _exact_encoder(self, field: str, placeholder: int) -> Callable[[Sequence[V]], list[bytes] | None]:
+        """Return ``_encode_exact`` for values that have a placeholder in a field; see ``Plan.admitting``."""
+        codec = copy(self)
+        codec._encoders = {
+            cls: (start, plan.admitting(field, placeholder)) for cls, (start, plan) in self._encoders.items()
+        }
+        return codec._encode_exact
 
     def _encode_run(self, cls: type, values: Sequence[Any]) -> list[bytes]:
         start, plan = self._encoders[cls]

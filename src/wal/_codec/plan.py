@@ -6,6 +6,7 @@ from __future__ import annotations
 import json
 import sys
 from collections.abc import Callable, Sequence
+from copy import copy
 from functools import lru_cache, partial
 from typing import Any
 
@@ -85,6 +86,16 @@ class Plan:
             return value
 
         return read if self.has_models else parse
+
+    def admitting(self, field: str, placeholder: int) -> Plan:
+        """Return a plan whose short path needs an ``int`` field, and takes this instance of a subclass for an int."""
+        plan = copy(self)
+        if needs_building(self.shape) or not any(f.name == field and f.shape.origin is int for f in self.shape.fields):
+            plan.is_exact = lambda values: False
+        elif self._dump_lines:  # pydantic has made it a plain int
+            plan.is_exact = exactness_check(self.shape, placeholder)
+            plan._dump_lines = import_msgspec().json.Encoder(enc_hook=int).encode_lines
+        return plan
 
     def dump_many(self, values: Sequence[Any]) -> bytes:
         """Encode values that are exact, each followed by a newline. Compact JSON has no other."""

@@ -22,10 +22,12 @@ from .._segment.format import Payload, Records, RecordType
 from .numbering import NEXT, is_next, mixed_indexes
 from .options import MAX_RECORD_BYTES
 from .records import CommitState, Entry, HardState, RecordCodec, RecordRegistry, Snapshot, SnapshotMarker
+from .records.json_record import json_codec
 from .records.registry import INITIAL
 from .restart import must_restart
 from .round_trip import check_round_trip
 from .state import MAX_INDEX, LogState
+from .stencil import Stencil, make_stencil
 
 MAX_SAVE_BYTES = 256_000_000
 MAX_SAVE_ENTRIES = 10_000_000
@@ -58,6 +60,9 @@ class Marshaller:
         self._plain_class = Entry if registry.entry is Entry else None
         self._max_plain_bytes = max_record_bytes - _MAX_PLAIN_OVERHEAD
         self._is_json_state = registry.state_codec.checks_round_trip
+        self._encode_unnumbered = None
+        if registry.entry_codec.checks_round_trip:
+            self._encode_unnumbered = json_codec(*registry.entry_codec.classes)._exact_encoder("index", NEXT)
         self._empty_state = registry.state_codec.marshal(registry.state_codec.empty())
 
     # ------------------------------------------------------------------------------------- objects to bytes
@@ -113,6 +118,23 @@ class Marshaller:
         else:
             records = [(_ENTRY, encode_one_plain(first, values[0]) if plain else values[0])]
         return records, size, range(first, last + 1), None if state is None else self.marshal_state(state)
+
+    def stencil(self, entries: list[Any]) -> Stencil | None:
+        """Marshal entries that have ``NEXT`` before their indexes are known, if that is possible."""
+        if self._encode_unnumbered is None or len(entries) > MAX_SAVE_ENTRIES:
+            return None
+        return make_stencil(self._encode_unnumbered, entries, self.max_record_bytes, MAX_SAVE_BYTES)
+
+    def finish_save(
+        self, state: HardState | None, first: int, values: list[bytes]
+    ) -> tuple[Records, int, range, bytes | None]:
+        """Like ``marshal_save``, for the entries from a stencil."""
+        size, indexes = sum(map(len, values)), range(first, first + len(values))
+        if indexes[-1] > MAX_INDEX:
+            raise _index_out_of_range(indexes[-1])
+        records: Records = [(_ENTRY, values) if len(values) > 1 else (_ENTRY, values[0])]
+        records = encode_batches(first, values, size, False) if self.packed else records
+        return records, size, indexes, None if state is None else self.marshal_state(state)
 
     def _marshal_run(self, entries: list[Any]) -> tuple[list[bytes], int, int] | None:
         """Return the marshalled entries, their size, and the last index, if they are all valid JSON records."""

@@ -29,6 +29,7 @@ from .numbering import Unnumbered, is_next
 from .records import HardState
 from .round_trip import warn_caller
 from .state import LogState
+from .stencil import Stencil
 
 
 @dataclass(slots=True)
@@ -51,7 +52,7 @@ class Draft:
     indexes: range
     state_data: bytes | None
     reading: Reading | None
-    entries: Unnumbered | None = None
+    entries: Unnumbered | Stencil | None = None
     state: HardState | Unnumbered | None = None
     follows: int | None = None
     """The last index that its numbers assume."""
@@ -106,7 +107,8 @@ class Saver:
                 reading.log, reading = None, None
         commits_all = state is not None and is_next(state, "committed")
         if head and is_next(head[0], "index"):
-            unnumbered = Unnumbered(islice(entries, MAX_SAVE_ENTRIES + 1), "index")
+            stencil = self.marshaller.stencil(head) if entries is head else None
+            unnumbered = stencil or Unnumbered(islice(entries, MAX_SAVE_ENTRIES + 1), "index")
             late_state = Unnumbered([state], "committed") if commits_all else state
             return Draft([], 0, range(0), None, reading, unnumbered, late_state)
         if commits_all:
@@ -139,7 +141,7 @@ class Saver:
         if draft.entries is not None:
             entries = self._number(before, draft, draft.entries)
             entry_codec, state_codec = self.marshaller.registry.entry_codec, self.marshaller.registry.state_codec
-            if not draft.is_promised:
+            if not draft.is_promised and isinstance(draft.entries, Unnumbered):
                 copies = [entry_codec.unmarshal(entry_codec.marshal(entry)) for entry in entries]
                 draft.entries = Unnumbered(copies, "index", must_be_next=False)
             if draft.state_data is not None:
@@ -147,12 +149,16 @@ class Saver:
                 draft.state = Unnumbered([state], "committed", must_be_next=False) if is_late else state
         return self._place(before, draft, [])
 
-    def _number(self, before: LogState, draft: Draft, unnumbered: Unnumbered) -> list[Any]:
+    def _number(self, before: LogState, draft: Draft, unnumbered: Unnumbered | Stencil) -> list[Any]:
         last, state = before.last_index, draft.state
         entries = unnumbered.numbered(last + 1)
         if isinstance(state, Unnumbered):
             state = state.numbered(last + len(entries))[0]
-        draft.records[:], draft.size, draft.indexes, draft.state_data = self.marshaller.marshal_save(state, entries)
+        if isinstance(unnumbered, Stencil):
+            marshalled = self.marshaller.finish_save(state, last + 1, entries)
+        else:
+            marshalled = self.marshaller.marshal_save(state, entries)
+        draft.records[:], draft.size, draft.indexes, draft.state_data = marshalled
         draft.follows = last
         return entries
 

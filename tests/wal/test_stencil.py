@@ -1,0 +1,103 @@
+"""JSON entries with ``wal.NEXT`` are numbered in their bytes, with the same result as numbered copies."""
+
+import dataclasses
+import random
+
+import attrs
+import msgspec
+import pydantic
+import pytest
+
+import wal
+from support.formats import BOTH_FORMATS
+from support.unsynced import UNSYNCED
+
+pytestmark = BOTH_FORMATS
+
+DIGITS = str(2**64 - 1)
+
+
+@dataclasses.dataclass(frozen=True)
+class Plain(wal.JSONRecord, wal.LogEntry):
+    text: str
+    index: int
+    number: int
+
+
+@attrs.define
+class Attrs(wal.JSONRecord, wal.LogEntry):
+    text: str
+    index: int
+    number: int
+
+
+@wal.LogEntry.register
+class Struct(wal.JSONRecord, msgspec.Struct):
+    text: str
+    index: int
+    number: int
+
+
+class Model(wal.JSONRecord, wal.LogEntry, pydantic.BaseModel):
+    text: str
+    index: int
+    number: int
+
+
+class Even(Model):
+    @pydantic.field_validator("index")
+    @classmethod
+    def check(cls, index):
+        if index != wal.NEXT and index % 2:
+            raise ValueError("odd")
+        return index
+
+
+@dataclasses.dataclass
+class Derived(wal.JSONRecord, wal.LogEntry):
+    text: str
+    index: int
+    number: int
+
+    def __post_init__(self):
+        self.text = f"entry {self.index % 10}"
+
+
+STAMPED = [Plain, Attrs, Struct, Model]
+REGISTRY = wal.RecordRegistry(entry=Plain | Attrs | Struct | Model | Even | Derived)
+
+
+def outcome(log, entries):
+    try:
+        return log.save(wal.CommitState(wal.NEXT), entries)
+    except wal.WALError as error:
+        return type(error), str(error)
+
+
+def test_a_list_is_saved_or_rejected_like_an_iterator_whose_entries_are_copied(tmp_path):
+    rng, outcomes = random.Random(1), set()
+
+    def make(classes):
+        text = rng.choices(["", "100%d %", "a\nb", "é", DIGITS, "x" * 300], [9, 9, 9, 9, 1, 1])[0]
+        number = rng.choices([7, 2**64 - 1, wal.NEXT, int(DIGITS + "0")], [40, 1, 1, 1])[0]
+        return rng.choice(classes)(text=text, index=wal.NEXT if rng.random() < 0.98 else 3, number=number)
+
+    options = {"registry": REGISTRY, "fs": UNSYNCED, "max_record_bytes": 300}
+    with wal.WAL.create(tmp_path / "a", **options) as stamped, wal.WAL.create(tmp_path / "b", **options) as copied:
+        for _ in range(300):
+            classes = rng.sample([*STAMPED * 3, Even, Derived], rng.randint(1, 3))
+            entries = [rng.choice(classes)(text="", index=wal.NEXT, number=0)]
+            entries += (make(classes) for _ in range(rng.choice([0, 1, 5])))
+            found = outcome(stamped, entries)
+            assert found == outcome(copied, iter(entries))
+            outcomes.add(found[0] if isinstance(found, tuple) else range)
+    assert outcomes == {range, wal.RecordTypeError, wal.IndexOrderError, wal.EntryTooLargeError}
+    assert len({segment.read_bytes() for segment in tmp_path.glob("*/*.wal")}) == 1
+
+
+@pytest.mark.parametrize("cls", STAMPED)
+def test_plain_classes_are_not_copied(path, cls, monkeypatch):
+    monkeypatch.setattr("wal._wal.numbering._editor", None)
+    with wal.WAL.create(path, registry=REGISTRY, fs=UNSYNCED) as log:
+        assert log.save(None, [cls(text="%", index=wal.NEXT, number=0)] * 12) == range(1, 13)
+        assert log.entries(1, 13) == [cls(text="%", index=index, number=0) for index in range(1, 13)]
