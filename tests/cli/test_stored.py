@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Iterator
+from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
@@ -143,6 +144,24 @@ def test_a_storage_in_a_store(tmp_path: Path) -> None:
         for chunk in (tmp_path / "node" / "snapshots").iterdir():
             chunk.write_bytes(b"ONE")
         assert run("verify", url)[0] == Exit.FOUND
+
+
+def test_a_guessed_index_selects_no_rows(tmp_path: Path) -> None:
+    @dataclass
+    class Order(wal.LogEntry):
+        index: int
+
+        def marshal(self):
+            return b'{"index": 7, "order": %d}' % self.index
+
+        @classmethod
+        def unmarshal(cls, data):
+            return cls(json.loads(data)["order"])
+
+    url = (tmp_path / "store").as_uri()
+    with wal.open_storage(url, registry=wal.RecordRegistry(entry=Order))[0] as storage:
+        storage.save(None, [Order(index) for index in range(1, 10)])
+    assert '"order": 9' in run("dump", url, "--from", "8")[1]
 
 
 def test_verify_finds_damage_in_a_copy(tmp_path: Path) -> None:

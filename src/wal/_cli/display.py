@@ -51,13 +51,13 @@ def _decode(row: Row) -> tuple[str, dict[str, Any]]:
         return kind, {"index": row.log_index, "time": format_time(row.time_ns / 1e9)} | shown
     if row.type == "TRUNCATE":
         return row.type, decode_truncation(row.data)[0]._asdict()
+    index = row.guess.shown if row.guess else row.log_index
     for cls in _CLASSES.get(row.type, ()):
         with suppress(ValueError):
             record = cls.unmarshal(row.data)
-            if record.marshal() == row.data and getattr(record, "index", None) == row.log_index:
+            if record.marshal() == row.data and getattr(record, "index", None) == index:
                 return row.type, _known_fields(record)
-    index: dict[str, Any] = {} if row.log_index is None else {"index": row.log_index}
-    return row.type, index | text_or_hex(row.data)
+    return row.type, ({} if index is None else {"index": index}) | text_or_hex(row.data)
 
 
 def _known_fields(record: Any) -> dict[str, Any]:

@@ -10,6 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property, partial
 from itertools import chain, islice
+from pathlib import Path
 from typing import Any
 
 from .._backup.points import KIND as REPLICA_KIND
@@ -17,7 +18,7 @@ from .._backup.points import OLD_KIND
 from .._backup.record_indexes import RecordIndexes
 from .._backup.replica import Replica
 from .._disk.shell import shell_quote
-from .._engine.inspection import Progress
+from .._engine.inspection import Progress, RawRecord
 from .._errors import CompactedError, CorruptionError, WALExistsError, WALNotFoundError
 from .._log.remote.registry import Registry
 from .._remote.objects import LogObject, LogObjects
@@ -31,6 +32,7 @@ from .._wal.records.registry import RecordRegistry
 from .read_only_store import ReadOnlyStore
 from .row import Row, record_rows, value_rows
 
+_SAMPLE = 6
 _MAX_PROBES = 100
 """Seeking fetches objects one by one. Where it makes little progress, a scan that prefetches is faster."""
 
@@ -69,7 +71,7 @@ class RemoteRows:
     """
 
     def __init__(self, url: str, registry: RecordRegistry[Any] | None = None, progress: Progress | None = None) -> None:
-        self._indexes, self._progress = RecordIndexes(registry), progress
+        self._registry, self._progress = registry, progress
         self.path = url
         self._store = ReadOnlyStore(open_store(url))
         self._objects = LogObjects(self._store)
@@ -208,6 +210,17 @@ class RemoteRows:
     def _report(self, cursor: StoredCursor) -> None:
         if self._progress:
             self._progress(cursor.next_number - self._extent.start, self._extent.number + 1 - self._extent.start)
+
+    @cached_property
+    def _indexes(self) -> RecordIndexes:
+        indexes = RecordIndexes(self._registry)
+        with suppress(CorruptionError, CompactedError):  # then no index is known
+            if self._registry is None:
+                cursor = Marker.of(self._extent).cursor(self._values)
+                records = islice(chain.from_iterable(iter(lambda: list(read_payloads(cursor)), [])), _SAMPLE)
+                found = (RawRecord(RecordType(type), data, Path(), 0, 0) for _, (type, data) in records)
+                indexes.calibrate(record for record in found if record.type is not RecordType.METADATA)
+        return indexes
 
     @cached_property
     def _extent(self) -> Extent:

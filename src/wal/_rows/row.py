@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from .._backup.record_indexes import RecordIndexes
+from .._backup.record_indexes import Guess, RecordIndexes
 from .._segment.batch import Batch
 from .._segment.entries import batch_range, batch_records
 from .._segment.format import RecordType
@@ -20,9 +20,10 @@ class Row(NamedTuple):
         segment: The segment file, or the object in a store.
         offset: Where the record starts in it.
         type: ``VALUE``, ``QUEUE``, or the name of a ``RecordType``.
-        log_index: Its index, if it has one and that is known.
+        log_index: Its index, if it has one and that was decoded.
         data: Its bytes.
         time_ns: When a value was appended.
+        guess: What to show in place of an unknown index. It never selects rows.
     """
 
     segment: str
@@ -31,6 +32,7 @@ class Row(NamedTuple):
     log_index: int | None
     data: bytes
     time_ns: int = 0
+    guess: Guess | None = None
 
 
 def value_rows(segment: str, offset: int, batch: Batch, *, is_queue: bool) -> Iterator[Row]:
@@ -47,6 +49,6 @@ def record_rows(segment: str, offset: int, type: RecordType, data: bytes, indexe
     elif type in (RecordType.ENTRY, RecordType.SNAPSHOT):
         known = indexes.marker(data) if type is RecordType.SNAPSHOT else (indexes.entries(type, data) or [None])[0]
         guess = indexes.guess(type, data) if known is None and not indexes.registry else None
-        yield Row(segment, offset, type.name, guess.shown if guess else known, data)
+        yield Row(segment, offset, type.name, known, data, guess=guess)
     elif type is not RecordType.CRC:
         yield Row(segment, offset, type.name, None, data)
