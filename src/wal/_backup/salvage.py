@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from .._engine.findings import LostSnapshotError
-from .._engine.inspection import RawRecord
+from .._engine.inspection import RawRecord, SegmentProgress
 from .._errors import CorruptionError, WALError
 from .._segment.batch import LOG, Batch
 from .._segment.entries import batch_records
@@ -22,7 +22,6 @@ from .._wal.records.registry import RecordRegistry
 from .check import check_with_any_classes
 from .copy import copy_positions, copy_snapshots
 from .indexed import missing_ranges, write_local_log
-from .progress import SegmentProgress
 from .record_indexes import RecordIndexes, empty_marker
 from .rewrite import rewrite_section, rewrite_truncated
 from .scan import LogScan

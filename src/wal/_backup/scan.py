@@ -10,7 +10,7 @@ from pathlib import Path
 
 from .._disk.files import OPERATING_SYSTEM
 from .._engine.directory import SegmentName, list_segments
-from .._engine.inspection import Progress, RawRecord, salvage_segments
+from .._engine.inspection import Progress, RawRecord, SegmentProgress, salvage_segments
 from .._engine.kinds import read_metadata, value_before
 from .._engine.tail import TAIL, published, read_tail
 from .._errors import CorruptionError, WALNotFoundError
@@ -21,7 +21,6 @@ from .._segment.batch import LOG, MAKERS, QUEUE, STATE_MACHINE, Batch, unpack
 from .._segment.format import RecordType
 from .._storage.layout import find_backup_layout
 from .._wal.snapshots import Snapshotter
-from .progress import SegmentProgress
 
 _FS = OPERATING_SYSTEM
 

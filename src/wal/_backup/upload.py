@@ -16,7 +16,7 @@ from pathlib import Path
 from .._disk.files import OPERATING_SYSTEM
 from .._engine.directory import segments_after
 from .._engine.findings import Use
-from .._engine.inspection import Progress
+from .._engine.inspection import Progress, SegmentProgress
 from .._engine.kinds import read_metadata, value_before
 from .._engine.saves import SaveReader, retry_if_purged
 from .._errors import EntryTooLargeError, WALExistsError
@@ -35,7 +35,6 @@ from .._wal.snapshots import Snapshotter
 from .capture import read_durable
 from .copy import NeedsReplicaError
 from .indexed import write_indexed
-from .progress import SegmentProgress
 
 _FS = OPERATING_SYSTEM
 

@@ -5,30 +5,22 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from .._engine.findings import LostSnapshotError
 from .._locations import local_path
 from .._storage.layout import find_backup_layout
 from .._storage.log_start import LogStart
 from .._wal.snapshots import Snapshotter
-from .exits import describe
-from .output import complain, explain
+from .output import explain
 
 
 def explain_external_snapshots(path: str | Path) -> None:
     """This is normal for a ``WAL``, but a storage that has lost its snapshot files looks the same."""
     segments, snapshots = find_backup_layout(local_path(path))
-    if not Snapshotter(snapshots).indexes():
-        start = LogStart.read(segments)
-        try:
-            start.check(Snapshotter(snapshots))
-        except LostSnapshotError as error:
-            complain(describe(error))
-            return
-        if start.index and not start.is_truncated:
-            explain(
-                f"{path} has no snapshot files, and needs a snapshot at index {start.index:,} or later. It opens with"
-                " wal.read_wal, but not with wal.open_storage. Back up your snapshots separately."
-            )
+    start = LogStart() if Snapshotter(snapshots).indexes() else LogStart.read(segments)
+    if start.index and not start.is_truncated:
+        explain(
+            f"{path} has no snapshot files, and needs a snapshot at index {start.index:,} or later. It opens with"
+            " wal.read_wal, but not with wal.open_storage. Back up your snapshots separately."
+        )
 
 
 def explain_unchecked(path: str | Path) -> None:

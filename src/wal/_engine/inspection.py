@@ -21,7 +21,7 @@ import os
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from itertools import accumulate, pairwise
+from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
 
@@ -149,12 +149,10 @@ def list_findings(report: LogReport) -> list[CorruptionError]:
 def inspect_segments(fs: FileSystem, directory: Path, progress: Progress | None) -> LogReport:
     """Return the part of a report that is about the segments."""
     names = _segments(fs, directory)
-    segments = {directory / str(name): SegmentReport(directory / str(name), name.first_index) for name in names}
-    for segment in segments.values():
-        with suppress(FileNotFoundError), File(fs, segment.path, READ) as file:
-            segment.size = file.size()
-    report = LogReport(directory)
-    for found in _report_progress(salvage_segments(fs, directory, names), segments, progress):
+    paths = {directory / str(name): name for name in names}
+    segments = {path: SegmentReport(path, name.first_index, _size(fs, path)) for path, name in paths.items()}
+    report, meter = LogReport(directory), SegmentProgress(directory, names, progress, fs)
+    for found in salvage_segments(fs, directory, names):
         segment = segments[found.path]
         if report.tail:
             continue  # what may be intact after a torn write was never acknowledged
@@ -168,34 +166,47 @@ def inspect_segments(fs: FileSystem, directory: Path, progress: Progress | None)
             if found.type in (RecordType.ENTRY, RecordType.BATCH):
                 segment.entries += count
             segment.bytes = found.end
+            meter.advance(found.path, found.end)
             if found.type is RecordType.STATE:
                 report.state = found.data
             elif found.type is RecordType.METADATA:
                 if report.metadata not in (None, found.data):
                     segment.damage = segment.damage or metadata_differs(found.path, found.offset, found.data)
                 report.metadata = found.data
+    meter.finish()
     report.segments = [segment for segment in segments.values() if segment.size or segment.damage]  # others were purged
     return report
 
 
-def _report_progress(
-    records: Iterator[RawRecord | CorruptionError], segments: dict[Path, SegmentReport], progress: Progress | None
-) -> Iterator[RawRecord | CorruptionError]:
-    """Pass records on, and call ``progress`` about once per MiB and at the end."""
-    if progress is None:
-        yield from records
-        return
-    ends = dict(zip(segments, accumulate(segment.size for segment in segments.values()), strict=True))
-    total = max(ends.values())
-    next_call = 0
-    for found in records:
-        yield found
-        if isinstance(found, RawRecord):
-            done = min(ends[found.path] - segments[found.path].size + found.end, total)
-            if done >= next_call:
-                next_call = done + PROGRESS_BYTES
-                progress(done, total)
-    progress(total, total)
+class SegmentProgress:
+    """Translates positions in segments into calls of ``progress(bytes_done, bytes_total)``, about one per MiB."""
+
+    def __init__(
+        self, directory: Path, names: list[SegmentName], progress: Progress | None, fs: FileSystem = OPERATING_SYSTEM
+    ) -> None:
+        self._progress = progress
+        self._starts: dict[str, int] = {}
+        self._total = self._next = 0
+        for name in map(str, names) if progress else ():
+            self._starts[name] = self._total
+            self._total += _size(fs, directory / name)
+
+    def advance(self, segment: Path, offset: int) -> None:
+        """Note that everything before this position is done."""
+        if self._progress and (done := self._starts.get(segment.name, self._total) + offset) >= self._next:
+            self._next = done + PROGRESS_BYTES
+            self._progress(min(done, self._total), self._total)
+
+    def finish(self) -> None:
+        """Note that everything is done."""
+        if self._progress:
+            self._progress(self._total, self._total)
+
+
+def _size(fs: FileSystem, segment: Path) -> int:
+    with suppress(FileNotFoundError), File(fs, segment, READ) as file:
+        return file.size()
+    return 0
 
 
 def salvage(
