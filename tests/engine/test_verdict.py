@@ -5,9 +5,10 @@ import os
 import shutil
 from contextlib import closing
 from dataclasses import dataclass
-from functools import partial
+from functools import cache, partial
 
 import pytest
+import typer
 
 import wal
 from support.commands import run
@@ -123,10 +124,14 @@ KINDS = {
 }
 
 
+get_command = cache(typer.main.get_command)  # building the parser takes longer than most commands
+
+
 @pytest.fixture(params=KINDS)
 def kind(request, monkeypatch):
     monkeypatch.setattr(machine, "Log", partial(small_log, machine.Log))
     monkeypatch.setattr(ls, "MEASURED_S", 0.0)
+    monkeypatch.setattr(typer.main, "get_command", get_command)
     return KINDS[request.param]
 
 
