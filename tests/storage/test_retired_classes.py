@@ -6,8 +6,10 @@ from random import Random
 import pytest
 
 import wal
+from support.damage import overwrite, remove_footer
 from support.formats import BOTH_FORMATS
-from support.logs import tree
+from support.frames import frames
+from support.logs import segments, tree
 from support.sample_logs import markers_anywhere
 from support.unsynced import UNSYNCED
 from wal import CommitState, RecordRegistry, SnapshotData, SnapshotMarker
@@ -187,3 +189,18 @@ def test_only_the_last_hard_state_needs_its_class(location):
     with location(registry=RecordRegistry(state=Either))[0] as storage:
         storage.save_state(Either(2))
     assert location.recover(registry=RecordRegistry(state=Text)).state == Text(2)
+
+
+@BOTH_FORMATS
+@pytest.mark.parametrize("lazy", [False, True])
+@pytest.mark.parametrize("classes", [{"state": Text}, {"entry": Put}], ids=["state", "entry"])
+def test_a_wrong_registry_is_refused_before_a_torn_write_is_repaired(path, classes, lazy):
+    with wal.WAL.create(path, fs=UNSYNCED) as log:
+        log.save(CommitState(1), [wal.Entry(1)])
+    (segment,) = segments(path)
+    remove_footer(segment)
+    overwrite(segment, frames(segment)[-1].end, b"torn")
+    before = tree(path)
+    with pytest.raises(wal.RecordDecodeError):
+        wal.read_wal(path, registry=RecordRegistry(**classes), lazy=lazy, fs=UNSYNCED)
+    assert tree(path) == before

@@ -258,11 +258,6 @@ class Snapshotter:
             return False
         return True
 
-    def _fingerprint(self, index: int) -> bytes:
-        """Return the start of a snapshot file, which has its checksum and its length."""
-        with File(self._fs, self._file(index), READ) as file:
-            return file.read(0, 16)
-
     def _verify(self, index: int) -> None:
         """Like ``read``, but in bounded memory, and without a result."""
         with File(self._fs, self._file(index), READ) as file:
