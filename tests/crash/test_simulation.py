@@ -26,8 +26,8 @@ def _quiet(caplog: pytest.LogCaptureFixture) -> None:
 
 
 @pytest.fixture(autouse=True)
-def _large_snapshots(monkeypatch: pytest.MonkeyPatch) -> None:
-    stream_in_chunks_of(200, monkeypatch)
+def _large_snapshots(monkeypatch: pytest.MonkeyPatch, effort: Effort) -> None:
+    stream_in_chunks_of(effort(quick=400, full=200, deep=200), monkeypatch)
 
 
 @pytest.mark.parametrize("sync", [True, False], ids=["sync", "no sync"])
