@@ -22,7 +22,7 @@ from .._engine.directory import SegmentName, segments_after
 from .._engine.findings import Use
 from .._engine.kinds import is_shared, value_before
 from .._engine.saves import SaveReader, retry_if_purged
-from .._engine.tail import CONSUMERS, LIVE, published, read_tail
+from .._engine.tail import CONSUMERS, LIVE, PublishedEnd, read_tail
 from .._errors import CorruptionError
 from .._log.local.position import position_files
 from .._segment.batch import MAX_HEADER_BYTES, read_header
@@ -84,17 +84,12 @@ def snapshot_index(name: str) -> int:
     return int(name[:16], 16)
 
 
-def read_durable(path: Path, names: list[SegmentName]) -> SaveReader:
+def read_durable(
+    path: Path, names: list[SegmentName], start: Position | None = None, fs: FileSystem = OPERATING_SYSTEM
+) -> SaveReader:
     """Return a reader that starts with these segments and stops at the last durable save."""
-    return _durable_reader(OPERATING_SYSTEM, path, names, None)
-
-
-def _durable_reader(fs: FileSystem, path: Path, names: list[SegmentName], start: Position | None) -> SaveReader:
-    def limit() -> tuple[int, int] | None:
-        tail = published(path, fs=fs)
-        return (tail.sequence, tail.end) if tail else None
-
-    return SaveReader(fs, path, names, start=start, limit=limit if is_shared(path, fs=fs) else None)
+    limit = PublishedEnd(fs, path).refresh if is_shared(path, fs=fs) else None
+    return SaveReader(fs, path, names, start=start, limit=limit)
 
 
 class Capture:
@@ -176,7 +171,7 @@ class Capture:
         """Verify the saves that follow the known end."""
         end = self._end
         start = Position(end.size, end.crc) if end.segment >= str(names[0]) else None
-        reader = _durable_reader(self._fs, self.path, [name for name in names if str(name) >= end.segment], start)
+        reader = read_durable(self.path, [name for name in names if str(name) >= end.segment], start, self._fs)
         for block in reader.blocks():
             self._end = End(str(reader.name), block.offsets[-1], block.offsets[-2], block.crcs[-1])
             self._sizes[self._end.segment] = self._end.size

@@ -73,7 +73,7 @@ def salvage_values(scan: LogScan, target: Path) -> Salvaged:
                 yield found
 
     expected = scan.expected_values()
-    if lost_snapshot := _lost_snapshot(scan, LogStart.of_values(scan.kind or LOG, expected.start)):
+    if lost_snapshot := LogStart.of_values(scan.kind or LOG, expected.start).find_loss(scan.snapshots):
         damage.append(lost_snapshot)  # the events that it covered become a gap, which replay skips
         expected = range(next(filter(scan.snapshots.is_intact, scan.snapshots.indexes()), 0) + 1, expected.stop)
     saved = write_local_log(target, scan.kind or LOG, expected, intact())
@@ -118,18 +118,10 @@ def _salvage_wal(scan: LogScan, target: Path, registry: RecordRegistry[Any] | No
     )
 
 
-def _lost_snapshot(scan: LogScan, start: LogStart) -> CorruptionError | None:
-    try:
-        start.check(scan.snapshots)
-    except LostSnapshotError as error:
-        return error
-    return None
-
-
 def _lost_start(scan: LogScan, survey: Survey) -> CorruptionError | None:
     """Return why a log without gaps does not open, if it does not."""
     if survey.has_unknown_markers:
-        return _lost_snapshot(scan, LogStart.read(scan.path))
+        return LogStart.read(scan.path).find_loss(scan.snapshots)
     if survey.sections[0].base is not None or survey.survivor() not in (None, survey.sections[0]):
         return None
     reason = f"the entries before {survey.first_index} are missing, and no intact snapshot covers them"

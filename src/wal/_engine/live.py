@@ -61,10 +61,6 @@ class LiveNumbers(TailWriter):
         self.latencies[:] = old.latencies
         self.commit(end, index, None, old.time_ns)
 
-    def rotate(self, segment: tuple[int, int]) -> None:
-        """Publish the next commit with another segment."""
-        self.segment = segment
-
     def fail(self) -> None:
         """Publish that the log has stopped."""
         if self.file:

@@ -146,28 +146,38 @@ def decode_tail(data: bytes) -> Tail | None:
     return Tail._make(fields) if magic == _MAGIC else None
 
 
+class PublishedEnd:
+    """
+    The ``limit`` of a reader that returns only what is durable (rule 9 of shared_writer).
+
+    A power cut or a copy can leave any earlier tail behind. So the tail applies only while a writer is alive, or if the
+    segments agree with it. Otherwise every complete save may be read, and ``refresh`` makes them durable.
+    """
+
+    def __init__(self, fs: FileSystem, path: Path) -> None:
+        self._fs, self._path = fs, path
+        self.tail: Tail | None = None
+        self.applies = False
+
+    def refresh(self) -> tuple[int, int] | None:
+        """Read the tail file again. Return the segment and the offset at which to stop, if there are any."""
+        fs, path = self._fs, self._path
+        while True:
+            is_live = has_shared_writer(fs, path)  # first: a writer takes this lock after it has published
+            self.tail = tail = read_tail(path / TAIL, fs)
+            self.applies = tail is not None and (is_live or _is_current(fs, path, tail))
+            if tail is None or self.applies:
+                return tail and (tail.sequence, tail.end)
+            if not tail.flags & UNSYNCED:
+                _sync_last_segment(fs, path)
+            if tail == read_tail(path / TAIL, fs):  # otherwise a writer has opened the log meanwhile
+                return None
+
+
 def published(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> Tail | None:
-    """
-    Return the end up to which a log may be read, or ``None`` if every complete save in it may be.
-
-    A power cut or a copy can leave any earlier tail behind. So the tail counts only while a writer is alive, or if the
-    segments agree with it.
-    """
-    tail, is_current = check_tail(fs, path)
-    return tail if is_current else None
-
-
-def check_tail(fs: FileSystem, path: Path) -> tuple[Tail | None, bool]:
-    """Return what the tail file says, and whether readers must stop there. If not, make the rest durable."""
-    while True:
-        is_live = has_shared_writer(fs, path)  # first: a writer takes this lock after it has published
-        tail = read_tail(path / TAIL, fs)
-        if tail is None or is_live or _is_current(fs, path, tail):
-            return tail, tail is not None
-        if not tail.flags & UNSYNCED:
-            _sync_last_segment(fs, path)
-        if tail == read_tail(path / TAIL, fs):  # otherwise a writer has opened the log meanwhile
-            return tail, False
+    """Return the end up to which a log may be read, or ``None`` if every complete save in it may be."""
+    end = PublishedEnd(fs, path)
+    return end.tail if end.refresh() else None
 
 
 def has_shared_writer(fs: FileSystem, path: Path) -> bool:

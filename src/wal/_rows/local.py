@@ -128,7 +128,7 @@ class LocalRows:
         with suppress(CompactedError, CorruptionError, FileNotFoundError):
             names, start = Locator(_FS, path).find(tail.value + 1 - max(count, 1), tail)
             if start:
-                reader = SaveReader(_FS, path, names, start=start, limit=read_durable(path, names).limit)
+                reader = read_durable(path, names, start)
                 rows = deque(
                     (row for save in reader for frame in save for row in self._rows(reader.path, frame)), count
                 )

@@ -4,13 +4,12 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Collection
 from pathlib import Path
 
 from .._deprecation import legacy
 from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._engine.directory import SegmentName, exists, segments_after
-from .._engine.findings import DamagedSnapshotError, LostSnapshotError, Use, find_closed_end, raise_fatal
+from .._engine.findings import DamagedSnapshotError, Use, find_closed_end, raise_fatal
 from .._engine.inspection import LogReport, Progress, inspect_segments, list_findings
 from .._engine.repair import RepairReport, repair_end
 from .._engine.saves import SaveReader
@@ -41,7 +40,9 @@ def inspect(
     segments, snapshots = _find(fs, local_path(path))
     report, indexes = inspect_segments(fs, segments, progress), snapshots.indexes()
     if indexes or not report.segments or SegmentName.parse(report.segments[0].path.name).sequence:  # else all is there
-        report.snapshot_damage = _find_damaged(snapshots, indexes) or _find_lost_start(fs, segments, snapshots, indexes)
+        report.snapshot_damage = _find_damaged(snapshots, indexes)
+        if not report.snapshot_damage and (lost := LogStart.read(segments, fs).find_loss(snapshots, indexes)):
+            report.snapshot_damage = [lost]
     return report
 
 
@@ -85,7 +86,7 @@ def repair(
     use = Use.FORCE if flag("force", force, default=False) else Use.REPAIR
     segments, snapshots = _find(fs, local_path(path))
     if exists(segments, fs=fs):
-        raise_fatal(_find_lost_start(fs, segments, snapshots), use)
+        raise_fatal([LogStart.read(segments, fs).find_loss(snapshots)], use)
     return repair_end(fs, segments, use, dry_run=flag("dry_run", dry_run, default=False))
 
 
@@ -97,7 +98,7 @@ def check_quickly(fs: FileSystem, path: Path) -> None:
         for _ in reader.blocks():
             pass
         reader.check_end(Use.VERIFY)
-    raise_fatal(_find_lost_start(fs, segments, snapshots, snapshots.indexes()), Use.VERIFY)
+    raise_fatal([LogStart.read(segments, fs).find_loss(snapshots, snapshots.indexes())], Use.VERIFY)
 
 
 def _find(fs: FileSystem, path: Path) -> tuple[Path, Snapshotter]:
@@ -114,13 +115,3 @@ def _find_damaged(snapshots: Snapshotter, indexes: list[int]) -> list[Corruption
         except CorruptionError as error:
             found.append(DamagedSnapshotError(error.path, error.offset, error.reason))
     return found
-
-
-def _find_lost_start(
-    fs: FileSystem, segments: Path, snapshots: Snapshotter, intact: Collection[int] = ()
-) -> list[CorruptionError]:
-    try:
-        LogStart.read(segments, fs).check(snapshots, intact)
-    except LostSnapshotError as error:
-        return [error]
-    return []

@@ -11,11 +11,12 @@ from __future__ import annotations
 from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._engine.directory import SegmentName, list_segments
-from .._engine.findings import LostSnapshotError
+from .._engine.findings import LostSnapshotError, Use, raise_fatal
 from .._engine.kinds import Head, read_head, value_before
 from .._engine.saves import SaveReader, retry_if_purged
 from .._errors import CorruptionError
@@ -110,35 +111,33 @@ class LogStart:
         return Coverage(complete_after, self.first_entry, max(self.newest, newest_file)).opens_at(index)
 
     def check(self, snapshots: Snapshotter, intact: Collection[int] = ()) -> None:
-        """Raise ``LostSnapshotError`` unless the log opens with these snapshots, or with one known to be ``intact``."""
+        """Raise what ``find_loss`` finds."""
+        raise_fatal([self.find_loss(snapshots, intact)], Use.COPY)
+
+    def find_loss(self, snapshots: Snapshotter, intact: Collection[int] = ()) -> LostSnapshotError | None:
+        """Return an error unless the log opens with these snapshots, or with one known to be ``intact``."""
         if not self.index:
-            return
+            return None
         checked, usable = None, []
         # List again after a failure, since the writer may have replaced the snapshots meanwhile.
         while (indexes := sorted({*snapshots.indexes(), *intact}, reverse=True)) != checked:
             usable = [index for index in indexes if self._opens_at(index, indexes[0])]
             is_elsewhere = not indexes and self.metadata not in MAKERS
             if is_elsewhere or any(index in intact or snapshots.is_intact(index) for index in usable):
-                if self.path and self.complete_after >= max(self.first_entry, 1):
-                    _check_marker(self.fs, self.path)
-                return
+                if (path := self.path) and self.complete_after >= max(self.first_entry, 1):
+                    return retry_if_purged(partial(_find_lost_marker, self.fs, path))
+                return None
             checked = indexes
         needed = min(self.index, self.newest) if self.newest and self._opens_at(self.newest, 0) else self.index
         reason = f"the log needs a snapshot at index {needed} or later, and has no intact one"
-        raise LostSnapshotError(snapshots.path / f"{usable[0] if usable else needed:016x}.snap", 0, reason)
+        return LostSnapshotError(snapshots.path / f"{usable[0] if usable else needed:016x}.snap", 0, reason)
 
 
-def _check_marker(fs: FileSystem, path: Path) -> None:
-    """Raise unless the log has a snapshot marker. Without one, it does not open once its first segment is gone."""
-
-    def check() -> None:
-        names = list_segments(fs, path)
-        try:
-            if any(RecordType.SNAPSHOT in block.types for block in SaveReader(fs, path, names).blocks()):
-                return
-        except CorruptionError:  # whatever reads that segment reports it
-            return
-        reason = f"the segments before this one are missing, and no snapshot covers them. {salvage_advice(path)}"
-        raise LostSnapshotError(path / str(names[0]), 0, reason)
-
-    retry_if_purged(check)
+def _find_lost_marker(fs: FileSystem, path: Path) -> LostSnapshotError | None:
+    """Without a snapshot marker, a log does not open once its first segment is gone."""
+    names = list_segments(fs, path)
+    with suppress(CorruptionError):  # whatever reads that segment reports it
+        if not any(RecordType.SNAPSHOT in block.types for block in SaveReader(fs, path, names).blocks()):
+            reason = f"the segments before this one are missing, and no snapshot covers them. {salvage_advice(path)}"
+            return LostSnapshotError(path / str(names[0]), 0, reason)
+    return None

@@ -176,7 +176,7 @@ class LocalBackend:
         self._full_at = fit_segment_bytes(self.settings.fs, self.path, self.settings.segment_bytes)
         self._readable_end = name.sequence, self._encoder.offset
         self._mark(state)
-        self._live.rotate(name)
+        self._live.segment = name  # the next commit publishes it
         return Rotation(self._encoder.file.path, old.offset, time.perf_counter() - started)
 
     def _mark(self, state: LogState) -> None:

@@ -17,7 +17,7 @@ from ..._disk.files import OPERATING_SYSTEM, READ, File, FileSystem, open_direct
 from ..._engine.directory import SegmentName, segments_after
 from ..._engine.kinds import value_before
 from ..._engine.saves import SaveReader, retry_if_purged
-from ..._engine.tail import TAIL, Tail, check_tail, published, read_tail
+from ..._engine.tail import TAIL, PublishedEnd, published, read_tail
 from ..._engine.value_cursor import ValueCursor
 from ..._errors import CompactedError, CorruptionError, WALNotFoundError
 from ..._segment.advice import salvage_advice
@@ -110,24 +110,6 @@ class LocalValues:
         self._known = None
 
 
-class _Limit:
-    """
-    The published end, past which a cursor never reads (rule 9 of shared_writer). Without one, everything is durable.
-
-    It is separate from the cursor because a reference cycle would keep a dropped cursor's segment open.
-    """
-
-    def __init__(self, fs: FileSystem, path: Path) -> None:
-        self._fs = fs
-        self._path = path
-        self.tail: Tail | None = None
-        self.applies = False
-
-    def refresh(self) -> tuple[int, int] | None:
-        self.tail, self.applies = check_tail(self._fs, self._path)
-        return (self.tail.sequence, self.tail.end) if self.tail and self.applies else None
-
-
 class Cursor(ValueCursor):
     """
     A position in the log in a directory. It returns published values only, which are durable.
@@ -152,7 +134,7 @@ class Cursor(ValueCursor):
         self._locator: Locator | None = None
         self._reader: SaveReader | None = None
         self._blocks: Iterator[Block] | None = None
-        self._limit = _Limit(fs, path)
+        self._limit = PublishedEnd(fs, path)  # not a method: a cycle would keep a dropped cursor's file open
         self._trimmed: Path | None = None
 
     def skip_to_end(self) -> int:
