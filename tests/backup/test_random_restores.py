@@ -40,7 +40,7 @@ class Trial:
         self.keep_s, self.checks_all = rng.choice([None, None, 0, 150]), rng.random() < 0.2
         self.objects, self.history, self.moments, self.synced = {}, [], [], []
         self.writer, self.owner, self.path = None, "", root / "primary"
-        self.store = HookedStore(self.objects)
+        self.store, self.points = HookedStore(self.objects), set()
         self.busy, self.steps_left = 0, 0
         monkeypatch.setattr(replica_writer, "CHAIN_POINTS", rng.choice([2, 5, 256]))
         monkeypatch.setattr(replica_writer, "BLOB_BYTES", rng.choice([1500, 1 << 20, 1 << 20]))
@@ -76,6 +76,8 @@ class Trial:
 
     def completed(self, floor):
         self.synced.append(floor)
+        if floor == len(self.history) - 1:  # otherwise the point may be that of a later state
+            self.points.add(floor)
         self.moments.append((self.clock.time(), floor, len(self.history)))
         assert self.check(self.objects, floor, len(self.history)) is not None
 
@@ -130,16 +132,16 @@ class Trial:
             return None
         if keep_as:
             shutil.copytree(target, keep_as)
-        return self.find(app.read(target), floor or 0, ceiling, index, may_fail)
+        return self.find(app.read(target), floor or 0, ceiling, index, may_fail or floor is None)
 
-    def find(self, state, floor, ceiling, index=None, has_expired=False):
+    def find(self, state, floor, ceiling, index=None, may_precede_points=False):
         had = [at for at, old in enumerate(self.history) if old[:2] == state[:2] and (not old.is_partial or index)]
         assert had, "a state that never was"
         fits = [at for at in had if floor <= at < ceiling and (index is None or self.stops_at(at, index))]
         assert fits, f"a state from the wrong time: {had}, and not in {floor}..{ceiling}"
-        # Before the oldest point, consumers start over.
-        lowest, highest = self.history[0 if has_expired else floor].positions, self.history[ceiling - 1].positions
-        assert all(low <= at <= high for low, at, high in zip(lowest, state.positions, highest, strict=True))
+        bounds = zip(self.history[floor].positions, state.positions, self.history[ceiling - 1].positions, strict=True)
+        # Before the oldest point, consumers start over with the first value.
+        assert all(low <= at <= high or (may_precede_points and at == state.first - 1) for low, at, high in bounds)
         return fits[0]
 
     def stops_at(self, at, index):
@@ -156,7 +158,7 @@ class Trial:
         for _ in range(3 if history[-1].last else 0):
             index = rng.randint(1, history[-1].last)
             passed = next((at for at, state in enumerate(history) if state.last > index), len(history))
-            is_known = self.keep_s is None and passed - 1 in self.synced and history[passed - 1].last == index
+            is_known = self.keep_s is None and passed - 1 in self.points and history[passed - 1].last == index
             self.check(self.objects, 0, len(history), not is_known, to_index=index)
 
     def copy(self):
@@ -208,6 +210,7 @@ READ_ON = Capture._read_on
 @pytest.mark.parametrize("half", [0, 1])
 def test_restores_and_copies_give_a_state_that_the_log_had(memory, clock, monkeypatch, effort, count, half):
     monkeypatch.setattr("wal._log.state_machine.machine.Log", partial(wal.Log, segment_bytes=SMALL))
+    monkeypatch.setattr("wal._remote.log.OWNER_CHECK_S", NEVER)  # timed requests would make a seed unrepeatable
     monkeypatch.setattr(wal.Queue, "_segment_bytes", SMALL)
     first, restores = int(os.environ.get("WAL_SEED", 0)) + half, 0
     for seed in range(first, NEVER, 2):

@@ -91,6 +91,7 @@ class State(NamedTuple):
     last: int | None = None  # the last index, if to_index applies
     is_partial: bool = False  # a part of one save, which only to_index may give
     positions: tuple = ()  # those of the consumers
+    first: int = 0  # the first value that they can read
 
 
 def fold(digest, values):
@@ -268,7 +269,7 @@ class Events(Machine):
             positions.append(log.last_index - len(unread))
             assert unread == list(range(positions[-1] + 1, log.last_index + 1))
         assert all(self.values[index] == value for index, value in log.read())
-        return State(log.last_index, log.last_index, positions=tuple(positions))
+        return State(log.last_index, log.last_index, positions=tuple(positions), first=log.first_index)
 
     def step(self):
         value = self.rng.randbytes(900)
