@@ -25,7 +25,7 @@ from .._errors import IndexOrderError
 from .._segment.format import Records
 from .backend import Backend
 from .marshal import MAX_SAVE_ENTRIES, USE_NEXT
-from .numbering import Unnumbered, is_next
+from .numbering import NEXT, Unnumbered, is_next
 from .records import HardState
 from .round_trip import warn_caller
 from .state import LogState
@@ -131,6 +131,19 @@ class Saver:
         save = self._commits.submit(draft.records, draft.final_size, self._sync, self._advance, draft)
         save.indexes = draft.indexes
         return save
+
+    def submit_now(self, state: HardState | None, entries: Iterable[Any] | None) -> PendingSave:
+        """Prepare and queue a save. An append with explicit indexes that follows no reading needs no draft."""
+        commits, marshaller, reading = self._commits, self.marshaller, last_reading.get()
+        head = entries[0] if type(entries) is list and entries else None
+        first = getattr(head, "index", None)
+        is_plain = type(first) is int and commits.submitted_state.last_entry < first < NEXT
+        has_reading = reading is not None and reading.log is self.identity
+        if not is_plain or has_reading or (state is not None and is_next(state, "committed")):
+            return self.submit(self.prepare(state, entries))
+        self.last_term = getattr(head, "term", None)
+        records, size, indexes, data = marshaller.marshal_save(state, entries)
+        return commits.submit(records, size, self._sync, marshaller.advance, records, indexes, data, indexes=indexes)
 
     def rehearse(self, before: LogState, draft: Draft) -> LogState:
         """

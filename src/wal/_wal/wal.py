@@ -176,7 +176,7 @@ class WAL(Uncopyable, Storage[EntryT, StateT]):
         Saves take effect in the order of submission. Those that are queued together share one write and one sync.
         The result's ``indexes`` are known at once.
         """
-        return self._saver.submit(self._saver.prepare(state, entries))
+        return self._saver.submit_now(state, entries)
 
     def save_entry(self, entries: Iterable[EntryT]) -> range:
         """Append entries: ``save(None, entries)``."""
