@@ -14,7 +14,6 @@ The last digit is 0 for one CRC in sixteen. On disk, such a varint is shorter.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from operator import or_
 from struct import pack
 
 DIGITS = 5
@@ -25,11 +24,9 @@ def _shift(start: int, stop: int, to: int = 0, flag: int = 0) -> bytes:
     return bytes([byte % (1 << stop) >> start << to | flag for byte in range(256)])
 
 
-# For byte n: what it contributes to digit n and to the next one, and the masks that select those bits in the digits.
+# For byte n: what it contributes to digit n and to the next one.
 _OWN = [_shift(0, 7 - n, n, 0x80) for n in range(4)]
 _CARRY = [_shift(7 - n, 8) for n in range(4)]
-_OWN_MASK = [_shift(n, 8, n) for n in range(4)]
-_CARRY_MASK = [_shift(0, bits) for bits in (1, 2, 3, 8)]
 
 
 def encode_crc(crc: int) -> bytes:
@@ -43,19 +40,7 @@ def encode_crcs(crcs: Sequence[int]) -> bytearray:
     for n in range(4):
         column = table[n::4]
         own = column.translate(_OWN[n])
-        digits[n::DIGITS] = bytearray(map(or_, own, carry)) if n else own
+        digits[n::DIGITS] = (int.from_bytes(own) | int.from_bytes(carry)).to_bytes(len(own))
         carry = column.translate(_CARRY[n])
     digits[4::DIGITS] = carry
     return digits
-
-
-def crcs_match(crcs: Sequence[int], digits: bytes) -> bool:
-    """Return ``encode_crcs(crcs) == digits``. Comparing the two parts of each digit is faster than combining them."""
-    table = pack(f"<{len(crcs)}I", *crcs)
-    for n in range(4):
-        column = table[n::4]
-        if column.translate(_OWN[n]) != digits[n::DIGITS].translate(_OWN_MASK[n]):
-            return False
-        if column.translate(_CARRY[n]) != digits[n + 1 :: DIGITS].translate(_CARRY_MASK[n]):
-            return False
-    return True

@@ -15,7 +15,7 @@ from itertools import accumulate
 from typing import Any, NamedTuple
 
 from .checksum import extend
-from .crc_digits import crcs_match, encode_crc
+from .crc_digits import encode_crc, encode_crcs
 from .format import ALIGNMENT, FRAME_KINDS, UNMARKED, RecordType, SaveMark
 from .layout import PREFIX_BYTES, unpacker
 from .protobuf import read_varint
@@ -175,7 +175,7 @@ def _decode_chunk(chunk: bytes, block: Block) -> int:
     if not data:
         return 0
     crcs = list(accumulate(data, extend, initial=crc))[1:]
-    if crcs_match(crcs, b"".join(digits)):
+    if encode_crcs(crcs) == b"".join(digits):
         return block.extend(types, data, marks, lengths, crcs)
     intact = []  # there is damage, or a frame only seemed to fit its layout
     for frame in _parse_frames(chunk):
