@@ -4,7 +4,6 @@ import json
 import pickle
 from dataclasses import dataclass, field, make_dataclass
 
-import numpy
 import pytest
 
 import wal
@@ -157,6 +156,7 @@ class Tagged(wal.LogEntry):
 
 
 def test_equal_records_may_have_other_bytes(path):
+    numpy = pytest.importorskip("numpy")  # not installed under Wine
     cycle, sparse = [], set(range(100))
     cycle.append(cycle)
     sparse -= set(range(100)) - {1, 8, 64}
