@@ -40,6 +40,9 @@ from .progress import ByteProgress
 BLOB_BYTES = 4 << 20
 """The longest blob, and the longest tail."""
 
+MERGED_BYTES = 1 << 19
+"""Short blobs are merged up to this length. Each merge stores their bytes once more."""
+
 CHAIN_POINTS = 256
 CHAIN_BYTES = 16 << 20
 """A base follows after so many points or bytes. A restore reads that much besides the files."""
@@ -205,7 +208,7 @@ class ReplicaWriter:
                     return len(carried), new
                 if data := b"".join([carried, new]):
                     # Merging as a binary counter does keeps the blobs of a slow log few, at a logarithmic cost.
-                    while blobs and blobs[-1][1] <= min(2 * len(data), self._blob_bytes - len(data)):
+                    while blobs and blobs[-1][1] <= min(2 * len(data), min(self._blob_bytes, MERGED_BYTES) - len(data)):
                         data = b"".join([*self._points.read([blobs.pop()]), data])
                     blobs += self._upload([data])
                 blobs += self._upload(meter.count(read_chunks(file, split, size, self._blob_bytes)))
