@@ -61,7 +61,7 @@ def test_restore_can_run_at_every_start_of_a_container(replica, memory):
         with wal.open("data") as log:
             assert log.append(b"more") == expected
     assert run("restore", replica, "data")[0] == run("restore", replica, ".", *flags)[0] == Exit.SYSTEM
-    shutil.rmtree(memory / "replica" / "merged")
+    shutil.rmtree(memory / "replica" / "log")
     assert run("restore", replica, "other", *flags)[0] != Exit.OK, "a damaged replica is not a missing one"
 
 

@@ -15,6 +15,7 @@ from .._engine.findings import LostSnapshotError
 from .._engine.inspection import Progress
 from .._engine.removal import keep_uncopied
 from .._errors import CompactedError, CorruptionError, UnavailableError, WALNotFoundError
+from .._remote.requests import RepeatedRequests
 from .._remote.store import Store, identity_of
 from .cut import Limit, out_of_reach
 from .point_restore import PointRestore
@@ -34,11 +35,12 @@ class Extremes(NamedTuple):
 
 def is_empty(store: Store) -> bool:
     """Return whether nothing has been replicated. An outage or damage raises."""
-    with suppress(WALNotFoundError):
+    try:
         points = Points(store)
-        if points.newest.number or not points.old:
-            return not points.newest.number
-    return bool(old_replicas().OldReplica(store).is_empty())
+    except WALNotFoundError:  # a replica that has lost its log is not empty
+        others = (RepeatedRequests(store.series(name), store.timeout_s) for name in ("claims", "blobs", "merged/log"))
+        return not any(series.numbers() for series in others)
+    return not points.newest.number and (not points.old or old_replicas().OldReplica(store).is_empty())
 
 
 class Replica:
