@@ -39,5 +39,7 @@ def make_stencil(
     run, count = encode_run(encode, entries, max_bytes, max_total), len(entries)
     if not run or [entry.index for entry in entries].count(NEXT) < count:
         return None
-    pieces = b"\n".join(run[0]).replace(b"%", b"%%").split(_DIGITS)
-    return Stencil(b"%d".join(pieces), count) if len(pieces) == count + 1 else None
+    escaped = b"\n".join(run[0]).replace(b"%", b"%%")
+    lines = escaped.replace(_DIGITS, b"%d")
+    replacements = (len(escaped) - len(lines)) // (len(_DIGITS) - len(b"%d"))
+    return Stencil(lines, count) if replacements == count else None
