@@ -135,8 +135,8 @@ def test_pydantic_validates_its_dataclasses():
         name: Annotated[str, pydantic.StringConstraints(to_lower=True, max_length=3)]
 
     assert wal.JSON(User).decode(b'{"User":{"name":"ADA"}}').name == "ada"
-    with pytest.raises(wal.RecordTypeError, match="at most 3"):
-        wal.JSON(User).decode(b'{"User":{"name":"grace"}}')
+    with pytest.warns(RuntimeWarning, match="validation of name"):
+        assert wal.JSON(User).decode(b'{"User":{"name":"grace"}}').name == "grace"
 
 
 class Address(pydantic.BaseModel, extra="forbid"):

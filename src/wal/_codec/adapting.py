@@ -22,6 +22,7 @@ from .classes import import_msgspec, is_model, is_pydantic
 from .comparison import same
 from .drift import warn_about_record
 from .exactness import is_plain_schema
+from .messages import warn_once
 from .shapes import Field, Shape
 
 _REJECTIONS = TypeError, ValueError, AttributeError, ArithmeticError, LookupError, AssertionError
@@ -147,7 +148,7 @@ def _misfit(shape: Shape, stored: Any) -> float:
 
 def _validate(shape: Shape, values: dict[str, Any], unfit: dict[str, Any]) -> Any:
     """Have pydantic build one of its dataclasses. Return ``None`` if its validators cannot take their own results."""
-    from pydantic_core import ArgsKwargs
+    from pydantic_core import ArgsKwargs, ValidationError
 
     cls, later = shape.origin, {each.name for each in shape.fields if not each.is_argument}
 
@@ -160,9 +161,14 @@ def _validate(shape: Shape, values: dict[str, Any], unfit: dict[str, Any]) -> An
 
     try:
         instance = build(values | unfit)
-    except (TypeError, AttributeError):
+    except (TypeError, AttributeError, ValidationError) as error:
         if unfit:
             raise
+        if isinstance(error, ValidationError):  # assignments are not validated, so such a record can exist
+            if any(each["type"] == "missing" for each in error.errors()):
+                raise
+            names = ", ".join(str(each["loc"][0]) for each in error.errors() if each["loc"]) or "its fields"
+            warn_once(cls, "invalid", f" does not pass its validation of {names}, and is read back as it was saved")
         return None
     if not hasattr(cls, "__post_init__"):
         for name in later & values.keys():

@@ -17,7 +17,7 @@ from .classes import check_class, import_msgspec, is_model, parts
 from .comparison import find_difference
 from .drift import make_probe, may_drift, warn_about_class
 from .exactness import exactness_check
-from .messages import describe, explain_error, hidden_values, mask
+from .messages import describe, explain_error, hidden_values, mask, warn_once
 from .serializers import (
     convert,
     decode_other,
@@ -119,6 +119,12 @@ class Plan:
             data = self.dump(expose_fields(value) if self._may_lack_defaults and lacks_default(value) else value)
             if not (difference := find_difference(value, self._read_back(data))):
                 return data
+            if self._adapter.builds and not find_difference(value, self._parse_plainly(data)):
+                why = difference.explain(
+                    value
+                )  # the stored bytes are whole, and only the class's own code changes them
+                warn_once(self.cls, "normalized", f" has a value that bypassed its converter or validator: {why}")
+                return data
         except Warning:
             raise
         except Exception as error:  # also from the class, which can check its fields
@@ -134,6 +140,13 @@ class Plan:
             cause = None if hidden else error
             raise RecordTypeError(f"{describe(value)} cannot be stored: {mask(why, hidden)}") from cause
         raise RecordTypeError(f"{describe(value)} cannot be stored: {difference.explain(value)}")
+
+    def _parse_plainly(self, body: bytes) -> Any:
+        """Decode without converters and validators. Return ``None`` if the class cannot do without."""
+        try:
+            return self._parse(body)
+        except (TypeError, ValueError, import_msgspec().DecodeError):
+            return None
 
     def _find_unsupported(self, value: Any) -> str:
         """Return the path of the innermost value that cannot be encoded."""

@@ -7,8 +7,7 @@ from contextlib import suppress
 from typing import Any
 
 from .._codec.classes import field_names
-from .._codec.messages import Difference
-from .._codec.messages import warn_caller as warn_caller
+from .._codec.messages import Difference, warn_caller
 from .._errors import RecordTypeError
 from .records import RecordCodec
 

@@ -20,6 +20,7 @@ from dataclasses import dataclass
 from itertools import chain, islice
 from typing import Any
 
+from .._codec.messages import warn_caller
 from .._engine.commit import PendingSave
 from .._errors import IndexOrderError
 from .._segment.format import Records
@@ -27,7 +28,6 @@ from .backend import Backend
 from .marshal import MAX_SAVE_ENTRIES, USE_NEXT
 from .numbering import NEXT, Unnumbered, is_next
 from .records import HardState
-from .round_trip import warn_caller
 from .state import LogState
 from .stencil import Stencil
 

@@ -14,6 +14,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any, Self, Unpack
 
+from .._codec.messages import warn_caller
 from .._deprecation import legacy
 from .._disk.ownership import Uncopyable
 from .._engine.commit import PendingSave
@@ -28,7 +29,6 @@ from .opening import create_log, open_log
 from .options import Options, Settings
 from .protocol import Storage
 from .records import EntryT, NewEntryT, NewStateT, RecordRegistry, Snapshot, StateT, resolve_registry, snapshot_index
-from .round_trip import warn_caller
 from .saving import Saver, last_reading
 from .snapshots import SnapshotData, marker_of
 from .truncation import Bounds, keep_from, keep_nothing, keep_through, truncate

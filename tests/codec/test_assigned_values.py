@@ -1,0 +1,30 @@
+"""Values that were assigned past a class's converters and validators are still saved and read, with a warning."""
+
+import attrs
+import pydantic
+import pytest
+
+import wal
+
+
+def test_a_value_against_a_constraint_comes_back():
+    @pydantic.dataclasses.dataclass
+    class Stock:
+        count: int = pydantic.Field(ge=0)
+
+    codec, stock = wal.JSON(Stock), Stock(1)
+    stock.count -= 2
+    with pytest.warns(RuntimeWarning, match="Stock does not pass its validation of count"):
+        assert codec.decode(b'{"Stock":{"count":-1}}') == stock
+    assert codec.encode(stock) == b'{"Stock":{"count":-1}}'
+
+
+def test_a_value_that_a_converter_would_change_is_saved():
+    @attrs.define(on_setattr=attrs.setters.NO_OP)
+    class User:
+        name: str = attrs.field(converter=str.lower)
+
+    user = User("ada")
+    user.name = "Ada"
+    with pytest.warns(RuntimeWarning, match=r"User\.name would be read back as 'ada'"):
+        assert wal.JSON(User).encode(user) == b'{"User":{"name":"Ada"}}'
