@@ -166,6 +166,19 @@ def test_a_rejected_save_spends_no_index(backend, entries, error, message):
         assert (log.save_entry([Entry(NEXT)]), log.state) == (range(2, 3), CommitState(0))
 
 
+def test_next_is_not_stored_silently_in_another_field(path, packed):
+    class State(pydantic.BaseModel, wal.JSONRecord, wal.HardState):
+        committed: int = 0
+        applied: int = 0
+
+    with wal.WAL.create(path, registry=wal.RecordRegistry(entry=Put, state=State)) as log:
+        for state, keys in (None, [f"order-{NEXT}"]), (None, [str(NEXT + 1000)]), (State(applied=NEXT), []):
+            with pytest.warns(RuntimeWarning, match="saved with wal.NEXT in it"):
+                log.save(state, [Put(NEXT, keys)] * 20)
+    with pytest.raises(wal.RecordTypeError, match="works only as"):
+        Vote(term=NEXT).marshal()
+
+
 def test_an_index_that_cannot_be_set_is_named(path):
     with wal.WAL.create(path, registry=wal.RecordRegistry(entry=ReadOnly)) as log:
         with pytest.raises(wal.RecordTypeError, match=r"ReadOnly\.index cannot be set"):

@@ -45,6 +45,8 @@ def _encode_other(value: Any) -> Any:
         return str(value)
     if isinstance(value, date) and (real := real_class(kind)) is not kind:
         return real.fromisoformat(value.isoformat())  # type: ignore[attr-defined]
+    if isinstance(value, int) and repr(value) == "wal.NEXT":
+        raise TypeError("wal.NEXT works only as an entry's index, and as a hard state's committed")
     raise TypeError(f"JSON does not support {kind.__name__}. Store a str or a dataclass, or use a pydantic model")
 
 

@@ -17,7 +17,9 @@ from types import MemberDescriptorType
 from typing import Any, Final
 
 from .._codec.classes import import_msgspec
+from .._codec.messages import warn_caller
 from .._errors import IndexOrderError, RecordTypeError
+from .._segment.format import Records
 from .records import Entry
 
 
@@ -75,6 +77,17 @@ class Unnumbered:
         for index, (record, setter) in enumerate(zip(self._copies, self._setters, strict=True), first):
             setter(record, name, index)
         return self._copies
+
+
+def warn_if_leaked(records: Records) -> None:
+    """Warn if numbered records still show the placeholder, or a number near it, as text."""
+    for _, data in records:
+        text = b"".join(data) if isinstance(data, list) else bytes(data)
+        if b"wal.NEXT" in text or b"18446744073709" in text:
+            warn_caller(
+                "a record is saved with wal.NEXT in it. The log replaces that only in an entry's index and a state's"
+                " committed, not in other fields or in values that were derived from these two"
+            )
 
 
 def mixed_indexes(entry: Any) -> Exception:

@@ -23,11 +23,11 @@ from typing import Any
 from .._codec.messages import warn_caller
 from .._engine.commit import PendingSave
 from .._errors import IndexOrderError
-from .._segment.format import Records
+from .._segment.format import Records, RecordType
 from .backend import Backend
 from .marshal import MAX_SAVE_ENTRIES, USE_NEXT
-from .numbering import NEXT, Unnumbered, is_next
-from .records import HardState
+from .numbering import NEXT, Unnumbered, is_next, warn_if_leaked
+from .records import Entry, HardState
 from .state import LogState
 from .stencil import Stencil
 
@@ -173,6 +173,10 @@ class Saver:
             marshalled = self.marshaller.marshal_save(state, entries)
         draft.records[:], draft.size, draft.indexes, draft.state_data = marshalled
         draft.follows = last
+        if self.marshaller.registry.entry is not Entry:
+            warn_if_leaked(draft.records)
+        if draft.state_data:
+            warn_if_leaked([(RecordType.STATE, draft.state_data)])
         return entries
 
     def _advance(self, before: LogState, draft: Draft) -> LogState:
