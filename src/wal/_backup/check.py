@@ -64,7 +64,7 @@ def _lost(directory: Path, index: int) -> LostSnapshotError:
 
 def check_with_any_classes(directory: Path, registry: RecordRegistry[Any] | None, *, needs_file: bool = False) -> bool:
     """Like ``check_opens``. Without a registry, a ``WAL`` is replayed if its records are of the default classes."""
-    if registry is None:
+    if registry is None and not is_shared(directory):
         indexes = RecordIndexes()
         indexes.calibrate(salvage_segments(OPERATING_SYSTEM, directory, list_segments(OPERATING_SYSTEM, directory)))
         registry = indexes.stand_ins() if indexes.has_default_entries else None

@@ -54,7 +54,8 @@ class RecordIndexes:
 
     def calibrate(self, records: Iterable[RawRecord | CorruptionError]) -> None:
         """Recognize entries from now on, if those in a sample count up as the segment names and the markers demand."""
-        last, steps, consecutive, sample = None, 0, 0, []
+        last, steps, consecutive = None, 0, 0
+        classes: set[str | None] = set()
         for found in islice(records, _SAMPLE):
             if isinstance(found, CorruptionError) or found.type is RecordType.TRUNCATE:
                 last = None
@@ -64,7 +65,7 @@ class RecordIndexes:
                 last = max(last, _recognize_marker(found.data) or 0)
             elif found.type is RecordType.BATCH and found.data:
                 first = next(iter(batch_records(found.data)))
-                sample.append(first if _recognize_entry(first) == batch_range(found.data).start else b"")
+                classes.add(_class_of(first) if _recognize_entry(first) == batch_range(found.data).start else None)
             elif found.type is RecordType.ENTRY:
                 index = _recognize_entry(found.data)
                 if not index or (last is not None and index > last + 2):  # a restart skips one
@@ -73,10 +74,10 @@ class RecordIndexes:
                 steps += last is not None
                 consecutive += last is not None and index > last
                 last = index
-                sample.append(found.data)
+                classes.add(_class_of(found.data))
         self._is_confirmed = 2 * consecutive >= steps
-        self._is_etcd = self._is_confirmed and bool(sample) and all(map(_etcd_entry, sample))
-        self.has_default_entries = self._is_confirmed and all(map(_default_entry, sample))
+        self._is_etcd = self._is_confirmed and classes == {"etcd"}
+        self.has_default_entries = self._is_confirmed and classes <= {"default"}
 
     def entries(self, type: RecordType, data: bytes) -> range | None:
         """Return the indexes in an ``ENTRY`` or ``BATCH`` record."""
@@ -148,6 +149,10 @@ def _unmarshal_index(codec: RecordCodec, data: bytes) -> int:
 
 def _recognize_entry(data: bytes) -> int | None:
     return _etcd_entry(data) or _default_entry(data) or _json_index(data)
+
+
+def _class_of(entry: bytes) -> str | None:
+    return "etcd" if _etcd_entry(entry) else "default" if _default_entry(entry) else None
 
 
 def _etcd_entry(data: bytes) -> int | None:
