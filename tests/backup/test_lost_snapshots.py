@@ -107,7 +107,7 @@ def test_snapshots_may_be_kept_elsewhere(memory, url):
     assert run("verify", url)[0] == Exit.OK
     for command, source in ("copy", "log"), ("salvage", "log"), ("restore", url):
         code, output = run(command, source, command)
-        assert (code, "has no snapshot files" in output) == (Exit.OK, True)
+        assert (code, "has no snapshot files" in output, "same call" in output) == (Exit.OK, True, False)
         log, _, _, found = wal.read_wal(command, wal.SnapshotMarker(18))
         log.close()
         assert found == entries(19, 20)

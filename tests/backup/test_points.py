@@ -205,6 +205,33 @@ def test_a_wal_is_restored_to_a_time_although_the_clock_was_wrong_for_a_while(me
         assert wal.WALReader(memory / str(index)).last_index == index
 
 
+@pytest.mark.parametrize("how", ["snapshot", "reset"])
+def test_an_index_that_the_log_has_skipped_is_refused(memory, how):
+    store = MemoryStore()
+    with wal.open_storage(memory / "log")[0] as storage, replicator(storage.path, store):
+        storage.save(CommitState(1), [Entry(index) for index in (1, 2, 3)])
+        storage.truncate_after(2)
+        storage.save_snap(SnapshotData(100), CommitState(100)) if how == "snapshot" else storage.reset(101)
+    for index in 4, 50, 99:
+        with pytest.raises(wal.UnavailableError, match="never its last"):
+            wal.restore(store, memory / "new", to_index=index)
+    assert not (memory / "new").exists()
+    for index in 3, 100:
+        wal.restore(store, memory / str(index), to_index=index)
+        assert recovered(memory / str(index))[1] == index
+
+
+def test_a_restored_log_that_is_replicated_elsewhere_frees_its_segments(memory):
+    with open_log(memory / "log") as log, replicator(log.path, first := MemoryStore("first")):
+        log.append(b"value")
+    wal.restore(first, memory / "new")
+    with open_log(memory / "new") as log, replicator(log.path, MemoryStore("second")) as copier:
+        for _ in range(5):
+            log.append(bytes(SMALL))
+        copier.sync()
+        assert log.trim(6) > 1
+
+
 def test_ls_shows_the_oldest_and_the_newest_point(memory, clock):
     url, times = (memory / "replica").as_uri(), {}
     with wal.open_storage(memory / "log", segment_bytes=SMALL)[0] as storage:

@@ -137,18 +137,13 @@ class Trial:
     def find(self, state, floor, ceiling, index=None, may_precede_points=False):
         had = [at for at, old in enumerate(self.history) if old[:2] == state[:2] and (not old.is_partial or index)]
         assert had, "a state that never was"
-        fits = [at for at in had if floor <= at < ceiling and (index is None or self.stops_at(at, index))]
+        assert index in (None, state.last), "a state with another last index"
+        fits = [at for at in had if floor <= at < ceiling]
         assert fits, f"a state from the wrong time: {had}, and not in {floor}..{ceiling}"
         bounds = zip(self.history[floor].positions, state.positions, self.history[ceiling - 1].positions, strict=True)
         # Before the oldest point, consumers start over with the first value.
         assert all(low <= at <= high or (may_precede_points and at == state.first - 1) for low, at, high in bounds)
         return fits[0]
-
-    def stops_at(self, at, index):
-        """Return whether the log was at this index then, was about to jump past it, or had been cut back from it."""
-        last, following = self.history[at].last, self.history[at + 1 : at + 2]
-        highest = max(state.last for state in self.history[: at + 1])
-        return index in (last, highest) or (last < index and any(state.last > index for state in following))
 
     def check_past(self):
         rng, history = self.rng, self.history

@@ -99,9 +99,9 @@ def test_nothing_is_copied_before_it_is_synced(tmp_path: Path, call: str) -> Non
         raise OSError("the disk is broken")
 
     store, disk = MemoryStore(), FaultyFileSystem()
-    setattr(disk, call, fail)
     with wal.WAL.create(tmp_path / "log", b"metadata") as log:
         copier = ReplicaWriter(disk, tmp_path / "log", store, None)
+        setattr(disk, call, fail)
         log.save_entry([Entry(1, b"value")])
         with pytest.raises(OSError, match="broken"):
             copier.copy()

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 from .._disk.files import OPERATING_SYSTEM, READ, READ_WRITE, File
 from .._engine.directory import SegmentName, list_segments
 from .._engine.inspection import salvage_segments
-from .._engine.kinds import read_head
+from .._engine.kinds import read_head, value_before
 from .._errors import CompactedError, CorruptionError, RecordTypeError, UnavailableError
 from .._options import integer
 from .._segment.batch import MAKERS, pack, read_header, unpack
@@ -60,10 +60,9 @@ class Cut:
     Attributes:
         metadata: The metadata of the log.
         indexes: Decodes the indexes of a ``WAL``.
-        segment, end: Where the last wanted save ends. ``segment`` is empty if there is none.
+        segment, end: Where the last wanted save ends. ``segment`` is empty if the log starts beyond the limit.
         rest: What is wanted of the next save.
-        is_short: Whether the log goes on beyond the limit.
-        last_index: The highest index that was included.
+        last_index: The last index of the log as far as it was read.
         markers: Where each included snapshot marker first occurs, by its index; ``None`` if its class is unknown.
     """
 
@@ -73,7 +72,7 @@ class Cut:
         self.indexes = RecordIndexes(limit.registry if limit.index is not None else None)
         self.segment, self.end, self._marked = "", Position(0, 0), True
         self.rest: list[Payload] = []
-        self.is_short = False
+        self._is_late_at_end = self._has_read = self._has_passed = False
         self.last_index = 0
         self.markers: dict[int | None, tuple[str, int]] = {}
 
@@ -91,7 +90,7 @@ class Cut:
             is_late: Says whether the save of a ``WAL`` that ends at an offset of the current segment is too new.
 
         Raises:
-            UnavailableError: The log ends before the index.
+            UnavailableError: The log ends before the index, or has skipped it.
             RecordTypeError: The indexes cannot be decoded.
         """
         crc = None
@@ -100,18 +99,30 @@ class Cut:
             if crc is None:
                 self.metadata = read_head(_FS, self._directory, parsed).metadata
                 self.indexes.calibrate(salvage_segments(_FS, self._directory, [parsed]))
+                before = value_before(_FS, self._directory, parsed) if self.has_values else parsed.first_index - 1
+                if before > 0 and not self._take(range(before, before + 1)):
+                    return
             with File(_FS, self._directory / name, READ) as file:
                 start, head = (Position(0, crc), HEAD) if parsed.sequence else (Position(0, 0), FIRST_HEAD)
                 decoder = Decoder(file.read, file.size(), start, head)
                 if self._read(name, decoder, is_late):
-                    return
+                    break
             if decoder.end.offset < decoder.size:
                 reason = "the replica is damaged: this record does not continue the checksum chain"
                 raise CorruptionError(self._source / name, decoder.end.offset, reason)
             crc = decoder.end.crc
-        if not self.is_short and crc is not None:
-            self.segment, self.end, self._marked = name, decoder.end, decoder.marked
-        self._check_reached()
+        else:
+            if crc is not None and self._is_at_index and not self._is_late_at_end:
+                self.segment, self.end, self._marked = name, decoder.end, decoder.marked
+        if (index := self._limit.index) is not None and not self.segment and self._has_read:
+            reason = f"the log went from index {self.last_index} past {index}, which was never its last"
+            reason = reason if self._has_passed else f"the replica ends with index {self.last_index}"
+            raise UnavailableError(index, f"{self._source}: {reason}")
+        self.markers = {index: at for index, at in self.markers.items() if at <= (self.segment, self.end.offset)}
+
+    @property
+    def _is_at_index(self) -> bool:
+        return self._limit.index in (None, self.last_index)
 
     def _read(self, name: str, decoder: Decoder, is_late: Callable[[int], bool]) -> bool:
         """Read a segment, and return whether the limit is behind for good."""
@@ -119,24 +130,25 @@ class Cut:
         for save in decoder:
             is_head = not save[0].offset
             if self._is_late(save) if self.has_values else is_late(save[-1].end):
-                self.is_short = is_late_here = True  # a later save may be in time, since clocks are sometimes wrong
+                self._is_late_at_end = is_late_here = (
+                    True  # a later save may be in time, since clocks are sometimes wrong
+                )
             elif (rest := self._take_save(name, save)) is not None:
-                self.is_short = True
-                if rest and not is_head:
+                self._has_passed = True
+                if rest and not is_head and self._is_at_index:
                     self.segment, self.end, self._marked, self.rest = name, before, decoder.marked, rest
                 return True
-            elif not is_head or not self.segment or {frame.type for frame in save} & _CHANGES:
-                self.segment, self.end, self._marked, self.is_short = name, decoder.end, decoder.marked, False
+            else:
+                self._has_read = True
+                if self._is_at_index and (not is_head or not self.segment or {frame.type for frame in save} & _CHANGES):
+                    self.segment, self.end, self._marked, self._is_late_at_end = (
+                        name,
+                        decoder.end,
+                        decoder.marked,
+                        False,
+                    )
             before = decoder.end
-        if is_late_here and self.segment != name:
-            self._check_reached()
-            return True
-        return False
-
-    def _check_reached(self) -> None:
-        index = self._limit.index
-        if index is not None and self.last_index < index:
-            raise UnavailableError(index, f"{self._source}: the replica ends with index {self.last_index}")
+        return is_late_here and self.segment != name
 
     def apply(self) -> None:
         """Remove what follows the cut from the directory, and close the log."""
@@ -185,7 +197,7 @@ class Cut:
             index = 0 if is_first else self.indexes.marker(frame.data)
             if index is None and self._limit.index is not None:
                 raise _unknown_class("snapshot markers")
-            if index is not None and not self._take(range(index, index + 1)):
+            if index is not None and index > self.last_index and not self._take(range(index, index + 1)):
                 return None
             self.markers.setdefault(index, (name, frame.end))
         elif frame.type in (RecordType.ENTRY, RecordType.BATCH) and self._limit.index is not None:
@@ -205,7 +217,7 @@ class Cut:
         limit = self._limit.index
         taken = indexes if limit is None else range(indexes.start, min(indexes.stop, limit + 1))
         if taken:
-            self.last_index = max(self.last_index, taken[-1])
+            self.last_index = taken[-1]
         return len(taken)
 
 

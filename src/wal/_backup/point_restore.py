@@ -133,13 +133,13 @@ class PointRestore:
         directory, base = self._directory, before or after
         assert base
         old, new = (self._manifest(point) if point else Manifest() for point in (before, after))
-        last = last_index(directory) if cut.has_values else cut.last_index
-        if cut.segment < base.start or (limit.index is not None and max(last, _first_index(cut)) > limit.index):
+        if cut.segment < base.start:
             raise out_of_reach(self._points.path, limit)
         for name in _FS.listdir(directory):
             if name < base.start:
                 _FS.unlink(directory / name)
         if cut.has_values:
+            last = last_index(directory)
             snapshots = {
                 name: m.files[name] for m in (old, new) for name in m.names(".snap") if snapshot_index(name) <= last
             }
@@ -192,8 +192,3 @@ class PointRestore:
                 _logger.error("%s. The restore leaves out the older snapshot %s", error, name, extra=extra)
                 damage = error
         return damage
-
-
-def _first_index(cut: Cut) -> int:
-    """Return the index that a ``WAL`` had reached when it started the segment of the cut."""
-    return 0 if cut.has_values else SegmentName.parse(cut.segment).first_index - 1

@@ -64,17 +64,17 @@ class RecordIndexes:
             elif found.type is RecordType.SNAPSHOT and last is not None:
                 last = max(last, _recognize_marker(found.data) or 0)
             elif found.type is RecordType.BATCH and found.data:
-                first = next(iter(batch_records(found.data)))
-                classes.add(_class_of(first) if _recognize_entry(first) == batch_range(found.data).start else None)
+                kind, index = _classify_entry(next(iter(batch_records(found.data))))
+                classes.add(kind if index == batch_range(found.data).start else None)
             elif found.type is RecordType.ENTRY:
-                index = _recognize_entry(found.data)
+                kind, index = _classify_entry(found.data)
                 if not index or (last is not None and index > last + 2):  # a restart skips one
                     self._is_confirmed = False
                     return
                 steps += last is not None
                 consecutive += last is not None and index > last
                 last = index
-                classes.add(_class_of(found.data))
+                classes.add(kind)
         self._is_confirmed = 2 * consecutive >= steps
         self._is_etcd = self._is_confirmed and classes == {"etcd"}
         self.has_default_entries = self._is_confirmed and classes <= {"default"}
@@ -148,27 +148,20 @@ def _unmarshal_index(codec: RecordCodec, data: bytes) -> int:
 
 
 def _recognize_entry(data: bytes) -> int | None:
-    return _etcd_entry(data) or _default_entry(data) or _json_index(data)
+    return _classify_entry(data)[1]
 
 
-def _class_of(entry: bytes) -> str | None:
-    return "etcd" if _etcd_entry(entry) else "default" if _default_entry(entry) else None
-
-
-def _etcd_entry(data: bytes) -> int | None:
+def _classify_entry(data: bytes) -> tuple[str, int | None]:
+    """Return the class that an entry resembles, and its index if it is one."""
     with suppress(ValueError):  # etcd writes its three numbers even if they are 0
         kind, term, index, _ = decode_message(data, b"\x08\x10\x18\x22")
-        if data.startswith(b"\x08%b\x10%b\x18" % (varint(kind), varint(term))):
-            return int(index)
-    return None
-
-
-def _default_entry(data: bytes) -> int | None:
+        if index and data.startswith(b"\x08%b\x10%b\x18" % (varint(kind), varint(term))):
+            return "etcd", int(index)
     with suppress(ValueError):
         entry = Entry.unmarshal(data)
         if entry.marshal() == data:
-            return entry.index
-    return None
+            return "default", entry.index
+    return "json", _json_index(data)
 
 
 def _recognize_marker(data: bytes) -> int | None:

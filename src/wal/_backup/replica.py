@@ -16,10 +16,10 @@ from .._engine.inspection import Progress
 from .._engine.removal import keep_uncopied
 from .._errors import CompactedError, CorruptionError, UnavailableError, WALNotFoundError
 from .._remote.requests import RepeatedRequests
-from .._remote.store import Store, identity_of
+from .._remote.store import Store
 from .cut import Limit, out_of_reach
 from .point_restore import PointRestore
-from .points import Point, Points
+from .points import RESTORED_FROM, Point, Points
 from .staging import clear_directory
 
 
@@ -53,7 +53,7 @@ class Replica:
     """
 
     def __init__(self, store: Store, progress: Progress | None = None) -> None:
-        self._store, self._progress = store, progress
+        self._progress = progress
         self.points = points = Points(store)
         if not points.newest.number and not points.old:
             raise WALNotFoundError(points.path, "nothing has been replicated yet")
@@ -112,7 +112,7 @@ class Replica:
             raise errors[ways.index(from_points) if newest.number else 0]
         if limit.is_latest:  # this log can continue its replica, so it must not remove what follows
             last = newest.end.segment or self.old.end().segment  # type: ignore[union-attr]
-            keep_uncopied(OPERATING_SYSTEM, directory, SegmentName.parse(last), identity_of(self._store))
+            keep_uncopied(OPERATING_SYSTEM, directory, SegmentName.parse(last), RESTORED_FROM)
 
     @contextmanager
     def _racing_retention(self, point: Point, index: int) -> Iterator[None]:

@@ -34,7 +34,7 @@ from .._remote.store import Store, former_identity_of, identity_of
 from .._remote.values import Extent, ValueWriter
 from .._segment.checksum import extend
 from .capture import Capture, End, Image, read_chunks, snapshot_index
-from .points import BLOB_BITS, KIND, OLD_KIND, Blob, Manifest, Point, Points, StoredFile, pack_text
+from .points import BLOB_BITS, KIND, OLD_KIND, RESTORED_FROM, Blob, Manifest, Point, Points, StoredFile, pack_text
 from .progress import ByteProgress
 
 BLOB_BYTES = 4 << 20
@@ -99,9 +99,9 @@ class ReplicaWriter:
             raise
         newest = self._points.newest
         self._retain(newest.end.segment or str(self._capture.first_segment))
-        if (former := former_identity_of(store)) != identity:
-            sync_directory(fs, path)  # the new file must be durable before the one that it replaces is deleted
-            with suppress(FileNotFoundError):
+        sync_directory(fs, path)  # the new file must be durable before those that it replaces are deleted
+        for former in {former_identity_of(store), RESTORED_FROM} - {identity}:
+            with suppress(FileNotFoundError if retains else OSError):
                 forget_copy(fs, path, former)
         self._manifest = self._points.manifest(newest) if newest.number else Manifest()
         self._blob_bytes = min(BLOB_BYTES, self._points.blobs.max_bytes, self._log.max_bytes // 2)
@@ -135,8 +135,9 @@ class ReplicaWriter:
     def _check_history(self, end: End) -> None:
         if end.segment and not self._capture.last_record(end):
             reason = (
-                f"this log does not match the replica in {self._store.name}: it is another log, or was rolled back,"
-                " repaired or purged by hand. Replicate it to a new location"
+                f"this log does not match the replica in {self._store.name}: the replica has received more"
+                " since this log was restored from it, or this is another log, or it was rolled back, repaired or"
+                " purged by hand. Replicate it to a new location, or restore it again"
             )
             raise WALExistsError(self._capture.path, reason)
 
@@ -144,7 +145,7 @@ class ReplicaWriter:
         if self._retains:
             keep_uncopied(self._fs, self._capture.path, SegmentName.parse(segment), identity_of(self._store))
         else:
-            with suppress(OSError):  # left by a restore or a replicator; the directory may be read-only
+            with suppress(OSError):  # left by a replicator; the directory may be read-only
                 forget_copy(self._fs, self._capture.path, identity_of(self._store))
 
     def copy(self, progress: Progress | None = None) -> None:

@@ -12,8 +12,8 @@ from .._wal.snapshots import Snapshotter
 from .output import explain
 
 
-def explain_external_snapshots(path: str | Path) -> None:
-    """This is normal for a ``WAL``, but a storage that has lost its snapshot files looks the same."""
+def explain_external_snapshots(path: str | Path) -> bool:
+    """Return whether that is so. It is normal for a ``WAL``, but a storage without its files looks the same."""
     segments, snapshots = find_backup_layout(local_path(path))
     start = LogStart() if Snapshotter(snapshots).indexes() else LogStart.read(segments)
     if start.index and not start.is_truncated:
@@ -21,6 +21,8 @@ def explain_external_snapshots(path: str | Path) -> None:
             f"{path} has no snapshot files, and needs a snapshot at index {start.index:,} or later. It opens with"
             " wal.read_wal, but not with wal.open_storage. Back up your snapshots separately."
         )
+        return True
+    return False
 
 
 def explain_unchecked(path: str | Path) -> None:

@@ -17,6 +17,7 @@ from wal import stores
 from .._backup.capture import snapshot_index
 from .._backup.cut import Limit
 from .._backup.point_restore import PointRestore
+from .._backup.points import RESTORED_FROM
 from .._backup.record_indexes import RecordIndexes
 from .._backup.replica import Replica
 from .._backup.scan import LogScan
@@ -28,7 +29,6 @@ from .._engine.kinds import is_shared
 from .._engine.removal import forget_copy
 from .._locations import local_path
 from .._log.local.cursor import last_index as last_value
-from .._remote.store import identity_of
 from .._remote.urls import locate
 from .._storage.log_start import LogStart
 from .archive_format import Archive, first_index
@@ -192,7 +192,7 @@ def _restore_replica(store: Any, path: Path, index: int | None, registry: Any, p
             clear_directory(new)
         replica.restore(new, Limit.of(index, None, registry))
         with suppress(FileNotFoundError):
-            forget_copy(OPERATING_SYSTEM, new, identity_of(store))  # an archive does not hold back retention
+            forget_copy(OPERATING_SYSTEM, new, RESTORED_FROM)  # an archive does not hold back retention
 
 
 def _can_rewrite(path: Path) -> bool:

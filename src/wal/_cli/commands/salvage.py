@@ -116,8 +116,8 @@ def _explain_wal(result: Salvaged, path: Path, new: Path) -> None:
         explain("The metadata was damaged, and is empty in the new log.")
     if result.damage:
         explain("The hard state may be out of date. A Raft node must rejoin its cluster as a new member.")
-    explain(f"{new} has {plural(result.count, 'entry')}. Open it with the same call as the original.")
-    explain_external_snapshots(new)
+    advice = "" if explain_external_snapshots(new) else " Open it with the same call as the original."
+    explain(f"{new} has {plural(result.count, 'entry')}.{advice}")
     if not result.is_checked:
         explain_unchecked(new)
 
