@@ -2,6 +2,7 @@
 
 import dataclasses
 import itertools
+import math
 import types
 import uuid
 from dataclasses import dataclass, field
@@ -210,3 +211,104 @@ def test_a_decoding_error_gives_the_remedy_and_no_hidden_value():
     with pytest.raises(wal.RecordTypeError, match=r'stored as Login: .*\$\.pin.*stored_as\("Login\.2"') as error:
         read(cls, b'{"Login":{"pin":"hunter2"}}')
     assert "hunter2" not in str(error.value) and error.value.__cause__ is None
+
+
+def upgrading(cls, upgrade):
+    return wal.stored_as("New", upgrades={"Old": upgrade})(cls)
+
+
+@pytest.mark.parametrize("nesting", NESTINGS)
+@pytest.mark.parametrize(
+    ("annotation", "given"), [(float | None, math.inf), (dict[str, Any], {"a": Decimal(1)}), (Any, {1: 2}), (Any, {1})]
+)
+def test_an_object_from_an_upgrade_is_never_changed_silently(kind, nesting, annotation, given):
+    inner = {"limit": given}
+    value = {"list": [inner], "dict of tuples": {"a": (1, inner)}}.get(nesting, inner)
+    cls = define(kind, "New", {"inner": NESTINGS[nesting][0](define(kind, "Inner", {"limit": annotation}))})
+    if kind == "pydantic" and given is math.inf:
+        assert "limit=inf" in repr(read(upgrading(cls, lambda old: {"inner": value}), b'{"Old":{}}'))
+        return
+    with pytest.raises(wal.RecordTypeError, match=r"New\.inner.*\.limit.* would be read back .* Return an instance"):
+        read(upgrading(cls, lambda old: {"inner": value}), b'{"Old":{}}')
+
+
+def test_an_object_from_an_upgrade_keeps_its_class_and_its_unset_fields():
+    charge, refund = (define("pydantic", name, {"cents": int}, cents=0) for name in ("Charge", "Refund"))
+    child = type("Child", (charge,), {"__module__": __name__})
+
+    def upgraded(annotation, given):
+        cls = define("pydantic", "New", {"ops": dict[int, annotation]})
+        return read(upgrading(cls, lambda old: {"ops": {"1": given}}), b'{"Old":{}}').ops[1]
+
+    assert upgraded(charge | refund, charge()).model_fields_set == set()
+    for case in (charge | refund, refund()), (charge, child()), (pydantic.SecretStr, pydantic.SecretStr("hunter2")):
+        with pytest.raises(wal.RecordTypeError, match=r"New\.ops\[1\] would be read back") as error:
+            upgraded(*case)
+        assert "hunter2" not in str(error.value)
+
+
+@pytest.mark.parametrize(
+    ("change", "expected"),
+    [
+        (lambda old: old, {"name": "ada"}),
+        (lambda old: {**old, "mail": old["mail"] or "legacy"}, {"name": "ada", "mail": "legacy"}),
+        (lambda old: {**old, "name": old["mail"], "mail": old["name"]}, {"mail": "ada"}),
+        (lambda old: {**old, "age": old["age"] + 1}, {"name": "ada", "age": 1}),
+    ],
+)
+def test_unset_fields_follow_an_upgrade_unless_it_fills_them(change, expected):
+    patch = define("pydantic", "Old", {"name": str | None, "mail": str | None, "age": int}, name=None, mail=None, age=0)
+    outer = define("pydantic", "Old", {"p": dict[str, list[patch]]})
+    moved = define("pydantic", "New", {"patch": patch})
+    data = wal.JSON(outer).encode(outer(p={"a": [patch(name="ada")]}))
+    new = read(upgrading(moved, lambda old: {"patch": change(old["p"]["a"][0])}), data)
+    assert new.model_dump(exclude_unset=True) == {"patch": expected}
+    new = read(
+        upgrading(type("New", (patch,), {"__module__": __name__}), change), wal.JSON(patch).encode(patch(name="ada"))
+    )
+    assert new.model_dump(exclude_unset=True) == expected
+
+
+@pytest.mark.parametrize("key", ["a]'.b", 3, date(2025, 1, 1)])
+def test_unset_fields_follow_an_upgrade_below_any_key(key):
+    patch = define("pydantic", "Patch", {"name": str | None}, name=None)
+    patches = pydantic.RootModel[dict[type(key), patch]]
+    old, new = define("pydantic", "Old", {"p": patches}), define("pydantic", "New", {"q": patches})
+    value = read(upgrading(new, lambda old: {"q": old["p"]}), wal.JSON(old).encode(old(p={key: patch()})))
+    assert value.q.root[key].model_fields_set == set()
+
+
+def test_unset_fields_are_kept_below_an_int_that_becomes_a_float():
+    patch = define("pydantic", "Patch", {"name": str | None}, name=None)
+    cls = define("pydantic", "A", {"p": dict[float, patch]})
+    assert read(cls, wal.JSON(cls).encode(cls.model_construct(p={3: patch()}))).p[3].model_fields_set == set()
+
+
+@pytest.mark.parametrize("mode", ["before", "wrap"])
+def test_a_rename_that_a_validator_handles_is_not_warned_about(mode):
+    def rename(cls, data):
+        return {"cents": data.pop("amount"), **data} if "amount" in data else data
+
+    function = rename if mode == "before" else lambda cls, data, handler: handler(rename(cls, data))
+    cls = define(
+        "pydantic", "Pay", {"cents": int}, cents=0, old=pydantic.model_validator(mode=mode)(classmethod(function))
+    )
+    assert read(cls, b'{"Pay":{"amount":5}}').cents == 5
+    with pytest.warns(RuntimeWarning, match="stored with sum, which is ignored"):
+        read(cls, b'{"Pay":{"sum":5}}')
+
+
+@pytest.mark.parametrize("name", ["Pay", "Pay.2"])
+def test_a_forgotten_upgrade_is_named(name):
+    cls = wal.stored_as("Pay.3")(define("dataclass", "Pay", {}))
+    with pytest.raises(wal.RecordTypeError, match=f'Pay has no upgrade from that name.* add "{name}" to the upgrades'):
+        read(cls, b'{"%b":{}}' % name.encode())
+
+
+@pytest.mark.parametrize(("annotation", "default", "remedy"), [(str, None, str | None), (Decimal, 0, Decimal)])
+def test_a_default_that_does_not_validate_has_a_way_out(annotation, default, remedy):
+    cls = define("pydantic", "A", {"a": annotation}, a=default)
+    with pytest.raises(wal.RecordTypeError, match="validate_default=True"):
+        wal.JSON(cls).encode(cls())
+    cls = define("pydantic", "A", {"a": remedy}, a=pydantic.Field(default, validate_default=True))
+    assert read(cls, wal.JSON(cls).encode(cls())) == cls()

@@ -3,7 +3,11 @@
 import json
 import pickle
 from dataclasses import dataclass, field, make_dataclass
+from decimal import Decimal
+from functools import cached_property
+from typing import Generic, TypeVar
 
+import attrs
 import pytest
 
 import wal
@@ -172,3 +176,73 @@ def test_a_loss_in_a_custom_format_names_the_field(path):
     with wal.WAL.create(path, registry=wal.RecordRegistry(entry=Tagged)) as log:
         with pytest.raises(wal.RecordTypeError, match=r"Tagged\.secret\[0\] would be read back as another str$"):
             log.save(None, [Tagged(1, set(), ["HUNTER2"])])
+
+
+@pytest.mark.parametrize("decorate", [dataclass, dataclass(eq=False), attrs.define(slots=False)])
+@pytest.mark.parametrize(("name", "value"), [("ttl", 60), ("counts", {1: 2})])
+def test_a_loss_that_the_bytes_do_not_show_is_warned_about_once(path, decorate, name, value):
+    @decorate
+    class Put(wal.LogEntry):
+        index: int
+        hits: int = (
+            attrs.field(default=0, eq=False) if "attr" in decorate.__module__ else field(default=0, compare=False)
+        )
+        counts: object = None
+        ttl: int = 0
+
+        def marshal(self):
+            return json.dumps([self.index, self.counts]).encode()
+
+        @classmethod
+        def unmarshal(cls, data):
+            index, counts = json.loads(data)
+            return cls(index, counts=counts)
+
+    with wal.WAL.create(path, registry=wal.RecordRegistry(entry=Put)) as log:
+        log.save(None, [Put(1, hits=3, counts=(1, 2))])
+        with pytest.warns(RuntimeWarning, match=rf"Put\.{name} would be read back as") as caught:
+            log.save(None, [Put(index, hits=3, **{name: value}) for index in (2, 3)])
+        assert (len(caught), log.last_index) == (1, 3)
+
+
+def test_a_cache_is_not_a_loss(path):
+    class Tick(wal.LogEntry):
+        def __init__(self, index):
+            self.index, self._data = index, None
+
+        @cached_property
+        def text(self):
+            return str(self.index)
+
+        def marshal(self):
+            self._data = self.text.encode()
+            return self._data
+
+        @classmethod
+        def unmarshal(cls, data):
+            return cls(int(data))
+
+    tick = Tick(1)
+    tick._seen = True
+    with wal.WAL.create(path, registry=wal.RecordRegistry(entry=Tick)) as log:
+        log.save(None, [tick])
+        tick.index, tick.note = 2, "lost"
+        del tick.text
+        with pytest.warns(RuntimeWarning, match=r"Tick\.note would"):
+            log.save(None, [tick])
+
+
+def test_a_generic_entry_class_has_a_way_out():
+    T = TypeVar("T")
+
+    @dataclass
+    class Put(wal.JSONRecord, wal.LogEntry, Generic[T]):
+        index: int
+        value: T
+
+    class Price(Put[Decimal]):
+        pass
+
+    with pytest.raises(wal.RecordTypeError, match=r"register a subclass: class Concrete\(Put\["):
+        wal.RecordRegistry(entry=Put[Decimal])
+    assert Price.unmarshal(Price(1, Decimal(2)).marshal()) == Price(1, Decimal(2))

@@ -51,6 +51,7 @@ def parts(value: Any) -> Iterator[tuple[str, Any]]:
         yield from ((f".{name}", getattr(value, name, None)) for name in names)
     elif isinstance(value, dict):  # the repr of other keys may not survive a round trip
         for number, (key, item) in enumerate(value.items()):
+            key = int(key) if type(key) is float and key.is_integer() else key  # an int may come back as a float
             is_plain = type(key) is str or (type(key) is int and abs(key) < 2**64)
             yield f"[{key!r}]" if is_plain else f"[#{number}]", item
     elif isinstance(value, (list, tuple, deque, set, frozenset)):

@@ -11,8 +11,10 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from copy import deepcopy
 from datetime import date
 from functools import lru_cache
+from inspect import signature
 from typing import Any, Union
 
 from .classes import import_msgspec
@@ -39,8 +41,7 @@ def warn_about_class(root: Shape) -> None:
 
 def warn_about_record(shape: Shape, stored: dict[str, Any]) -> None:
     """Warn if a stored object lacks fields, and that may change its meaning."""
-    missing = [each for each in _expected(shape) if stored.keys().isdisjoint((each.key, *each.aliases))]
-    if not missing:
+    if not _missing(shape, stored) or not (missing := _missing(shape, stored := _as_validated(shape, stored))):
         return
     if unknown := stored.keys() - {KEY, *shape.tags(), *(key for f in shape.fields for key in (f.key, *f.aliases))}:
         lacks, has = ", ".join(each.name for each in missing), ", ".join(sorted(unknown))
@@ -49,6 +50,20 @@ def warn_about_record(shape: Shape, stored: dict[str, Any]) -> None:
     if names := ", ".join(each.name for each in missing if _is_volatile(each)):
         message = f" was stored without {names}, whose default differs on each restart"
         warn_once(shape.origin, "volatile", f"{message}. Use a constant default, or {_NEW_NAME}")
+
+
+def _missing(shape: Shape, stored: dict[str, Any]) -> list[Field]:
+    return [each for each in _expected(shape) if stored.keys().isdisjoint((each.key, *each.aliases))]
+
+
+def _as_validated(shape: Shape, stored: dict[str, Any]) -> dict[str, Any]:
+    """Return a stored object as pydantic's fields will see it: the model's validators may rename them first."""
+    if decorators := getattr(shape.origin, "__pydantic_decorators__", None):
+        for each in reversed([*decorators.root_validators.values(), *decorators.model_validators.values()]):
+            if each.info.mode != "after":
+                with suppress(Exception):  # in place of the handler and the info, it gets `dict`
+                    stored = {**each.func(deepcopy(stored), *[dict] * (len(signature(each.func).parameters) - 1))}
+    return stored
 
 
 @lru_cache(maxsize=1024)

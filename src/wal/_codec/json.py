@@ -21,7 +21,8 @@ from .classes import check_not_a_class
 from .messages import describe, explain_error, leaves, mask, redefinition
 from .plan import Plan, plan_of
 from .stored_names import Upgrade, stored_names
-from .unset import upgrade_with_unset
+from .unset import MARK, split_unset
+from .upgrading import decode_upgraded
 
 V = TypeVar("V")
 A = TypeVar("A")
@@ -134,6 +135,14 @@ class JSON(Generic[V]):
         """Return the code that would add a class to this codec, for error messages."""
         return f"wal.JSON({', '.join(cls.__name__ for cls in self._classes)}, {name})"
 
+    def _explain_unknown(self, name: str) -> str:
+        stem = name.partition(".")[0]
+        for known, plan in self._owners.items():
+            if stem in (known.partition(".")[0], plan.cls.__name__):
+                advice = f'Unless a later version wrote it, add "{name}" to the upgrades of @wal.stored_as'
+                return f"{plan.cls.__name__} has no upgrade from that name. {advice}; they are not chained"
+        return f"there is no class {name}. Use {self._declaration(stem)}, or upgrade it with @wal.stored_as"
+
     def encode(self, value: V, /) -> bytes:
         """
         Serialize a value.
@@ -167,8 +176,7 @@ class JSON(Generic[V]):
                 return self._decode_foreign(bytes(data))
             name, body = _parse_envelope(data)
             if (decode := self._decoders.get(_prefix(name))) is None:
-                advice = f"Use {self._declaration(name.partition('.')[0])}, or upgrade it with @wal.stored_as"
-                raise RecordTypeError(f"it was stored as {name}, but there is no class {name}. {advice}")
+                raise RecordTypeError(f"it was stored as {name}, but {self._explain_unknown(name)}")
         try:
             value: V = decode(body)
         except Warning:
@@ -229,12 +237,13 @@ class JSON(Generic[V]):
 
     def _upgrade(self, plan: Plan, upgrade: Upgrade, body: bytes) -> Any:
         """Decode a value that was stored under an earlier name."""
-        new = upgrade_with_unset(upgrade, body, plan.has_models)
+        body, unset = split_unset(body) if MARK in body else (body, frozenset())
+        new = upgrade(json.loads(body))
         if not isinstance(new, dict) and self._is_listed(type(new)):
             return new
         if not isinstance(new, (dict, list, str, int, float)):
             raise TypeError(f"the upgrade returned {type(new).__name__}, not a dict or an instance of a listed class")
-        return plan.read(plan.dump_any(new))
+        return decode_upgraded(plan, upgrade, body, new, unset)
 
     def _decode_foreign(self, data: bytes) -> V:
         """Decode what is not JSON, and could be a protobuf message."""

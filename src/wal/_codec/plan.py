@@ -138,8 +138,11 @@ class Plan:
             elif not hidden:
                 why = f"as JSON, it is {data.decode():.200}, which does not fit the class: {why}"
             cause = None if hidden else error
-            raise RecordTypeError(f"{describe(value)} cannot be stored: {mask(why, hidden)}") from cause
-        raise RecordTypeError(f"{describe(value)} cannot be stored: {difference.explain(value)}")
+            raise RecordTypeError(
+                f"{describe(value)} cannot be stored: {mask(why + _blame_defaults(data), hidden)}"
+            ) from cause
+        why = difference.explain(value) + _blame_defaults(data, difference.path)
+        raise RecordTypeError(f"{describe(value)} cannot be stored: {why}")
 
     def _parse_plainly(self, body: bytes) -> Any:
         """Decode without converters and validators. Return ``None`` if the class cannot do without."""
@@ -168,6 +171,16 @@ class Plan:
         if self._adapter.builds:
             return self._adapter.finish(self.shape, adapted)
         return self._parse(json.dumps(adapted).encode())
+
+
+def _blame_defaults(data: bytes, path: str = "") -> str:
+    """Return advice if an unset field may be why a value is refused. ``path`` is the field at fault, if known."""
+    if MARK not in data or not any(not path or f"{path}.".startswith(f".{each}.") for each in split_unset(data)[1]):
+        return ""
+    return (
+        ". pydantic validates a default only when it is read back. Make sure that the field's type and validators"
+        " accept it unchanged, as in `str | None = None`, or convert it with validate_default=True"
+    )
 
 
 plan_of: Callable[[type], Plan] = lru_cache(maxsize=1024)(Plan)

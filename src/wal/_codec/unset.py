@@ -9,8 +9,7 @@ A record stores all its fields, so that a later default cannot change it, and th
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
 from functools import lru_cache
 from operator import attrgetter
 from typing import Any
@@ -79,17 +78,10 @@ def _keys(cls: Any) -> dict[str, str]:
     return keys | {name: name for name in cls.model_fields}
 
 
-def upgrade_with_unset(upgrade: Callable[[Any], Any], body: bytes, has_models: bool) -> Any:
-    """Run an upgrade. To learn where it moves unset fields, run it again with a tracer in each."""
-    body, paths = split_unset(body) if MARK in body else (body, frozenset())
-    new = upgrade(json.loads(body))
-    if not (paths and has_models and isinstance(new, dict)):
-        return new
-    old, tracer, moved = json.loads(body), object(), []
-    with suppress(Exception):  # it computes with the value
-        traced = upgrade(old | dict.fromkeys(paths & old.keys(), tracer))
-        moved = [key for key, value in traced.items() if value is tracer]
-    return {**new, KEY: sorted({*paths, *moved})}
+def copy_unset(value: Any, back: Any) -> None:
+    """Mark the fields of a decoded value as unset that are unset in the original."""
+    for (_, model), (_, decoded) in zip(_models(value, ""), _models(back, ""), strict=False):
+        _fields_set(decoded).intersection_update(_fields_set(model))
 
 
 def _models(value: Any, path: str) -> Iterator[tuple[str, Any]]:

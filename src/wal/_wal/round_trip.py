@@ -4,17 +4,18 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import cached_property
 from typing import Any
 
 from .._codec.classes import field_names
-from .._codec.messages import Difference, warn_caller
+from .._codec.messages import Difference, warn_caller, warn_once
 from .._errors import RecordTypeError
 from .records import RecordCodec
 
 
 def check_round_trip(record: Any, data: bytes, codec: RecordCodec, key: str) -> None:
     """
-    Raise ``RecordTypeError`` unless ``data`` decodes to the record. Warn if it decodes to a parent class.
+    Raise ``RecordTypeError`` unless ``data`` decodes to the record. Warn if only its bytes come back whole.
 
     Args:
         record: The record.
@@ -24,7 +25,10 @@ def check_round_trip(record: Any, data: bytes, codec: RecordCodec, key: str) -> 
     """
     try:
         decoded = codec.unmarshal(data)
-        loss = None if _is_equivalent(record, decoded, data, codec) else _find_loss(record, decoded, {})
+        is_equal = _is_equal(record, decoded)
+        # If the bytes differ each time, as with encryption, only ``==`` could have shown a difference.
+        is_accepted = is_equal or codec.marshal(decoded) == data or (is_equal is None and codec.marshal(record) != data)
+        loss = None if is_accepted else _find_loss(record, decoded, {})
         if (before := getattr(record, key, 0)) != (after := getattr(decoded, key, 0)):
             loss = Difference(f".{key}", before, after)
     except Exception as error:
@@ -37,20 +41,22 @@ def check_round_trip(record: Any, data: bytes, codec: RecordCodec, key: str) -> 
             f"{type(record).__name__} will be read back as {type(decoded).__name__}. Register the subclass, use a union"
             f" of JSONRecord classes, or make {codec.name}.unmarshal return the right class"
         )
+    elif not is_equal:  # earlier versions have accepted such a loss, so programs may rely on that
+        with suppress(Exception):
+            loss = _find_loss(record, decoded, {})
+        if loss and (is_equal is False or "._" not in loss.path):  # only ``==`` can tell private data from a cache
+            warn_once(
+                type(record), "loss", f" is not stored whole: {loss.explain(record)}. Check marshal and unmarshal"
+            )
 
 
-def _is_equivalent(record: Any, decoded: Any, data: bytes, codec: RecordCodec) -> bool:
+def _is_equal(record: Any, decoded: Any) -> bool | None:
+    """Return what ``==`` says, or ``None`` if it cannot tell."""
     cls: Any = type(record)
-    is_comparable = type(decoded) is cls and cls.__eq__ is not vars(object)["__eq__"]
     try:
-        if is_comparable and decoded == record:
-            return True
+        return bool(decoded == record) if type(decoded) is cls and cls.__eq__ is not vars(object)["__eq__"] else None
     except Exception:  # as with NumPy arrays, whose comparison has no truth value
-        is_comparable = False
-    if codec.marshal(decoded) == data:
-        return True
-    # If the bytes differ each time, as with encryption, only ``==`` could have shown a difference.
-    return not is_comparable and codec.marshal(record) != data
+        return None
 
 
 def _find_loss(value: Any, back: Any, seen: dict[int, Any]) -> Difference | None:
@@ -72,7 +78,8 @@ def _find_loss(value: Any, back: Any, seen: dict[int, Any]) -> Difference | None
         return Difference("", value, back)
     elif (mine := _attributes(value)) is not None:
         theirs = _attributes(back) or {}
-        pairs = [(f".{name}", item, theirs.get(name)) for name, item in mine.items()]
+        names = (name for name in mine if not isinstance(getattr(type(value), name, None), cached_property))
+        pairs = [(f".{name}", mine[name], theirs.get(name)) for name in sorted(names, key=lambda name: name[:1] == "_")]
     else:  # a class in C, such as an array
         with suppress(TypeError):
             if _find_loss(value.__reduce_ex__(4)[1:3], back.__reduce_ex__(4)[1:3], seen):
@@ -85,11 +92,12 @@ def _find_loss(value: Any, back: Any, seen: dict[int, Any]) -> Difference | None
 def _attributes(value: Any) -> dict[str, Any] | None:
     """Return what pickle would store of an object's attributes, or ``None`` if it has none."""
     if (names := field_names(value.__class__)) is not None:
-        declared = getattr(value, "__dataclass_fields__", {})
-        return {name: getattr(value, name, None) for name in names if getattr(declared.get(name), "compare", True)}
+        ignored = [each.name for each in getattr(value, "__dataclass_fields__", {}).values() if not each.compare]
+        ignored += [each.name for each in getattr(value, "__attrs_attrs__", ()) if not each.eq]
+        return {name: getattr(value, name, None) for name in names if name not in ignored}
     with suppress(TypeError):
         state = value.__getstate__()
         if isinstance(state, tuple) and len(state) == 2 and isinstance(state[1], dict):  # it has slots
             state = {**(state[0] or {}), **state[1]}
-        return state if isinstance(state, dict) else None
+        return {str(name): item for name, item in state.items()} if isinstance(state, dict) else None
     return None

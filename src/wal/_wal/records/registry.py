@@ -270,6 +270,10 @@ def _infer_type(declared: Any) -> RecordType:
 def _check_subclass(cls: object, base: type) -> None:
     if not isclass(cls):
         advice = ". For several entry classes, write entry=Put | Delete" if isinstance(cls, (list, tuple, set)) else ""
+        if isclass(origin := get_origin(cls)) and issubclass(origin, base):
+            advice = (
+                f". Records do not store type arguments, so register a subclass: class Concrete({origin.__name__}[...])"
+            )
         raise RecordTypeError(f"expected a subclass of {base.__name__}, not {cls!r:.80}{advice}")
     problem = f"{cls.__name__} is not a concrete subclass of {base.__name__}"
     if not issubclass(cls, base):

@@ -1,0 +1,114 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Decoding what an upgrade returns. It goes through JSON, which knows nothing of its objects or of unset fields."""
+
+from __future__ import annotations
+
+import json
+import math
+import re
+from ast import literal_eval
+from collections import deque
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import lru_cache
+from typing import Any
+
+from .comparison import find_difference
+from .messages import Difference
+from .plan import Plan
+from .shapes import shape_of
+from .stored_names import Upgrade
+from .unset import copy_unset, restore_unset
+
+
+@dataclass
+class _Tracer:
+    """Stands in for an unset field, to show where an upgrade moves it."""
+
+    path: str
+    value: Any
+
+
+def decode_upgraded(plan: Plan, upgrade: Upgrade, body: bytes, new: Any, paths: frozenset[str]) -> Any:
+    """Decode ``new``, which is what ``upgrade`` has made of ``body``, whose unset fields are at ``paths``."""
+    value, unset = plan.read(plan.dump_any(new)), set()
+    if paths and plan.has_models:
+        old = json.loads(body)
+        found = {path: each for path in paths if (each := _locate(old, path))}
+        unset = _follow_unset(upgrade, body, new, dict(found.values()))
+        restore_unset(value, paths.difference(found), is_nested=True)  # those must have stayed where they were
+    if difference := _reconcile(new, value, "", unset):
+        raise TypeError(f"{difference.explain(value)}. Return an instance of {plan.cls.__name__} instead")
+    return value
+
+
+def _locate(stored: Any, path: str) -> tuple[str, Any] | None:
+    """Return the place in parsed JSON for the path of an attribute, and what it holds. A renamed key hides it."""
+    place = ""
+    with suppress(LookupError, TypeError, ValueError, SyntaxError):
+        for name, number, literal in re.findall(r"\.(\w+)|\[#(\d+)\]|\[(.+?)\](?=[.\[])", f".{path}"):
+            if name != "root" or name in stored:  # a RootModel is stored as its root
+                key = name or ([*stored][int(number)] if number else literal_eval(literal))
+                stored, place = stored[str(key) if isinstance(stored, dict) else key], f"{place}.{key}"
+        return place, stored
+    return None
+
+
+def _places(value: Any, path: str = "") -> Iterator[tuple[str, Any, Any]]:
+    """Yield each place in parsed JSON: its path, such as ``.lines.0.price``, its container, and its key."""
+    value = value.value if isinstance(value, _Tracer) else value
+    for key in value if isinstance(value, dict) else range(len(value)) if isinstance(value, (list, tuple)) else ():
+        yield f"{path}.{key}", value, key
+        yield from _places(value[key], f"{path}.{key}")
+
+
+def _follow_unset(upgrade: Upgrade, body: bytes, new: Any, unset: dict[str, Any]) -> set[str]:
+    """Return the places in ``new`` that hold an unset field of the old record, with its value unchanged."""
+
+    def trace(name: str | None) -> dict[str, str]:
+        for place, holder, key in [*_places(old := json.loads(body))]:
+            if place in unset and name in (None, key):
+                holder[key] = _Tracer(place, holder[key])
+        return {to: each.path for to, holder, key in _places(upgrade(old)) if type(each := holder[key]) is _Tracer}
+
+    try:
+        moved = trace(None)
+    except Exception:  # it computes with one of them, so follow each on its own
+        moved = {}
+        for name in {place.rpartition(".")[2] for place in unset}:
+            with suppress(Exception):
+                moved |= trace(name)
+    sources = {place: place for place in unset.keys() - moved.values()} | moved
+    return {to for to, holder, key in _places(new) if to in sources and holder[key] == unset[sources[to]]}
+
+
+def _reconcile(given: Any, back: Any, path: str, unset: set[str]) -> Difference | None:
+    """Mark the unset fields of a decoded value, and return where an object that was given has not come back."""
+    if type(given) in (str, int, bool, type(None)) or (type(given) is float and math.isfinite(given)):
+        return None
+    if not isinstance(given, dict) and type(given) not in (list, tuple):
+        copy_unset(given, back)
+        return None if isinstance(given, set) and given == back else find_difference(given, back)
+    back = back.root if getattr(back, "__pydantic_root_model__", False) else back
+    pairs: list[tuple[Any, str, Any]] = []
+    if not isinstance(given, dict):
+        if isinstance(back, (list, tuple, deque)) and len(back) == len(given):
+            pairs = [(number, f"[{number}]", item) for number, item in enumerate(back)]
+    elif isinstance(back, dict):
+        if any(type(key) is not str and key not in back for key in given):
+            return Difference("", given, back)
+        keys = zip(given, back, strict=True) if len(given) == len(back) and not given.keys() & back.keys() else ()
+        pairs = [(key, f"[{to!r}]", back[to]) for key, to in keys or ((key, key) for key in given if key in back)]
+    else:
+        names = {key: key for key in getattr(back, "__pydantic_extra__", None) or ()} | _attributes(back.__class__)
+        pairs = [(key, f".{names[key]}", getattr(back, names[key], None)) for key in given if key in names]
+        if unset and hasattr(back, "__pydantic_fields_set__"):
+            back.__pydantic_fields_set__.difference_update(names[key] for key in names if f"{path}.{key}" in unset)
+    found = ((step, _reconcile(given[key], item, f"{path}.{key}", unset)) for key, step, item in pairs)
+    return next((difference.below(step) for step, difference in found if difference), None)
+
+
+@lru_cache(maxsize=1024)
+def _attributes(cls: type) -> dict[str, str]:
+    return {key: field.name for field in shape_of(cls, []).fields for key in (*field.aliases, field.key)}
