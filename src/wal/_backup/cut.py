@@ -24,7 +24,6 @@ from .._wal.records.registry import DEFAULT_REGISTRY, RecordRegistry
 from .record_indexes import RecordIndexes
 
 _FS = OPERATING_SYSTEM
-_CHANGES = {RecordType.SNAPSHOT, RecordType.TRUNCATE}  # a head without them only repeats what came before
 
 
 class Limit(NamedTuple):
@@ -99,9 +98,11 @@ class Cut:
             if crc is None:
                 self.metadata = read_head(_FS, self._directory, parsed).metadata
                 self.indexes.calibrate(salvage_segments(_FS, self._directory, [parsed]))
+            if crc is None or self.has_values:  # a salvaged log skips values between segments
                 before = value_before(_FS, self._directory, parsed) if self.has_values else parsed.first_index - 1
-                if before > 0 and not self._take(range(before, before + 1)):
-                    return
+                if before > self.last_index and not self._take(range(before, before + 1)):
+                    self._has_passed = True
+                    break
             with File(_FS, self._directory / name, READ) as file:
                 start, head = (Position(0, crc), HEAD) if parsed.sequence else (Position(0, 0), FIRST_HEAD)
                 decoder = Decoder(file.read, file.size(), start, head)
@@ -140,7 +141,7 @@ class Cut:
                 return True
             else:
                 self._has_read = True
-                if self._is_at_index and (not is_head or not self.segment or {frame.type for frame in save} & _CHANGES):
+                if self._is_at_index and not (is_head and self._is_late_at_end):  # a head has no time of its own
                     self.segment, self.end, self._marked, self._is_late_at_end = (
                         name,
                         decoder.end,
