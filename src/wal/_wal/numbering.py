@@ -24,6 +24,8 @@ from .records import Entry
 
 
 class _Next(int):
+    """The type of ``wal.NEXT``, which stands for an index that the log assigns."""
+
     __slots__ = ()
 
     def __repr__(self) -> str:
