@@ -312,3 +312,12 @@ def test_a_default_that_does_not_validate_has_a_way_out(annotation, default, rem
         wal.JSON(cls).encode(cls())
     cls = define("pydantic", "A", {"a": remedy}, a=pydantic.Field(default, validate_default=True))
     assert read(cls, wal.JSON(cls).encode(cls())) == cls()
+
+
+def test_a_value_that_bypassed_its_converter_is_the_only_warning():
+    patch = define("pydantic", "Patch", {"name": str | None}, name=None)
+    value = define("attrs", "A", {"patch": patch, "key": str}, key=attrs.field(converter=str.lower))(patch(), "a")
+    object.__setattr__(value, "key", "A")
+    with pytest.warns(RuntimeWarning, match="bypassed its converter") as caught:
+        wal.JSON(type(value)).encode(value)
+    assert len(caught) == 1

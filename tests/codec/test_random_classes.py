@@ -31,9 +31,13 @@ def samples(kind, seeds):
 
 
 def encoded(encode, value):
+    """Return ``None`` for a value that is refused, or stored only with a warning that it bypassed validation."""
     try:
         return encode(value)
     except wal.RecordTypeError:
+        return None
+    except RuntimeWarning as warning:  # an error in tests
+        assert "bypassed its converter or validator" in str(warning) or "does not pass its validation" in str(warning)
         return None
 
 
@@ -59,7 +63,7 @@ def test_the_short_path_accepts_only_what_the_round_trip_does(kind, effort):
             assert data == (body and b'{"%b":%b}' % (plan.cls.__name__.encode(), body))
             short += [value] if body and plan.is_exact([value]) else []
             if not body:
-                with pytest.raises(wal.RecordTypeError):
+                with pytest.raises((wal.RecordTypeError, RuntimeWarning)):
                     codec.encode_many([*short, *short, value])
             counts.update(refused=not body)
         assert codec.encode_many(short) == [*map(codec.encode, short)]

@@ -120,9 +120,7 @@ class Plan:
             if not (difference := find_difference(value, self._read_back(data))):
                 return data
             if self._adapter.builds and not find_difference(value, self._parse_plainly(data)):
-                why = difference.explain(
-                    value
-                )  # the stored bytes are whole, and only the class's own code changes them
+                why = difference.explain(value)  # the bytes are whole: only the class's own code changes the value
                 warn_once(self.cls, "normalized", f" has a value that bypassed its converter or validator: {why}")
                 return data
         except Warning:
@@ -147,7 +145,7 @@ class Plan:
     def _parse_plainly(self, body: bytes) -> Any:
         """Decode without converters and validators. Return ``None`` if the class cannot do without."""
         try:
-            return self._parse(body)
+            return self._reader(self._parse)(body)
         except (TypeError, ValueError, import_msgspec().DecodeError):
             return None
 
