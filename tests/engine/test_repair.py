@@ -307,8 +307,6 @@ REFUSED: dict[str, Callable[[list[Path]], None]] = {
     "bytes after the second segment": lambda files: append(files[1], b"rubbish!"),
     "a missing segment": lambda files: files[2].unlink(),
     "a flipped bit in the last head": lambda files: flip_bit(files[4], 8 * 20),
-    "an empty last segment": lambda files: truncate(files[4], 0),
-    "half of the last head": lambda files: truncate(files[4], 20),
     "a flipped bit in the first head": lambda files: flip_bit(files[0], 8 * 20),
 }
 FORCED: dict[str, Callable[[list[Path]], None]] = {
@@ -318,7 +316,7 @@ FORCED: dict[str, Callable[[list[Path]], None]] = {
 
 
 def test_damage_to_acknowledged_saves_is_refused(path: Path) -> None:
-    """Every segment stays as it is. ``force`` does not remove whole segments, either."""
+    """Every segment stays as it is. ``force`` does not remove a segment that has records, either."""
     for name, damage in (REFUSED | FORCED).items():
         damage(make_five(path / name))
         before = untouched(path / name)

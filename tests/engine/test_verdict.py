@@ -171,7 +171,7 @@ def cut(path, extra):
     os.truncate(segment, start + extra)
 
 
-WHOLE, TORN, LOST_END, DAMAGED_END, DAMAGED, GAP, LOST_START = range(7)
+WHOLE, TORN, LOST_END, DAMAGED_END, DAMAGED, GAP, LOST_START, LOST_ALL = range(8)
 
 DAMAGES = {
     "none": (WHOLE, lambda path: None),
@@ -182,7 +182,9 @@ DAMAGES = {
     "cut inside a save": (LOST_END, partial(cut, extra=100)),
     "last save zeroed": (LOST_END, lambda path: zero(*last_save(path))),
     "last save changed": (DAMAGED_END, lambda path: flip_bit(segments(path)[-1], 8 * last_save(path)[1] + 1600)),
-    "newest segment emptied": (GAP, lambda path: os.truncate(segments(path)[-1], 0)),
+    "newest segment emptied": (LOST_END, lambda path: os.truncate(segments(path)[-1], 0)),
+    "cut inside the head": (LOST_END, lambda path: os.truncate(segments(path)[-1], 20)),
+    "all segments deleted": (LOST_ALL, lambda path: [segment.unlink() for segment in segments(path)]),
     "middle segment deleted": (GAP, lambda path: segments(path)[1].unlink()),
     "middle segment cut": (DAMAGED, lambda path: os.truncate(segments(path)[1], 1000)),
     "early save changed": (DAMAGED, lambda path: flip_bit(segments(path)[0], 8 * 300)),
@@ -242,7 +244,12 @@ WAYS = {  # those that change a log come last
 }
 
 
+FIND_NO_LOG = {"read", "follow", "last_index", "wal ls"}  # in a directory without segments
+
+
 def expected_to_fail(kind, verdict):
+    if verdict == LOST_ALL:
+        return set(WAYS) - FIND_NO_LOG
     if verdict == TORN:  # nothing is lost, but these tell a script that there is something to repair
         return {"wal verify", "wal repair --dry-run"}
     if verdict == WHOLE or (verdict == LOST_START and type(kind) in (Values, Jobs)):  # as after a trim
@@ -266,6 +273,8 @@ def check_all_agree(path, kind, damage, killed):
     apply(path)
     before, failed, counts = contents(path), set(), set()
     for name, way in WAYS.items():
+        if verdict == LOST_ALL and name in FIND_NO_LOG:
+            continue
         try:
             counts.add(way(kind, path))
         except (wal.CorruptionError, wal.SnapshotNotFoundError):
@@ -285,6 +294,11 @@ def check_all_agree(path, kind, damage, killed):
         assert ". To " not in wal.repair(path, force=True).reason
         command("verify", path)
         assert 0 < kind.read(path) == kind.open(path) < COUNT
+    elif verdict == LOST_ALL:
+        assert run("salvage", path, path.with_name("salvaged"))[0] == Exit.FOUND
+        assert run("repair", "--force", "--dry-run", path)[0] == run("verify", path)[0] == Exit.FOUND
+        command("repair", "--force", path)
+        assert kind.open(path) == 0
     elif "repair" in failed:
         with pytest.raises(wal.CorruptionError):
             wal.repair(path, force=True)
@@ -309,8 +323,56 @@ def test_a_loss_says_what_to_do_and_ends_when_the_file_is_back(memory, kind):
 def test_a_log_that_has_lost_all_segments_is_not_replaced_by_an_empty_one(memory, kind):
     build(kind, memory, 3)
     segments(memory)[0].unlink()
-    with pytest.raises(wal.CorruptionError, match="all segments are missing"):
+    with pytest.raises(wal.CorruptionError, match=r"all segments are missing.*force=True"):
         kind.open(memory)
+    code, output = run("verify", memory)
+    assert (code, output.count("all segments are missing"), "wal repair --force" in output) == (Exit.FOUND, 1, True)
+
+
+@pytest.mark.parametrize("count", [3, COUNT], ids=["only segment", "several segments"])
+def test_force_removes_a_segment_that_was_cut_anywhere_in_its_head(memory, kind, count):
+    build(kind, memory / "log", count)
+    newest = segments(memory / "log")[-1]
+    records = [record for record in wal.salvage(memory / "log") if record.path == newest]
+    head_end = next(record.offset for record in records if len(record.data) > 100 or not record.data)
+    for size in 0, 16, head_end - 9:
+        shutil.copytree(memory / "log", path := memory / str(size))
+        os.truncate(path / newest.name, size)
+        command("repair", "--force", path)
+        assert not (path / newest.name).exists()
+        assert (0 < kind.open(path) < count) if count == COUNT else kind.open(path) == 0
+        command("verify", path)
+
+
+@pytest.mark.parametrize("lose", [os.unlink, partial(os.truncate, length=0)], ids=["deleted", "emptied"])
+def test_force_sets_aside_the_snapshots_of_a_log_that_is_gone(memory, lose):
+    with KINDS["storage"].writer(memory) as storage:
+        WAL.append(storage, 1)
+        storage.save_snap(wal.SnapshotData(1, b"state"))
+    (snapshot,), (*older, newest) = memory.glob("*.snap"), segments(memory)
+    data = snapshot.read_bytes()
+    for segment in older:
+        segment.unlink()
+    lose(newest)
+    wal.repair(memory, force=True, dry_run=True)
+    assert snapshot.exists()
+    wal.repair(memory, force=True)
+    assert (snapshot.with_suffix(".snap.broken").read_bytes(), KINDS["storage"].open(memory)) == (data, 0)
+
+
+def test_the_snapshot_that_a_log_is_said_to_need_is_the_first_that_can_open_it(memory):
+    """Salvage restarts the log at the marker in its first segment, so the result takes an earlier snapshot."""
+    with wal.open_storage(path := memory / "log")[0] as storage:
+        for index in range(1, 5):
+            storage.save(wal.CommitState(index), [wal.Entry(index, b"x")])
+            storage.save_snap(snapshot := wal.SnapshotData(index, b"state"))
+            storage.release(snapshot)
+    for file in path.glob("*.snap"):
+        file.unlink()
+    command("salvage", path, new := memory / "new")
+    for log, needed in (path, 3), (new, 2):
+        assert f"at index {needed} or later" in " ".join(run("verify", log)[1].split())
+        assert wal.valid_snapshots(log)[0].index == needed
 
 
 @pytest.mark.parametrize("killed", [False, True], ids=["closed", "killed"])

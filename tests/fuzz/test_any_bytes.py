@@ -157,7 +157,10 @@ def check_log(files: Files) -> None:
         except wal.WALError:
             assert disk.files() == content
         else:
-            assert wal.repair(LOG, fs=disk).backup is None, "one repair is enough"
+            if wal.exists(LOG, fs=disk):
+                assert wal.repair(LOG, fs=disk).backup is None, "one repair is enough"
+            else:  # the only segment had no head
+                assert (force, report.offset, bool(report.backup)) == (True, 0, True)
             assert bool(report.backup) == (disk.files() != content)
         assert not disk._open
 

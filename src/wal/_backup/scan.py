@@ -10,6 +10,7 @@ from pathlib import Path
 
 from .._disk.files import OPERATING_SYSTEM
 from .._engine.directory import SegmentName, list_segments
+from .._engine.findings import check_not_emptied
 from .._engine.inspection import Progress, RawRecord, SegmentProgress, salvage_segments
 from .._engine.kinds import read_metadata, value_before
 from .._engine.tail import TAIL, published, read_tail
@@ -45,6 +46,7 @@ class LogScan:
         self.names = list_segments(_FS, self.path)
         if not self.names:
             check_not_a_store(path)
+            check_not_emptied(_FS, self.path)
             raise WALNotFoundError(path, "there is no log in this directory")
         self.progress = progress
         self.kind = self._find_kind()

@@ -102,7 +102,7 @@ def next_step(error: Exception) -> str:
                 "Usually no action is needed: the write was never acknowledged, and the next writer moves it to a"
                 " .broken file. Damage to the last append before a crash looks the same, though."
             )
-        case LostSavesError() if not error.path.is_dir():
+        case LostSavesError():
             return (
                 "Put back the segments that were deleted or changed, or restore a backup. To accept the loss, run: wal"
                 f" repair --force {shell_quote(error.path.parent)}"

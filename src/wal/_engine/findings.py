@@ -38,6 +38,8 @@ from .kinds import is_shared
 from .live import is_original
 from .tail import FAILED, LIVE, TAIL, UNSYNCED, Tail, is_from_this_boot, read_tail
 
+_ACCEPT = "To accept the loss, call wal.repair(path, force=True)"
+
 
 class LostSavesError(CorruptionError):
     """The log is known to have lost acknowledged saves at its end."""
@@ -68,7 +70,7 @@ class Use(Flag):
 FATAL_FOR: dict[type[CorruptionError], Use] = {
     TornWriteError: Use(0),  # readers and copies stop before it, and writers truncate it
     CutRecordError: Use.COPY,
-    CorruptionError: ~Use.FORCE,  # which truncates only the last segment, and never its head
+    CorruptionError: ~Use.FORCE,  # which changes only the last segment
     LostSavesError: ~Use.FORCE,
     LostSnapshotError: ~Use.OPEN,  # recovery has the classes and the caller's snapshot, so it asks ``Coverage`` itself
     DamagedSnapshotError: Use.VERIFY,
@@ -150,8 +152,7 @@ def _find_loss(
         is_lost = segment.size < end + ALIGNMENT or (is_original(last.parent, tail) and not was_closed(segment))
     reason = (
         f"the rest of the log is damaged or missing, and was acknowledged: the log had reached index {tail.value} in"
-        f" {newest}. To keep it, put back the segments that were deleted or changed. To accept the loss, call"
-        " wal.repair(path, force=True)"
+        f" {newest}. To keep it, put back the segments that were deleted or changed. {_ACCEPT}"
     )
     return LostSavesError(last, end, reason) if is_torn or is_lost else None
 
@@ -165,12 +166,18 @@ def find_closed_end(fs: FileSystem, path: Path, names: list[SegmentName]) -> Tai
         return tail if was_closed(Decoder(file.read, file.size(), Position(tail.end, tail.crc or None))) else None
 
 
-def check_not_emptied(fs: FileSystem, path: Path) -> None:
-    """Raise ``LostSavesError`` if a new log in this directory would hide that all segments of one are gone."""
+def judge_emptied(fs: FileSystem, path: Path) -> LostSavesError | None:
+    """Return a finding if a directory had a log with saves, and all its segments are gone."""
     tail = read_tail(path / TAIL, fs) or _read_live(fs, path)
     if tail and (tail.value or any(tail.latencies)) and not exists(path, fs=fs):
-        reason = "all segments are missing. To keep the log, put them back. To start a new one, delete the directory"
-        raise LostSavesError(path, 0, reason)
+        reason = f"all segments are missing. To keep the log, put them back. {_ACCEPT}"
+        return LostSavesError(path / str(SegmentName(*tail[:2])), 0, reason)
+    return None
+
+
+def check_not_emptied(fs: FileSystem, path: Path) -> None:
+    """Raise what ``judge_emptied`` finds, so that the loss does not pass for a directory that never had a log."""
+    raise_fatal([judge_emptied(fs, path)], Use.OPEN)
 
 
 def forget_witness(fs: FileSystem, path: Path) -> None:

@@ -36,7 +36,7 @@ from .._segment.entries import batch_range, batch_records
 from .._segment.format import RecordType
 from .._segment.truncation import decode_truncation
 from .directory import SegmentName, list_segments, segments_after
-from .findings import Use, is_fatal, judge_end
+from .findings import Use, check_not_emptied, is_fatal, judge_emptied, judge_end
 from .kinds import metadata_differs
 from .tail import has_shared_writer
 
@@ -148,6 +148,8 @@ def list_findings(report: LogReport) -> list[CorruptionError]:
 
 def inspect_segments(fs: FileSystem, directory: Path, progress: Progress | None) -> LogReport:
     """Return the part of a report that is about the segments."""
+    if lost := judge_emptied(fs, directory):
+        return LogReport(directory, [SegmentReport(lost.path, SegmentName.parse(lost.path.name)[1], damage=lost)])
     names = _segments(fs, directory)
     paths = {directory / str(name): name for name in names}
     segments = {path: SegmentReport(path, name.first_index, _size(fs, path)) for path, name in paths.items()}
@@ -235,6 +237,7 @@ def _expand_batches(records: Iterator[RawRecord | CorruptionError]) -> Iterator[
 
 
 def _segments(fs: FileSystem, directory: Path) -> list[SegmentName]:
+    check_not_emptied(fs, directory)
     try:
         return segments_after(fs, directory, None)
     except CorruptionError:

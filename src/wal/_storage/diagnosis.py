@@ -7,7 +7,7 @@ import os
 from pathlib import Path
 
 from .._deprecation import legacy
-from .._disk.files import OPERATING_SYSTEM, FileSystem
+from .._disk.files import OPERATING_SYSTEM, FileSystem, sync_directory
 from .._engine.directory import SegmentName, exists, segments_after
 from .._engine.findings import DamagedSnapshotError, Use, find_closed_end, raise_fatal
 from .._engine.inspection import LogReport, Progress, inspect_segments, list_findings
@@ -74,7 +74,8 @@ def repair(
     Args:
         path: The directory of the log, which must not be open for writing.
         force: Also truncate at other damage in the last segment, and accept that saves at the end are lost. This can
-            remove acknowledged saves, which then exist only in the copy.
+            remove acknowledged saves, which then exist only in the copy. If no segment is left, the snapshot files get
+            the suffix ``.broken``, so that a new log can start.
         dry_run: Only report what would be done. This takes no lock and changes nothing.
         fs: The file system.
 
@@ -87,7 +88,12 @@ def repair(
     segments, snapshots = _find(fs, local_path(path))
     if exists(segments, fs=fs):
         raise_fatal([LogStart.read(segments, fs).find_loss(snapshots)], use)
-    return repair_end(fs, segments, use, dry_run=flag("dry_run", dry_run, default=False))
+    report = repair_end(fs, segments, use, dry_run=flag("dry_run", dry_run, default=False))
+    if not dry_run and not exists(segments, fs=fs):
+        for index in snapshots.indexes():
+            fs.rename(file := snapshots.path / f"{index:016x}.snap", file.with_suffix(".snap.broken"))
+            sync_directory(fs, snapshots.path)
+    return report
 
 
 def check_quickly(fs: FileSystem, path: Path) -> None:

@@ -15,6 +15,7 @@ from ..._engine.repair import NOTHING_TO_REPAIR
 from ..._rows.local import LocalRows
 from ..._rows.row import Row
 from ..._segment.advice import salvage_advice
+from ..._storage.layout import find_layout
 from ..arguments import AsJson, argument, directory
 from ..exits import Exit, for_each
 from ..output import explain, say_json
@@ -43,7 +44,7 @@ def repair(
 
     def fix(path: Path) -> Exit:
         with progress_bar("Checking"):
-            intact = _intact_after_damage(path) if force else 0
+            intact = _intact_after_damage(path) if force and wal.exists(find_layout(path).segments) else 0
             report = wal.repair(path, force=force, dry_run=dry_run)
         if as_json:
             say_json(asdict(report) | {"intact_removed": intact})

@@ -88,7 +88,7 @@ def _verify_local(path: Path, registry: RegistryOption, *, as_json: bool) -> Exi
         say_json(asdict(report) | ({"lost_saves": lost} if lost else {}) | recovery)
     for damage in found:
         report_damage(damage)
-    if any(segment.damage for segment in report.segments) and not as_json:
+    if any(segment.damage for segment in report.segments) and wal.exists(report.path) and not as_json:
         _explain_loss(path)
     if not found and not as_json:
         say(f"{path}: no damage in {report.records:,} records, {report.bytes:,} bytes")
