@@ -145,7 +145,7 @@ class RemoteRows:
     def _cursor_from(self, first: int) -> StoredCursor:
         if self.has_values:
             return self._values.cursor(max(first, self._values.first_index))
-        extent = self._values.look()
+        extent = self._extent = self._values.look()
         marker = Marker.of(extent)
         with suppress(CorruptionError):  # the scan reports it, after the rows that precede it
             if first > marker.next_entry and (number := self._seek_entry(first, marker.start or extent.start, extent)):
@@ -174,7 +174,7 @@ class RemoteRows:
                             return start
                         gap = first - row.log_index
             if gap > _SEARCH_REQUESTS * len(records):
-                target = self._values.find(min(Extent.of(found).last_index + gap, extent.last_index))
+                target = self._values.find(min(Extent.of(found).last_index + gap, extent.last_index), extent)
                 number = max(number, target.number)
         return start
 
@@ -216,9 +216,11 @@ class RemoteRows:
         indexes = RecordIndexes(self._registry)
         with suppress(CorruptionError, CompactedError):  # then no index is known
             if self._registry is None:
-                cursor = Marker.of(self._extent).cursor(self._values)
-                records = islice(chain.from_iterable(iter(lambda: list(read_payloads(cursor)), [])), _SAMPLE)
-                found = (RawRecord(RecordType(type), data, Path(), 0, 0) for _, (type, data) in records)
+                extent = self._extent  # a cursor would prefetch many more objects
+                numbers = range(max(Marker.of(extent).start, extent.start, 2), extent.number + 1)
+                objects = (each for each in map(self._objects.read, numbers) if each.records and not each.fence)
+                records = islice((record for each in objects for record in unpack(each.records).values), _SAMPLE)
+                found = (RawRecord(RecordType(record[0]), record[1:], Path(), 0, 0) for record in records)
                 indexes.calibrate(record for record in found if record.type is not RecordType.METADATA)
         return indexes
 

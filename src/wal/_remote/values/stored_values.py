@@ -105,22 +105,24 @@ class StoredValues:
         """Close all connections."""
         self._store.close()
 
-    def find(self, index: int) -> LogObject | Extent:
+    def find(self, index: int, known: Extent | None = None) -> LogObject | Extent:
         """
         Return the object with a value, or the extent of the log if it ends before the value.
+
+        A ``known`` extent saves the requests to find the current one.
 
         Raises:
             CompactedError: The value was trimmed.
         """
-        return self._retry_if_trimmed(lambda extent: self._search_index(extent, index))
+        return self._retry_if_trimmed(lambda extent: self._search_index(extent, index), known)
 
     def index_at(self, time_ns: int) -> int:
         """Return the first index appended at or after a time, or ``last_index + 1``. Assumes ascending timestamps."""
         return self._retry_if_trimmed(lambda extent: self._search_time(extent, time_ns))
 
-    def _retry_if_trimmed(self, search: Callable[[Extent], _T]) -> _T:
+    def _retry_if_trimmed(self, search: Callable[[Extent], _T], known: Extent | None = None) -> _T:
         """Run a search, and repeat it if a trim has overtaken it, which looks like damage."""
-        extent = self.extent()
+        extent = known or self.extent()
         while True:
             try:
                 return search(extent)
