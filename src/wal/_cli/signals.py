@@ -35,7 +35,8 @@ def run_until_terminated(run: Callable[[], int]) -> int:
         if is_first:  # a repeated signal must not abort the cleanup
             raise _Terminated
 
-    def resend_signal() -> None:
+    def resend_signal(has_started: threading.Event) -> None:
+        has_started.wait()  # or the signal could interrupt the hook, and be discarded again
         time.sleep(_RESEND_S)
         number = received[0]
         received.clear()
@@ -44,7 +45,8 @@ def run_until_terminated(run: Callable[[], int]) -> int:
     def on_unraisable(unraisable: sys.UnraisableHookArgs) -> None:
         # If the signal interrupted a finalizer, Python has discarded the exception.
         if isinstance(unraisable.exc_value, _Terminated):
-            threading.Thread(target=resend_signal, daemon=True).start()
+            threading.Thread(target=resend_signal, args=[has_started := threading.Event()], daemon=True).start()
+            has_started.set()
         else:
             previous_hook(unraisable)
 
