@@ -148,6 +148,13 @@ def test_a_torn_write_is_no_damage(path: Path) -> None:
     assert len(records) == report.records
 
 
+@pytest.mark.posix("Windows denies access to a directory instead")
+def test_a_directory_named_tail_is_no_sign_of_a_log(path):
+    (path / "tail").mkdir(parents=True)
+    with pytest.raises(wal.WALNotFoundError):
+        wal.verify(path)
+
+
 def test_there_must_be_a_log(path: Path) -> None:
     for call in (wal.inspect, wal.verify, wal.salvage):
         with pytest.raises(wal.WALNotFoundError):

@@ -234,7 +234,7 @@ def read_tail(path: Path, fs: FileSystem = OPERATING_SYSTEM) -> Tail | None:
             for _ in range(3):  # a write may be under way
                 if tail := decode_tail(file.read(0, TAIL_BYTES)):
                     return tail
-    except FileNotFoundError:
+    except (FileNotFoundError, IsADirectoryError):
         pass
     return None
 
