@@ -38,7 +38,7 @@ def replicate(
     ] = 1.0,
     keep_s: Annotated[
         float | None,
-        option("--keep-days", "DAYS", "How long to retain data that the log has removed. Default: forever.", _days),
+        option("--keep-days", "DAYS", "How far back the log can be restored. Default: forever.", _days),
     ] = None,
 ) -> Exit:
     """
