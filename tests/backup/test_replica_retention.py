@@ -292,3 +292,15 @@ def test_a_file_with_the_former_identity_is_replaced(memory):
         assert log.trim(5) == 5
     (file,) = path.glob("copied-*")
     assert file.read_text().endswith(".wal db host=east")
+
+
+def test_a_time_before_every_retained_value_is_refused(memory, clock):
+    store, path, moment = MemoryStore(), memory / "events", clock.time()
+    with Log(path, None, segment_bytes=SMALL) as log:
+        for _ in range(40):
+            log.append(bytes(900))
+        assert log.trim(15) > 1
+        ReplicaWriter(OPERATING_SYSTEM, path, store, None).copy()
+    with pytest.raises(wal.CompactedError):
+        wal.restore(store, memory / "restored", to_time=moment)
+    assert not (memory / "restored").exists()

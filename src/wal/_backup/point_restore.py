@@ -170,7 +170,7 @@ class PointRestore:
         removed = value_before(_FS, self._directory, name)
         if not removed:
             return True
-        if cut.last_index <= removed and (limit.time is not None or limit.index != removed):
+        if last_index(self._directory) <= removed and (limit.time is not None or limit.index != removed):
             return False  # nothing says when the removed values were appended
         if first.end[:2] == self.cut_at and not cut.rest:
             return True
