@@ -74,6 +74,7 @@ def outcome(log, entries):
         return type(error), str(error)
 
 
+@pytest.mark.filterwarnings("ignore:a record is saved with wal.NEXT in it")
 def test_a_list_is_saved_or_rejected_like_an_iterator_whose_entries_are_copied(tmp_path):
     rng, outcomes = random.Random(1), set()
 
