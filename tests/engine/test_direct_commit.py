@@ -85,7 +85,8 @@ def test_an_uncontended_append_makes_few_python_calls(path):
     counts = []
 
     def profile(frame, event, _):
-        counts[-1] += event == "call" and not frame.f_globals["__name__"].startswith("wal._disk")
+        varies = frame.f_globals["__name__"].startswith(("wal._disk", "wal._segment.checksum", "crcmod"))
+        counts[-1] += event == "call" and not varies
 
     with wal.open(path) as log:
         for _ in range(10):
@@ -93,4 +94,4 @@ def test_an_uncontended_append_makes_few_python_calls(path):
             sys.setprofile(profile)
             log.append(b"value")
             sys.setprofile(None)
-    assert min(counts) <= 12
+    assert min(counts) <= 11
