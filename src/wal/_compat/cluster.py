@@ -90,7 +90,7 @@ class EtcdFollower(Iterator[wal.LogRecord]):
     def __init__(self, reader: Any, index: int | None) -> None:
         self._reader = reader
         self._is_stopped = False
-        self._cursor, self._skip_to = reader._find_start(index)
+        self._cursor, self._skip_to, _ = reader._find_start(index)
         self._records: deque[wal.LogRecord] = deque()
         if index is None:
             self._skip_to = 0

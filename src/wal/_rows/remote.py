@@ -159,11 +159,14 @@ class RemoteRows:
         Replacements rule out bisection. But after the newest snapshot, a record raises the last index by at most one.
         So the ``first - i - 1`` records after entry ``i`` can be skipped unread.
         """
-        start = None
+        start: int | None = None
+        target: LogObject | Extent | None = None
+        number = max(number, 2)  # the first object has only the metadata
         for _ in range(_MAX_PROBES):
             if number > extent.number:
                 break
-            found, number = self._objects.read(number), number + 1
+            found = target if isinstance(target, LogObject) and target.number == number else self._objects.read(number)
+            number += 1
             if found.fence or not found.records:
                 continue
             start, records, gap = found.number, unpack(found.records).values, 0
