@@ -201,12 +201,23 @@ class Trial:
 READ_ON = Capture._read_on
 
 
-@pytest.mark.proof
-@pytest.mark.parametrize("half", [0, 1])
-def test_restores_and_copies_give_a_state_that_the_log_had(memory, clock, monkeypatch, effort, count, half):
+@pytest.fixture(autouse=True)
+def _small_and_repeatable(monkeypatch):
     monkeypatch.setattr("wal._log.state_machine.machine.Log", partial(wal.Log, segment_bytes=SMALL))
     monkeypatch.setattr("wal._remote.log.OWNER_CHECK_S", NEVER)  # timed requests would make a seed unrepeatable
     monkeypatch.setattr(wal.Queue, "_segment_bytes", SMALL)
+
+
+@pytest.mark.parametrize("seed", [374, 399], ids=["no entries", "only replacements"])
+def test_json_entries_are_recognized_whatever_the_first_segment_holds(memory, clock, monkeypatch, seed):
+    trial = Trial(seed, memory / "trial", clock, monkeypatch)
+    trial.run()
+    assert trial.app.name == "storage/json" and trial.counts["restores"] > trial.counts["refused_restores"]
+
+
+@pytest.mark.proof
+@pytest.mark.parametrize("half", [0, 1])
+def test_restores_and_copies_give_a_state_that_the_log_had(memory, clock, monkeypatch, effort, count, half):
     first, restores = int(os.environ.get("WAL_SEED", 0)) + half, 0
     for seed in range(first, NEVER, 2):
         trial = Trial(seed, memory / str(seed), clock, monkeypatch)

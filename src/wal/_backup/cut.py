@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -24,6 +24,7 @@ from .._wal.records.registry import DEFAULT_REGISTRY, RecordRegistry
 from .record_indexes import RecordIndexes
 
 _FS = OPERATING_SYSTEM
+_SAMPLED_SEGMENTS = 4
 
 
 class Limit(NamedTuple):
@@ -93,11 +94,8 @@ class Cut:
             RecordTypeError: The indexes cannot be decoded.
         """
         crc = None
-        for name in segments:
+        for name in self._after_sampling(iter(segments)):
             parsed = SegmentName.parse(name)
-            if crc is None:
-                self.metadata = read_head(_FS, self._directory, parsed).metadata
-                self.indexes.calibrate(salvage_segments(_FS, self._directory, [parsed]))
             if crc is None or self.has_values:  # a salvaged log skips values between segments
                 before = value_before(_FS, self._directory, parsed) if self.has_values else parsed.first_index - 1
                 if before > self.last_index and not self._take(range(before, before + 1)):
@@ -120,6 +118,19 @@ class Cut:
             reason = reason if self._has_passed else f"the replica ends with index {self.last_index}"
             raise UnavailableError(index, f"{self._source}: {reason}")
         self.markers = {index: at for index, at in self.markers.items() if at <= (self.segment, self.end.offset)}
+
+    def _after_sampling(self, segments: Iterator[str]) -> Iterator[str]:
+        """Learn the kind of the log and of its entries, and then yield all segments. The first may have no entries."""
+        sample: list[SegmentName] = []
+        for name in segments:
+            sample.append(SegmentName.parse(name))
+            self.metadata = read_head(_FS, self._directory, sample[0]).metadata
+            self.indexes.calibrate(salvage_segments(_FS, self._directory, sample))
+            is_known = self.has_values or self.indexes.registry or self.indexes.is_settled
+            if is_known or self._limit.time is not None or len(sample) == _SAMPLED_SEGMENTS:  # see ``is_late``
+                break
+        yield from map(str, sample)
+        yield from segments
 
     @property
     def _is_at_index(self) -> bool:

@@ -45,11 +45,12 @@ class RecordIndexes:
 
     Attributes:
         has_default_entries: Whether ``calibrate`` has found only entries of the class ``Entry``.
+        is_settled: Whether it has confirmed some entries. Otherwise, a longer sample may give another answer.
     """
 
     def __init__(self, registry: RecordRegistry[Any] | None = None) -> None:
         self.registry = registry
-        self.has_default_entries = self._is_etcd = False
+        self.has_default_entries = self.is_settled = self._is_etcd = False
         self._is_confirmed: bool | None = None
 
     def calibrate(self, records: Iterable[RawRecord | CorruptionError]) -> None:
@@ -69,13 +70,14 @@ class RecordIndexes:
             elif found.type is RecordType.ENTRY:
                 kind, index = _classify_entry(found.data)
                 if not index or (last is not None and index > last + 2):  # a restart skips one
-                    self._is_confirmed = False
+                    self._is_confirmed = self.has_default_entries = False
                     return
                 steps += last is not None
                 consecutive += last is not None and index > last
                 last = index
                 classes.add(kind)
         self._is_confirmed = 2 * consecutive >= steps
+        self.is_settled = self._is_confirmed and bool(classes)
         self._is_etcd = self._is_confirmed and classes == {"etcd"}
         self.has_default_entries = self._is_confirmed and classes <= {"default"}
 
@@ -108,7 +110,8 @@ class RecordIndexes:
         entry = _stand_in(LogEntry, "index", lambda data: (self.entries(RecordType.ENTRY, data) or [None])[0])
         state = _stand_in(HardState, "committed", lambda data: MAX_INDEX)  # so no marker is refused as uncommitted
         marker = _stand_in(Snapshot, "index", self.marker)
-        return RecordRegistry(entry=Entry if self.has_default_entries else entry, state=state, snapshot=marker)
+        is_default = self.has_default_entries and self.is_settled
+        return RecordRegistry(entry=Entry if is_default else entry, state=state, snapshot=marker)
 
 
 def _stand_in(base: type, field: str, decode: Callable[[bytes], int | None]) -> Any:
