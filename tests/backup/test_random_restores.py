@@ -41,7 +41,7 @@ class Trial:
         self.objects, self.history, self.moments, self.synced = {}, [], [], []
         self.writer, self.owner, self.path = None, "", root / "primary"
         self.store, self.points = HookedStore(self.objects), set()
-        self.busy, self.steps_left = 0, 0
+        self.busy, self.steps_left, self.last_old_upload = 0, 0, None
         monkeypatch.setattr(replica_writer, "CHAIN_POINTS", rng.choice([2, 5, 256]))
         monkeypatch.setattr(replica_writer, "BLOB_BYTES", rng.choice([1500, 1 << 20, 1 << 20]))
         monkeypatch.setattr(Capture, "_read_on", lambda *arguments: self.while_working(READ_ON, *arguments))
@@ -145,11 +145,19 @@ class Trial:
         assert all(low <= at <= high or (may_precede_points and at == state.first - 1) for low, at, high in bounds)
         return fits[0]
 
+    def is_between_formats(self, moment, floor):
+        """Values that the old replica lacks may need a snapshot or a segment that the first point no longer has."""
+        if self.last_old_upload is None or not isinstance(self.app, Machine | Jobs):
+            return False
+        return moment > self.last_old_upload[0] and floor == self.last_old_upload[1]
+
     def check_past(self):
         rng, history = self.rng, self.history
         for moment, floor, ceiling in rng.sample(self.moments, min(3, len(self.moments))):
             has_expired = self.keep_s is not None and moment < self.clock.now - self.keep_s
-            self.check(self.objects, floor, ceiling, has_expired, to_time=moment)
+            self.check(
+                self.objects, floor, ceiling, has_expired or self.is_between_formats(moment, floor), to_time=moment
+            )
         for _ in range(3 if history[-1].last else 0):
             index = rng.randint(1, history[-1].last)
             passed = next((at for at, state in enumerate(history) if state.last > index), len(history))
@@ -189,6 +197,7 @@ class Trial:
                     self.work(rng.choice([1, 3]))
                     upload_in_old_format(self.path, self.store)
                     self.completed(len(self.history) - 1)
+                    self.last_old_upload = self.moments[-1]
             for _ in range(8):
                 self.work(rng.choice([1, 3, 8, 16]))
                 self.upload()
