@@ -280,7 +280,7 @@ def test_top_prints_to_a_pipe_until_it_is_closed(tmp_path):
 
 
 def test_the_documentation_has_every_command_and_exit_code() -> None:
-    text, help = (Path(__file__).parents[2] / "docs" / "cli.md").read_text(), run("--help")[1]
+    text, help = (Path(__file__).parents[2] / "docs" / "cli.md").read_text("utf-8"), run("--help")[1]
     commands = re.findall(r"^\| `wal (\w+)` \|", text, re.MULTILINE)
     assert sorted(commands) == sorted(re.findall(r"^  (\w+) +[A-Z]", help.partition("Commands:")[2], re.MULTILINE))
     codes = re.findall(r"^\| (\d+) \|", text, re.MULTILINE)

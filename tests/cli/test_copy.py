@@ -117,6 +117,7 @@ def test_a_copy_starts_again_if_a_segment_was_removed_before(tmp_path: Path, mon
             if len(self.names) > 5:
                 self.path.unlink()
 
+    monkeypatch.setattr("wal._backup.capture.MAX_OPEN", 1)  # under Wine, an open file outlives its deletion
     monkeypatch.setattr("wal._backup.capture.SaveReader", Reader)
     with ten_segments(tmp_path / "log") as log:
         copy.copy_log(log.path, tmp_path / "copy")

@@ -100,7 +100,11 @@ def test_the_metric_of_another_library_is_not_used() -> None:
 
 
 def test_the_table_in_the_documentation_names_every_metric() -> None:
-    rows = re.findall(r"^\| `(wal_\w+)` \| (\w+) \|[^|]*\| `?(\w*)`? ?\|", OPERATIONS.read_text(), re.MULTILINE)
+    text = OPERATIONS.read_text("utf-8")
+    table = re.findall(r"^\| `(wal_\w+)` \| (\w+) \|", text, re.MULTILINE)
+    prefix, *last_two = re.findall(r"`(etcd_(?!names)\w+)`", text)  # the prefix is for the first three
+    in_etcd = [*(prefix + name for name, _ in table[:3]), *[""] * (len(table) - 5), *last_two]
+    rows = [(*row, etcd_name) for row, etcd_name in zip(table, in_etcd, strict=True)]
     for etcd_names in (False, True):
         registry = CollectorRegistry()
         PrometheusObserver("a", registry=registry, etcd_names=etcd_names)

@@ -11,7 +11,7 @@ FORMAT = Path(__file__).parents[2] / "docs" / "format.md"
 
 
 def test_the_documented_program_writes_the_documented_bytes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    example = FORMAT.read_text().split("## Example")[1]
+    example = FORMAT.read_text("utf-8").split("## Example")[1]
     program = re.search(r"```python\n(.*?)```", example, re.DOTALL)
     rows = re.findall(r"^([0-9a-f]{4})  ((?:[0-9a-f]{2} ){7}[0-9a-f]{2})   ", example, re.MULTILINE)
     assert program

@@ -407,7 +407,10 @@ def test_the_cache_stays_within_its_budget(path, monkeypatch):
         try:
             for index in range(1, 2000):
                 log.entry(index)
-            assert tracemalloc.get_traced_memory()[0] < 300_000
+            ours = [tracemalloc.Filter(True, pattern) for pattern in ("*_wal*", "*_segment*")]  # not the platform's
+            assert (
+                100_000 < sum(trace.size for trace in tracemalloc.take_snapshot().filter_traces(ours).traces) < 300_000
+            )
         finally:
             tracemalloc.stop()
 
