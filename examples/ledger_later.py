@@ -54,7 +54,7 @@ class Ledger:
     def __init__(self, path: str) -> None:
         self.storage, recovered = wal.open_storage(path, registry=REGISTRY)
         # The bytes of a snapshot are the application's own: the first version wrote ints, and this one writes strings.
-        stored = json.loads(recovered.snapshot.data) if recovered.snapshot else {}
+        stored: dict[str, int | str] = json.loads(recovered.snapshot.data) if recovered.snapshot else {}
         self.balances = {account: Decimal(amount) for account, amount in stored.items()}
         for entry in recovered.entries:
             self._apply(entry)
