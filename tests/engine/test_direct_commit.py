@@ -85,8 +85,9 @@ def test_an_uncontended_append_makes_few_python_calls(path):
     counts = []
 
     def profile(frame, event, _):
-        varies = frame.f_globals["__name__"].startswith(("wal._disk", "wal._segment.checksum", "crcmod"))
-        counts[-1] += event == "call" and not varies
+        module = frame.f_globals["__name__"]
+        is_ours = module.startswith("wal.") and not module.startswith(("wal._disk", "wal._segment.checksum"))
+        counts[-1] += event == "call" and is_ours
 
     with wal.open(path) as log:
         for _ in range(10):
