@@ -49,6 +49,20 @@ def test_tasks_that_race_for_last_index_are_refused(path):
     run(main)
 
 
+def test_a_stale_last_index_does_not_replace_what_child_tasks_have_appended(path):
+    async def main():
+        async def append():
+            await log.save_entry([Entry(NEXT)])
+
+        async with wal.aio.AsyncWAL.create(path) as log:
+            late = Entry(log.last_index + 1)
+            await asyncio.gather(append(), append())
+            with pytest.raises(wal.IndexOrderError, match="concurrent save"):
+                await log.save_entry([late])
+
+    run(main)
+
+
 @pytest.mark.parametrize(
     ("earlier", "next_index"),
     [

@@ -110,7 +110,9 @@ class Saver:
             stencil = self.marshaller.stencil(head) if entries is head else None
             unnumbered = stencil or Unnumbered(islice(entries, MAX_SAVE_ENTRIES + 1), "index")
             late_state = Unnumbered([state], "committed") if commits_all else state
-            return Draft([], 0, range(0), None, reading, unnumbered, late_state)
+            if reading is not None:
+                last_reading.set(None)  # only here: the task that this one has inherited it from may still use it
+            return Draft([], 0, range(0), None, None, unnumbered, late_state)
         if commits_all:
             if not head:
                 return Draft([], 0, range(0), None, None, Unnumbered([], "index"), Unnumbered([state], "committed"))
