@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_right
+from functools import partial
 from typing import NamedTuple
 
 CHECKPOINT_BYTES = 1 << 14
@@ -20,6 +21,9 @@ class Checkpoint(NamedTuple):
     crc: int
 
 
+_make_checkpoint = partial(tuple.__new__, Checkpoint)  # the constructor of a named tuple is a Python function
+
+
 class SegmentIndex:
     """A sequence of checkpoints in ascending order of their indexes. Not thread-safe."""
 
@@ -32,7 +36,7 @@ class SegmentIndex:
 
     def __getitem__(self, number: int) -> Checkpoint:
         indexes, segments, offsets, crcs = self._columns
-        return Checkpoint(indexes[number], segments[number], offsets[number], crcs[number])
+        return _make_checkpoint((indexes[number], segments[number], offsets[number], crcs[number]))
 
     def add(self, index: int, segment: int, offset: int = 0, crc: int = 0) -> None:
         """Add a checkpoint. It supersedes those from ``index`` on, as an entry does."""

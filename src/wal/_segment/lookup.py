@@ -7,7 +7,7 @@ from bisect import bisect_right
 from struct import Struct, error
 
 from .checksum import extend
-from .decoder import FRAME_START_BYTES, Position, Read, parse_frame
+from .decoder import FRAME_START_BYTES, LONGEST_CHUNK, Position, Read, parse_frame
 from .entries import BATCH_HEADER, batch_record
 from .format import RecordType
 
@@ -28,7 +28,8 @@ def read_entry(read: Read, start: Position, end: int, first: int, index: int) ->
         is_packed = _size_and_type(chunk)[1] == _BATCH
         previous, at = _find_batch(chunk, end - start.offset, index) if is_packed else _find_entry(chunk, index - first)
         frame, before = parse_frame(chunk, at), parse_frame(chunk, previous) if at else start
-        if frame and frame.end > len(chunk) and read(start.offset + frame.end - 1, 1):  # its size may be damaged
+        # Its size may be damaged, so make sure that a long frame exists before allocating memory for it.
+        if frame and frame.end > len(chunk) and (frame.end < LONGEST_CHUNK or read(start.offset + frame.end - 1, 1)):
             frame = parse_frame(read(start.offset + at, frame.end - at), 0)
         if frame and before and extend(before.crc or 0, frame.data) == frame.crc:
             return batch_record(frame.data, index) if is_packed else frame.data
@@ -40,14 +41,10 @@ def read_entry(read: Read, start: Position, end: int, first: int, index: int) ->
 def _find_entry(chunk: bytes, skipped: int) -> tuple[int, int]:
     """Return where the frame before an entry starts, and its own, given the number of entries before it."""
     previous = at = 0
-    while True:
-        size, type = _size_and_type(chunk, at)
-        if type == _ENTRY:
-            if not skipped:
-                return previous, at
-            skipped -= 1
+    while (skipped := skipped - (chunk[at + 9] == _ENTRY)) >= 0:
         previous = at
-        at += size + 15 & -8
+        at += chunk[at] + (chunk[at + 1] << 8) + 15 & -8  # a frame that ends within the span is shorter than 64 KiB
+    return previous, at
 
 
 def _find_batch(chunk: bytes, end: int, index: int) -> tuple[int, int]:

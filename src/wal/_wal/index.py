@@ -19,6 +19,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Iterable
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -38,6 +39,9 @@ class Span(NamedTuple):
     next_index: int
     is_consecutive: bool
     is_stretch: bool
+
+
+_make_span = partial(tuple.__new__, Span)  # the constructor of a named tuple is a Python function
 
 
 @dataclass(slots=True)
@@ -134,4 +138,4 @@ class EntryIndex:
         segment, start, stop = self._segments[sequence], Position(offset, crc), following or self.last_index + 1
         end = segment.stretches.get(offset) or min(offset + CHECKPOINT_BYTES, segment.end)
         is_consecutive, is_stretch = offset not in segment.irregular, offset in segment.stretches
-        return Span(segment.path, sequence, start, end, first, stop, is_consecutive, is_stretch)
+        return _make_span((segment.path, sequence, start, end, first, stop, is_consecutive, is_stretch))

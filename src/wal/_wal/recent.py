@@ -30,10 +30,8 @@ class RecentEntries:
 
     def get(self, lo: int, hi: int) -> list[bytes] | None:
         """Return a range of entries, if all of them are here."""
-        try:
-            return [self.records[index] for index in range(lo, hi)]
-        except KeyError:
-            return None
+        records = self.records
+        return [records[index] for index in range(lo, hi)] if all(map(records.__contains__, range(lo, hi))) else None
 
     def note_miss(self, span: int) -> bool:
         """Return whether the span that starts at this index is missed often enough to be worth adding."""
