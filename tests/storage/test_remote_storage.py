@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import signal
 from collections.abc import Iterator
+from dataclasses import dataclass
 from types import SimpleNamespace
 from typing import Any
 
@@ -55,6 +56,24 @@ def test_a_group_of_saves_fits_into_an_object() -> None:
             storage.save_entry([Entry(101, bytes(50_000)), Entry(102, bytes(50_000))])
         storage.save_entry([Entry(101)])
     assert len(kept(store)) == 101
+
+
+@dataclass
+class Note(wal.JSONRecord, wal.LogEntry):
+    index: int
+    text: str
+
+
+@pytest.mark.parametrize("assigned", [False, True], ids=["explicit", "NEXT"])
+@pytest.mark.parametrize("count", [1, 2, 50])
+def test_json_entries_that_exceed_an_object_are_rejected(count, assigned):
+    store = FailingStore()
+    store.max_bytes = 100_000
+    notes = [Note(wal.NEXT if assigned else index, "x" * (100_000 // count)) for index in range(1, count + 1)]
+    with wal.open_storage(store, registry=wal.RecordRegistry(entry=Note))[0] as storage:
+        with pytest.raises(wal.EntryTooLargeError):
+            storage.save(None, notes)
+        assert storage.save(None, [Note(wal.NEXT, "fits")]) == range(1, 2)
 
 
 def test_a_signal_handler_can_close_the_storage() -> None:

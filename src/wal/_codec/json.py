@@ -10,9 +10,10 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from copy import copy
 from functools import partial
+from io import BytesIO
 from typing import Any, Generic, NoReturn, TypeVar, overload
 
 from .._engine.calls import raise_interrupt
@@ -124,6 +125,7 @@ class JSON(Generic[V]):
             self._add_name(name, plan, plan.read)
             for old_name, upgrade in upgrades.items():
                 self._add_name(old_name, plan, partial(self._upgrade, plan, upgrade))
+        self._read_all = plan.lines_reader(name) if len(self._owners) == 1 else None
 
     def _add_name(self, name: str, plan: Plan, decode: Callable[[bytes], Any]) -> None:
         if name in self._owners:
@@ -189,50 +191,59 @@ class JSON(Generic[V]):
     def encode_many(self, values: Sequence[V], /) -> list[bytes]:
         """Serialize several values, faster than ``encode`` would one by one. Raise what it raises."""
         is_bulk = len(values) > 2 and getattr(self.encode, "__func__", None) is JSON.encode
-        return (is_bulk and self._encode_exact(values)) or [*map(self.encode, values)]
+        lines = self._encode_lines(values) if is_bulk else None
+        return split_lines(lines) if lines else [*map(self.encode, values)]
 
-    def _encode_exact(self, values: Sequence[V]) -> list[bytes] | None:
-        """Serialize values if all of them take the short path."""
+    def _encode_lines(self, values: Sequence[V]) -> bytes | None:
+        """
+        Serialize values as one text, if all of them take the short path.
+
+        A newline takes the place of each one's last brace, so its line is as long as it is. Compact JSON has no other.
+        """
         try:
             if len(values) == 1 or (len(self._classes) == 1 and self._classes[0] is not float):  # that admits an int
                 return self._encode_run(type(values[0]), values)
-            return _in_groups([*map(type, values)], values, self._encode_run)
+            classes = [*map(type, values)]
+            groups: dict[type, list[Any]] = {cls: [] for cls in set(classes)}
+            for cls, value in zip(classes, values, strict=True):
+                groups[cls].append(value)
+            runs = {cls: BytesIO(self._encode_run(cls, group)) for cls, group in groups.items()}
+            return b"".join(map(next, map(runs.__getitem__, classes)))
         except _OneByOne:
             pass
         except Exception as error:
             raise_interrupt(error)
         return None
 
-    def _exact_encoder(self, field: str, placeholder: int) -> Callable[[Sequence[V]], list[bytes] | None]:
-        """Return ``_encode_exact`` for values that have a placeholder in a field; see ``Plan.admitting``."""
+    def _lines_encoder(self, field: str, placeholder: int) -> Callable[[Sequence[V]], bytes | None]:
+        """Return ``_encode_lines`` for values that have a placeholder in a field; see ``Plan.admitting``."""
         codec = copy(self)
         codec._encoders = {
             cls: (start, plan.admitting(field, placeholder)) for cls, (start, plan) in self._encoders.items()
         }
-        return codec._encode_exact
+        return codec._encode_lines
 
-    def _encode_run(self, cls: type, values: Sequence[Any]) -> list[bytes]:
+    def _encode_run(self, cls: type, values: Sequence[Any]) -> bytes:
         start, plan = self._encoders[cls]
         if not plan.is_exact(values):
             raise _OneByOne
-        lines = plan.dump_many(values).replace(b"\n", b"}\n" + start).split(b"\n")
-        lines[0] = start + lines[0]
-        del lines[-1]
-        return lines
+        return start + plan.dump_many(values).replace(b"\n", b"\n" + start, len(values) - 1)
 
     def decode_many(self, datas: Sequence[bytes], /) -> list[V]:
         """Deserialize several values, faster than ``decode`` would one by one. Raise what it raises."""
         if len(datas) > 2 and getattr(self.decode, "__func__", None) is JSON.decode:
-            start = bytes(datas[0]).partition(b'":')[0]
-            bodies = b"\n".join(datas).split(b'}\n%b":' % start)
-            # If they all start like the first, there are as many bodies. No JSON could have that separator within.
-            if len(bodies) == len(datas) and bodies[-1][-1:] == b"}" and (decode := self._decoders.get(start)):
-                bodies[-1] = bodies[-1][:-1]
-                bodies[0] = bodies[0][len(start) + 2 :]
-                try:
+            start, text = bytes(datas[0]).partition(b'":')[0], b"\n".join(datas)
+            try:
+                if self._read_all and start in self._decoders and len(values := self._read_all(text)) == len(datas):
+                    return values
+                # If they all start like the first, there are as many bodies. No JSON could have that separator within.
+                bodies = text.split(b'}\n%b":' % start)
+                if len(bodies) == len(datas) and bodies[-1][-1:] == b"}" and (decode := self._decoders.get(start)):
+                    bodies[-1] = bodies[-1][:-1]
+                    bodies[0] = bodies[0][len(start) + 2 :]
                     return [*map(decode, bodies)]
-                except Exception as error:
-                    raise_interrupt(error)
+            except Exception as error:
+                raise_interrupt(error)
         return [*map(self.decode, datas)]
 
     def _upgrade(self, plan: Plan, upgrade: Upgrade, body: bytes) -> Any:
@@ -273,13 +284,11 @@ class _OneByOne(Exception):
     """Some value of a run needs the full round trip."""
 
 
-def _in_groups(keys: list[Any], items: Iterable[Any], convert: Callable[[Any, list[Any]], list[Any]]) -> list[Any]:
-    """Convert the items that have the same key together, and keep their order."""
-    groups: dict[Any, list[Any]] = {key: [] for key in set(keys)}
-    for key, item in zip(keys, items, strict=True):
-        groups[key].append(item)
-    results = {key: iter(convert(key, group)) for key, group in groups.items()}
-    return [*map(next, map(results.__getitem__, keys))]
+def split_lines(lines: bytes) -> list[bytes]:
+    """Return the serialized values in the result of ``JSON._encode_lines``."""
+    values = lines.replace(b"\n", b"}\n").split(b"\n")
+    del values[-1]
+    return values
 
 
 def _names(plan: Plan) -> list[str]:

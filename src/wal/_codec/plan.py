@@ -21,6 +21,7 @@ from .messages import describe, explain_error, hidden_values, mask, warn_once
 from .serializers import (
     convert,
     decode_other,
+    encode_models,
     encode_with_private,
     encoder,
     expose_fields,
@@ -29,6 +30,9 @@ from .serializers import (
 )
 from .shapes import shape_of
 from .unset import MARK, add_unset, all_set, restore_unset, split_unset
+
+PLACEHOLDER = b"\1"
+"""How ``Plan.admitting`` encodes its placeholder. JSON escapes this byte."""
 
 
 class Plan:
@@ -87,6 +91,15 @@ class Plan:
 
         return read if self.has_models else parse
 
+    def lines_reader(self, name: str) -> Callable[[bytes], list[Any]] | None:
+        """Return a function that decodes lines of ``{name: body}`` in one call, if ``read`` is msgspec's alone."""
+        if self.has_models or self._is_harmless or self._adapter.is_needed or not name.replace(".", "").isalnum():
+            return None
+        msgspec, options = import_msgspec(), {"rename": {"body": name}, "forbid_unknown_fields": True, "gc": False}
+        envelope = msgspec.defstruct("Envelope", [("body", self.cls)], **options)
+        decode = msgspec.json.Decoder(envelope, dec_hook=decode_other).decode_lines
+        return lambda lines: [each.body for each in decode(lines)]
+
     def admitting(self, field: str, placeholder: int) -> Plan:
         """Return a plan whose short path needs an ``int`` field, and takes this instance of a subclass for an int."""
         plan = copy(self)
@@ -94,15 +107,17 @@ class Plan:
             plan.is_exact = lambda values: False
         elif self._dump_lines:  # pydantic has made it a plain int
             plan.is_exact = exactness_check(self.shape, placeholder)
-            plan._dump_lines = import_msgspec().json.Encoder(enc_hook=int).encode_lines
+            hook = {placeholder: import_msgspec().Raw(PLACEHOLDER)}.__getitem__
+            plan._dump_lines = import_msgspec().json.Encoder(enc_hook=hook).encode_lines
         return plan
 
     def dump_many(self, values: Sequence[Any]) -> bytes:
         """Encode values that are exact, each followed by a newline. Compact JSON has no other."""
         if self._dump_lines:
             return self._dump_lines(values)
-        is_all_set = self.has_models and not self._has_inner_models and all_set(values, len(self.shape.fields))
-        return b"\n".join([*map(self._serialize if is_all_set else self.dump, values), b""])
+        if self.has_models and not self._has_inner_models and all_set(values, len(self.shape.fields)):
+            return b"\n".join([*encode_models(self.cls, values), b""])
+        return b"\n".join([*map(self.dump, values), b""])
 
     def dump_any(self, value: Any) -> bytes:
         """Encode anything, as it would be encoded within this class."""

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import copy
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from datetime import date
 from functools import lru_cache, partial
 from inspect import signature
@@ -17,8 +17,7 @@ from .comparison import real_class
 
 @lru_cache(maxsize=1024)
 def model_functions(cls: Any) -> tuple[Callable[[Any], bytes], Callable[[bytes], Any]]:
-    # A field's aliases for input and output can differ, so store its name. Before 2.11, pydantic reads aliases only.
-    by_name = "by_name" in signature(cls.model_validate_json).parameters
+    by_name = _reads_names(cls)
 
     def encode(model: Any) -> bytes:
         data: bytes = cls.__pydantic_serializer__.to_json(model, by_alias=not by_name, round_trip=True, warnings=False)
@@ -30,6 +29,18 @@ def model_functions(cls: Any) -> tuple[Callable[[Any], bytes], Callable[[bytes],
         if "validation_alias" not in repr(cls.__pydantic_core_schema__):
             return encode, decode
     return encode, partial(decode, by_name=True) if by_name else decode
+
+
+def encode_models(cls: Any, models: Sequence[Any]) -> list[bytes]:
+    """Encode models of one class, without a Python call for each."""
+    to_json, by_alias = cls.__pydantic_serializer__.to_json, not _reads_names(cls)
+    return [to_json(model, by_alias=by_alias, round_trip=True, warnings=False) for model in models]
+
+
+@lru_cache(maxsize=1024)
+def _reads_names(cls: Any) -> bool:
+    """A field's aliases for input and output can differ, so store its name. pydantic 2.10 reads aliases only."""
+    return "by_name" in signature(cls.model_validate_json).parameters
 
 
 @lru_cache(maxsize=1)

@@ -14,11 +14,11 @@ from itertools import chain, islice
 from operator import countOf
 from typing import Any
 
-from .._codec.bulk import encode_run
 from .._codec.messages import redefinition
 from .._errors import EntryTooLargeError, IndexOrderError, RecordTypeError
-from .._segment.entries import encode_batches, encode_one_plain, encode_plain
+from .._segment.entries import encode_batch, encode_batches, encode_one_plain, encode_plain
 from .._segment.format import Payload, Records, RecordType
+from .lines import Encode, Stencil, encode_lines, make_stencil, records_of
 from .numbering import NEXT, is_next, mixed_indexes
 from .options import MAX_RECORD_BYTES
 from .records import CommitState, Entry, HardState, RecordCodec, RecordRegistry, Snapshot, SnapshotMarker
@@ -27,7 +27,6 @@ from .records.registry import INITIAL
 from .restart import must_restart
 from .round_trip import check_round_trip
 from .state import MAX_INDEX, LogState
-from .stencil import Stencil, make_stencil
 
 MAX_SAVE_BYTES = 256_000_000
 MAX_SAVE_ENTRIES = 10_000_000
@@ -39,6 +38,7 @@ _MIN_BULK_ENTRIES = 16
 _MAX_PLAIN_OVERHEAD = 17  # the index and the length of a plain entry, with their tags
 
 _ENTRY, _STATE, _SNAPSHOT = RecordType.ENTRY.value, RecordType.STATE.value, RecordType.SNAPSHOT.value
+_BATCH = RecordType.BATCH.value
 
 _make_state = partial(tuple.__new__, LogState)  # the constructor of a named tuple is a Python function
 
@@ -60,9 +60,11 @@ class Marshaller:
         self._plain_class = Entry if registry.entry is Entry else None
         self._max_plain_bytes = max_record_bytes - _MAX_PLAIN_OVERHEAD
         self._is_json_state = registry.state_codec.checks_round_trip
-        self._encode_unnumbered = None
+        self._encode_lines: Encode | None = None
+        self._encode_unnumbered: Encode | None = None
         if registry.entry_codec.checks_round_trip:
-            self._encode_unnumbered = json_codec(*registry.entry_codec.classes)._exact_encoder("index", NEXT)
+            codec = json_codec(*registry.entry_codec.classes)
+            self._encode_lines, self._encode_unnumbered = codec._encode_lines, codec._lines_encoder("index", NEXT)
         self._empty_state = registry.state_codec.marshal(registry.state_codec.empty())
 
     # ------------------------------------------------------------------------------------- objects to bytes
@@ -75,17 +77,28 @@ class Marshaller:
 
         Plain entries (see ``_segment.entries``) need no ``marshal`` call, so the loop only collects their data. It
         hands over to ``_marshal_entries`` at the first entry that is not plain, or that may be invalid. A long list
-        of plain or JSON entries is first tried in bulk.
+        of plain or JSON entries is first tried in bulk, and a single plain entry needs no loop.
         """
+        if type(entries) is list and len(entries) == 1 and type(entry := entries[0]) is self._plain_class:
+            index, data = entry.index, entry.data
+            is_valid = type(index) is int and type(data) is bytes and 0 < index <= MAX_INDEX
+            if is_valid and entry.type == 0 and (size := len(data)) <= self._max_plain_bytes:
+                if self.packed:
+                    record = _BATCH, encode_batch(index, [data], True)
+                else:
+                    record = _ENTRY, encode_one_plain(index, data)
+                return [record], size, range(index, index + 1), None if state is None else self.marshal_state(state)
         values: list[bytes] = []
         plain, plain_class, safe_size, size, last = True, self._plain_class, self._max_plain_bytes, 0, 0
         remaining: Iterable[Any] = ()
         if type(entries) is not list or len(entries) > MAX_SAVE_ENTRIES:
             remaining = islice(entries or (), MAX_SAVE_ENTRIES + 1)
-        elif len(entries) >= _MIN_BULK_ENTRIES and (
-            bulk := _collect_plain(entries, safe_size) if plain_class else self._marshal_run(entries)
-        ):
-            plain, (values, size, last) = plain_class is not None, bulk
+        elif len(entries) < _MIN_BULK_ENTRIES:
+            remaining = iter(entries)
+        elif plain_class and (bulk := _collect_plain(entries, safe_size)):
+            values, size, last = bulk
+        elif lines := self._marshal_run(entries):
+            return self.finish_save(state, entries[0].index, len(entries), lines)
         else:
             remaining = iter(entries)
         for entry in remaining:
@@ -113,10 +126,9 @@ class Marshaller:
             records = []
         elif self.packed:
             records = encode_batches(first, values, size, plain)
-        elif count > 1:
-            records = [(_ENTRY, encode_plain(first, values) if plain else values)]
         else:
-            records = [(_ENTRY, encode_one_plain(first, values[0]) if plain else values[0])]
+            values = encode_plain(first, values) if plain else values
+            records = [(_ENTRY, values) if count > 1 else (_ENTRY, values[0])]
         return records, size, range(first, last + 1), None if state is None else self.marshal_state(state)
 
     def stencil(self, entries: list[Any]) -> Stencil | None:
@@ -126,26 +138,22 @@ class Marshaller:
         return make_stencil(self._encode_unnumbered, entries, self.max_record_bytes, MAX_SAVE_BYTES)
 
     def finish_save(
-        self, state: HardState | None, first: int, values: list[bytes]
+        self, state: HardState | None, first: int, count: int, lines: list[bytes]
     ) -> tuple[Records, int, range, bytes | None]:
-        """Like ``marshal_save``, for the entries from a stencil."""
-        size, indexes = sum(map(len, values)), range(first, first + len(values))
-        if indexes[-1] > MAX_INDEX:
-            raise _index_out_of_range(indexes[-1])
-        records: Records = [(_ENTRY, values) if len(values) > 1 else (_ENTRY, values[0])]
-        records = encode_batches(first, values, size, False) if self.packed else records
-        return records, size, indexes, None if state is None else self.marshal_state(state)
+        """Like ``marshal_save``, for entries that are lines already."""
+        if first + count - 1 > MAX_INDEX:
+            raise _index_out_of_range(first + count - 1)
+        size, records = sum(map(len, lines)), records_of(first, count, lines, self.packed)
+        return records, size, range(first, first + count), None if state is None else self.marshal_state(state)
 
-    def _marshal_run(self, entries: list[Any]) -> tuple[list[bytes], int, int] | None:
-        """Return the marshalled entries, their size, and the last index, if they are all valid JSON records."""
-        codec = self.registry.entry_codec
-        if not codec.checks_round_trip:
-            return None
-        if run := encode_run(codec.marshal_many, entries, self.max_record_bytes, MAX_SAVE_BYTES):
+    def _marshal_run(self, entries: list[Any]) -> list[bytes] | None:
+        """Return the lines of entries that are all valid JSON records."""
+        encode = self._encode_lines
+        if encode and (lines := encode_lines(encode, entries, self.max_record_bytes, MAX_SAVE_BYTES)):
             indexes = [entry.index for entry in entries]  # only now is it certain that they are entries
             first, count = indexes[0], len(indexes)
             if countOf(map(type, indexes), int) == count and first > 0 and indexes == [*range(first, first + count)]:
-                return (*run, indexes[-1]) if indexes[-1] <= MAX_INDEX else None
+                return lines if indexes[-1] <= MAX_INDEX else None
         return None
 
     def _marshal_entries(self, entries: Iterable[Any], values: list[bytes], last: int) -> tuple[int, int]:

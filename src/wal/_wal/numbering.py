@@ -81,11 +81,15 @@ class Unnumbered:
         return self._copies
 
 
+def has_leaked(data: bytes) -> bool:
+    """Return whether marshalled records show the placeholder, or a number near it, as text."""
+    return data.find(b"wal.NEXT") >= 0 or data.find(b"18446744073709") >= 0  # ``in`` first tries them as ints
+
+
 def warn_if_leaked(records: Records) -> None:
-    """Warn if numbered records still show the placeholder, or a number near it, as text."""
+    """Warn if numbered records still show the placeholder."""
     for _, data in records:
-        text = b"".join(data) if isinstance(data, list) else bytes(data)
-        if b"wal.NEXT" in text or b"18446744073709" in text:
+        if has_leaked(b"".join(data) if isinstance(data, list) else bytes(data)):
             warn_caller(
                 "a record is saved with wal.NEXT in it. The log replaces that only in an entry's index and a state's"
                 " committed, not in other fields or in values that were derived from these two"

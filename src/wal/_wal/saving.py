@@ -25,11 +25,11 @@ from .._engine.commit import PendingSave
 from .._errors import IndexOrderError
 from .._segment.format import Records, RecordType
 from .backend import Backend
+from .lines import Stencil
 from .marshal import MAX_SAVE_ENTRIES, USE_NEXT
 from .numbering import NEXT, Unnumbered, is_next, warn_if_leaked
 from .records import Entry, HardState
 from .state import LogState
-from .stencil import Stencil
 
 
 @dataclass(slots=True)
@@ -165,17 +165,19 @@ class Saver:
         return self._place(before, draft, [])
 
     def _number(self, before: LogState, draft: Draft, unnumbered: Unnumbered | Stencil) -> list[Any]:
-        last, state = before.last_index, draft.state
-        entries = unnumbered.numbered(last + 1)
+        """Marshal a draft as the next save. Return the numbered copies of its entries, unless it has a stencil."""
+        last, state, marshaller = before.last_index, draft.state, self.marshaller
+        entries = [] if isinstance(unnumbered, Stencil) else unnumbered.numbered(last + 1)
+        count = unnumbered.length if isinstance(unnumbered, Stencil) else len(entries)
         if isinstance(state, Unnumbered):
-            state = state.numbered(last + len(entries))[0]
+            state = state.numbered(last + count)[0]
         if isinstance(unnumbered, Stencil):
-            marshalled = self.marshaller.finish_save(state, last + 1, entries)
+            marshalled = marshaller.finish_save(state, last + 1, count, unnumbered.numbered(last + 1))
         else:
-            marshalled = self.marshaller.marshal_save(state, entries)
+            marshalled = marshaller.marshal_save(state, entries)
         draft.records[:], draft.size, draft.indexes, draft.state_data = marshalled
         draft.follows = last
-        if self.marshaller.registry.entry is not Entry:
+        if entries and marshaller.registry.entry is not Entry:
             warn_if_leaked(draft.records)
         if draft.state_data:
             warn_if_leaked([(RecordType.STATE, draft.state_data)])

@@ -51,6 +51,12 @@ class RemoteMarshaller(StorageMarshaller):
         records, _, indexes, state_data = super().marshal_save(state, entries)
         return records, self.check_fits(flatten(records), state_data), indexes, state_data
 
+    def finish_save(
+        self, state: HardState | None, first: int, count: int, lines: list[bytes]
+    ) -> tuple[Records, int, range, bytes | None]:
+        records, _, indexes, state_data = super().finish_save(state, first, count, lines)
+        return records, self.check_fits(flatten(records), state_data), indexes, state_data
+
     def check_fits(self, records: list[Payload], state_data: bytes | None) -> int:
         """Return the size of a save within an object."""
         size = sum(len(data) for _, data in records) + len(state_data or b"") + RECORD_BYTES * (len(records) + 1)

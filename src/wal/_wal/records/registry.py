@@ -83,12 +83,6 @@ class RecordCodec:
         """The function that deserializes a record."""
         return json_codec(*self.classes).decode if self.checks_round_trip else find_method(self.classes[0], "unmarshal")
 
-    def marshal_many(self, records: Sequence[Any]) -> list[bytes]:
-        """Serialize a run of records. Raise what ``marshal`` raises for the first one that it rejects."""
-        if self.checks_round_trip:
-            return json_codec(*self.classes).encode_many(records)
-        return [*map(self.marshal, records)]
-
     def unmarshal_many(self, datas: Sequence[bytes]) -> list[Any]:
         """Deserialize a run of records. Raise what ``unmarshal`` raises for the first one that it rejects."""
         if self.checks_round_trip:

@@ -1,7 +1,8 @@
-"""JSON entries with ``wal.NEXT`` are numbered in their bytes, with the same result as numbered copies."""
+"""A list of JSON entries is numbered and packed as lines of text, with the same result as one entry at a time."""
 
 import dataclasses
 import random
+import tracemalloc
 
 import attrs
 import msgspec
@@ -11,6 +12,8 @@ import pytest
 import wal
 from support.formats import BOTH_FORMATS
 from support.unsynced import UNSYNCED
+from wal._codec.bulk import RUN_VALUES
+from wal._wal.lines import LINES_BATCH_BYTES
 
 pytestmark = BOTH_FORMATS
 
@@ -79,7 +82,7 @@ def test_a_list_is_saved_or_rejected_like_an_iterator_whose_entries_are_copied(t
     rng, outcomes = random.Random(1), set()
 
     def make(classes):
-        text = rng.choices(["", "100%d %", "a\nb", "é", DIGITS, "x" * 300], [9, 9, 9, 9, 1, 1])[0]
+        text = rng.choices(["", "100%d %", "a\nb", "é\1", DIGITS, "x" * 300], [9, 9, 9, 9, 1, 1])[0]
         number = rng.choices([7, 2**64 - 1, wal.NEXT, int(DIGITS + "0")], [40, 1, 1, 1])[0]
         return rng.choice(classes)(text=text, index=wal.NEXT if rng.random() < 0.98 else 3, number=number)
 
@@ -102,3 +105,43 @@ def test_plain_classes_are_not_copied(path, cls, monkeypatch):
     with wal.WAL.create(path, registry=REGISTRY, fs=UNSYNCED) as log:
         assert log.save(None, [cls(text="%", index=wal.NEXT, number=0)] * 12) == range(1, 13)
         assert log.entries(1, 13) == [cls(text="%", index=index, number=0) for index in range(1, 13)]
+
+
+@pytest.mark.parametrize("assigned", [False, True], ids=["explicit", "NEXT"])
+@pytest.mark.parametrize("count", [16, RUN_VALUES, RUN_VALUES + 1, 2 * RUN_VALUES + 20])
+@pytest.mark.parametrize("classes", [[Plain], [Model], [Attrs, Struct], STAMPED], ids=len)
+def test_every_entry_of_a_long_list_comes_back(path, classes, count, assigned):
+    rng = random.Random(count)
+    texts = rng.choices(["", "%d}\n\1", "é" * 90, "x" * LINES_BATCH_BYTES], [90, 90, 90, 1], k=count)
+    kinds = rng.choices(classes, k=count)
+    expected = [cls(text=texts[at], index=at + 1, number=at) for at, cls in enumerate(kinds)]
+    entries = [cls(text=texts[at], index=wal.NEXT, number=at) for at, cls in enumerate(kinds)] if assigned else expected
+    with wal.WAL.create(path, registry=REGISTRY, fs=UNSYNCED) as log:
+        assert log.save(None, entries) == range(1, count + 1)
+    reader = wal.WALReader(path, registry=REGISTRY)
+    assert reader.read_all().entries == expected
+    for entry in rng.sample(expected, 16):
+        assert reader.entry(entry.index) == entry
+
+
+@pytest.mark.parametrize("assigned", [False, True], ids=["explicit", "NEXT"])
+def test_the_limit_of_a_record_is_exact_in_a_long_list(path, assigned):
+    def entries(length):
+        return [Plain("x" * length * (index == 9), wal.NEXT if assigned else index, 0) for index in range(1, 30)]
+
+    with wal.WAL.create(path, registry=REGISTRY, max_record_bytes=len(Plain("x" * 100, 9, 0).marshal())) as log:
+        with pytest.raises(wal.EntryTooLargeError):
+            log.save(None, entries(101))
+        assert log.save(None, entries(100)) == range(1, 30)
+
+
+def test_a_large_list_is_not_held_twice(path):
+    entries = [Plain("x" * 1000, index, 0) for index in range(1, 20_001)]
+    with wal.WAL.create(path, registry=REGISTRY, fs=UNSYNCED) as log:
+        tracemalloc.start()
+        try:
+            log.save(None, entries)
+            peak = tracemalloc.get_traced_memory()[1]
+        finally:
+            tracemalloc.stop()
+    assert peak < 1.6 * 20_000_000
