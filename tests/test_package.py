@@ -52,6 +52,7 @@ def test_the_record_api_loads_no_layer_above_it():
     loaded = {name.split(".")[1] for name in modules if name.startswith("wal.")}
     assert "_wal" in loaded
     assert not loaded & {"_remote", "_storage", "_log", "_queue", "_backup", "_aio", "_compat", "_cli"}
+    assert "wal._codec.plan" not in modules
 
 
 def test_every_public_name_is_documented() -> None:

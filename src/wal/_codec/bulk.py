@@ -11,10 +11,12 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from .._engine.calls import raise_interrupt
-from .json import JSON
 
 RUN_VALUES = 1024
 """At most this many values are converted ahead of a size check, or of the reader that asks for them."""
+
+PLACEHOLDER = b"\1"
+"""How ``Plan.admitting`` encodes its placeholder. JSON escapes this byte."""
 
 
 def encode_run(
@@ -34,11 +36,11 @@ def encode_run(
     return data, total
 
 
-def decode_run(codec: object, found: list[tuple[int, bytes]]) -> list[tuple[int, Any]] | None:
-    """Return these values decoded, each with its index, unless one is rejected or the codec is not ``wal.JSON``."""
-    if isinstance(codec, JSON) and (values := convert_run(codec.decode_many, [data for _, data in found])):
-        return [*zip([index for index, _ in found], values, strict=True)]
-    return None
+def split_lines(lines: bytes) -> list[bytes]:
+    """Return the serialized values in the result of ``JSON._encode_lines``."""
+    values = lines.replace(b"\n", b"}\n").split(b"\n")
+    del values[-1]
+    return values
 
 
 def convert_run(convert_many: Callable[[Sequence[Any]], list[Any] | None], values: Sequence[Any]) -> list[Any] | None:

@@ -18,6 +18,7 @@ from typing import Any, Generic, NoReturn, TypeVar, overload
 
 from .._engine.calls import raise_interrupt
 from .._errors import RecordTypeError
+from .bulk import convert_run, split_lines
 from .classes import check_not_a_class
 from .messages import describe, explain_error, leaves, mask, redefinition
 from .plan import Plan, plan_of
@@ -284,11 +285,11 @@ class _OneByOne(Exception):
     """Some value of a run needs the full round trip."""
 
 
-def split_lines(lines: bytes) -> list[bytes]:
-    """Return the serialized values in the result of ``JSON._encode_lines``."""
-    values = lines.replace(b"\n", b"}\n").split(b"\n")
-    del values[-1]
-    return values
+def decode_run(codec: object, found: list[tuple[int, bytes]]) -> list[tuple[int, Any]] | None:
+    """Return these values decoded, each with its index, unless one is rejected or the codec is not ``wal.JSON``."""
+    if isinstance(codec, JSON) and (values := convert_run(codec.decode_many, [data for _, data in found])):
+        return [*zip([index for index, _ in found], values, strict=True)]
+    return None
 
 
 def _names(plan: Plan) -> list[str]:

@@ -13,6 +13,7 @@ from typing import Any
 from .._engine.calls import raise_interrupt
 from .._errors import RecordTypeError
 from .adapting import Adapter, needs_building
+from .bulk import PLACEHOLDER
 from .classes import check_class, import_msgspec, is_model, parts
 from .comparison import find_difference
 from .drift import make_probe, may_drift, warn_about_class
@@ -30,9 +31,6 @@ from .serializers import (
 )
 from .shapes import shape_of
 from .unset import MARK, add_unset, all_set, restore_unset, split_unset
-
-PLACEHOLDER = b"\1"
-"""How ``Plan.admitting`` encodes its placeholder. JSON escapes this byte."""
 
 
 class Plan:

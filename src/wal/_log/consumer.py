@@ -13,8 +13,8 @@ from contextlib import ExitStack
 from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, overload
 
-from .._codec.bulk import decode_run
 from .._codec.codec import Codec, check_codec
+from .._codec.json import decode_run
 from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._disk.forks import current_process
 from .._disk.ownership import Uncopyable

@@ -17,9 +17,7 @@ from io import BytesIO
 from itertools import islice
 from typing import Any
 
-from .._codec.bulk import RUN_VALUES
-from .._codec.json import split_lines
-from .._codec.plan import PLACEHOLDER
+from .._codec.bulk import PLACEHOLDER, RUN_VALUES, split_lines
 from .._segment.entries import BATCH_HEADER, encode_batch
 from .._segment.format import Records, RecordType
 from .._segment.values import pack_lengths

@@ -8,8 +8,8 @@ from collections.abc import Callable, Iterator
 from itertools import repeat
 from typing import Any, Generic, TypeVar
 
-from ..._codec.bulk import decode_run
 from ..._codec.codec import Codec
+from ..._codec.json import decode_run
 from ..._engine.calls import raise_interrupt
 from ..._errors import CorruptionError, RecordTypeError, SnapshotNotFoundError, add_context
 from ..._wal.snapshots import Snapshotter
