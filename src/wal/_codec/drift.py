@@ -102,11 +102,13 @@ def may_drift(root: Shape) -> bool:
     return any(_expected(each) or any(field.is_foreign for field in each.fields) for each in root.walk())
 
 
-def make_probe(root: Shape) -> Callable[[bytes], bool]:
-    """Return a function that says whether a record is known to need no walk."""
+def make_probe(roots: list[Shape], decoder: Callable[..., Any] | None = None) -> Callable[[bytes], bool]:
+    """Return a function that says whether a record is known to need no walk. ``decoder`` gets a type for each root."""
     try:
         msgspec = import_msgspec()
-        decoders = [msgspec.json.Decoder(_probe(root, allows_unknown, ())).decode for allows_unknown in (False, True)]
+        decoder = decoder or (lambda kind: msgspec.json.Decoder(kind).decode)
+        kinds = ([_probe(root, allows_unknown, ()) for root in roots] for allows_unknown in (False, True))
+        decoders = [decoder(*(msgspec.Raw if kind is Any else kind for kind in each)) for each in kinds]
     except (ModuleNotFoundError, TypeError, ValueError):  # msgspec cannot tell the members of a union apart
         decoders = []
 

@@ -12,7 +12,7 @@ import json
 import re
 from collections.abc import Callable, Sequence
 from copy import copy
-from functools import partial
+from functools import cached_property, partial
 from io import BytesIO
 from typing import Any, Generic, NoReturn, TypeVar, overload
 
@@ -20,6 +20,7 @@ from .._engine.calls import raise_interrupt
 from .._errors import RecordTypeError
 from .bulk import convert_run, split_lines
 from .classes import check_not_a_class
+from .envelopes import make_run_reader
 from .messages import describe, explain_error, leaves, mask, redefinition
 from .plan import Plan, plan_of
 from .stored_names import Upgrade, stored_names
@@ -126,7 +127,6 @@ class JSON(Generic[V]):
             self._add_name(name, plan, plan.read)
             for old_name, upgrade in upgrades.items():
                 self._add_name(old_name, plan, partial(self._upgrade, plan, upgrade))
-        self._read_all = plan.lines_reader(name) if len(self._owners) == 1 else None
 
     def _add_name(self, name: str, plan: Plan, decode: Callable[[bytes], Any]) -> None:
         if name in self._owners:
@@ -232,20 +232,12 @@ class JSON(Generic[V]):
 
     def decode_many(self, datas: Sequence[bytes], /) -> list[V]:
         """Deserialize several values, faster than ``decode`` would one by one. Raise what it raises."""
-        if len(datas) > 2 and getattr(self.decode, "__func__", None) is JSON.decode:
-            start, text = bytes(datas[0]).partition(b'":')[0], b"\n".join(datas)
-            try:
-                if self._read_all and start in self._decoders and len(values := self._read_all(text)) == len(datas):
-                    return values
-                # If they all start like the first, there are as many bodies. No JSON could have that separator within.
-                bodies = text.split(b'}\n%b":' % start)
-                if len(bodies) == len(datas) and bodies[-1][-1:] == b"}" and (decode := self._decoders.get(start)):
-                    bodies[-1] = bodies[-1][:-1]
-                    bodies[0] = bodies[0][len(start) + 2 :]
-                    return [*map(decode, bodies)]
-            except Exception as error:
-                raise_interrupt(error)
-        return [*map(self.decode, datas)]
+        is_bulk = len(datas) > 2 and getattr(self.decode, "__func__", None) is JSON.decode
+        return (is_bulk and self._read_run and convert_run(self._read_run, datas)) or [*map(self.decode, datas)]
+
+    @cached_property
+    def _read_run(self) -> Callable[[Sequence[bytes]], list[V] | None] | None:
+        return make_run_reader({stored_names(cls)[0]: plan for cls, (_, plan) in self._encoders.items()})
 
     def _upgrade(self, plan: Plan, upgrade: Upgrade, body: bytes) -> Any:
         """Decode a value that was stored under an earlier name."""

@@ -41,6 +41,7 @@ class Plan:
         dump: Encodes a value, without any check.
         read: Decodes a stored value, which an earlier version of the class may have written.
         is_exact: Says whether values are known to come back unchanged; see ``exactness``.
+        is_msgspec_only: Whether msgspec decodes the class by itself, unless a record needs a warning.
     """
 
     def __init__(self, cls: Any) -> None:
@@ -56,7 +57,8 @@ class Plan:
         self._dump_lines: Callable[[Sequence[Any]], bytes] | None = None
         self._serialize, self._parse = model_functions(cls) if is_model(cls) else self._msgspec_functions()
         self._adapter = Adapter(self.shape, convert, lambda value: json.loads(self.dump_any(value)))
-        self._is_harmless = make_probe(self.shape) if may_drift(self.shape) else None
+        self._is_harmless = make_probe([self.shape]) if may_drift(self.shape) else None
+        self.is_msgspec_only = not (self.has_models or self._adapter.is_needed)
         self.dump = self._dump_with_unset if self.has_models else self._serialize
         parse = self._probe_and_parse if self._is_harmless else self._parse
         self.read = self._reader(self._adapt if self._adapter.is_needed else parse)
@@ -88,15 +90,6 @@ class Plan:
             return value
 
         return read if self.has_models else parse
-
-    def lines_reader(self, name: str) -> Callable[[bytes], list[Any]] | None:
-        """Return a function that decodes lines of ``{name: body}`` in one call, if ``read`` is msgspec's alone."""
-        if self.has_models or self._is_harmless or self._adapter.is_needed or not name.replace(".", "").isalnum():
-            return None
-        msgspec, options = import_msgspec(), {"rename": {"body": name}, "forbid_unknown_fields": True, "gc": False}
-        envelope = msgspec.defstruct("Envelope", [("body", self.cls)], **options)
-        decode = msgspec.json.Decoder(envelope, dec_hook=decode_other).decode_lines
-        return lambda lines: [each.body for each in decode(lines)]
 
     def admitting(self, field: str, placeholder: int) -> Plan:
         """Return a plan whose short path needs an ``int`` field, and takes this instance of a subclass for an int."""
