@@ -244,12 +244,7 @@ WAYS = {  # those that change a log come last
 }
 
 
-FIND_NO_LOG = {"read", "follow", "last_index", "wal ls"}  # in a directory without segments
-
-
 def expected_to_fail(kind, verdict):
-    if verdict == LOST_ALL:
-        return set(WAYS) - FIND_NO_LOG
     if verdict == TORN:  # nothing is lost, but these tell a script that there is something to repair
         return {"wal verify", "wal repair --dry-run"}
     if verdict == WHOLE or (verdict == LOST_START and type(kind) in (Values, Jobs)):  # as after a trim
@@ -273,8 +268,6 @@ def check_all_agree(path, kind, damage, killed):
     apply(path)
     before, failed, counts = contents(path), set(), set()
     for name, way in WAYS.items():
-        if verdict == LOST_ALL and name in FIND_NO_LOG:
-            continue
         try:
             counts.add(way(kind, path))
         except (wal.CorruptionError, wal.SnapshotNotFoundError):

@@ -18,8 +18,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from .._disk.files import OPERATING_SYSTEM, READ, File, FileSystem
-from .._engine.directory import SegmentName, segments_after
-from .._engine.findings import Use, check_not_emptied
+from .._engine.directory import SegmentName
+from .._engine.findings import Use, segments_after
 from .._engine.kinds import is_shared, value_before
 from .._engine.saves import SaveReader, retry_if_purged
 from .._engine.tail import CONSUMERS, LIVE, PublishedEnd, read_tail
@@ -110,7 +110,6 @@ class Capture:
         self._fs = fs
         self.path, snapshots = find_backup_layout(path, fs)
         self.snapshots = Snapshotter(snapshots, fs=fs)
-        check_not_emptied(fs, self.path)
         self.first_segment = segments_after(fs, self.path, None)[0]
         self.has_values = is_shared(self.path, fs=fs)
         self._end = End()

@@ -14,8 +14,7 @@ from itertools import chain
 from pathlib import Path
 
 from .._disk.files import OPERATING_SYSTEM
-from .._engine.directory import segments_after
-from .._engine.findings import Use, check_not_emptied
+from .._engine.findings import Use, segments_after
 from .._engine.inspection import Progress, SegmentProgress
 from .._engine.kinds import read_metadata, value_before
 from .._engine.saves import SaveReader, retry_if_purged
@@ -117,7 +116,6 @@ def copy_to_store(source: Path, store: Store, progress: Progress | None = None) 
 
 def _copy(source: Path, store: Store, progress: Progress | None = None) -> str:
     source = find_layout(source, _FS).segments
-    check_not_emptied(_FS, source)
     names = segments_after(_FS, source, None)
     metadata = read_metadata(_FS, source)
     if metadata not in MAKERS:

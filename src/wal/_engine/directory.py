@@ -25,7 +25,6 @@ import os
 import re
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
-from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
 
@@ -35,7 +34,6 @@ from .._disk.probe import acquire, is_locked
 from .._disk.processes import locking_pid, process_name
 from .._errors import (
     CorruptionError,
-    SnapshotNotFoundError,
     WALExistsError,
     WALFailedError,
     WALLockedError,
@@ -70,9 +68,14 @@ class SegmentName(NamedTuple):
         return cls(int(name[:16], 16), int(name[17:33], 16))
 
 
-def list_segments(fs: FileSystem, path: Path) -> list[SegmentName]:
-    """Return the segments in a directory, in order."""
-    matches = map(_NAME.fullmatch, fs.listdir(path))
+def list_segments(fs: FileSystem, path: Path, *, missing_ok: bool = False) -> list[SegmentName]:
+    """Return the segments in a directory, in order. With ``missing_ok``, the directory need not exist."""
+    try:
+        matches = map(_NAME.fullmatch, fs.listdir(path))
+    except FileNotFoundError:
+        if missing_ok:
+            return []
+        raise
     return sorted(SegmentName(int(match[1], 16), int(match[2], 16)) for match in matches if match and not match[3])
 
 
@@ -94,43 +97,9 @@ def first_needed(names: Sequence[SegmentName], index: int) -> int | None:
     return max((position for position, name in enumerate(names) if name.first_index <= index), default=None)
 
 
-def segments_after(fs: FileSystem, path: Path, index: int | None) -> list[SegmentName]:
-    """
-    Return the segments that hold everything after entry ``index``. ``None`` stands for all segments.
-
-    Raises:
-        WALNotFoundError: There is no log.
-        SnapshotNotFoundError: The log starts later.
-        CorruptionError: A segment is missing.
-    """
-    last = None
-    while True:
-        if not exists(path, fs=fs):
-            raise WALNotFoundError(path, "there is no log in this directory")
-        names = list_segments(fs, path)
-        if index is not None:
-            position = first_needed(names, index)
-            if position is None:
-                raise SnapshotNotFoundError(
-                    index,
-                    f"{path}: entries after {index} were purged. Open the log at a snapshot from valid_snapshots()",
-                )
-            names = names[position:]
-        gaps = [(before, after) for before, after in pairwise(names) if after.sequence != before.sequence + 1]
-        if not gaps:
-            return names
-        if names == last:  # otherwise, the directory has changed while it was listed
-            before, after = gaps[0]
-            raise CorruptionError(path, 0, f"the segments between {before} and {after} are missing")
-        last = names
-
-
 def exists(path: str | os.PathLike[str], *, fs: FileSystem = OPERATING_SYSTEM) -> bool:
     """Return whether a directory has a log."""
-    try:
-        return bool(list_segments(fs, Path(path)))
-    except FileNotFoundError:
-        return False
+    return bool(list_segments(fs, Path(path), missing_ok=True))
 
 
 def has_exclusive_writer(fs: FileSystem, path: Path) -> bool:

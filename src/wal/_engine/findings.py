@@ -25,15 +25,16 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from enum import Flag, auto
+from itertools import pairwise
 from pathlib import Path
 
 from .._disk import processes
 from .._disk.files import OPERATING_SYSTEM, READ, File, FileSystem, is_from_handler, sync_directory
-from .._errors import CorruptionError, TornWriteError
+from .._errors import CorruptionError, SnapshotNotFoundError, TornWriteError, WALNotFoundError
 from .._segment.decoder import Decoder, Position
 from .._segment.ending import classify, was_closed
 from .._segment.format import ALIGNMENT
-from .directory import SegmentName, exists, list_segments
+from .directory import SegmentName, exists, first_needed, list_segments
 from .kinds import is_shared
 from .live import is_original
 from .tail import FAILED, LIVE, TAIL, UNSYNCED, Tail, is_from_this_boot, read_tail
@@ -175,9 +176,52 @@ def judge_emptied(fs: FileSystem, path: Path) -> LostSavesError | None:
     return None
 
 
+def had_log(fs: FileSystem, path: Path) -> bool:
+    """Return whether a directory has a log, or is known to have lost one."""
+    return exists(path, fs=fs) or bool(judge_emptied(fs, path))
+
+
 def check_not_emptied(fs: FileSystem, path: Path) -> None:
     """Raise what ``judge_emptied`` finds, so that the loss does not pass for a directory that never had a log."""
     raise_fatal([judge_emptied(fs, path)], Use.OPEN)
+
+
+def judge_gap(path: Path, before: SegmentName, after: SegmentName) -> CorruptionError | None:
+    """Return a finding about ``path`` unless one segment follows the other."""
+    if after.sequence == before.sequence + 1:
+        return None
+    return CorruptionError(path, 0, f"the segments between {before} and {after} are missing")
+
+
+def segments_after(fs: FileSystem, path: Path, start: int | SegmentName | None) -> list[SegmentName]:
+    """
+    Return the segments that hold everything after an entry, or those from a segment on. ``None`` stands for all.
+
+    Raises:
+        WALNotFoundError: There is no log, or the segment was purged.
+        SnapshotNotFoundError: The log starts after the entry.
+        CorruptionError: A segment is missing.
+    """
+    last = None
+    while True:
+        if not (names := list_segments(fs, path, missing_ok=True)):
+            check_not_emptied(fs, path)
+            raise WALNotFoundError(path, "there is no log in this directory")
+        if isinstance(start, SegmentName):
+            if start not in names:
+                raise WALNotFoundError(path / str(start), "the segment was purged while the log was read")
+            names = names[names.index(start) :]
+        elif start is not None:
+            if (position := first_needed(names, start)) is None:
+                reason = f"{path}: entries after {start} were purged. Open the log at a snapshot from valid_snapshots()"
+                raise SnapshotNotFoundError(start, reason)
+            names = names[position:]
+        gap = next(filter(None, (judge_gap(path, *pair) for pair in pairwise(names))), None)
+        if not gap:
+            return names
+        if names == last:  # otherwise, the directory has changed while it was listed
+            raise gap
+        last = names
 
 
 def forget_witness(fs: FileSystem, path: Path) -> None:

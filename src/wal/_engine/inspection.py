@@ -35,8 +35,8 @@ from .._segment.decoder import FIRST_HEAD, HEAD, Decoder, Frame, Position, find_
 from .._segment.entries import batch_range, batch_records
 from .._segment.format import RecordType
 from .._segment.truncation import decode_truncation
-from .directory import SegmentName, list_segments, segments_after
-from .findings import Use, check_not_emptied, is_fatal, judge_emptied, judge_end
+from .directory import SegmentName, list_segments
+from .findings import Use, is_fatal, judge_emptied, judge_end, judge_gap, segments_after
 from .kinds import metadata_differs
 from .tail import has_shared_writer
 
@@ -237,11 +237,13 @@ def _expand_batches(records: Iterator[RawRecord | CorruptionError]) -> Iterator[
 
 
 def _segments(fs: FileSystem, directory: Path) -> list[SegmentName]:
-    check_not_emptied(fs, directory)
+    """Return all segments, even if some are missing."""
     try:
         return segments_after(fs, directory, None)
     except CorruptionError:
-        return list_segments(fs, directory)  # one is missing
+        if names := list_segments(fs, directory):
+            return names
+        raise
 
 
 def salvage_segments(
@@ -252,8 +254,8 @@ def salvage_segments(
     for before, name in pairwise([None, *names]):
         assert name
         path = directory / str(name)
-        if before and name.sequence != before.sequence + 1:
-            yield CorruptionError(path, 0, f"the segments between {before} and this one are missing")
+        if before and (gap := judge_gap(path, before, name)):
+            yield gap
             crc = None
         try:
             file = File(fs, path, READ)

@@ -26,7 +26,7 @@ from .._errors import CorruptionError, TornWriteError, WALNotFoundError
 from .._segment.decoder import FIRST_HEAD, HEAD, Block, Decoder, Frame, Position, read_into
 from .._segment.ending import classify
 from .directory import SegmentName, list_segments
-from .findings import Use, judge_end, raise_fatal
+from .findings import Use, judge_end, raise_fatal, segments_after
 
 _T = TypeVar("_T")
 
@@ -134,18 +134,7 @@ class SaveReader:
             yield file
 
     def _find_new_segments(self) -> None:
-        current = self.name
-        last = None
-        while True:
-            names = [name for name in list_segments(self.fs, self.directory) if name >= current]
-            if names[:1] != [current]:
-                raise WALNotFoundError(self.path, "the segment was purged while the log was read")
-            if names[-1].sequence == current.sequence + len(names) - 1:
-                self.names[self._current :] = names
-                return
-            if names == last:  # otherwise, the directory has changed while it was listed
-                raise CorruptionError(self.directory, 0, f"a segment after {current} is missing")
-            last = names
+        self.names[self._current :] = segments_after(self.fs, self.directory, self.name)
 
     def leave_removed_segment(self) -> bool:
         """Move on if the current segment was removed after all of it had been read, which the CRC chain shows."""

@@ -17,7 +17,8 @@ from .._backup.capture import read_durable
 from .._backup.record_indexes import RecordIndexes
 from .._backup.scan import LogScan
 from .._disk.files import OPERATING_SYSTEM
-from .._engine.directory import first_needed, segments_after
+from .._engine.directory import first_needed
+from .._engine.findings import segments_after
 from .._engine.inspection import Progress, RawRecord
 from .._engine.kinds import value_before
 from .._engine.saves import SaveReader

@@ -8,8 +8,8 @@ from pathlib import Path
 
 from .._deprecation import legacy
 from .._disk.files import OPERATING_SYSTEM, FileSystem, sync_directory
-from .._engine.directory import SegmentName, exists, segments_after
-from .._engine.findings import DamagedSnapshotError, Use, find_closed_end, raise_fatal
+from .._engine.directory import SegmentName, exists
+from .._engine.findings import DamagedSnapshotError, Use, find_closed_end, raise_fatal, segments_after
 from .._engine.inspection import LogReport, Progress, inspect_segments, list_findings
 from .._engine.repair import RepairReport, repair_end
 from .._engine.saves import SaveReader

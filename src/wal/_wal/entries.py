@@ -20,7 +20,7 @@ from .._disk.files import READ, File, FileSystem
 from .._disk.forks import call_in_child
 from .._disk.threads import RLock
 from .._engine.calls import raise_interrupt
-from .._engine.directory import segments_after
+from .._engine.findings import segments_after
 from .._engine.saves import Limit, SaveReader, retry_if_purged
 from .._errors import (
     CompactedError,

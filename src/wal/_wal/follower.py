@@ -19,7 +19,8 @@ from .._disk.clock import monotonic
 from .._disk.files import FileSystem
 from .._disk.ownership import Uncopyable
 from .._disk.watch import PAUSE_S, RECHECK_S, Watch
-from .._engine.directory import SegmentName, exists, segments_after
+from .._engine.directory import SegmentName, exists
+from .._engine.findings import segments_after
 from .._engine.saves import SaveReader
 from .._engine.tail import LIVE, read_tail
 from .._errors import CompactedError, SnapshotNotFoundError, WALNotFoundError

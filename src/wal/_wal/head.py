@@ -15,7 +15,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from .._disk.files import FileSystem
-from .._engine.directory import SegmentName, first_needed, segments_after
+from .._engine.directory import SegmentName, first_needed
+from .._engine.findings import segments_after
 from .._engine.kinds import read_head
 from .._engine.saves import SaveReader
 from .._errors import CorruptionError, SnapshotNotFoundError

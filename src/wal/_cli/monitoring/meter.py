@@ -61,7 +61,7 @@ class Meter:
         self._looks: deque[_Look] = deque(maxlen=looks)
         self._sealed: dict[SegmentName, int] = {}  # the sizes of segments that no longer change
         self._locks: dict[str, int] | None = None
-        self._read_at = 0.0, 0
+        self._read_at: tuple[float, int] | None = None
         self._end: tuple[int | None, CorruptionError | None] = None, None
         self._is_queue: bool | None = None
         self._jobs: JobMeter | None = None

@@ -9,8 +9,9 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from ..._disk.files import OPERATING_SYSTEM
 from ..._disk.processes import lock_table, open_files
-from ..._engine.directory import exists
+from ..._engine.findings import had_log
 from .meter import Meter
 from .processes import OpenFiles
 from .status import LogStatus
@@ -24,11 +25,11 @@ def find_logs(paths: Sequence[Path], files: OpenFiles) -> list[Path]:
     found = []
     for name in () if paths else files:
         with suppress(OSError):  # it may be unreadable
-            if os.path.isdir(name) and exists(name):
+            if os.path.isdir(name) and had_log(OPERATING_SYSTEM, Path(name)):
                 found.append(Path(name))
     for path in paths:
         for name, directories, _ in os.walk(path.resolve()):
-            if exists(name):
+            if had_log(OPERATING_SYSTEM, Path(name)):
                 found.append(Path(name))
                 directories.clear()
     return sorted(set(found))
@@ -57,6 +58,6 @@ class Monitor:
         files, statuses = open_files(), []
         for meter in self._meters.values():
             with suppress(FileNotFoundError, PermissionError):
-                if exists(meter.path):
+                if had_log(OPERATING_SYSTEM, meter.path):
                     statuses.append(meter.status(files))
         return statuses

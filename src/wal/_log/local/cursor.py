@@ -14,7 +14,8 @@ from pathlib import Path
 from typing import Self
 
 from ..._disk.files import OPERATING_SYSTEM, READ, File, FileSystem, open_directory
-from ..._engine.directory import SegmentName, segments_after
+from ..._engine.directory import SegmentName
+from ..._engine.findings import segments_after
 from ..._engine.kinds import value_before
 from ..._engine.saves import SaveReader, retry_if_purged
 from ..._engine.tail import TAIL, PublishedEnd, published, read_tail

@@ -14,7 +14,8 @@ from itertools import islice
 from pathlib import Path
 
 from ..._disk.files import READ, File, FileSystem
-from ..._engine.directory import SegmentName, segments_after
+from ..._engine.directory import SegmentName
+from ..._engine.findings import segments_after
 from ..._engine.kinds import value_before
 from ..._engine.tail import Tail
 from ..._errors import CompactedError

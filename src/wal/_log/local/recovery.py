@@ -8,8 +8,8 @@ All of this runs under the commit lock. Numbered rules are those of ``shared_wri
 from __future__ import annotations
 
 from ..._disk.files import READ_WRITE, File
-from ..._engine.directory import check_not_moved, list_segments, segments_after, shrunk_error
-from ..._engine.findings import Use, judge_end, raise_fatal
+from ..._engine.directory import check_not_moved, list_segments, shrunk_error
+from ..._engine.findings import Use, judge_end, raise_fatal, segments_after
 from ..._engine.repair import truncate_tail
 from ..._engine.tail import NOTHING, UNSYNCED, Tail
 from ..._segment.batch import read_header
