@@ -247,9 +247,9 @@ WAYS = {  # those that change a log come last
 def expected_to_fail(kind, verdict):
     if verdict == TORN:  # nothing is lost, but these tell a script that there is something to repair
         return {"wal verify", "wal repair --dry-run"}
-    if verdict == WHOLE or (verdict == LOST_START and type(kind) in (Values, Jobs)):  # as after a trim
+    if verdict == WHOLE or (verdict == LOST_START and type(kind) is Values):  # as after a trim
         return set()
-    if verdict == LOST_START:  # a reader of single records needs no snapshot
+    if verdict == LOST_START and type(kind) is not Jobs:  # a reader of single records needs no snapshot
         return set(WAYS) - {"follow", "last_index", "read" if type(kind) is Events else None}
     return set(WAYS)
 
@@ -282,7 +282,7 @@ def check_all_agree(path, kind, damage, killed):
     elif verdict in (LOST_END, DAMAGED_END) or isinstance(kind, Records):  # a value log opens before it is read
         assert contents(path) == before
 
-    if verdict in (LOST_END, DAMAGED_END):
+    if verdict in (LOST_END, DAMAGED_END) or (verdict == LOST_START and type(kind) is Jobs):
         assert wal.repair(path, force=True, dry_run=True).reason != "nothing to repair"
         assert ". To " not in wal.repair(path, force=True).reason
         command("verify", path)

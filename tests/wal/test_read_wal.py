@@ -1,7 +1,6 @@
 """``read_wal`` with ``create=True`` and ``lazy=True``."""
 
 import gc
-import importlib
 import inspect
 import shutil
 import subprocess
@@ -16,6 +15,7 @@ from support.formats import BOTH_FORMATS
 from support.logs import segments
 from support.unsynced import UNSYNCED, Unsynced
 from wal import CommitState, Entry, SnapshotMarker
+from wal._wal import opening
 
 pytestmark = BOTH_FORMATS
 
@@ -51,9 +51,8 @@ def test_create_makes_a_log_once(path, lazy):
 
 
 def test_create_opens_the_log_of_a_faster_process(path, monkeypatch):
-    module = importlib.import_module("wal._wal.read_wal")
-    create_log = module.create_log
-    monkeypatch.setattr(module, "create_log", lambda *arguments: fill(path, 1, 2, 0) or create_log(*arguments))
+    create_log = opening.create_log
+    monkeypatch.setattr(opening, "create_log", lambda *arguments: fill(path, 1, 2, 0) or create_log(*arguments))
     log, _, _, entries = wal.read_wal(path, create=True)
     log.close()
     assert entries == [Entry(1), Entry(2)]

@@ -9,12 +9,11 @@ from operator import attrgetter
 from pathlib import Path
 
 from .._disk.files import OPERATING_SYSTEM
-from .._engine.directory import SegmentName, list_segments
-from .._engine.findings import check_not_emptied
-from .._engine.inspection import Progress, RawRecord, SegmentProgress, salvage_segments
+from .._engine.directory import SegmentName
+from .._engine.inspection import Progress, RawRecord, SegmentProgress, remaining_segments, salvage_segments
 from .._engine.kinds import read_metadata, value_before
 from .._engine.tail import TAIL, published, read_tail
-from .._errors import CorruptionError, WALNotFoundError
+from .._errors import CorruptionError
 from .._locations import check_not_a_store
 from .._log.local.position import committed_positions
 from .._queue.jobs import is_record
@@ -43,11 +42,8 @@ class LogScan:
     def __init__(self, path: Path, progress: Progress | None = None) -> None:
         self.path, snapshots = find_backup_layout(path, _FS)
         self.snapshots = Snapshotter(snapshots)
-        self.names = list_segments(_FS, self.path)
-        if not self.names:
-            check_not_a_store(path)
-            check_not_emptied(_FS, self.path)
-            raise WALNotFoundError(path, "there is no log in this directory")
+        check_not_a_store(path)
+        self.names = remaining_segments(_FS, self.path)
         self.progress = progress
         self.kind = self._find_kind()
 

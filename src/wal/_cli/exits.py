@@ -84,7 +84,7 @@ def describe(error: Exception) -> str:
     """Return the message of an error, without the advice that ``next_step`` repeats."""
     match error:
         case wal.CorruptionError():
-            return str(error).partition(" To recover the intact data")[0].partition(" To keep it,")[0]
+            return str(error).partition(" To recover the intact data")[0].partition(" To keep ")[0]
         case wal.WALError():
             return str(error)
         case OSError(strerror=str(reason), filename=name):

@@ -19,31 +19,39 @@ anything else: the witness may be from another log, or was copied later than the
 ==========================================================================================  ==================
 
 The manual of 0.1 imitated a crash by taking a few bytes off the last record, and programs that do so must keep working.
+
+Nor can segments show that their start is gone: that looks like a trim. For a queue, the tail is the witness of that too
+(rule 18 of ``shared_writer``). An outdated one may predate a trim, so it does not count.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
+from contextlib import suppress
 from enum import Flag, auto
 from itertools import pairwise
 from pathlib import Path
 
 from .._disk import processes
 from .._disk.files import OPERATING_SYSTEM, READ, File, FileSystem, is_from_handler, sync_directory
-from .._errors import CorruptionError, SnapshotNotFoundError, TornWriteError, WALNotFoundError
+from .._errors import CorruptionError, SnapshotNotFoundError, TornWriteError, WALError, WALNotFoundError
 from .._segment.decoder import Decoder, Position
 from .._segment.ending import classify, was_closed
 from .._segment.format import ALIGNMENT
 from .directory import SegmentName, exists, first_needed, list_segments
-from .kinds import is_shared
+from .kinds import is_shared, value_before
 from .live import is_original
-from .tail import FAILED, LIVE, TAIL, UNSYNCED, Tail, is_from_this_boot, read_tail
+from .tail import FAILED, LIVE, NOTHING, TAIL, UNSYNCED, Tail, is_from_this_boot, is_latest, read_tail
 
 _ACCEPT = "To accept the loss, call wal.repair(path, force=True)"
 
 
 class LostSavesError(CorruptionError):
     """The log is known to have lost acknowledged saves at its end."""
+
+
+class LostJobsError(LostSavesError):
+    """A queue has lost its oldest segments, which it still needed."""
 
 
 class CutRecordError(TornWriteError):
@@ -73,6 +81,7 @@ FATAL_FOR: dict[type[CorruptionError], Use] = {
     CutRecordError: Use.COPY,
     CorruptionError: ~Use.FORCE,  # which changes only the last segment
     LostSavesError: ~Use.FORCE,
+    LostJobsError: ~Use.FORCE,
     LostSnapshotError: ~Use.OPEN,  # recovery has the classes and the caller's snapshot, so it asks ``Coverage`` itself
     DamagedSnapshotError: Use.VERIFY,
 }
@@ -167,23 +176,29 @@ def find_closed_end(fs: FileSystem, path: Path, names: list[SegmentName]) -> Tai
         return tail if was_closed(Decoder(file.read, file.size(), Position(tail.end, tail.crc or None))) else None
 
 
-def judge_emptied(fs: FileSystem, path: Path) -> LostSavesError | None:
-    """Return a finding if a directory had a log with saves, and all its segments are gone."""
-    tail = read_tail(path / TAIL, fs) or _read_live(fs, path)
-    if tail and (tail.value or any(tail.latencies)) and not exists(path, fs=fs):
-        reason = f"all segments are missing. To keep the log, put them back. {_ACCEPT}"
-        return LostSavesError(path / str(SegmentName(*tail[:2])), 0, reason)
+def judge_start(fs: FileSystem, path: Path, names: list[SegmentName]) -> LostSavesError | None:
+    """Return a finding if the segments that were just listed lack the oldest ones of a queue, or all of any log."""
+    if not names:
+        tail = read_tail(path / TAIL, fs) or _read_live(fs, path)
+        if tail and (tail.value or any(tail.latencies)) and not exists(path, fs=fs):
+            reason = f"all segments are missing. To keep the log, put them back. {_ACCEPT}"
+            return LostSavesError(path / str(SegmentName(*tail[:2])), 0, reason)
+    elif names[0].sequence and (tail := read_tail(path / TAIL, fs)) and (needed := tail.first_needed):
+        with suppress(WALError, FileNotFoundError):  # whatever reads that segment reports it
+            last = value_before(fs, path, names[0])
+            is_lost = needed <= last and is_latest(fs, path, tail)
+            if is_lost and (read_tail(path / TAIL, fs) or NOTHING).first_needed == needed:  # or a writer has just come
+                reason = (
+                    f"the segments before this one are missing, with the jobs among records {needed} to {last}."
+                    f" To keep them, put those segments back. {_ACCEPT}"
+                )
+                return LostJobsError(path / str(names[0]), 0, reason)
     return None
 
 
 def had_log(fs: FileSystem, path: Path) -> bool:
     """Return whether a directory has a log, or is known to have lost one."""
-    return exists(path, fs=fs) or bool(judge_emptied(fs, path))
-
-
-def check_not_emptied(fs: FileSystem, path: Path) -> None:
-    """Raise what ``judge_emptied`` finds, so that the loss does not pass for a directory that never had a log."""
-    raise_fatal([judge_emptied(fs, path)], Use.OPEN)
+    return exists(path, fs=fs) or bool(judge_start(fs, path, []))
 
 
 def judge_gap(path: Path, before: SegmentName, after: SegmentName) -> CorruptionError | None:
@@ -204,8 +219,10 @@ def segments_after(fs: FileSystem, path: Path, start: int | SegmentName | None) 
     """
     last = None
     while True:
-        if not (names := list_segments(fs, path, missing_ok=True)):
-            check_not_emptied(fs, path)
+        names = list_segments(fs, path, missing_ok=True)
+        if start is None or not names:
+            raise_fatal([judge_start(fs, path, names)], Use.OPEN)
+        if not names:
             raise WALNotFoundError(path, "there is no log in this directory")
         if isinstance(start, SegmentName):
             if start not in names:

@@ -36,7 +36,7 @@ from .._segment.entries import batch_range, batch_records
 from .._segment.format import RecordType
 from .._segment.truncation import decode_truncation
 from .directory import SegmentName, list_segments
-from .findings import Use, is_fatal, judge_emptied, judge_end, judge_gap, segments_after
+from .findings import Use, is_fatal, judge_end, judge_gap, judge_start, segments_after
 from .kinds import metadata_differs
 from .tail import has_shared_writer
 
@@ -148,9 +148,9 @@ def list_findings(report: LogReport) -> list[CorruptionError]:
 
 def inspect_segments(fs: FileSystem, directory: Path, progress: Progress | None) -> LogReport:
     """Return the part of a report that is about the segments."""
-    if lost := judge_emptied(fs, directory):
+    if lost := judge_start(fs, directory, []):
         return LogReport(directory, [SegmentReport(lost.path, SegmentName.parse(lost.path.name)[1], damage=lost)])
-    names = _segments(fs, directory)
+    names = remaining_segments(fs, directory)
     paths = {directory / str(name): name for name in names}
     segments = {path: SegmentReport(path, name.first_index, _size(fs, path)) for path, name in paths.items()}
     report, meter = LogReport(directory), SegmentProgress(directory, names, progress, fs)
@@ -224,7 +224,7 @@ def salvage(
         WALNotFoundError: There is no log.
     """
     directory = local_path(path)
-    return _expand_batches(salvage_segments(fs, directory, _segments(fs, directory)))
+    return _expand_batches(salvage_segments(fs, directory, remaining_segments(fs, directory)))
 
 
 def _expand_batches(records: Iterator[RawRecord | CorruptionError]) -> Iterator[RawRecord | CorruptionError]:
@@ -236,7 +236,7 @@ def _expand_batches(records: Iterator[RawRecord | CorruptionError]) -> Iterator[
             yield found
 
 
-def _segments(fs: FileSystem, directory: Path) -> list[SegmentName]:
+def remaining_segments(fs: FileSystem, directory: Path) -> list[SegmentName]:
     """Return all segments, even if some are missing."""
     try:
         return segments_after(fs, directory, None)
@@ -250,6 +250,8 @@ def salvage_segments(
     fs: FileSystem, directory: Path, names: list[SegmentName]
 ) -> Iterator[RawRecord | CorruptionError]:
     """Like ``salvage`` for some of the segments, but leave the batches of a packed log as they are."""
+    if judge_start(fs, directory, names) and list_segments(fs, directory)[:1] == names[:1]:  # they may be a part
+        yield from filter(None, [judge_start(fs, directory, names)])  # which holds only if it follows the listing
     crc = None if names[0].sequence else 0
     for before, name in pairwise([None, *names]):
         assert name

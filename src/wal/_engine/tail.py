@@ -2,7 +2,7 @@
 """
 The file ``tail``: where a shared log ends, as its writers have last published it.
 
-Each writer reads it before a commit and writes it after. Followers read it to see what is durable. It is never synced,
+Each writer reads it before a commit and writes it after. Followers read it to see what is durable. No commit syncs it,
 and nothing is lost with it: the log itself says where it ends.
 """
 
@@ -37,6 +37,9 @@ OWNED = 4
 """The writer keeps the lock until it closes the log."""
 FULL = 8
 """The last append found the log at its limit. Only monitoring uses this."""
+NEEDED_SHIFT = 8
+NEEDED = -1 << NEEDED_SHIFT
+"""The other bits: the first index that a queue needs, or 0. Writers up to 0.2 clear them, as they do unknown flags."""
 
 LATENCIES = 24
 
@@ -59,7 +62,7 @@ class Tail(NamedTuple):
         entry: The index of the last entry, which is a batch.
         value: The index of the last value.
         zeros_end: Up to where the segment has been filled with zeros.
-        flags: ``FAILED``, ``UNSYNCED``, ``OWNED``, ``FULL``.
+        flags: ``FAILED``, ``UNSYNCED``, ``OWNED``, ``FULL``, ``NEEDED``.
         process: Who has published this.
         time_ns: When, in nanoseconds since 1970.
         boot: The publisher's boot id, or 0. It is only a hint: see ``published``.
@@ -78,6 +81,11 @@ class Tail(NamedTuple):
     time_ns: int
     boot: int
     latencies: bytes
+
+    @property
+    def first_needed(self) -> int:
+        """See ``NEEDED``."""
+        return self.flags >> NEEDED_SHIFT
 
 
 NOTHING = Tail(0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, bytes(8 * LATENCIES))
@@ -133,7 +141,7 @@ def publish_failure(file: File, last: bytes | None, flags: int = 0) -> None:
     """Publish that the log has stopped at the tail ``last``. The disk may have failed, so errors are ignored."""
     tail = decode_tail(last or b"") or NOTHING
     writer = TailWriter(file, tail.latencies)
-    writer.segment, writer.entry, writer.flags = tail[:2], tail.entry, flags | FAILED
+    writer.segment, writer.entry, writer.flags = tail[:2], tail.entry, flags | FAILED | tail.flags & NEEDED
     with suppress(OSError):
         writer.commit(tail.end, tail.value, None, tail.time_ns, tail.crc, tail.zeros_end)
 
@@ -195,13 +203,22 @@ def is_from_this_boot(tail: Tail) -> bool:
 
 def _is_current(fs: FileSystem, path: Path, tail: Tail) -> bool:
     """Return whether nothing was acknowledged after the tail of a log that has no writer."""
-    name, around = SegmentName(tail.sequence, tail.first_entry), b""
-    with suppress(FileNotFoundError), File(fs, path / str(name), READ) as file:
-        around = file.read(max(tail.end - 8, 0), 16)
+    name, around = SegmentName(tail.sequence, tail.first_entry), _read_around(fs, path, tail)
     is_at_end = around[8:] == bytes(8)
     if is_from_this_boot(tail) or (tail.flags & FAILED and tail.boot == processes.boot_id()):
         return is_at_end or not _was_continued(fs, path, name, Position(tail.end, tail.crc))
     return is_at_end and any(around) and not tail.flags & UNSYNCED
+
+
+def is_latest(fs: FileSystem, path: Path, tail: Tail) -> bool:
+    """Return whether a tail is not outdated. Unlike in ``published``, it may be ahead of what is durable."""
+    return _read_around(fs, path, tail)[8:] == bytes(8) or has_shared_writer(fs, path) or _is_current(fs, path, tail)
+
+
+def _read_around(fs: FileSystem, path: Path, tail: Tail) -> bytes:
+    with suppress(FileNotFoundError), File(fs, path / str(SegmentName(*tail[:2])), READ) as file:
+        return file.read(max(tail.end - 8, 0), 16)
+    return b""
 
 
 def _was_continued(fs: FileSystem, path: Path, name: SegmentName, end: Position) -> bool:

@@ -73,7 +73,7 @@ def repair(
 
     Args:
         path: The directory of the log, which must not be open for writing.
-        force: Also truncate at other damage in the last segment, and accept that saves at the end are lost. This can
+        force: Also truncate at other damage in the last segment, and accept that saves or jobs are lost. This can
             remove acknowledged saves, which then exist only in the copy. If no segment is left, the snapshot files get
             the suffix ``.broken``, so that a new log can start.
         dry_run: Only report what would be done. This takes no lock and changes nothing.

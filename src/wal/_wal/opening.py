@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 from .._disk.files import make_directories, remove_directories, sync_parent
 from .._engine.directory import LogDirectory, SegmentName, list_segments
-from .._engine.findings import forget_witness
+from .._engine.findings import forget_witness, had_log
 from .._engine.kinds import check_not_shared, check_not_split
 from .._engine.repair import RepairReport, truncate_tail
 from .._engine.saves import SaveReader
@@ -90,6 +90,18 @@ def create_log(path: Path, metadata: bytes, settings: Settings, marshaller: Mars
         remove_directories(fs, made[-1:])  # while it is locked
         directory.close()
         remove_directories(fs, made[:-1])  # on Windows, its name can remain until it is closed
+        raise
+
+
+def create_if_missing(path: Path, metadata: bytes, settings: Settings, marshaller: Marshaller) -> Opened | None:
+    """Like ``create_log``, but return ``None`` if there is a log, or one was lost: a new one would hide that."""
+    if had_log(settings.fs, path):
+        return None
+    try:
+        return create_log(path, metadata, settings, marshaller)
+    except WALExistsError:
+        if had_log(settings.fs, path):  # another process was faster
+            return None
         raise
 
 

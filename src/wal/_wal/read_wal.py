@@ -8,13 +8,11 @@ from collections.abc import Sequence
 from typing import Any, Generic, Literal, NamedTuple, Unpack, overload
 
 from .._deprecation import legacy
-from .._engine.directory import exists
-from .._engine.findings import check_not_emptied
-from .._errors import WALExistsError, WALNotFoundError
+from .._errors import WALNotFoundError
 from .._locations import local_path
 from .._options import flag
 from .local import LocalBackend
-from .opening import create_log, open_log
+from .opening import create_if_missing, open_log
 from .options import Options
 from .records import EntryT, NewEntryT, NewStateT, RecordRegistry, Snapshot, StateT, snapshot_index
 from .runs import EntryList
@@ -113,13 +111,8 @@ def read_wal(
     settings, marshaller = configure(registry, options)
     entries = None if flag("lazy", lazy, default=False) else EntryList(after=start)
     created = None
-    if flag("create", create, default=False) and not start and not exists(directory, fs=settings.fs):
-        check_not_emptied(settings.fs, directory)
-        try:
-            created = create_log(directory, metadata, settings, marshaller)
-        except WALExistsError:
-            if not exists(directory, fs=settings.fs):  # otherwise, another process was faster
-                raise
+    if flag("create", create, default=False) and not start:
+        created = create_if_missing(directory, metadata, settings, marshaller)
     try:
         opened = created or open_log(directory, snapshot, settings, marshaller, entries)
     except WALNotFoundError as error:

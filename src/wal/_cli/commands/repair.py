@@ -11,6 +11,7 @@ import typer
 
 import wal
 
+from ..._engine.findings import LostJobsError
 from ..._engine.repair import NOTHING_TO_REPAIR
 from ..._rows.local import LocalRows
 from ..._rows.row import Row
@@ -69,6 +70,6 @@ def _intact_after_damage(path: Path) -> int:
     for row in LocalRows(path).read_last_segment():
         if isinstance(row, wal.TornWriteError):
             break  # what is after it was never acknowledged
-        is_damaged = is_damaged or isinstance(row, wal.CorruptionError)
+        is_damaged = is_damaged or (isinstance(row, wal.CorruptionError) and type(row) is not LostJobsError)
         count += is_damaged and isinstance(row, Row)
     return count

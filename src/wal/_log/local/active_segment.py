@@ -14,6 +14,7 @@ from ..._engine.repair import RepairReport
 from ..._engine.sizing import fit_segment_bytes
 from ..._engine.tail import (
     FULL,
+    NEEDED,
     OWNED,
     UNSYNCED,
     Tail,
@@ -40,7 +41,7 @@ class ActiveSegment:
         encoder: Appends to the segment. It exists once the log was created, entered or recovered.
         entry: The index of the last batch.
         value: The index of the last value.
-        flags: ``OWNED`` and ``FULL``, for the tail.
+        flags: ``OWNED``, ``FULL`` and ``NEEDED``, for the tail.
         full_at: The size at which the segment should be rotated.
         mirrored: The content of the tail file that these attributes reflect; ``None`` while they are changing.
         events: Receives rotations and repairs.
@@ -74,6 +75,7 @@ class ActiveSegment:
         data = self.tail_file.read()
         tail = decode_tail(data)
         if tail is None:
+            self.flags &= ~NEEDED  # the queue may have been trimmed since
             return None
         check_failure(self.path, tail)
         self.mirrored = None
@@ -86,7 +88,7 @@ class ActiveSegment:
         encoder.offset, encoder.crc, encoder.zeros_end = tail.end, tail.crc, tail.zeros_end
         encoder.synced = not tail.flags & UNSYNCED
         self.entry, self.value, self.time_ns = tail.entry, tail.value, tail.time_ns
-        self.flags = self.flags & OWNED | tail.flags & FULL
+        self.flags = self.flags & OWNED | tail.flags & (FULL | NEEDED)
         self.latencies[:] = tail.latencies
         self.mirrored = data
         return tail

@@ -17,6 +17,7 @@ from ..._engine.locks import LOCK_POLL_S, retention_lock
 from ..._engine.observer import Observer, Rotation, log_afterwards, notify
 from ..._engine.removal import first_uncopied
 from ..._errors import WALError, WALFailedError
+from ..._segment.batch import QUEUE
 from ..capacity import FRAMING_BYTES, KEEP_ALL, describe_slowest, removal_errors_logged
 from ..encoding import LENGTH_BYTES
 from ..retention import Keep
@@ -52,11 +53,13 @@ class LocalLogBackend:
         open_writer: Callable[..., SharedWriter],
         keep: Keep,
         observer: Observer | None,
+        metadata: bytes,
     ) -> None:
         self.source = LocalSource(fs, path)
         self._fs = fs
         self._path = path
         self._keep = keep
+        self._is_queue = metadata == QUEUE
         self._observer = observer
         self._next_removal = 0.0  # so that opening applies retention
         self._open_writer = open_writer
@@ -124,9 +127,11 @@ class LocalLogBackend:
             while self._remove(lambda: before):
                 time.sleep(3 * LOCK_POLL_S)  # lets a waiting process take the lock
 
+        if self._is_queue:
+            commits.between_groups(lambda: self._own_writer().prepare_trim(before))
         commits.call(log_afterwards, remove_all)  # first, or a full disk has no space for a new segment
         if before > self.source.last_index:
-            commits.between_groups(self._rotate)
+            commits.between_groups(lambda: self._own_writer().rotate())
             commits.call(log_afterwards, remove_all)
 
     def trim_consumed(self, commits: GroupCommit, before: int) -> None:
@@ -151,7 +156,7 @@ class LocalLogBackend:
     def _remove_consumed(self) -> None:
         self._remove(self._first_retained)  # first, as in trim
         if self._first_unconsumed() > self.source.last_index:
-            self._rotate()
+            self._own_writer().rotate()
             self._remove(self._first_retained)
 
     def _first_unconsumed(self) -> int:
@@ -168,11 +173,10 @@ class LocalLogBackend:
             notify(self._observer.purged, removed)
         return len(removed) == MAX_REMOVED
 
-    def _rotate(self) -> None:
-        """Start a new segment, so that all existing values can be removed."""
-        if self._writer is None:
-            self._writer = self._open_writer()
-        self._writer.rotate()
+    def _own_writer(self) -> SharedWriter:
+        """Return the writer. A forked child opens one first."""
+        self._writer = self._writer or self._open_writer()
+        return self._writer
 
     def abandon(self) -> None:
         """Rule 12: drop the writer, whose files close themselves. The next commit opens a new one."""

@@ -42,7 +42,7 @@ class LocalLocation:
         open_writer = partial(
             SharedWriter, fs, path, segment_bytes=segment_bytes, sync=sync, owned=owned, metadata=metadata
         )
-        return LocalLogBackend(fs, path, open_writer, keep, observer)
+        return LocalLogBackend(fs, path, open_writer, keep, observer, metadata)
 
     def open_position(self, name: str, start: Start, resolve: Callable[[Start], int]) -> LocalPosition:
         return LocalPosition(self._fs, self._path, name, start, resolve)

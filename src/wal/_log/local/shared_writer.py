@@ -46,9 +46,12 @@ These are the rules, and what goes wrong without each:
     *After a power cut, readers stop at a stale tail while the first writer recovers.*
 17. Stop if the segment is shorter than the published end.
     *Someone truncates it, as logrotate does. Values are acknowledged after a hole, where nobody can read them.*
+18. Before trimming a queue, publish the first index that it still needs, and sync the tail. A writer that opens a queue
+    alone publishes where it starts. (Earlier releases trim without this, but append first, which clears that index.)
+    *A deleted segment passes for a trimmed one, and its jobs are lost silently; or a trim passes for a loss.*
 
 ``tests/log/test_model.py`` searches all orders of events for a failure, with these rules and without each of
-them. It does not know 12, 13, and 15 to 17.
+them. It does not know 12, 13, and 15 to 18.
 """
 
 from __future__ import annotations
@@ -56,7 +59,8 @@ from __future__ import annotations
 import logging
 import math
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from time import perf_counter
 
@@ -72,14 +76,24 @@ from ..._disk.files import (
 from ..._disk.forks import call_in_child
 from ..._engine.commit import Rejected
 from ..._engine.directory import CHECK_S, check_not_moved, list_segments
-from ..._engine.findings import check_not_emptied, find_closed_end
+from ..._engine.findings import Use, find_closed_end, judge_start, raise_fatal
 from ..._engine.kinds import check_appendable, value_before
 from ..._engine.locks import LOCK_TIMEOUT_S, wait_for_lock
 from ..._engine.sizing import max_file_bytes
-from ..._engine.tail import CONSUMERS, FAILED, FULL, OWNED, TAIL_BYTES, decode_tail, has_shared_writer
-from ..._errors import EntryTooLargeError, IndexOrderError, WALLockedError
-from ..._segment.batch import LOG, pack
-from ..._segment.encoder import MAX_ZEROS_AHEAD, Encoder, encode_frame, zeros_after
+from ..._engine.tail import (
+    CONSUMERS,
+    FAILED,
+    FULL,
+    NEEDED,
+    NEEDED_SHIFT,
+    OWNED,
+    TAIL_BYTES,
+    decode_tail,
+    has_shared_writer,
+)
+from ..._errors import CorruptionError, EntryTooLargeError, IndexOrderError, WALLockedError
+from ..._segment.batch import LOG, QUEUE, pack
+from ..._segment.encoder import MAX_ZEROS_AHEAD, encode_frame, zeros_after
 from ..._segment.format import RecordType
 from ..._segment.values import LENGTH_BYTES, split_values
 from .active_segment import ZEROS, ActiveSegment
@@ -165,7 +179,7 @@ class SharedWriter:
                 metadata = check_appendable(fs, path, metadata)
                 self._active = ActiveSegment(self._directory, metadata, segment_bytes, owned=owned)
                 self.events = self._active.events
-                self._join()
+                self._join(is_queue=metadata == QUEUE and sync)  # salvage does not sync, and trims on its own
             finally:
                 self._unlock()
         except BaseException:
@@ -177,9 +191,10 @@ class SharedWriter:
         """The index of the last value that this writer knows of."""
         return self._active.value
 
-    def _join(self) -> None:
+    def _join(self, *, is_queue: bool) -> None:
         """Find the end of the log, or create it, and show that this writer is alive."""
         active, names = self._active, list_segments(self._fs, self.path)
+        raise_fatal([judge_start(self._fs, self.path, names)], Use.OPEN)
         if names:
             value_before(self._fs, self.path, names[-1])  # raises if the head is damaged
         is_alone = not has_shared_writer(self._fs, self.path)
@@ -187,8 +202,9 @@ class SharedWriter:
             raise WALLockedError(self.path, "the log is also open for appending elsewhere. Close it there first")
         tail = decode_tail(active.tail_file.read())
         has_failed = tail is not None and tail.flags & FAILED
+        if tail and not is_alone:
+            active.flags |= tail.flags & NEEDED
         if not names:
-            check_not_emptied(self._fs, self.path)
             sync_parent(self._fs, self.path)
             active.create_first()
         elif tail is None or (has_failed and not is_alone):
@@ -200,6 +216,10 @@ class SharedWriter:
             if not active.encoder.synced or tail.boot != processes.boot_id() or self._owned:
                 active.encoder.sync()
                 active.publish()
+        if is_queue and is_alone:
+            active.flags |= tail.flags & NEEDED if tail and names else 0
+            with suppress(CorruptionError):  # whatever reads that segment reports it
+                self._publish_needed(value_before(self._fs, self.path, names[0]) + 1 if names else 1)
         if has_failed:
             active.tail_file.file.sync()  # readers stop at a failure, so a power cut must not bring it back
             if active.encoder.offset >= active.full_at:
@@ -315,18 +335,37 @@ class SharedWriter:
 
     def publish_full(self) -> None:
         """Tell others that the log has reached its limit. The next commit takes this back."""
-        try:
-            self._lock_at_end()
+
+        def publish() -> None:
             self._active.flags |= FULL
             self._active.publish()
+
+        self._call_at_end(publish)
+
+    def prepare_trim(self, before: int) -> None:
+        """Durably tell others that a queue needs nothing before this index (rule 18)."""
+
+        def publish() -> None:
+            self._publish_needed(before)
+            self._stop_on_error(self._active.tail_file.file.sync)
+
+        self._call_at_end(publish)
+
+    def _publish_needed(self, index: int) -> None:
+        flags = self._active.flags  # the index never goes back: an earlier dispatcher may still be trimming
+        self._active.flags = flags & ~NEEDED | max(flags & NEEDED, index << NEEDED_SHIFT)
+        self._active.publish()
+
+    def _call_at_end(self, call: Callable[[], None]) -> None:
+        """Make a call with the lock, at the end of the log."""
+        try:
+            wait_for_lock(self._directory, math.inf)  # however long that takes, nothing is wrong with the log
+            self._catch_up()
+            call()
             self._unlock()
         except BaseException:
             self._unlock()
             raise
-
-    def _lock_at_end(self) -> None:
-        wait_for_lock(self._directory, math.inf)  # however long that takes, nothing is wrong with the log
-        self._catch_up()
 
     def _unlock(self) -> None:
         # Callers unlock in ``try`` and again in ``except``: an interrupt at the start of ``finally`` would skip it.
@@ -342,15 +381,13 @@ class SharedWriter:
         The next value gets the index ``next_value`` if that is later. So a salvaged log has a gap where values are
         lost, and the others keep their indexes.
         """
-        try:
-            self._lock_at_end()
+
+        def rotate() -> None:
             value = max(self._active.value, next_value - 1)
             if value != value_before(self._fs, self.path, self._active.name):
-                self._switch_to(self._active.prepare_next(value), value)
-            self._unlock()
-        except BaseException:
-            self._unlock()
-            raise
+                self._stop_on_error(self._active.rotate, self._active.prepare_next(value), value)
+
+        self._call_at_end(rotate)
 
     def _make_room(self, size: int) -> None:
         """Rotate if the segment is full, or if a save of this size would take it past the file-size limit."""
@@ -374,12 +411,13 @@ class SharedWriter:
             extra = {"wal_event": "not_rotated", "wal_path": str(self.path), "wal_error": repr(error)}
             _logger.warning("%s: cannot start a new segment: %s", self.path, error, extra=extra)
         else:
-            self._switch_to(new, self._active.value)
+            self._stop_on_error(self._active.rotate, new, self._active.value)
 
-    def _switch_to(self, new: Encoder, value: int) -> None:
+    def _stop_on_error(self, call: Callable[..., None], *arguments: object) -> None:
+        """Make a call that writes or syncs, and publish its failure (rule 6)."""
         before = self._active.mirrored
         try:
-            self._active.rotate(new, value)
+            call(*arguments)
         except OSError as error:
             if not is_from_handler(error):
                 self._active.publish_failure(before)
