@@ -20,7 +20,6 @@ may do that at the same time: see ``Replaced``.
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any, Generic, TypeVar
 
@@ -96,31 +95,38 @@ class Replaced:
 
 class JobCounts(Replaced):
     """
-    Counts the jobs of a queue from its records, in order.
+    Counts the jobs of a queue from its records, in order. A sparse bitmap keeps a long backlog small.
 
     Attributes:
-        left: The jobs that are neither done nor dead-lettered.
+        left: How many jobs are neither done nor dead-lettered. ``in`` asks for one of them.
         failed: Those that were dead-lettered, and what their last attempt has raised.
     """
 
     def __init__(self) -> None:
         super().__init__()
-        self.left: set[int] = set()
+        self.left = 0
         self.failed: dict[int, str] = {}
+        self._words: dict[int, int] = {}
+
+    def __contains__(self, index: int) -> bool:
+        return bool(self._words.get(index >> 8, 0) >> (index & 255) & 1)
 
     def add(self, index: int, record: bytes) -> None:
         """Read the next record."""
-        kind, _, _, _, length = _HEAD.unpack_from(record)
-        if kind == JOB:
-            self.left.add(index)
-        elif kind == FAILED:
-            self.failed[index] = record[_HEAD.size : _HEAD.size + length].decode(errors="replace")
+        if record.startswith(JOB):
+            self._words[index >> 8] = self._words.get(index >> 8, 0) | 1 << (index & 255)
+            self.left += 1
+        elif record.startswith(FAILED):
+            self.failed[index] = unpack(record)[3]
         super().add(index, record)
 
     def _replace(self, index: int) -> None:
         # Not in ``replaced``: ``wal top`` counts for months, and would need more and more memory.
-        self.left.discard(index)
         self.failed.pop(index, None)
+        if index in self:
+            self.left -= 1
+            if word := self._words.pop(index >> 8) ^ 1 << (index & 255):
+                self._words[index >> 8] = word
 
 
 @dataclass(frozen=True, slots=True)
@@ -176,11 +182,3 @@ class DeadLetters(Replaced, Generic[V]):
     def jobs(self) -> list[FailedJob[V]]:
         """Return all jobs, in the order in which they were dead-lettered."""
         return sorted(self._by_number.values(), key=lambda job: job._name)
-
-
-def find_failed(codec: Codec[V] | None, log: Iterable[tuple[int, bytes]]) -> list[FailedJob[V]]:
-    """Return the dead-lettered jobs among ``(index, record)`` pairs."""
-    found = DeadLetters(codec)
-    for index, record in log:
-        found.add(index, record)
-    return found.jobs()

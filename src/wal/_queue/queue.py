@@ -27,11 +27,11 @@ from .._segment.batch import QUEUE
 from .._times import Duration, timeout
 from .attempts import AttemptRecords, Attempts, AttemptsFile, Job
 from .dispatcher import Dispatcher
-from .jobs import DONE, JOB, MAX_EXTRA_BYTES, DeadLetters, FailedJob, pack
+from .jobs import DONE, JOB, MAX_EXTRA_BYTES, DeadLetters, FailedJob, JobCounts, pack
 from .retry import INTERRUPTS, RetryPolicy
 from .session import Session
 from .space import DiskReserve, queue_segment_bytes
-from .views import Depth, View
+from .views import View
 from .workers import WorkerThreads, check_run
 
 V = TypeVar("V")
@@ -112,7 +112,7 @@ class Queue(Uncopyable, Generic[V]):
         self._codec = codec
         self._reserve = DiskReserve(self.path, self._log)
         self._session = Session(self._log, open_attempts, policy, segment_bytes)
-        self._depth = View(self._log, Depth)
+        self._counts = View(self._log, JobCounts)
         self._dead_letters: View[DeadLetters[V]] = View(self._log, partial(DeadLetters, codec))
 
     def put(self, *jobs: V) -> range:
@@ -221,7 +221,7 @@ class Queue(Uncopyable, Generic[V]):
 
         The first call scans the queue. Later calls read what has been added since.
         """
-        return self._depth.query(lambda depth: depth.count)
+        return self._counts.query(lambda counts: counts.left)
 
     def __bool__(self) -> bool:
         return True  # `if queue` should not read the log

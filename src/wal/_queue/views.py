@@ -12,32 +12,10 @@ from .._disk.forks import call_in_child, current_process
 from .._disk.threads import RLock
 from .._errors import CompactedError
 from .._log.log_reader import LogReader
-from .jobs import JOB, Replaced
+from .jobs import Replaced
 
 S = TypeVar("S", bound=Replaced)
 T = TypeVar("T")
-
-
-class Depth(Replaced):
-    """Counts the jobs that are waiting or in progress. A sparse bitmap keeps a long backlog small."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.count = 0
-        self._words: dict[int, int] = {}
-
-    def add(self, index: int, record: bytes) -> None:
-        if record.startswith(JOB):
-            word, bit = divmod(index, 256)
-            self._words[word] = self._words.get(word, 0) | 1 << bit
-            self.count += 1
-        super().add(index, record)
-
-    def _replace(self, index: int) -> None:
-        word, bit = divmod(index, 256)
-        if self._words.get(word, 0) >> bit & 1:
-            self._words[word] ^= 1 << bit
-            self.count -= 1
 
 
 @dataclass

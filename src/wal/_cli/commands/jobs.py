@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Annotated
 
@@ -13,15 +12,16 @@ import wal
 
 from ..._disk.processes import foreign_owner
 from ..._disk.shell import shell_quote
+from ..._engine.findings import Use, is_fatal
 from ..._locations import is_url
-from ..._queue.jobs import FailedJob, find_failed
+from ..._queue.jobs import DeadLetters, FailedJob, JobCounts
 from ..._rows import open_rows
 from ..._rows.row import Row
 from ..arguments import AsJson, Full, LogLocation, argument, index_number
 from ..display import shorten
 from ..exits import Exit, UsageError, report_damage
 from ..monitoring.findings import retries
-from ..monitoring.job_meter import RetriedJobs
+from ..monitoring.job_meter import queue_status
 from ..output import complain, explain, say, say_json, text_or_hex
 from ..progress import progress_bar
 from ..units import plural
@@ -78,25 +78,20 @@ def jobs(
 
 def _read_failed(path: str, *, count_retried: bool) -> tuple[list[FailedJob[bytes]], int, wal.CorruptionError | None]:
     """Return the dead-lettered jobs, the number of jobs being retried, and the first damage."""
-    damage: list[wal.CorruptionError] = []
-
-    def records() -> Iterator[tuple[int, bytes]]:
-        for row in log.read():
-            if isinstance(row, Row):
-                assert row.log_index is not None
-                if retried:
-                    retried.add(row.log_index, row.data)
-                yield row.log_index, row.data
-            elif not isinstance(row, wal.TornWriteError):
-                damage.append(row)
-
+    failed, counts, damage = DeadLetters[bytes](None), JobCounts(), None
     with progress_bar("Reading") as progress:
         log = open_rows(path, progress=progress)
         if not log.is_queue:
             raise UsageError(f"{path} is not a queue", f"To see its contents, run: wal dump {shell_quote(path)}")
-        retried = RetriedJobs(log.path) if count_retried and isinstance(log.path, Path) else None
-        failed: list[FailedJob[bytes]] = find_failed(None, records())
-    return failed, len(retried.indexes) if retried else 0, next(iter(damage), None)
+        for row in log.read():
+            if isinstance(row, Row):
+                assert row.log_index is not None
+                failed.add(row.log_index, row.data)
+                counts.add(row.log_index, row.data)
+            elif is_fatal(row, Use.OPEN):
+                damage = damage or row
+    retried = queue_status(log.path, counts).retried if count_retried and isinstance(log.path, Path) else 0
+    return failed.jobs(), retried, damage
 
 
 def _check_can_modify(path: str, command: str) -> None:

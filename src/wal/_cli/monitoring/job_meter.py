@@ -10,7 +10,7 @@ from ..._disk.processes import locking_pid
 from ..._engine.locks import is_held
 from ..._log.local.cursor import Cursor, first_index, last_index
 from ..._queue.attempts import AttemptsFile
-from ..._queue.jobs import JOB, JobCounts, Replaced
+from ..._queue.jobs import JobCounts
 from .processes import describe_processes
 from .status import QueueStatus
 
@@ -30,49 +30,26 @@ class JobMeter:
             while self._cursor.next_index <= end and (records := self._cursor.read(10_000)):
                 for index, record in records:
                     counts.add(index, record)
-        attempts = self._path / "attempts"
-        processes, tried, taken_s = describe_processes([locking_pid(attempts, locks)]), [], 0.0
-        with suppress(FileNotFoundError):  # nobody has taken a job yet
-            tried = [recorded for index, recorded in AttemptsFile.look(attempts).items() if index in counts.left]
-            taken_s = attempts.stat().st_mtime
-        has_worker = bool(processes) or is_held(attempts)
-        started = [recorded for recorded in tried if recorded.in_progress and has_worker]
-        return QueueStatus(
-            waiting=len(counts.left) - len(started),
-            in_progress=len(started),
-            retried=sum(recorded.attempts > (recorded in started) for recorded in tried),
-            failed=len(counts.failed),
-            error=next(reversed(counts.failed.values()), ""),
-            is_complete=True,
-            taken_s=taken_s,
-            processes=processes,
-            has_worker=has_worker,
-        )
+        return queue_status(self._path, counts, locks)
 
 
-class RetriedJobs(Replaced):
-    """
-    Finds the jobs that are being retried, without tracking the backlog. Call ``add`` with all records, in order.
-
-    Attributes:
-        indexes: Those jobs.
-    """
-
-    def __init__(self, path: Path) -> None:
-        super().__init__()
-        self.indexes: set[int] = set()
-        self._candidates: set[int] = set()  # the file also lists finished jobs
-        with suppress(FileNotFoundError):  # nobody has taken a job yet
-            has_worker = is_held(path / "attempts")
-            for index, recorded in AttemptsFile.look(path / "attempts").items():
-                if recorded.attempts > (recorded.in_progress and has_worker):
-                    self._candidates.add(index)
-
-    def add(self, index: int, record: bytes) -> None:
-        """Read the next record."""
-        if index in self._candidates and record.startswith(JOB):
-            self.indexes.add(index)
-        super().add(index, record)
-
-    def _replace(self, index: int) -> None:
-        self.indexes.discard(index)
+def queue_status(path: Path, counts: JobCounts, locks: dict[str, int] | None = None) -> QueueStatus:
+    """Return how a queue is doing whose records were counted."""
+    attempts = path / "attempts"
+    processes, tried, taken_s = describe_processes([locking_pid(attempts, locks)]), [], 0.0
+    with suppress(FileNotFoundError):  # nobody has taken a job yet
+        tried = [recorded for index, recorded in AttemptsFile.look(attempts).items() if index in counts]
+        taken_s = attempts.stat().st_mtime
+    has_worker = bool(processes) or is_held(attempts)
+    started = sum(recorded.in_progress and has_worker for recorded in tried)
+    return QueueStatus(
+        waiting=counts.left - started,
+        in_progress=started,
+        retried=sum(recorded.attempts > (recorded.in_progress and has_worker) for recorded in tried),
+        failed=len(counts.failed),
+        error=next(reversed(counts.failed.values()), ""),
+        is_complete=True,
+        taken_s=taken_s,
+        processes=processes,
+        has_worker=has_worker,
+    )
