@@ -16,7 +16,7 @@ from support.locks import holder_pattern
 from support.logs import Child, comes_to_its_end, fork
 from support.queues import take
 from wal._disk.files import OPERATING_SYSTEM
-from wal._queue.attempts import CHECK_S
+from wal._engine.directory import CHECK_S
 
 
 @pytest.mark.posix("fork")

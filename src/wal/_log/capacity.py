@@ -91,7 +91,7 @@ def describe_slowest(positions: dict[str, int]) -> str:
 
 @contextmanager
 def removal_errors_logged(path: Path) -> Iterator[None]:
-    """Keep a failure of automatic retention from failing the append that triggered it."""
+    """Keep a failure of retention or compaction from failing the call that triggered it."""
     try:
         yield
     except (FencedError, WALClosedError):

@@ -13,14 +13,12 @@ from .._codec.codec import Codec
 from .._codec.json import JSON
 from .._errors import EntryTooLargeError
 from .._segment.batch import MAX_BATCH_BYTES
+from .._segment.values import LENGTH_BYTES
 
 V = TypeVar("V")
 
 MAX_VALUE_BYTES = MAX_BATCH_BYTES
 MAX_SAVE_VALUES = 50_000_000
-
-LENGTH_BYTES = 4
-"""What a batch needs to store the length of a value."""
 
 
 def save_size(data: list[bytes]) -> int:

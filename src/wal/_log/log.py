@@ -18,15 +18,15 @@ from .._codec.codec import Codec
 from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._disk.forks import call_in_child, current_process
 from .._disk.ownership import Uncopyable
-from .._disk.watch import Watch
 from .._engine.commit import MAX_GROUP_BYTES, GroupCommit, PendingSave, Rejected, Report
 from .._engine.observer import SLOW_SYNC_S, Commit, Observer, report_commit, report_failure
 from .._errors import WALClosedError
 from .._options import flag, integer
 from .._segment.batch import LOG
+from .._segment.values import LENGTH_BYTES
 from .backends import select
 from .capacity import KEEP_ALL, Capacity
-from .encoding import LENGTH_BYTES, ValueEncoder, save_size
+from .encoding import ValueEncoder, save_size
 from .log_reader import LogReader
 from .retention import Keep
 
@@ -272,9 +272,6 @@ class Log(Uncopyable, LogReader[V]):
     def _is_end(self, index: int) -> bool:
         """Return whether this process knows, without any I/O, that the log ends before an index."""
         return not self._backend.is_shared and index > self.last_index
-
-    def _new_watch(self) -> Watch:
-        return self._source.watch()
 
     def _trim_consumed(self, before: int) -> None:
         self._backend.trim_consumed(self._commits, before)

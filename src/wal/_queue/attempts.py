@@ -20,7 +20,7 @@ from typing import NamedTuple
 
 from .._disk.clock import monotonic
 from .._disk.files import CREATE, OPERATING_SYSTEM, READ, File, FileSystem
-from .._engine.directory import check_not_moved
+from .._engine.directory import CHECK_S, check_not_moved
 from .._engine.owned_file import OwnedFile
 from .._errors import WALFailedError
 from .._log.log import Log, Pending
@@ -31,9 +31,6 @@ WAITING, IN_PROGRESS, SUSPECT, ALONE = range(4)
 The states of a job that was started. If the process ends while several are in progress, each becomes a suspect. If it
 ends while one is alone, that one is to blame.
 """
-
-CHECK_S = 0.1
-"""How often to look whether the file was deleted."""
 
 _RECORDED = struct.Struct("<IBd")
 

@@ -11,7 +11,6 @@ from .._errors import CompactedError, CorruptionError, WALNotFoundError
 from .._log.log import Log
 from .attempts import Job
 from .jobs import DONE, FAILED, JOB, TRIED, pack, unpack
-from .recovery import Recovery
 
 RELOAD_BYTES = 1_000_000
 RELOADED_BATCHES = 8
@@ -32,14 +31,14 @@ class Backlog:
         released_bytes: The total size of the dead letters that were retried or discarded.
     """
 
-    def __init__(self, log: Log[bytes], recovery: Recovery) -> None:
+    def __init__(self, log: Log[bytes], first_index: int, recovered_index: int, replaced: set[int]) -> None:
         self.jobs: dict[int, Job] = {}
-        self.next_index = recovery.first_index
+        self.next_index = first_index
         self.offset = 0
         self.released_bytes = 0
         self._log = log
-        self._recovered_index = recovery.last_index
-        self._skipped = recovery.replaced
+        self._recovered_index = recovered_index  # the last record that an earlier dispatcher may have written
+        self._skipped = replaced
         self._dead_letters: dict[int, Job] = {}  # by name
         self._reloaded: deque[dict[int, bytes]] = deque(maxlen=RELOADED_BATCHES)
         self._cursor: ValueCursor | None = None

@@ -8,11 +8,9 @@ log, but only once most of what they pin is garbage. That bounds write amplifica
 
 from __future__ import annotations
 
-from .._disk.files import is_from_handler
 from .._disk.threads import Lock, RLock
-from .._errors import WALError
+from .._log.capacity import removal_errors_logged
 from .._log.log import Log
-from . import events
 from .attempts import Attempts
 from .backlog import Backlog
 from .jobs import pack, unpack
@@ -42,13 +40,8 @@ class Compactor:
         if progress < self._due_at:
             return
         self._due_at = progress + self._segment_bytes // 2  # first, so that other threads continue
-        try:
-            with self._running:
-                self._compact()
-        except (OSError, WALError) as error:
-            if is_from_handler(error):
-                raise
-            events.compaction_failed(self._log.path, error)
+        with removal_errors_logged(self._log.path), self._running:
+            self._compact()
 
     def _compact(self) -> None:
         backlog = self._backlog

@@ -16,7 +16,6 @@ from .._errors import WALClosedError, WALError
 from .._log.log import Log, Pending
 from . import events
 from .attempts import ALONE, IN_PROGRESS, SUSPECT, WAITING, Attempts, Job, Recorded
-from .backlog import Backlog
 from .compaction import Compactor
 from .jobs import DONE, FAILED, pack
 from .recovery import recover
@@ -58,10 +57,8 @@ class Dispatcher:
         self._suspects: set[Job] = set()  # while there are any, jobs run one at a time: see ``recovery``
         self._last_started: Job | None = None
         try:
-            self._watch = log._new_watch()
-            recovery = recover(log, attempts)
-            self._started = recovery.started
-            self._backlog = Backlog(log, recovery)
+            self._watch = log._source.watch()
+            self._backlog, self._started = recover(log, attempts)
             self._schedule = Schedule(self._backlog)
             self.compactor = Compactor(log, self._backlog, attempts, self._lock, segment_bytes)
             self._admit_suspects()

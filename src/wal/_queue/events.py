@@ -55,12 +55,6 @@ def out_of_files(path: Path, error: OSError) -> None:
     _logger.warning("%s: cannot take a job because too many files are open. Retrying", path, extra=extra)
 
 
-def compaction_failed(path: Path, error: Exception) -> None:
-    """Log that space could not be reclaimed."""
-    extra = {"wal_event": "not_removed", "wal_path": str(path), "wal_error": repr(error)}
-    _logger.warning("%s: cannot remove finished jobs: %s", path, error, extra=extra)
-
-
 def run_failed(path: Path, error: Exception) -> None:
     """Log that ``run`` has failed. In a thread or a task, its exception may go unnoticed."""
     extra = {"wal_event": "run_failed", "wal_path": str(path), "wal_error": repr(error)}

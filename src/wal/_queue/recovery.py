@@ -9,32 +9,19 @@ runs alone is dead-lettered.
 
 from __future__ import annotations
 
-from typing import NamedTuple
-
 from .._log.log import Log
 from .attempts import ALONE, IN_PROGRESS, SUSPECT, Attempts, Recorded
+from .backlog import Backlog
 from .jobs import DONE, JOB, TRIED, Replaced, pack, unpack
 
 
-class Recovery(NamedTuple):
+def recover(log: Log[bytes], attempts: Attempts) -> tuple[Backlog, dict[int, tuple[int, Recorded]]]:
     """
-    The result of scanning a queue.
+    Scan a queue, and mark the jobs that were in progress as suspects.
 
-    Attributes:
-        first_index: The first record.
-        last_index: The last record that an earlier dispatcher may have written.
-        replaced: The records that no longer count.
-        started: The slot and the recorded attempts of each unfinished job that was started, by index.
+    Returns:
+        Its backlog; and the slot and the recorded attempts of each unfinished job that was started, by index.
     """
-
-    first_index: int
-    last_index: int
-    replaced: set[int]
-    started: dict[int, tuple[int, Recorded]]
-
-
-def recover(log: Log[bytes], attempts: Attempts) -> Recovery:
-    """Scan a queue, and mark the jobs that were in progress as suspects."""
     # A killed dispatcher may have left a write that only the next commit publishes.
     log.append(pack(DONE, 0))
     first_index, last_index = log.first_index, 0
@@ -54,7 +41,7 @@ def recover(log: Log[bytes], attempts: Attempts) -> Recovery:
         log.extend([pack(DONE, index) for index in sorted(found.strays)])
     started = attempts.read(tried, lambda index: index >= first_index and index not in found.replaced)
     _mark_suspects(started, attempts)
-    return Recovery(first_index, last_index, found.replaced, started)
+    return Backlog(log, first_index, last_index, found.replaced), started
 
 
 def _mark_suspects(started: dict[int, tuple[int, Recorded]], attempts: Attempts) -> None:

@@ -18,8 +18,8 @@ from ..._engine.observer import Observer, Rotation, log_afterwards, notify
 from ..._engine.removal import first_uncopied
 from ..._errors import WALError, WALFailedError
 from ..._segment.batch import QUEUE
+from ..._segment.values import LENGTH_BYTES
 from ..capacity import FRAMING_BYTES, KEEP_ALL, describe_slowest, removal_errors_logged
-from ..encoding import LENGTH_BYTES
 from ..retention import Keep
 from .position import committed_positions, slowest_consumer
 from .shared_writer import SharedWriter
