@@ -29,7 +29,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from .._disk.clock import monotonic
-from .._disk.files import OPERATING_SYSTEM, READ_WRITE, File, FileSystem, open_directory
+from .._disk.files import OPERATING_SYSTEM, READ, READ_WRITE, File, FileSystem, open_directory
 from .._disk.probe import acquire, is_locked
 from .._disk.processes import locking_pid, process_name
 from .._errors import (
@@ -77,6 +77,13 @@ def list_segments(fs: FileSystem, path: Path, *, missing_ok: bool = False) -> li
             return []
         raise
     return sorted(SegmentName(int(match[1], 16), int(match[2], 16)) for match in matches if match and not match[3])
+
+
+def segment_size(fs: FileSystem, path: Path, name: SegmentName) -> int:
+    """Return the length of a segment's file, or 0 if it has just been removed."""
+    with suppress(FileNotFoundError), File(fs, path / str(name), READ) as file:
+        return file.size()
+    return 0
 
 
 def list_unfinished(fs: FileSystem, path: Path) -> list[str]:

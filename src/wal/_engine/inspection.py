@@ -19,7 +19,6 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Generator, Iterator, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import pairwise
 from pathlib import Path
@@ -35,7 +34,7 @@ from .._segment.decoder import FIRST_HEAD, HEAD, Decoder, Frame, Position, find_
 from .._segment.entries import batch_range, batch_records
 from .._segment.format import RecordType
 from .._segment.truncation import decode_truncation
-from .directory import SegmentName, list_segments
+from .directory import SegmentName, list_segments, segment_size
 from .findings import Use, is_fatal, judge_end, judge_gap, judge_start, segments_after
 from .kinds import metadata_differs
 from .tail import has_shared_writer
@@ -151,8 +150,8 @@ def inspect_segments(fs: FileSystem, directory: Path, progress: Progress | None)
     if lost := judge_start(fs, directory, []):
         return LogReport(directory, [SegmentReport(lost.path, SegmentName.parse(lost.path.name)[1], damage=lost)])
     names = remaining_segments(fs, directory)
-    paths = {directory / str(name): name for name in names}
-    segments = {path: SegmentReport(path, name.first_index, _size(fs, path)) for path, name in paths.items()}
+    paths = {directory / str(n): n for n in names}
+    segments = {path: SegmentReport(path, n.first_index, segment_size(fs, directory, n)) for path, n in paths.items()}
     report, meter = LogReport(directory), SegmentProgress(directory, names, progress, fs)
     for found in salvage_segments(fs, directory, names):
         segment = segments[found.path]
@@ -189,9 +188,9 @@ class SegmentProgress:
         self._progress = progress
         self._starts: dict[str, int] = {}
         self._total = self._next = 0
-        for name in map(str, names) if progress else ():
-            self._starts[name] = self._total
-            self._total += _size(fs, directory / name)
+        for name in names if progress else ():
+            self._starts[str(name)] = self._total
+            self._total += segment_size(fs, directory, name)
 
     def advance(self, segment: Path, offset: int) -> None:
         """Note that everything before this position is done."""
@@ -203,12 +202,6 @@ class SegmentProgress:
         """Note that everything is done."""
         if self._progress:
             self._progress(self._total, self._total)
-
-
-def _size(fs: FileSystem, segment: Path) -> int:
-    with suppress(FileNotFoundError), File(fs, segment, READ) as file:
-        return file.size()
-    return 0
 
 
 def salvage(

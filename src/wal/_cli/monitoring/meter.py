@@ -14,10 +14,10 @@ from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
 
-from ..._disk.files import OPERATING_SYSTEM, READ, File
+from ..._disk.files import OPERATING_SYSTEM
 from ..._disk.processes import locking_pid
 from ..._disk.system import disk_space
-from ..._engine.directory import SegmentName, list_segments
+from ..._engine.directory import SegmentName, list_segments, segment_size
 from ..._engine.findings import find_closed_end
 from ..._engine.kinds import read_metadata
 from ..._engine.live import read_live
@@ -71,17 +71,12 @@ class Meter:
         """Take a sample. ``locks`` is a current ``lock_table``."""
         self._locks = locks
         tail = published(self.path) or read_live(self.path)
-        names, sizes = list_segments(_FS, self.path), {}
+        names = list_segments(_FS, self.path)
         tail = tail or find_closed_end(_FS, self.path, names)
-        for name in names:
-            with suppress(FileNotFoundError):
-                sizes[name] = tail.end if tail and name == tail[:2] else self._sealed.get(name) or self._size(name)
-        self._sealed = {name: sizes[name] for name in names[:-2] if name in sizes and not (tail and name >= tail[:2])}
+        known = self._sealed | ({SegmentName(*tail[:2]): tail.end} if tail else {})
+        sizes = {name: known.get(name) or segment_size(_FS, self.path, name) for name in names}
+        self._sealed = {name: sizes[name] for name in names[:-2] if not (tail and name >= tail[:2])}
         self._looks.append(_Look(time.time(), tail, sum(sizes.values()), locking_pid(self.path, locks)))
-
-    def _size(self, name: SegmentName) -> int:
-        with File(_FS, self.path / str(name), READ) as file:
-            return file.size()
 
     def status(self, files: OpenFiles) -> LogStatus:
         """Return how the log is doing."""

@@ -13,6 +13,7 @@ from ..._disk.clock import monotonic
 from ..._disk.files import FileSystem, is_out_of_files
 from ..._disk.forks import call_in_child
 from ..._engine.commit import GroupCommit
+from ..._engine.directory import list_segments, segment_size
 from ..._engine.locks import LOCK_POLL_S, retention_lock
 from ..._engine.observer import Observer, Rotation, log_afterwards, notify
 from ..._engine.removal import first_uncopied
@@ -24,7 +25,7 @@ from ..retention import Keep
 from .position import committed_positions, slowest_consumer
 from .shared_writer import SharedWriter
 from .source import LocalSource
-from .trimming import first_to_keep, size_on_disk, trim
+from .trimming import first_to_keep, trim
 
 REMOVAL_S = 1.0
 """How often an append removes consumed values, in addition to once per rotation."""
@@ -140,7 +141,8 @@ class LocalLogBackend:
     def reclaim(self, commits: GroupCommit, wanted: int) -> int:
         commits.between_groups(self._remove_consumed)
         reserve = self._keep.segment_bytes(1 << 20)  # for a new segment, and the zeros after the last save
-        return int(self._keep.bytes or 0) - commits.queued_bytes - size_on_disk(self._fs, self._path) - reserve
+        free = int(self._keep.bytes or 0) - commits.queued_bytes - reserve
+        return free - sum(segment_size(self._fs, self._path, name) for name in list_segments(self._fs, self._path))
 
     def mark_full(self, commits: GroupCommit) -> None:
         if writer := self._writer:

@@ -9,7 +9,7 @@ from itertools import pairwise
 from pathlib import Path
 
 from ..._disk.files import READ, File, FileSystem
-from ..._engine.directory import SegmentName, list_segments
+from ..._engine.directory import SegmentName, list_segments, segment_size
 from ..._engine.expiry import stored_cutoff
 from ..._engine.kinds import value_before
 from ..._engine.removal import remove_before
@@ -57,13 +57,13 @@ def first_to_keep(fs: FileSystem, path: Path, keep: Keep, consumed: int) -> int:
     max_bytes = (
         math.inf if keep.bytes is None else keep.bytes - 2 * keep.segment_bytes(keep.bytes)
     )  # the newest one grows
-    size = sum(_size(fs, path, name) for name in names[:-1]) if keep.bytes else 0
+    size = sum(segment_size(fs, path, name) for name in names[:-1]) if keep.bytes else 0
     now = time.time()
     cutoff = 0.0 if keep.seconds is None else stored_cutoff(fs, path, keep.seconds)
     newest = 0.0  # when the last value before ``following`` was saved, as far as is known
     for name, following in pairwise(names):  # oldest first, so that this reads little of what is kept
         if size > max_bytes:
-            size -= _size(fs, path, name)
+            size -= segment_size(fs, path, name)
             first = following
         elif keep.seconds is None:
             break
@@ -76,19 +76,6 @@ def first_to_keep(fs: FileSystem, path: Path, keep: Keep, consumed: int) -> int:
             if times[1] <= now:
                 first = following
     return value_before(fs, path, first) + 1 if first else 0
-
-
-def size_on_disk(fs: FileSystem, path: Path) -> int:
-    """Return how many bytes the segments of a log have."""
-    return sum(_size(fs, path, name) for name in list_segments(fs, path))
-
-
-def _size(fs: FileSystem, path: Path, name: SegmentName) -> int:
-    try:
-        with File(fs, path / str(name), READ) as file:
-            return file.size()
-    except FileNotFoundError:
-        return 0  # it was just removed
 
 
 def _start_time(fs: FileSystem, path: Path, name: SegmentName) -> float:
