@@ -20,7 +20,6 @@ from zlib import crc32
 
 from .._disk import probe, processes
 from .._disk.files import OPERATING_SYSTEM, READ, File, FileSystem, is_from_handler
-from .._errors import WALFailedError
 from .._segment.decoder import Decoder, Position
 from .directory import SegmentName, list_segments
 
@@ -254,15 +253,3 @@ def read_tail(path: Path, fs: FileSystem = OPERATING_SYSTEM) -> Tail | None:
     except (FileNotFoundError, IsADirectoryError):
         pass
     return None
-
-
-def check_failure(path: Path, tail: Tail | None) -> None:
-    """
-    Check what was published.
-
-    Raises:
-        WALFailedError: A write or a sync has failed, and nobody has opened the log since.
-    """
-    if tail is not None and tail.flags & FAILED:
-        reason = f"process {tail.process} could not write or sync. Close the log, and open it again"
-        raise WALFailedError(path, reason)

@@ -93,6 +93,7 @@ class Log(Uncopyable, LogReader[V]):
             self._encoder = ValueEncoder(codec, limit, f"75% of the log's limit ({keep.bytes:,} bytes)")
         else:
             self._encoder = ValueEncoder(codec, limit, f"the {limit:,} that {backend.source.name} accepts at once")
+        self._longest_value, self._save_bytes = self._encoder.max_value_bytes, backend.save_overhead  # for Queue
         self._group_bytes = min(limit, MAX_GROUP_BYTES)
         self._start_commits()
         call_in_child(self, Log._after_fork)
@@ -253,14 +254,6 @@ class Log(Uncopyable, LogReader[V]):
         report_commit(self.path, self._observer, commit)
 
     # ------------------------------------------------------------------------- for Queue and StateMachine
-
-    @property
-    def _longest_value(self) -> int:
-        return self._encoder.max_value_bytes
-
-    @property
-    def _save_bytes(self) -> int:
-        return self._backend.save_overhead
 
     def _check(self) -> None:
         """Raise if the log is closed, has stopped, or was replaced."""

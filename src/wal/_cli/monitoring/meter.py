@@ -49,7 +49,7 @@ class _Values(LocalValues):
     _locator: Locator | None = None
 
     def locator(self) -> Locator:
-        self._locator = self._locator or Locator(self._fs, self._path)
+        self._locator = self._locator or Locator(self._fs, self.path)
         return self._locator
 
 

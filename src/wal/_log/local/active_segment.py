@@ -13,13 +13,13 @@ from ..._engine.observer import Rotation
 from ..._engine.repair import RepairReport
 from ..._engine.sizing import fit_segment_bytes
 from ..._engine.tail import (
+    FAILED,
     FULL,
     NEEDED,
     OWNED,
     UNSYNCED,
     Tail,
     TailWriter,
-    check_failure,
     decode_tail,
     publish_failure,
 )
@@ -77,7 +77,9 @@ class ActiveSegment:
         if tail is None:
             self.flags &= ~NEEDED  # the queue may have been trimmed since
             return None
-        check_failure(self.path, tail)
+        if tail.flags & FAILED:
+            reason = f"process {tail.process} could not write or sync. Close the log, and open it again"
+            raise WALFailedError(self.path, reason)
         self.mirrored = None
         if self._file is None or tail[:2] != self.name:
             check_not_moved(self.path, self.directory)

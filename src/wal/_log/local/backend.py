@@ -22,9 +22,9 @@ from ..._segment.batch import QUEUE
 from ..._segment.values import LENGTH_BYTES
 from ..capacity import FRAMING_BYTES, KEEP_ALL, describe_slowest, removal_errors_logged
 from ..retention import Keep
+from .cursor import LocalValues
 from .position import committed_positions, slowest_consumer
 from .shared_writer import SharedWriter
-from .source import LocalSource
 from .trimming import first_to_keep, trim
 
 REMOVAL_S = 1.0
@@ -56,7 +56,7 @@ class LocalLogBackend:
         observer: Observer | None,
         metadata: bytes,
     ) -> None:
-        self.source = LocalSource(fs, path)
+        self.source = LocalValues(fs, path)
         self._fs = fs
         self._path = path
         self._keep = keep

@@ -14,15 +14,16 @@ from pathlib import Path
 from typing import Self
 
 from ..._disk.files import OPERATING_SYSTEM, READ, File, FileSystem, open_directory
-from ..._engine.directory import SegmentName
+from ..._disk.watch import RECHECK_S, Watch
+from ..._engine.directory import SegmentName, exists
 from ..._engine.findings import segments_after
-from ..._engine.kinds import value_before
+from ..._engine.kinds import read_metadata, value_before
 from ..._engine.saves import SaveReader, retry_if_purged
 from ..._engine.tail import TAIL, PublishedEnd, published, read_tail
 from ..._engine.value_cursor import ValueCursor
-from ..._errors import CompactedError, CorruptionError, WALNotFoundError
+from ..._errors import CompactedError, CorruptionError, WALExistsError, WALNotFoundError
 from ..._segment.advice import salvage_advice
-from ..._segment.batch import read_header, unpack, unpack_run
+from ..._segment.batch import QUEUE, read_header, unpack, unpack_run
 from ..._segment.decoder import Block, Position
 from ..._segment.format import RecordType
 from ..._segment.protobuf import read_varint
@@ -33,46 +34,50 @@ _LARGE_BLOCK_BYTES = 1 << 20
 
 class LocalValues:
     """
-    The values of the log in a directory. Its cursors share one ``Locator``.
+    The ``Source`` for a directory. Its cursors share one ``Locator``.
 
     Any thread can use it, as can a signal handler or a forked child while another call is under way.
     """
 
+    is_polled = False
+    interval_s = RECHECK_S
+
     def __init__(self, fs: FileSystem, path: Path) -> None:
         self._fs = fs
-        self._path = path
+        self.path = path
+        self.name = str(path)
         self._known: tuple[File, Locator] | None = None
 
     def __reduce__(self) -> tuple[type[Self], tuple[FileSystem, Path]]:
-        return type(self), (self._fs, self._path)  # a copy must not share the open file
+        return type(self), (self._fs, self.path)  # a copy must not share the open file
 
     def locator(self) -> Locator:
         """Return the locator, or a new one if the log was replaced or the process has forked."""
         known = self._known
         if known is None or known[0].fd < 0 or not self._fs.is_at(known[0].fd, known[0].path):
             known = self._known = None  # or a traceback would keep the old file open
-            locator = Locator(self._fs, self._path)
+            locator = Locator(self._fs, self.path)
             known = self._known = self._open_identity(), locator
         return known[1]
 
     def _open_identity(self) -> File:
         """Open a file that lasts as long as the log. While it is open, a replacement cannot reuse its inode number."""
         try:
-            return File(self._fs, self._path / TAIL, READ)  # the directory may be emptied and used again
+            return File(self._fs, self.path / TAIL, READ)  # the directory may be emptied and used again
         except (FileNotFoundError, PermissionError):
-            return open_directory(self._fs, self._path)
+            return open_directory(self._fs, self.path)
 
     @property
     def first_index(self) -> int:
         """The index of the oldest value, or of the next one if there is none."""
         if self._known is None:
-            return first_index(self._path, fs=self._fs)
+            return first_index(self.path, fs=self._fs)
         return retry_if_purged(self.locator().first_index)
 
     @property
     def last_index(self) -> int:
         """The index of the last durable value, or 0."""
-        if tail := published(self._path, fs=self._fs):
+        if tail := published(self.path, fs=self._fs):
             return tail.value
         return retry_if_purged(self._read_last_index)
 
@@ -82,7 +87,7 @@ class LocalValues:
 
     def cursor(self, next_index: int) -> Cursor:
         """Return a cursor that starts at a value."""
-        return Cursor(self._path, next_index, values=self, fs=self._fs)
+        return Cursor(self.path, next_index, values=self, fs=self._fs)
 
     def index_at(self, time_ns: int) -> int:
         """Return the first index appended at or after a time, or ``last_index + 1``. Assumes ascending timestamps."""
@@ -94,7 +99,7 @@ class LocalValues:
         times: dict[range, int] = {}
 
         def is_late(index: int) -> bool:
-            with _Probe(self._path, index, values=self, fs=self._fs) as probe:
+            with _Probe(self.path, index, values=self, fs=self._fs) as probe:
                 return not probe.find_time(times) or probe.time_ns >= time_ns
 
         stop, locator = self.last_index + 1, self.locator()
@@ -102,9 +107,19 @@ class LocalValues:
         late = bisect_left(names, True, lo=1, key=lambda name: is_late(locator.start_of(name)))
         indexes = range(locator.start_of(names[late - 1]), locator.start_of(names[late]) if names[late:] else stop)
         index = indexes.start + bisect_left(indexes, True, key=is_late)
-        with _Probe(self._path, index, values=self, fs=self._fs) as probe:
+        with _Probe(self.path, index, values=self, fs=self._fs) as probe:
             probe.find_time(times)  # skips a gap
             return probe.next_index
+
+    def watch(self) -> Watch:
+        return Watch(self.path)
+
+    def change_token(self) -> object:
+        return published(self.path, fs=self._fs)
+
+    def check_kind(self) -> None:
+        if exists(self.path, fs=self._fs) and read_metadata(self._fs, self.path) == QUEUE:
+            raise WALExistsError(self.path, "this is a queue. Open it with wal.Queue")
 
     def close(self) -> None:
         """Release the locator and its file. The next call opens them again."""

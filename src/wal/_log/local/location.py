@@ -15,9 +15,9 @@ from ..checkpoint import Start
 from ..protocols import Source
 from ..retention import Keep
 from .backend import LocalLogBackend
+from .cursor import LocalValues
 from .position import LocalPosition, remove_position
 from .shared_writer import SharedWriter
-from .source import LocalSource
 
 
 class LocalLocation:
@@ -29,8 +29,8 @@ class LocalLocation:
         self._fs = fs
         self._path = path
 
-    def open_source(self) -> LocalSource:
-        return LocalSource(self._fs, self._path)
+    def open_source(self) -> LocalValues:
+        return LocalValues(self._fs, self._path)
 
     def open_backend(
         self, *, keep: Keep, sync: bool, observer: Observer | None, segment_bytes: int, owned: bool, metadata: bytes

@@ -20,7 +20,7 @@ from ..._engine.commit import GroupCommit, Rejected
 from ..._engine.expiry import ExpiryClock
 from ..._engine.observer import log_afterwards
 from ..._errors import IndexOrderError, WALError
-from ..._remote.values import Extent, ValueWriter
+from ..._remote.values import Extent
 from ..capacity import describe_slowest, removal_errors_logged
 from ..retention import Keep
 from .registry import Registered, Registry
@@ -39,11 +39,10 @@ class RemoteLogBackend:
     is_shared = False
     save_overhead = 16_000  # even a small object is worth deleting, since reading it costs a request
 
-    def __init__(self, writer: ValueWriter, registry: Registry, keep: Keep) -> None:
-        self.source = WriterSource(writer)
+    def __init__(self, writer: WriterSource, registry: Registry, keep: Keep) -> None:
+        self.source = self._writer = writer
         self.max_save_bytes = writer.max_bytes
         self.retry_s = max(0.05, writer.poll_s)
-        self._writer = writer
         self._registry = registry
         self._keep = keep
         self._process: int | None = os.getpid()

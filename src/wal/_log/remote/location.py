@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from ..._engine.observer import Observer
 from ..._remote.store import Store
-from ..._remote.values import KINDS, StoredValues, ValueWriter
+from ..._remote.values import KINDS
 from ..._storage.remote.snapshots import StoredSnapshots
 from ..checkpoint import Start
 from ..protocols import Source
@@ -15,7 +15,7 @@ from ..retention import Keep
 from .backend import RemoteLogBackend
 from .position import RemotePosition
 from .registry import Registry
-from .source import RemoteSource
+from .source import RemoteSource, WriterSource
 
 
 class RemoteLocation:
@@ -27,7 +27,7 @@ class RemoteLocation:
         self._store = store
 
     def open_source(self) -> RemoteSource:
-        return RemoteSource(StoredValues(self._store))
+        return RemoteSource(self._store)
 
     def open_backend(
         self, *, keep: Keep, sync: bool, observer: Observer | None, segment_bytes: int, owned: bool, metadata: bytes
@@ -35,7 +35,7 @@ class RemoteLocation:
         if not sync:
             raise TypeError("sync=False applies only to directories: an append to a store is always durable")
         try:
-            return RemoteLogBackend(ValueWriter(self._store, KINDS[metadata]), self._registry(), keep)
+            return RemoteLogBackend(WriterSource(self._store, KINDS[metadata]), self._registry(), keep)
         except BaseException:
             self._store.close()
             raise
@@ -51,7 +51,7 @@ class RemoteLocation:
 
     def open_snapshots(self, source: Source, observer: Observer | None) -> StoredSnapshots:
         assert isinstance(source, RemoteSource)
-        return StoredSnapshots(self._store, source.values)
+        return StoredSnapshots(self._store, source)
 
     def _registry(self) -> Registry:
         return Registry(self._store, self.open_source().path)

@@ -3,66 +3,48 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from ..._disk.watch import Watch
-from ..._remote.values import StoredCursor, StoredValues, ValueWriter
+from ..._remote.store import Store
+from ..._remote.values import StoredValues, ValueWriter
 
 IDLE_CHECK_S = 9.0
 """How often a writer that waits for values checks whether it was fenced."""
 
 
-class RemoteSource:
+class RemoteSource(StoredValues):
     """The ``Source`` for a store. It polls for new values."""
 
     is_polled = True
 
-    def __init__(self, values: StoredValues) -> None:
-        self.values = values
-        self.path = values.objects.path.parent
-        self.name = values.objects.name
-        self.interval_s = values.poll_s
-
-    @property
-    def first_index(self) -> int:
-        return self.values.first_index
-
-    @property
-    def last_index(self) -> int:
-        return self.values.last_index
-
-    def cursor(self, next_index: int) -> StoredCursor:
-        return self.values.cursor(next_index)
-
-    def index_at(self, time_ns: int) -> int:
-        return self.values.index_at(time_ns)
+    def __init__(self, store: Store, *kind: Any) -> None:
+        super().__init__(store, *kind)
+        self.path = self.objects.path.parent
+        self.name = self.objects.name
+        self.interval_s = self.poll_s
 
     def watch(self) -> Watch:
         return Watch(None)
 
-    def change_token(self) -> object:
-        return self.values.look_ahead()
-
     def check_kind(self) -> None:
         pass  # each object states its kind, so reading checks it
 
-    def close(self) -> None:
-        self.values.close()
 
-
-class WriterSource(RemoteSource):
+class WriterSource(RemoteSource, ValueWriter):
     """The ``Source`` of the only writer, which learns of new values without asking the store."""
 
     is_polled = False
 
-    def __init__(self, writer: ValueWriter) -> None:
-        super().__init__(writer)
+    def __init__(self, store: Store, kind: str) -> None:
+        super().__init__(store, kind)
         self.interval_s = IDLE_CHECK_S
-        self._writer = writer
         self._watches: set[Watch] = set()
 
     @property
     def is_check_due(self) -> bool:
         """Whether it is time to check for a fence."""
-        return self._writer.log.checked_s_ago() > IDLE_CHECK_S
+        return self.log.checked_s_ago() > IDLE_CHECK_S
 
     def watch(self) -> Watch:
         watch = Watch(None)
@@ -71,7 +53,7 @@ class WriterSource(RemoteSource):
         return watch
 
     def change_token(self) -> object:
-        return self._writer.log.checked_s_ago() // IDLE_CHECK_S
+        return self.log.checked_s_ago() // IDLE_CHECK_S
 
     def notify(self) -> None:
         """Wake the readers in this process."""

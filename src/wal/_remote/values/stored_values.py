@@ -58,7 +58,7 @@ class StoredValues:
             raise WALExistsError(self.objects.path.parent, reason)
         return Extent.of(last)
 
-    def look_ahead(self) -> object:
+    def change_token(self) -> object:
         """Return something else than before if there may be new values. This takes one request."""
         number = self.awaited
         return number, self.objects.find(number) is not None, monotonic() // LIST_S
