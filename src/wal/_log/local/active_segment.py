@@ -16,6 +16,7 @@ from ..._engine.tail import (
     FAILED,
     FULL,
     NEEDED,
+    NEEDED_SHIFT,
     OWNED,
     UNSYNCED,
     Tail,
@@ -106,6 +107,10 @@ class ActiveSegment:
         file, self._file, self.mirrored = self._file, None, None
         if file is not None:
             file.close()
+
+    def set_needed(self, index: int) -> None:
+        """Note the first index that a queue needs. It never goes back: an earlier dispatcher may still be trimming."""
+        self.flags = self.flags & ~NEEDED | max(self.flags & NEEDED, index << NEEDED_SHIFT)
 
     def publish(self, sync_s: float | None = None) -> None:
         """Write the tail file. After a commit, pass how long its sync took."""

@@ -80,17 +80,7 @@ from ..._engine.findings import Use, find_closed_end, judge_start, raise_fatal
 from ..._engine.kinds import check_appendable, value_before
 from ..._engine.locks import LOCK_TIMEOUT_S, wait_for_lock
 from ..._engine.sizing import max_file_bytes
-from ..._engine.tail import (
-    CONSUMERS,
-    FAILED,
-    FULL,
-    NEEDED,
-    NEEDED_SHIFT,
-    OWNED,
-    TAIL_BYTES,
-    decode_tail,
-    has_shared_writer,
-)
+from ..._engine.tail import CONSUMERS, FAILED, FULL, OWNED, TAIL_BYTES, decode_tail, has_shared_writer
 from ..._errors import CorruptionError, EntryTooLargeError, IndexOrderError, WALLockedError
 from ..._segment.batch import LOG, QUEUE, pack
 from ..._segment.encoder import MAX_ZEROS_AHEAD, encode_frame, zeros_after
@@ -202,8 +192,9 @@ class SharedWriter:
             raise WALLockedError(self.path, "the log is also open for appending elsewhere. Close it there first")
         tail = decode_tail(active.tail_file.read())
         has_failed = tail is not None and tail.flags & FAILED
-        if tail and not is_alone:
-            active.flags |= tail.flags & NEEDED
+        needed = tail.first_needed if tail and names else 0
+        if not is_alone:  # otherwise it may be outdated, and recovery must not publish it
+            active.set_needed(needed)
         if not names:
             sync_parent(self._fs, self.path)
             active.create_first()
@@ -217,9 +208,9 @@ class SharedWriter:
                 active.encoder.sync()
                 active.publish()
         if is_queue and is_alone:
-            active.flags |= tail.flags & NEEDED if tail and names else 0
             with suppress(CorruptionError):  # whatever reads that segment reports it
-                self._publish_needed(value_before(self._fs, self.path, names[0]) + 1 if names else 1)
+                active.set_needed(max(needed, value_before(self._fs, self.path, names[0]) + 1 if names else 1))
+                active.publish()
         if has_failed:
             active.tail_file.file.sync()  # readers stop at a failure, so a power cut must not bring it back
             if active.encoder.offset >= active.full_at:
@@ -346,15 +337,11 @@ class SharedWriter:
         """Durably tell others that a queue needs nothing before this index (rule 18)."""
 
         def publish() -> None:
-            self._publish_needed(before)
+            self._active.set_needed(before)
+            self._active.publish()
             self._stop_on_error(self._active.tail_file.file.sync)
 
         self._call_at_end(publish)
-
-    def _publish_needed(self, index: int) -> None:
-        flags = self._active.flags  # the index never goes back: an earlier dispatcher may still be trimming
-        self._active.flags = flags & ~NEEDED | max(flags & NEEDED, index << NEEDED_SHIFT)
-        self._active.publish()
 
     def _call_at_end(self, call: Callable[[], None]) -> None:
         """Make a call with the lock, at the end of the log."""
