@@ -24,14 +24,15 @@ from .._backup.scan import LogScan
 from .._backup.staging import clear_directory, new_directory, write_file
 from .._backup.survey import Survey
 from .._deprecation import LegacyFormatError, warn
-from .._disk.files import CREATE, OPERATING_SYSTEM, File
+from .._disk.files import OPERATING_SYSTEM
+from .._engine.directory import SegmentName
 from .._engine.kinds import is_shared
 from .._engine.removal import forget_copy
 from .._locations import local_path
 from .._log.local.cursor import last_index as last_value
 from .._remote.urls import locate
 from .._storage.log_start import LogStart
-from .archive_format import Archive, first_index
+from .archive_format import Archive
 from .history import History
 from .inspection import Progress
 
@@ -144,7 +145,7 @@ def verify(store: Any, *, progress: Progress | None = None, registry: Any = None
             len(segments),
             len(manifest["snapshots"]),
             sum(len(data) for _, data in archive.fetch(archive.objects, progress)),
-            first_index(segments[0]["name"]) if segments else 0,
+            SegmentName.parse(segments[0]["name"]).first_index if segments else 0,
             segments[-1]["last_index"] if segments else 0,
             manifest["epoch"],
             "process {process} on {host}".format_map(manifest["owner"]),
@@ -172,7 +173,9 @@ def _import(archive: Archive, path: Any, index: int | None, registry: Any, progr
     with new_directory(local_path(path)) as new:
 
         def download(limit: int | None) -> wal.LogReport:
-            return _download(archive, archive.needed_for(limit), new, progress)
+            for name, data in archive.fetch(archive.needed_for(limit), progress):
+                write_file(new / name, [data])
+            return _verify_whole(new)
 
         report = download(index)
         if index is not None:
@@ -241,19 +244,13 @@ def _download_replica(replica: Replica, directory: Path, progress: Progress | No
         snapshot = snapshot_index(newest[0]) if newest else 0
         list(new.download_segments(before or after or points.newest, points.newest))
         new.download_snapshots({name: available[name] for name in newest})
-    report = wal.verify(directory)
-    if report.tail:
-        raise report.tail
+    report = _verify_whole(directory)
     if _can_rewrite(directory) and report.segments[0].first_index > (snapshot if available else limit):
         raise wal.CompactedError(limit, f"{points.path}: the replica does not reach back that far")
     return report
 
 
-def _download(archive: Archive, objects: list[Any], directory: Path, progress: Progress | None) -> wal.LogReport:
-    for name, data in archive.fetch(objects, progress):
-        with File(OPERATING_SYSTEM, directory / name, CREATE) as file:
-            file.write(data, 0)
-            OPERATING_SYSTEM.fsync(file.fd)
+def _verify_whole(directory: Path) -> wal.LogReport:
     report = wal.verify(directory)
     if report.tail:
         raise report.tail

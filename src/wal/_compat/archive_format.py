@@ -19,6 +19,7 @@ import wal
 from wal.stores import DirectoryStore
 
 from .._disk.files import OPERATING_SYSTEM, READ, File, list_if_present
+from .._engine.directory import SegmentName
 from .._remote.requests import RepeatedRequests
 from .._remote.stores.bucket import _request
 from .inspection import Progress
@@ -53,9 +54,10 @@ class Archive:
             if snapshot["name"].endswith(".db") or (index is not None and covered > index):
                 continue
             for position, segment in reversed(list(enumerate(segments))):
-                if int(segment["name"][:16], 16) <= snapshot["segment"] and first_index(segment["name"]) <= covered:
+                name = SegmentName.parse(segment["name"])
+                if name.sequence <= snapshot["segment"] and name.first_index <= covered:
                     return [*segments[position:], *(each for each in snapshots if each["index"] == covered)]
-        if self.manifest["storage"] and first_index(segments[0]["name"]):
+        if self.manifest["storage"] and SegmentName.parse(segments[0]["name"]).first_index:
             raise wal.CompactedError(index or 0, f"{self._store.name} has no snapshot to restore from")
         return list(segments)
 
@@ -112,10 +114,6 @@ class Archive:
 
     def _damage(self, key: str, reason: str) -> wal.CorruptionError:
         return wal.CorruptionError(Path(key), 0, f"{reason} in {self._store.name}")
-
-
-def first_index(segment: str) -> int:
-    return int(segment[17:33], 16)
 
 
 def _key(described: Any) -> str:

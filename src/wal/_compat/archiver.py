@@ -11,11 +11,12 @@ import wal
 from .._backup.replica import Replica
 from .._deprecation import warn
 from .._disk.files import OPERATING_SYSTEM
+from .._engine.directory import SegmentName
 from .._engine.findings import LostSnapshotError
 from .._locations import local_path
 from .._storage.layout import find_layout
 from .archive import connect, last_index_of
-from .archive_format import Archive, first_index
+from .archive_format import Archive
 from .inspection import Progress
 
 _INTERVAL_S = 86400
@@ -52,7 +53,7 @@ class Archiver:
             reason = "this archive is in an earlier format and is read-only; use wal.Replicator with a new location"
             raise wal.WALExistsError(Path(self._store.name), reason)
         self._newest_segment, self._snapshots = self._contents()
-        self.last_index = max(first_index(self._newest_segment) - 1, 0) if self._newest_segment else 0
+        self.last_index = max(SegmentName.parse(self._newest_segment).first_index - 1, 0) if self._newest_segment else 0
         self._replicator = _Uploader(path, self._store, interval_s=_INTERVAL_S)
 
     def run(self, *, progress: Progress | None = None) -> ArchiveReport:

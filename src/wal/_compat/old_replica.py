@@ -33,7 +33,7 @@ from .._backup.staging import write_file
 from .._engine.directory import SegmentName
 from .._engine.inspection import Progress
 from .._engine.kinds import Head
-from .._errors import CompactedError, CorruptionError, WALNotFoundError
+from .._errors import CompactedError, WALNotFoundError
 from .._log.local.cursor import last_index
 from .._remote.requests import RepeatedRequests
 from .._remote.store import Store, SubStore
@@ -230,12 +230,7 @@ class OldReplica:
     def verify(self, progress: Progress | None = None) -> int:
         """Read the latest log, check that it has the snapshot it needs, and count its files."""
         start, count = LogStart(), 0
-        for index in self.snapshots.indexes():
-            try:
-                self.snapshots.read(index)
-            except (FileNotFoundError, CorruptionError):
-                if index in self.snapshots.indexes():  # otherwise the owner has just removed it
-                    raise
+        self.snapshots.verify()
         for piece in self.pieces(lambda segment: True, progress):
             if not piece.offset:
                 count += 1

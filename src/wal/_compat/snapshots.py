@@ -12,15 +12,13 @@ import wal
 from wal import Snapshotter
 
 from .._deprecation import warn
-from .._disk.files import CREATE, File, make_directories, sync_directory
+from .._disk.files import CREATE, File, list_if_present, make_directories, sync_directory
 
 
 def files(self: Snapshotter, suffix: str) -> dict[int, str]:
     """Map indexes to the names of the files with this suffix, oldest first."""
-    found = self._fs.listdir(self.path) if self._fs.is_directory(self.path) else []
-    return {
-        int(name[:16], 16): name for name in sorted(found) if re.fullmatch("[0-9a-f]{16}" + re.escape(suffix), name)
-    }
+    found = sorted(list_if_present(self._fs, self.path))
+    return {int(name[:16], 16): name for name in found if re.fullmatch("[0-9a-f]{16}" + re.escape(suffix), name)}
 
 
 def names(self: Snapshotter) -> list[str]:

@@ -242,11 +242,5 @@ class RemoteRows:
         """
         if self.is_replica:
             return Replica(self._store, self._progress).verify()
-        snapshots = StoredSnapshots(self._store, self._values)
-        for index in snapshots.indexes():
-            try:
-                snapshots.read(index)
-            except (FileNotFoundError, CorruptionError):
-                if index in snapshots.indexes():  # otherwise the owner has just removed it
-                    raise
+        StoredSnapshots(self._store, self._values).verify()
         return sum(1 for _ in self.read())

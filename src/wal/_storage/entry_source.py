@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Protocol, TypeVar, runtime_checkable
 
+from .._errors import CompactedError, UnavailableError
 from .._wal.records import EntryT, LogEntry, entry_size
 
 EntryT_co = TypeVar("EntryT_co", bound=LogEntry, covariant=True)
@@ -35,6 +36,16 @@ class EntrySource(Protocol[EntryT_co]):
             hi: At most ``last_index + 1``, or ``UnavailableError`` must be raised.
             max_size: A limit on the total ``size()`` of the entries, in bytes. The first entry is always returned.
         """
+
+
+def check_range(lo: int, hi: int, first: int, last: int) -> None:
+    """Raise unless a source with the entries from ``first`` to ``last`` has those that ``entries(lo, hi)`` asks for."""
+    if lo > hi:
+        raise ValueError(f"there are no entries from {lo} to {hi}")
+    if lo < first:
+        raise CompactedError(lo, f"entry {lo} was removed; the first one is {first}")
+    if hi > last + 1:
+        raise UnavailableError(hi - 1, f"entry {hi - 1} has not been appended; the last one is {last}")
 
 
 def limited(entries: Iterable[EntryT], max_size: int | None) -> list[EntryT]:

@@ -13,14 +13,14 @@ from typing import Any, Generic
 
 from .._deprecation import legacy
 from .._disk.threads import Lock
-from .._errors import CompactedError, IndexOrderError, UnavailableError
+from .._errors import IndexOrderError
 from .._options import integer
 from .._wal.numbering import Unnumbered, is_next
 from .._wal.records import EntryT, RecordRegistry, StateT, resolve_registry
 from .._wal.snapshots import SnapshotData
 from .._wal.state import LogState
 from .._wal.truncation import Bounds, keep_from, keep_nothing, keep_through
-from .entry_source import limited
+from .entry_source import check_range, limited
 
 
 @legacy
@@ -83,17 +83,9 @@ class MemoryStorage(Generic[EntryT, StateT]):
             CompactedError: Entry ``lo`` was removed.
             UnavailableError: Entry ``hi - 1`` was not appended yet.
         """
-        if lo > hi:
-            raise ValueError(f"there are no entries from {lo} to {hi}")
         with self._lock:
-            self._check(lo, hi - 1)
+            check_range(lo, hi, self._first, self._last())
             return limited(map(self._entries.__getitem__, range(lo - self._base, hi - self._base)), max_size)
-
-    def _check(self, first: int, last: int) -> None:
-        if first < self._first:
-            raise CompactedError(first, f"entry {first} was removed; the first one is {self._first}")
-        if last > self._last():
-            raise UnavailableError(last, f"entry {last} has not been appended; the last one is {self._last()}")
 
     def append(self, entries: Iterable[EntryT]) -> range:
         """
@@ -149,7 +141,7 @@ class MemoryStorage(Generic[EntryT, StateT]):
         """
         with self._lock:
             self._check_newer(index)
-            self._check(index + 1, index)
+            check_range(index + 1, index + 1, self._first, self._last())
             self.snapshot = SnapshotData(index, data, metadata)
             return self.snapshot
 
@@ -166,7 +158,7 @@ class MemoryStorage(Generic[EntryT, StateT]):
             CompactedError, UnavailableError: There is no such entry.
         """
         with self._lock:
-            self._check(index, index)
+            check_range(index, index + 1, self._first, self._last())
             self._keep(index + 1, self._last())
 
     # -------------------------------------------------------------------------------------------- truncation

@@ -14,8 +14,8 @@ from .._errors import SnapshotNotFoundError, WALNotFoundError
 from .._locations import local_path
 from .._segment.encoder import rewrite_unsynced
 from .._wal.records import RecordRegistry, Snapshot, snapshot_index
-from .._wal.replay import Replay
 from .._wal.snapshots import Snapshotter
+from .recovery import scan_log
 
 
 @legacy
@@ -46,9 +46,7 @@ def purge(
         raise SnapshotNotFoundError(index, reason)
 
     def check() -> None:
-        replay = Replay(fs, directory, index, registry)
-        replay.scan_to_end()
-        replay.find_start()
+        replay = scan_log(fs, directory, registry, index, None)
         if not replay.can_start_at(index):
             reason = f"{directory}: snapshot {index} covers entries that are not committed"
             raise SnapshotNotFoundError(index, reason)

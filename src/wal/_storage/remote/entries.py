@@ -7,14 +7,14 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from ..._disk.threads import Lock
-from ..._errors import CompactedError, CorruptionError, UnavailableError
+from ..._errors import CompactedError, CorruptionError
 from ..._remote.objects import LogObject
 from ..._remote.values import StoredValues
 from ..._segment.batch import unpack
 from ..._segment.index import SegmentIndex
 from ..._wal.records import RecordCodec
 from ..._wal.runs import decode_error
-from ..entry_source import limited
+from ..entry_source import check_range, limited
 
 SINGLE_READS = 8
 """A lookup fetches this many objects individually. After that it pays for a listing, and the store prefetches."""
@@ -63,7 +63,7 @@ class RemoteEntries:
         while True:
             with self._lock:
                 generation = self._generation
-                self._check(lo, hi)
+                check_range(lo, hi, self.first_index, self.last_index)
             try:
                 entries = limited(self._iterate(lo, hi), max_size)
             except (CompactedError, CorruptionError):
@@ -74,20 +74,12 @@ class RemoteEntries:
                 if generation == self._generation:
                     return entries
 
-    def _check(self, lo: int, hi: int) -> None:
-        if lo > hi:
-            raise ValueError(f"there are no entries from {lo} to {hi}")
-        if lo < self.first_index:
-            raise CompactedError(lo, f"entry {lo} was deleted; the first one is {self.first_index}")
-        if hi > self.last_index + 1:
-            raise UnavailableError(hi - 1, f"entry {hi - 1} has not been saved; the last one is {self.last_index}")
-
     def _iterate(self, lo: int, hi: int) -> Iterator[Any]:
         stream: Iterator[LogObject] = iter(())
         reads, (number, records), unmarshal = 0, self._cached, self._codec.unmarshal
         while lo < hi:
             with self._lock:
-                self._check(lo, hi)
+                check_range(lo, hi, self.first_index, self.last_index)
                 run, following = self._index.find(lo)
             if run.segment != number:
                 number, reads = run.segment, reads + 1

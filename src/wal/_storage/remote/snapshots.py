@@ -145,6 +145,15 @@ class StoredSnapshots(Snapshotter):
                 self._read_at(index << PART_BITS, lazy=True)
         return index in self._intact
 
+    def verify(self) -> None:
+        """Read all snapshots, and raise the first damage."""
+        for index in self.indexes():
+            try:
+                self.read(index)
+            except (FileNotFoundError, CorruptionError):
+                if index in self.indexes():  # otherwise the owner has just removed it
+                    raise
+
     def indexes(self) -> list[int]:
         numbers = self._requests.numbers()
         return [number >> PART_BITS for number in reversed(numbers) if not number % (1 << PART_BITS)]
