@@ -13,7 +13,7 @@ from .._codec.codec import Codec
 from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._disk.ownership import Uncopyable
 from .._log import consumer as blocking
-from .._log.checkpoint import Start
+from .._log.bookmark import Start
 from .._log.internals import PollSteps
 from .._times import Duration, timeout
 from .awaitable import Opening

@@ -38,7 +38,7 @@ class Exit(IntEnum):
     BROKEN_PIPE = 141
 
 
-class UsageError(Exception):
+class ArgumentsError(Exception):
     """The arguments are valid one by one, but the command cannot apply them."""
 
     def __init__(self, problem: str, next_step: str = "") -> None:
@@ -60,7 +60,7 @@ def attempt(call: Callable[[], Exit]) -> Exit:
         raise
     except wal.CorruptionError as error:
         return report_damage(error)
-    except UsageError as error:
+    except ArgumentsError as error:
         complain(error, error.next_step)
         return Exit.USAGE
     except (wal.WALError, OSError) as error:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Protocol
 from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._engine.observer import Observer
 from .._locations import check_not_a_store, is_url, local_path
-from .checkpoint import Start
+from .bookmark import Start
 from .local.location import LocalLocation
 from .protocols import ConsumerPosition, LogBackend, Source
 from .retention import Keep

@@ -25,7 +25,7 @@ from .._errors import CompactedError, CorruptionError, UnavailableError, WALClos
 from .._options import flag, integer
 from .._times import Duration, timeout
 from .backends import select
-from .checkpoint import Start, check_name, check_start
+from .bookmark import Start, check_name, check_start
 from .protocols import Source
 from .waiting import Waiter
 

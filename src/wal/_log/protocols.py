@@ -14,7 +14,7 @@ from typing import Protocol
 from .._disk.watch import Watch
 from .._engine.commit import GroupCommit
 from .._engine.value_cursor import ValueCursor
-from .checkpoint import Checkpoint, Start
+from .bookmark import Bookmark, Start
 
 
 class Source(Protocol):
@@ -126,7 +126,7 @@ class LogBackend(Protocol):
 class ConsumerPosition(Protocol):
     """The durable position of one consumer. Opening it claims the name. Not thread-safe."""
 
-    committed: Checkpoint
+    committed: Bookmark
 
     def save(self, index: int, checksum: int) -> None:
         """Advance durably to a value that was read."""

@@ -13,7 +13,7 @@ import typer
 import wal
 
 from ..arguments import AsJson, argument, directory
-from ..exits import Exit, UsageError, for_each
+from ..exits import ArgumentsError, Exit, for_each
 from ..monitoring.findings import SLOW_SYNC_S
 from ..output import complain, say, say_json
 from ..progress import progress_bar
@@ -41,7 +41,7 @@ def bench(
 
     def measure(directory: Path) -> Exit:
         if wal.exists(directory):
-            raise UsageError(f"{directory} is a log", "Use another directory on the same disk.")
+            raise ArgumentsError(f"{directory} is a log", "Use another directory on the same disk.")
         times, value = [], bytes(size)
         with tempfile.TemporaryDirectory(prefix="wal-bench-", dir=directory) as path:
             with wal.open(path) as log, progress_bar("Appending") as progress:

@@ -16,7 +16,7 @@ from ..._locations import is_url, local_path
 from ..._remote.urls import open_store
 from ..._rows.read_only_store import ReadOnlyStore
 from ..arguments import LogLocation, RegistryOption, argument, location
-from ..exits import Exit, UsageError
+from ..exits import ArgumentsError, Exit
 from ..output import complain, python_call, say
 from ..progress import progress_bar
 from ..snapshots import explain_external_snapshots, explain_unchecked
@@ -46,7 +46,7 @@ def copy(
     """
     if is_url(path) and is_url(new):
         advice = f"Copy it to a directory first: wal copy {shell_quote(path)} local-copy"
-        raise UsageError("either PATH or NEW must be a directory", advice)
+        raise ArgumentsError("either PATH or NEW must be a directory", advice)
     try:
         with progress_bar("Copying") as progress:
             summary, is_checked = _copy(path, new, progress, registry)

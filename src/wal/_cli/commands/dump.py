@@ -16,7 +16,7 @@ from ..._rows.row import Row
 from ..._segment.truncation import decode_truncation
 from ..arguments import AsJson, Full, Last, LogLocations, RegistryOption, index_number, option, select_indexes
 from ..display import show
-from ..exits import Exit, UsageError, for_each, report_damage
+from ..exits import ArgumentsError, Exit, for_each, report_damage
 from ..output import is_output_to_file
 from ..progress import progress_bar
 
@@ -46,7 +46,7 @@ def dump(
     """
     has_range = first != 0 or to is not None
     if last and has_range:
-        raise UsageError("--last cannot be combined with --from or --to")
+        raise ArgumentsError("--last cannot be combined with --from or --to")
 
     def dump_one(path: str) -> Exit:
         code, prefix = Exit.OK, f"{path}: " if len(paths) > 1 else ""
@@ -77,7 +77,9 @@ def _last_index(log: LocalRows | RemoteRows) -> int:
                 return decode_truncation(row.data)[0].last_index
             if isinstance(row, Row) and row.type in ("ENTRY", "VALUE", "QUEUE"):
                 if row.log_index is None:
-                    raise UsageError(f"the indexes of {log.path} cannot be decoded", "Pass --registry, or use --last.")
+                    raise ArgumentsError(
+                        f"the indexes of {log.path} cannot be decoded", "Pass --registry, or use --last."
+                    )
                 return row.log_index
         if len(rows) < count:
             return 0

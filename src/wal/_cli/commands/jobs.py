@@ -19,7 +19,7 @@ from ..._rows import open_rows
 from ..._rows.row import Row
 from ..arguments import AsJson, Full, LogLocation, argument, index_number
 from ..display import shorten
-from ..exits import Exit, UsageError, report_damage
+from ..exits import ArgumentsError, Exit, report_damage
 from ..monitoring.findings import retries
 from ..monitoring.job_meter import queue_status
 from ..output import complain, explain, say, say_json, text_or_hex
@@ -49,7 +49,7 @@ def jobs(
       wal jobs emails --retry
     """
     if retry and discard:
-        raise UsageError("--retry and --discard are mutually exclusive")
+        raise ArgumentsError("--retry and --discard are mutually exclusive")
     found, retried, damage = _read_failed(path, count_retried=not (as_json or retry or discard))
     if damage:
         report_damage(damage)
@@ -59,7 +59,7 @@ def jobs(
     failed = [job for job in found if not wanted or job.index in wanted]
     if missing := wanted - {job.index for job in failed}:
         advice = f"To list them, run: wal jobs {shell_quote(path)}"
-        raise UsageError(f"{path} has no dead-lettered job {min(missing)}", advice)
+        raise ArgumentsError(f"{path} has no dead-lettered job {min(missing)}", advice)
     command = " ".join(["wal jobs", shell_quote(path), *map(str, indexes or ())])
     if retry or discard:
         _check_can_modify(path, f"{command} {'--retry' if retry else '--discard'}")
@@ -82,7 +82,7 @@ def _read_failed(path: str, *, count_retried: bool) -> tuple[list[FailedJob[byte
     with progress_bar("Reading") as progress:
         log = open_rows(path, progress=progress)
         if not log.is_queue:
-            raise UsageError(f"{path} is not a queue", f"To see its contents, run: wal dump {shell_quote(path)}")
+            raise ArgumentsError(f"{path} is not a queue", f"To see its contents, run: wal dump {shell_quote(path)}")
         for row in log.read():
             if isinstance(row, Row):
                 assert row.log_index is not None
@@ -96,9 +96,9 @@ def _read_failed(path: str, *, count_retried: bool) -> tuple[list[FailedJob[byte
 
 def _check_can_modify(path: str, command: str) -> None:
     if is_url(path):
-        raise UsageError("modifying a remote queue would fence its owner", _REMOTE_ADVICE)
+        raise ArgumentsError("modifying a remote queue would fence its owner", _REMOTE_ADVICE)
     if owner := foreign_owner(Path(path)):  # root might create a file that the worker cannot open
-        raise UsageError(f"{path} belongs to another user", f"Run this as that user: sudo -u '#{owner}' {command}")
+        raise ArgumentsError(f"{path} belongs to another user", f"Run this as that user: sudo -u '#{owner}' {command}")
 
 
 def _settle(path: str, failed: list[FailedJob[bytes]], *, retry: bool, as_json: bool) -> Exit:

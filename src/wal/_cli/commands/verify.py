@@ -25,7 +25,7 @@ from ..._storage.layout import find_backup_layout
 from ..._storage.recovery import read_file_storage
 from ..._wal.snapshots import Snapshotter
 from ..arguments import AsJson, LogLocations, RegistryOption
-from ..exits import Exit, UsageError, for_each, report_damage
+from ..exits import ArgumentsError, Exit, for_each, report_damage
 from ..monitoring.monitor import find_logs
 from ..output import complain, explain, say, say_json
 from ..progress import progress_bar
@@ -104,7 +104,7 @@ def _try_recovery(location: str, registry: wal.RecordRegistry[Any]) -> dict[str,
             count = len(_recover(location, registry))
         return {"recovered_entries": count, "warnings": [warning.message for warning in caught]}
     except wal.WALExistsError:
-        raise UsageError(f"--registry applies to a WAL or a storage, and {location} is neither") from None
+        raise ArgumentsError(f"--registry applies to a WAL or a storage, and {location} is neither") from None
     except (wal.RecordDecodeError, wal.CorruptionError, wal.SnapshotNotFoundError) as error:
         return {"recovery_error": error}
 

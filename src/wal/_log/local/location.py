@@ -10,8 +10,8 @@ from pathlib import Path
 from ..._disk.files import FileSystem
 from ..._engine.observer import Observer
 from ..._wal.snapshots import Snapshotter
+from ..bookmark import Start
 from ..capacity import KEEP_ALL
-from ..checkpoint import Start
 from ..protocols import Source
 from ..retention import Keep
 from .backend import LocalLogBackend

@@ -2,7 +2,7 @@
 """
 The position of a consumer in a directory.
 
-The file ``consumers/NAME`` holds two copies of a ``Checkpoint``, in separate sectors. A commit overwrites one and syncs
+The file ``consumers/NAME`` holds two copies of a ``Bookmark``, in separate sectors. A commit overwrites one and syncs
 it, then overwrites the other, which the next commit syncs. So one copy is always intact and durable. Retention honors
 the lower position, which moves only once the commit is durable.
 """
@@ -20,7 +20,7 @@ from ..._engine.locks import retention_lock
 from ..._engine.owned_file import OwnedFile
 from ..._engine.tail import CONSUMERS
 from ..._errors import CorruptionError
-from ..checkpoint import CHECKPOINT_BYTES, NAME, Checkpoint, Start
+from ..bookmark import BOOKMARK_BYTES, NAME, Bookmark, Start
 
 _SECTOR_BYTES = 4096
 
@@ -66,20 +66,20 @@ class LocalPosition:
             fs.unlink(temporary)  # left by a crash
         with File(fs, temporary, CREATE) as file:
             for number in (0, 1):
-                file.write(Checkpoint(number, position, 0).encode(), number * _SECTOR_BYTES)
+                file.write(Bookmark(number, position, 0).encode(), number * _SECTOR_BYTES)
             file.sync()
         fs.rename(temporary, path)
         sync_directory(fs, path.parent)
         sync_directory(fs, self._path)
 
     def save(self, index: int, checksum: int) -> None:
-        self._write(Checkpoint(self.committed.number + 1, index, checksum))
+        self._write(Bookmark(self.committed.number + 1, index, checksum))
 
-    def _write(self, checkpoint: Checkpoint) -> None:
-        data, offset = checkpoint.encode(), checkpoint.number % 2 * _SECTOR_BYTES
+    def _write(self, bookmark: Bookmark) -> None:
+        data, offset = bookmark.encode(), bookmark.number % 2 * _SECTOR_BYTES
         self._file.write(data, offset)
         self._file.sync()  # if this fails, the next commit rewrites the same copy, and the other one remains valid
-        self.committed: Checkpoint = checkpoint
+        self.committed: Bookmark = bookmark
         self._file.write(data, _SECTOR_BYTES - offset)
 
     def seek(self, start: Start) -> None:
@@ -87,7 +87,7 @@ class LocalPosition:
             self.save(self._resolve(start), 0)
 
     def refresh(self) -> None:
-        pass  # after a failed save, retention still honors the previous checkpoint
+        pass  # after a failed save, retention still honors the previous bookmark
 
     def check(self) -> None:
         check_not_moved(self._path, self._file)
@@ -132,19 +132,19 @@ def position_files(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> dict[str
 
 def limit_position(file: bytes, last: int) -> bytes:
     """Return the content of a position file for a log that was cut back to index ``last``."""
-    copies = [Checkpoint.decode(file[offset : offset + CHECKPOINT_BYTES]) for offset in (0, _SECTOR_BYTES)]
+    copies = [Bookmark.decode(file[offset : offset + BOOKMARK_BYTES]) for offset in (0, _SECTOR_BYTES)]
     if all(copy.position <= last for copy in copies if copy):
         return file
-    return Checkpoint(0, last, 0).encode().ljust(_SECTOR_BYTES, b"\0") + Checkpoint(1, last, 0).encode()
+    return Bookmark(0, last, 0).encode().ljust(_SECTOR_BYTES, b"\0") + Bookmark(1, last, 0).encode()
 
 
-def _read_all(fs: FileSystem, path: Path) -> Iterator[tuple[str, list[Checkpoint]]]:
+def _read_all(fs: FileSystem, path: Path) -> Iterator[tuple[str, list[Bookmark]]]:
     for name, file_path in position_files(path, fs=fs).items():
         with suppress(FileNotFoundError), File(fs, file_path, READ) as file:
             yield name, _read_copies(file)
 
 
-def _read_copies(file: File) -> list[Checkpoint]:
+def _read_copies(file: File) -> list[Bookmark]:
     """Return the intact copies."""
-    copies = (Checkpoint.decode(file.read(offset, CHECKPOINT_BYTES)) for offset in (0, _SECTOR_BYTES))
+    copies = (Bookmark.decode(file.read(offset, BOOKMARK_BYTES)) for offset in (0, _SECTOR_BYTES))
     return [copy for copy in copies if copy]

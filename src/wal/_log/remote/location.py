@@ -9,7 +9,7 @@ from ..._engine.observer import Observer
 from ..._remote.store import Store
 from ..._remote.values import KINDS
 from ..._storage.remote.snapshots import StoredSnapshots
-from ..checkpoint import Start
+from ..bookmark import Start
 from ..protocols import Source
 from ..retention import Keep
 from .backend import RemoteLogBackend

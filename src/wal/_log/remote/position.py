@@ -2,7 +2,7 @@
 """
 The position of a consumer in a store.
 
-It is a series of checkpoints, of which the newest counts. Opening a consumer creates one too, so another process with
+It is a series of bookmarks, of which the newest counts. Opening a consumer creates one too, so another process with
 the same name finds its next number taken and gets ``FencedError``. New names are added to the ``registry``.
 """
 
@@ -12,7 +12,7 @@ import secrets
 from collections.abc import Callable
 
 from ..._errors import CompactedError, FencedError
-from ..checkpoint import CHECKPOINT_BYTES, Checkpoint, Start
+from ..bookmark import BOOKMARK_BYTES, Bookmark, Start
 from .registry import Registry, create_next
 
 
@@ -33,9 +33,9 @@ class RemotePosition:
             pass
 
     def _take_over(self, start: Start) -> bool:
-        """Create the next checkpoint. Return ``False`` if another process was faster."""
+        """Create the next bookmark. Return ``False`` if another process was faster."""
         number, newest = self._registry.newest_position(self._name)
-        self.committed = newest or Checkpoint(number, 0, 0)
+        self.committed = newest or Bookmark(number, 0, 0)
         self._previous = newest.encode() if newest else b""
         try:
             if newest and self._name in self._registry.read().names:
@@ -64,15 +64,15 @@ class RemotePosition:
         self._is_in_doubt = True
         number, previous = self.committed.number + 1, self._previous
         while True:
-            checkpoint = Checkpoint(number, index, checksum)
-            data = checkpoint.encode()
+            bookmark = Bookmark(number, index, checksum)
+            data = bookmark.encode()
             is_created, found = create_next(self._series, number, data + self._owner, previous)
             if is_created:
                 break
             if found is None or not found.endswith(self._owner):
                 raise FencedError(f"{self._log_name}: another process has opened or removed consumer {self._name!r}")
-            number, previous = number + 1, found[:CHECKPOINT_BYTES]  # an unanswered save had succeeded
-        self.committed, self._previous = checkpoint, data
+            number, previous = number + 1, found[:BOOKMARK_BYTES]  # an unanswered save had succeeded
+        self.committed, self._previous = bookmark, data
         self._is_in_doubt = False
 
     def seek(self, start: Start) -> None:
@@ -89,11 +89,11 @@ class RemotePosition:
             number, newest = self._registry.newest_position(self._name)
             data = self._series.read(number) or b""
             if newest and data.endswith(self._owner):
-                self.committed, self._previous = newest, data[:CHECKPOINT_BYTES]
+                self.committed, self._previous = newest, data[:BOOKMARK_BYTES]
             self._is_in_doubt = False
 
     def check(self) -> None:
-        pass  # a save is conditional on the previous checkpoint
+        pass  # a save is conditional on the previous bookmark
 
     def close(self) -> None:
         pass  # a name is fenced rather than locked

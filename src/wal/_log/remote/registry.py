@@ -36,7 +36,7 @@ from ..._errors import CorruptionError
 from ..._remote.objects import LogObject
 from ..._remote.requests import RepeatedRequests
 from ..._remote.store import Store
-from ..checkpoint import CHECKPOINT_BYTES, Checkpoint, check_name
+from ..bookmark import BOOKMARK_BYTES, Bookmark, check_name
 
 KEPT = 100
 """
@@ -91,7 +91,7 @@ class Registry:
         check_name(name)
         return RepeatedRequests(self._store.series(f"consumers/{name}"), self._store.timeout_s)
 
-    def newest_position(self, name: str) -> tuple[int, Checkpoint | None]:
+    def newest_position(self, name: str) -> tuple[int, Bookmark | None]:
         """
         Return the number of the newest position of a consumer, or 0, and what it says: nothing if that was removed.
 
@@ -101,7 +101,7 @@ class Registry:
         number, data = _read_newest(self.positions(name))
         if not number or data == REMOVED:
             return number, None
-        commit = Checkpoint.decode(data[:CHECKPOINT_BYTES])
+        commit = Bookmark.decode(data[:BOOKMARK_BYTES])
         if commit is None:
             path = self._path / "consumers" / name / str(number)
             raise CorruptionError(path, 0, "this position is damaged. Call remove_consumer(), and restart the consumer")
@@ -114,7 +114,7 @@ class Registry:
             try:
                 _, commit = self.newest_position(name)
             except CorruptionError:
-                commit = Checkpoint(0, 0, 0)
+                commit = Bookmark(0, 0, 0)
             if commit:
                 found[name] = commit.position
         return found
@@ -123,9 +123,7 @@ class Registry:
         """Add consumers to a log that nobody can open yet. Others may wait for it already."""
         for name, position in positions.items():
             number = self.newest_position(name)[0] + 1
-            self.positions(name).create(
-                number, Checkpoint(number, position, 0).encode() + secrets.token_hex(8).encode()
-            )
+            self.positions(name).create(number, Bookmark(number, position, 0).encode() + secrets.token_hex(8).encode())
         while not self.replace(found := self.read(), start=start, names=sorted({*found.names, *positions})):
             pass  # another consumer has come, or an earlier copy was still doing the same
 

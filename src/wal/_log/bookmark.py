@@ -2,7 +2,7 @@
 """
 The stored form of a consumer's position, and the rules for its name and its start.
 
-A checkpoint has these little-endian fields::
+A bookmark has these little-endian fields::
 
     magic             8 bytes: walread1
     position          8 bytes: the index of the last committed value
@@ -29,11 +29,11 @@ _MAGIC = b"walread1"
 _FIELDS = struct.Struct("<8sQQI")
 _CHECK = struct.Struct("<I")
 
-CHECKPOINT_BYTES = _FIELDS.size + _CHECK.size
+BOOKMARK_BYTES = _FIELDS.size + _CHECK.size
 
 
-class Checkpoint(NamedTuple):
-    """A committed position. Newer checkpoints compare greater."""
+class Bookmark(NamedTuple):
+    """A committed position. Newer bookmarks compare greater."""
 
     number: int
     position: int
@@ -45,13 +45,13 @@ class Checkpoint(NamedTuple):
         return fields + _CHECK.pack(zlib.crc32(fields))
 
     @classmethod
-    def decode(cls, data: bytes) -> Checkpoint | None:
-        """Return a stored checkpoint, or ``None`` if it is damaged."""
-        if len(data) != CHECKPOINT_BYTES:
+    def decode(cls, data: bytes) -> Bookmark | None:
+        """Return a stored bookmark, or ``None`` if it is damaged."""
+        if len(data) != BOOKMARK_BYTES:
             return None
         _, position, number, checksum = _FIELDS.unpack_from(data)
-        checkpoint = cls(number, position, checksum)
-        return checkpoint if data == checkpoint.encode() else None
+        bookmark = cls(number, position, checksum)
+        return bookmark if data == bookmark.encode() else None
 
 
 def check_name(name: str) -> None:
