@@ -150,7 +150,7 @@ def test_an_interrupted_trim_is_completed() -> None:
                 log.append(b"old")
                 log.append(b"old")
         with wal.open(copy) as log:
-            log._source.values.trim(log._source.values.extent().next())
+            log._source.trim(log._source.extent().next())
             copy.series("log").delete([lost])
         with wal.open(copy) as log:
             assert log.trim(7) == 7

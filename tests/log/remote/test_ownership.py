@@ -58,9 +58,9 @@ def test_the_previous_owner_learns_who_has_taken_over() -> None:
         with wal.open(store) as first, wal.open(store) as second:
             second.append(b"one")
             with pytest.raises(wal.FencedError, match=who):
-                first._source.values.log.check_owner() if checks_claims else first.append(b"late")
+                first._source.log.check_owner() if checks_claims else first.append(b"late")
             with pytest.raises(wal.FencedError, match=who):
-                first._source.values.look()
+                first._source.look()
 
 
 def test_a_busy_log_that_is_trimmed_is_taken_over(monkeypatch: pytest.MonkeyPatch) -> None:
