@@ -165,7 +165,7 @@ class LocalLogBackend:
         return slowest_consumer(self._path, fs=self._fs) or 0
 
     def _first_retained(self) -> int:
-        return first_to_keep(self._fs, self._path, self._keep, self._first_unconsumed())
+        return self._first_unconsumed() if self._keep.consumed else first_to_keep(self._fs, self._path, self._keep)
 
     def _remove(self, first_needed: Callable[[], int]) -> bool:
         """Remove segments before an index that is computed under the lock. Return whether more may be left."""

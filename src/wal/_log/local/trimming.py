@@ -41,18 +41,8 @@ def trim(fs: FileSystem, path: Path, before: int, max_segments: int = 1 << 62) -
     return remove_before(fs, path, oldest) if oldest else []
 
 
-def first_to_keep(fs: FileSystem, path: Path, keep: Keep, consumed: int) -> int:
-    """
-    Return the index before which values can go.
-
-    Args:
-        fs: The file system.
-        path: The directory of the log.
-        keep: What to keep.
-        consumed: The index before which consumers need nothing.
-    """
-    if keep.consumed:
-        return consumed
+def first_to_keep(fs: FileSystem, path: Path, keep: Keep) -> int:
+    """Return the index before which values can go, by their size or their age."""
     names, first = list_segments(fs, path), None
     max_bytes = (
         math.inf if keep.bytes is None else keep.bytes - 2 * keep.segment_bytes(keep.bytes)
