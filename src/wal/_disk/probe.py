@@ -44,18 +44,18 @@ def _probe(file: File) -> bool:
     return True
 
 
-def is_directory_locked(fs: FileSystem, path: Path) -> bool:
-    """Return whether any descriptor keeps holding ``lock_directory`` on a directory or a file."""
+def is_held(fs: FileSystem, path: Path) -> bool:
+    """Return whether any descriptor keeps holding ``lock_directory`` on a directory or a file that exists."""
     is_directory = fs.is_directory(path)
     if is_directory and isinstance(fs, OperatingSystem) and fs.was_never_locked(path):
         return False
-    with open_directory(fs, path) if is_directory else File(fs, path, READ) as file:
+    with suppress(FileNotFoundError), open_directory(fs, path) if is_directory else File(fs, path, READ) as file:
         try:
             acquire(fs.relock_directory, file.fd)
         except BlockingIOError:
             return True
         fs.unlock_directory(file.fd)
-        return False
+    return False
 
 
 def _can_take(lock: Callable[[int], None], unlock: Callable[[int], None], fd: int) -> bool:

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from .._disk.clock import monotonic
 from .._disk.files import OPERATING_SYSTEM, File, FileSystem, open_directory
-from .._disk.probe import is_directory_locked
+from .._disk.probe import is_held
 from .._errors import WALLockedError
 from .directory import has_exclusive_writer, lock_holder, locking_process
 from .tail import CONSUMERS, OWNED, TAIL, has_shared_writer, read_tail
@@ -38,20 +38,12 @@ def has_writer(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> bool:
     return has_shared_writer(fs, path) or has_exclusive_writer(fs, path)
 
 
-def is_held(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> bool:
-    """Return whether a process holds an ``OwnedFile``, or keeps a log's directory locked."""
-    try:
-        return is_directory_locked(fs, path)
-    except FileNotFoundError:
-        return False
-
-
 def is_in_use(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> bool:
     """Return whether a log has a writer or a running consumer."""
     if has_writer(path, fs=fs):
         return True
     consumers = path / CONSUMERS
-    return fs.is_directory(consumers) and any(is_held(consumers / name, fs=fs) for name in fs.listdir(consumers))
+    return fs.is_directory(consumers) and any(is_held(fs, consumers / name) for name in fs.listdir(consumers))
 
 
 def wait_for_lock(directory: File, timeout_s: float = LOCK_TIMEOUT_S) -> None:

@@ -6,8 +6,9 @@ from __future__ import annotations
 from contextlib import suppress
 from pathlib import Path
 
+from ..._disk.files import OPERATING_SYSTEM
+from ..._disk.probe import is_held
 from ..._disk.processes import locking_pid
-from ..._engine.locks import is_held
 from ..._log.local.cursor import Cursor, first_index, last_index
 from ..._queue.attempts import AttemptsFile
 from ..._queue.jobs import JobCounts
@@ -40,7 +41,7 @@ def queue_status(path: Path, counts: JobCounts, locks: dict[str, int] | None = N
     with suppress(FileNotFoundError):  # nobody has taken a job yet
         tried = [recorded for index, recorded in AttemptsFile.look(attempts).items() if index in counts]
         taken_s = attempts.stat().st_mtime
-    has_worker = bool(processes) or is_held(attempts)
+    has_worker = bool(processes) or is_held(OPERATING_SYSTEM, attempts)
     started = sum(recorded.in_progress and has_worker for recorded in tried)
     return QueueStatus(
         waiting=counts.left - started,

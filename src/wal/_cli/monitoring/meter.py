@@ -15,13 +15,14 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ..._disk.files import OPERATING_SYSTEM
+from ..._disk.probe import is_held
 from ..._disk.processes import locking_pid
 from ..._disk.system import disk_space
 from ..._engine.directory import SegmentName, list_segments, segment_size
 from ..._engine.findings import find_closed_end
 from ..._engine.kinds import read_metadata
 from ..._engine.live import read_live
-from ..._engine.locks import has_writer, is_held
+from ..._engine.locks import has_writer
 from ..._engine.tail import CONSUMERS, FAILED, FULL, OWNED, Tail, published
 from ..._errors import CompactedError, CorruptionError, WALError, WALNotFoundError
 from ..._log.local.cursor import LocalValues, last_index
@@ -98,7 +99,7 @@ class Meter:
         for name, position in committed_positions(self.path).items():
             file, lag, removed = paths.get(name, self.path / CONSUMERS / name), max((index or 0) - position, 0), 0
             runs_in = describe_processes(files.get(str(file), set()))
-            is_running = bool(runs_in) or is_held(file)
+            is_running = bool(runs_in) or is_held(_FS, file)
             if lag and not is_running:
                 try:
                     removed = self._removed_before_read(name, position)
