@@ -90,7 +90,7 @@ def describe_slowest(positions: dict[str, int]) -> str:
 
 
 @contextmanager
-def removal_errors_logged(path: Path) -> Iterator[None]:
+def removal_errors_logged(path: Path, what: str = "old values") -> Iterator[None]:
     """Keep a failure of retention or compaction from failing the call that triggered it."""
     try:
         yield
@@ -100,4 +100,4 @@ def removal_errors_logged(path: Path) -> Iterator[None]:
         if is_from_handler(error):
             raise
         extra = {"wal_event": "not_removed", "wal_path": str(path), "wal_error": repr(error)}
-        _logger.warning("%s: cannot remove old values: %s", path, error, extra=extra)
+        _logger.warning("%s: cannot remove %s: %s", path, what, error, extra=extra)

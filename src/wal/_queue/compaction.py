@@ -40,7 +40,7 @@ class Compactor:
         if progress < self._due_at:
             return
         self._due_at = progress + self._segment_bytes // 2  # first, so that other threads continue
-        with removal_errors_logged(self._log.path), self._running:
+        with removal_errors_logged(self._log.path, "finished jobs"), self._running:
             self._compact()
 
     def _compact(self) -> None:
