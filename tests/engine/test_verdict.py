@@ -322,6 +322,18 @@ def test_a_log_that_has_lost_all_segments_is_not_replaced_by_an_empty_one(memory
     assert (code, output.count("all segments are missing"), "wal repair --force" in output) == (Exit.FOUND, 1, True)
 
 
+@pytest.mark.posix("named pipes")
+def test_a_search_finds_a_log_without_segments_and_ignores_other_files_with_the_name_of_a_witness(memory, kind):
+    build(kind, memory / "log", 3)
+    segments(memory / "log")[0].unlink()
+    (memory / "tail").write_bytes(bytes(1000))
+    (memory / "other").mkdir()
+    os.mkfifo(memory / "other" / "live")
+    for name in "ls", "verify":
+        code, output = run(name, memory)
+        assert (code, output.count("all segments are missing")) == (Exit.FOUND, 1)
+
+
 @pytest.mark.parametrize("count", [3, COUNT], ids=["only segment", "several segments"])
 def test_force_removes_a_segment_that_was_cut_anywhere_in_its_head(memory, kind, count):
     build(kind, memory / "log", count)

@@ -12,6 +12,7 @@ from pathlib import Path
 from ..._disk.files import OPERATING_SYSTEM
 from ..._disk.processes import lock_table, open_files
 from ..._engine.findings import had_log
+from ..._engine.tail import LIVE, TAIL
 from .meter import Meter
 from .processes import OpenFiles
 from .status import LogStatus
@@ -22,17 +23,20 @@ SAMPLES = 9
 
 def find_logs(paths: Sequence[Path], files: OpenFiles) -> list[Path]:
     """Return the logs in and below some directories; by default those that a process has open for appending."""
-    found = []
-    for name in () if paths else files:
-        with suppress(OSError):  # it may be unreadable
-            if os.path.isdir(name) and had_log(OPERATING_SYSTEM, Path(name)):
-                found.append(Path(name))
+    found = [Path(name) for name in (() if paths else files) if os.path.isdir(name) and _is_log(Path(name))]
     for path in paths:
         for name, directories, _ in os.walk(path.resolve()):
-            if had_log(OPERATING_SYSTEM, Path(name)):
+            if _is_log(Path(name)):
                 found.append(Path(name))
                 directories.clear()
     return sorted(set(found))
+
+
+def _is_log(path: Path) -> bool:
+    with suppress(OSError):  # it may be unreadable
+        is_pipe = (path / TAIL).is_fifo() or (path / LIVE).is_fifo()  # of another program; opening it would block
+        return not is_pipe and had_log(OPERATING_SYSTEM, path)
+    return False
 
 
 class Monitor:
@@ -58,6 +62,6 @@ class Monitor:
         files, statuses = open_files(), []
         for meter in self._meters.values():
             with suppress(FileNotFoundError, PermissionError):
-                if had_log(OPERATING_SYSTEM, meter.path):
+                if _is_log(meter.path):
                     statuses.append(meter.status(files))
         return statuses
