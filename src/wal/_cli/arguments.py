@@ -61,13 +61,14 @@ def select_indexes(first: int, last: int | None, last_index: Callable[[], int]) 
     return range(start, 1 << 64 if last is None else last + 1 + (end if last < 0 else 0))
 
 
-def import_registry(text: str) -> wal.RecordRegistry[Any]:
+def import_registry(text: str, *, calls: bool = False) -> wal.RecordRegistry[Any]:
     """Import ``MODULE:NAME``, or a ``MODULE`` that calls ``register_record``. The current directory is searched too."""
     module_name, _, name = text.partition(":")
     sys.path.insert(0, here := os.getcwd())
     try:
         module = importlib.import_module(module_name)
         found = attrgetter(name)(module) if name else DEFAULT_REGISTRY
+        found = found() if calls and callable(found) else found  # the deprecated --records also takes a factory
     except Exception as error:
         raise ValueError(f"cannot import {text}: {error!r}") from error
     finally:

@@ -1,18 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
 """The parser for deprecated commands and flags. It sees only the command lines that the current one rejects."""
 
-import importlib
 import os
 import sys
 import warnings
 from argparse import ArgumentParser, Namespace
 from collections.abc import Sequence
-from operator import attrgetter
 from pathlib import Path
 from typing import Any
 
 import wal
 
+from .._cli.arguments import import_registry
 from .._cli.exits import Exit, attempt
 from .._cli.output import complain, discard_output
 from .._errors import UsageError
@@ -85,15 +84,6 @@ def _registry(options: Namespace) -> Any:
         return wal.etcd.registry() if options.etcd else DEFAULT_REGISTRY
     if options.etcd:
         raise ValueError("--records and --etcd are mutually exclusive")
-    module, _, name = options.records.partition(":")
     if os.getcwd() not in sys.path:
-        sys.path.insert(0, os.getcwd())
-    try:
-        imported = importlib.import_module(module)
-        found = attrgetter(name)(imported) if name else DEFAULT_REGISTRY
-        registry = found() if callable(found) else found
-    except Exception as error:
-        raise ValueError(f"--records {options.records}: {error!r}") from error
-    if not isinstance(registry, wal.RecordRegistry):
-        raise ValueError(f"--records {options.records} is not a wal.RecordRegistry")
-    return registry
+        sys.path.insert(0, os.getcwd())  # for good, as the record classes may import more later
+    return import_registry(options.records, calls=True)

@@ -15,7 +15,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from .._disk.clock import monotonic
-from .._disk.files import OPERATING_SYSTEM, File, FileSystem, open_directory
+from .._disk.files import OPERATING_SYSTEM, File, FileSystem, list_if_present, open_directory
 from .._disk.probe import is_held
 from .._errors import WALLockedError
 from .directory import has_exclusive_writer, lock_holder, locking_process
@@ -40,10 +40,8 @@ def has_writer(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> bool:
 
 def is_in_use(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> bool:
     """Return whether a log has a writer or a running consumer."""
-    if has_writer(path, fs=fs):
-        return True
     consumers = path / CONSUMERS
-    return fs.is_directory(consumers) and any(is_held(fs, consumers / name) for name in fs.listdir(consumers))
+    return has_writer(path, fs=fs) or any(is_held(fs, consumers / name) for name in list_if_present(fs, consumers))
 
 
 def wait_for_lock(directory: File, timeout_s: float = LOCK_TIMEOUT_S) -> None:
