@@ -25,6 +25,8 @@ from hypothesis import strategies as st
 
 import wal
 
+pytestmark = pytest.mark.filterwarnings("ignore:Point stores its fields by position")
+
 
 @dataclass
 class Deposit:

@@ -5,15 +5,18 @@ import itertools
 import math
 import types
 import uuid
+from collections import Counter
 from dataclasses import dataclass, field
 from datetime import date, datetime
 from decimal import Decimal
-from typing import Any, Literal
+from http import HTTPMethod
+from typing import Any, Literal, NamedTuple, NotRequired
 
 import attrs
 import msgspec
 import pydantic
 import pytest
+from typing_extensions import TypedDict
 
 import wal
 
@@ -161,6 +164,26 @@ def test_fields_that_are_stored_by_position_are_warned_about():
         wal.JSON(cls)
 
 
+def test_the_fields_of_a_named_tuple_are_warned_about(kind):
+    class Point(NamedTuple):
+        x: int
+        y: int
+
+    with pytest.warns(RuntimeWarning, match=r"Point stores its fields by position \(x, y\).* give Move a new name"):
+        wal.JSON(define(kind, "Move", {"path": list[Point]}))
+
+
+@pytest.mark.parametrize("total", [False, True])
+def test_a_renamed_optional_key_is_warned_about(kind, total):
+    optional = NotRequired[int] if total else int
+    fees = TypedDict("Fees", {"amount": optional, "tax": optional}, total=total)
+    cls = define(kind, "Pay", {"fees": fees})
+    for harmless in b"{}", b'{"tax":1}', b'{"amount":5,"tax":1,"removed":2}':
+        read(cls, b'{"Pay":{"fees":%b}}' % harmless)
+    with pytest.warns(RuntimeWarning, match="Fees was stored with cents, .* without amount, which stays absent"):
+        assert read(cls, b'{"Pay":{"fees":{"cents":500,"tax":1}}}').fees == {"tax": 1}
+
+
 DECLARATIONS = {
     "msgspec": (msgspec.field, "default_factory", "name"),
     "pydantic": (pydantic.Field, "default_factory", "validation_alias"),
@@ -219,7 +242,12 @@ def upgrading(cls, upgrade):
 
 @pytest.mark.parametrize("nesting", NESTINGS)
 @pytest.mark.parametrize(
-    ("annotation", "given"), [(float | None, math.inf), (dict[str, Any], {"a": Decimal(1)}), (Any, {1: 2}), (Any, {1})]
+    ("annotation", "given"),
+    [
+        (float | None, math.inf),
+        (dict[str, Any], {"a": Decimal(1)}),
+        *((Any, each) for each in ({1: 2}, {1}, (1, 2), [{"a": ()}], Counter(a=1), {HTTPMethod.GET: 1})),
+    ],
 )
 def test_an_object_from_an_upgrade_is_never_changed_silently(kind, nesting, annotation, given):
     inner = {"limit": given}
@@ -230,6 +258,14 @@ def test_an_object_from_an_upgrade_is_never_changed_silently(kind, nesting, anno
         return
     with pytest.raises(wal.RecordTypeError, match=r"New\.inner.*\.limit.* would be read back .* Return an instance"):
         read(upgrading(cls, lambda old: {"inner": value}), b'{"Old":{}}')
+
+
+def test_an_upgrade_may_return_the_containers_of_the_fields_or_their_json(kind):
+    cls = define(kind, "New", {"pair": tuple[int, int], "calls": dict[HTTPMethod, int]})
+    given = {"pair": (1, 2), "calls": {HTTPMethod.GET: 1}}
+    codec = wal.JSON(upgrading(cls, lambda old: old or given))
+    for body in b"{}", b'{"pair":[1,2],"calls":{"GET":1}}':
+        assert codec.decode(b'{"Old":%b}' % body) == cls(**given)
 
 
 def test_an_object_from_an_upgrade_keeps_its_class_and_its_unset_fields():

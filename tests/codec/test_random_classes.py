@@ -11,7 +11,11 @@ import wal
 from support.random_classes import KINDS, RandomClasses, assert_same
 from wal._codec.plan import plan_of
 
-pytestmark = [pytest.mark.proof, pytest.mark.parametrize("kind", KINDS)]
+pytestmark = [
+    pytest.mark.proof,
+    pytest.mark.parametrize("kind", KINDS),
+    pytest.mark.filterwarnings("ignore:Point stores its fields by position"),
+]
 
 
 def samples(kind, seeds):

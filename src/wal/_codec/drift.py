@@ -15,7 +15,7 @@ from copy import deepcopy
 from datetime import date
 from functools import lru_cache
 from inspect import signature
-from typing import Any, Union
+from typing import Any, NotRequired, Union, get_origin
 
 from .classes import import_msgspec
 from .comparison import same
@@ -24,18 +24,18 @@ from .shapes import Field, Shape
 from .stored_names import stored_names
 from .unset import KEY
 
-_NEW_NAME = "give the class a new name and an upgrade with @wal.stored_as"
+_NEW_NAME = "a new name and an upgrade with @wal.stored_as"
 
 
 def warn_about_class(root: Shape) -> None:
     """Warn about changes to a class that could not be noticed later."""
+    outer = root.origin.__name__
     for shape in root.walk():
-        if shape.is_positional and not issubclass(shape.origin, tuple):
+        if shape.is_positional:
             names = ", ".join(each.name for each in shape.fields)
-            message = f" stores its fields by position ({names}). Before you remove, insert or move one, {_NEW_NAME}"
-            warn_once(shape.origin, "position", message)
+            advice = f"Before you remove, insert or move one, give {outer} {_NEW_NAME}"
+            warn_once(shape.origin, "position", f" stores its fields by position ({names}). {advice}")
         if shape.fields and shape is not root and stored_names(shape.origin)[1]:
-            outer = root.origin.__name__
             warn_once(shape.origin, outer, f" is not upgraded inside {outer}, where it has no name. Upgrade {outer}")
 
 
@@ -45,11 +45,12 @@ def warn_about_record(shape: Shape, stored: dict[str, Any]) -> None:
         return
     if unknown := stored.keys() - {KEY, *shape.tags(), *(key for f in shape.fields for key in (f.key, *f.aliases))}:
         lacks, has = ", ".join(each.name for each in missing), ", ".join(sorted(unknown))
-        message = f" was stored with {has}, which is ignored, and without {lacks}, which gets its default"
-        warn_once(shape.origin, "renamed", f"{message}. If a field was renamed, {_NEW_NAME}")
+        fate = "gets its default" if missing[0].default else "stays absent"
+        message = f" was stored with {has}, which is ignored, and without {lacks}, which {fate}"
+        warn_once(shape.origin, "renamed", f"{message}. If a field was renamed, give the class {_NEW_NAME}")
     if names := ", ".join(each.name for each in missing if _is_volatile(each)):
         message = f" was stored without {names}, whose default differs on each restart"
-        warn_once(shape.origin, "volatile", f"{message}. Use a constant default, or {_NEW_NAME}")
+        warn_once(shape.origin, "volatile", f"{message}. Use a constant default, or give the class {_NEW_NAME}")
 
 
 def _missing(shape: Shape, stored: dict[str, Any]) -> list[Field]:
@@ -68,7 +69,9 @@ def _as_validated(shape: Shape, stored: dict[str, Any]) -> dict[str, Any]:
 
 @lru_cache(maxsize=1024)
 def _expected(shape: Shape) -> list[Field]:
-    """Return the fields that have a default, and that the class stores."""
+    """Return the fields that a record may lack, although the class stores them."""
+    if (optional := getattr(shape.origin, "__optional_keys__", None)) is not None:  # it misses postponed annotations
+        return [f for f in shape.fields if f.name in optional or get_origin(f.shape.annotation) is NotRequired]
     if getattr(getattr(shape.origin, "__pydantic_decorators__", None), "model_serializers", None):
         return []
     fields = [each for each in shape.fields if each.default and (each.has_factory or each.is_argument)]
@@ -98,7 +101,7 @@ def _is_now(value: Any) -> bool:
 
 
 def may_drift(root: Shape) -> bool:
-    """Return whether a class has a default at any depth. If not, a missing field is an error anyway."""
+    """Return whether a class has an optional field at any depth. If not, a missing field is an error anyway."""
     return any(_expected(each) or any(field.is_foreign for field in each.fields) for each in root.walk())
 
 

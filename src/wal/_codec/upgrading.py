@@ -14,8 +14,8 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any
 
-from .comparison import find_difference
-from .messages import Difference
+from .comparison import find_difference, same
+from .messages import LOST, Difference
 from .plan import Plan
 from .shapes import shape_of
 from .stored_names import Upgrade
@@ -91,12 +91,15 @@ def _reconcile(given: Any, back: Any, path: str, unset: set[str]) -> Difference 
         copy_unset(given, back)
         return None if isinstance(given, set) and given == back else find_difference(given, back)
     back = back.root if getattr(back, "__pydantic_root_model__", False) else back
+    if type(back) in (list, dict) and type(given) is not type(back):  # only JSON's own types are left to the decoder
+        return Difference("", given, back)
     pairs: list[tuple[Any, str, Any]] = []
     if not isinstance(given, dict):
         if isinstance(back, (list, tuple, deque)) and len(back) == len(given):
             pairs = [(number, f"[{number}]", item) for number, item in enumerate(back)]
     elif isinstance(back, dict):
-        if any(type(key) is not str and key not in back for key in given):
+        decoded = {key: key for key in back}
+        if any(type(key) is not str and not same(key, decoded.get(key, LOST)) for key in given):
             return Difference("", given, back)
         keys = zip(given, back, strict=True) if len(given) == len(back) and not given.keys() & back.keys() else ()
         pairs = [(key, f"[{to!r}]", back[to]) for key, to in keys or ((key, key) for key in given if key in back)]
