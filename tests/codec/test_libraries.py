@@ -288,3 +288,15 @@ def test_bulk_calls_use_overridden_methods():
 
     assert Reversed(int).encode_many([1] * 3) == [b'}1:"tni"{'] * 3
     assert Reversed(int).decode_many([b'}1:"tni"{'] * 3) == [1] * 3
+
+
+def test_a_complete_record_with_converters_is_decoded_without_a_walk(monkeypatch):
+    @attrs.define
+    class Payment:
+        account: str = attrs.field(converter=str.lower)
+        amounts: tuple[Decimal, ...] = attrs.field(converter=tuple, default=())
+
+    codec = wal.JSON(Payment)
+    assert codec.decode(b'{"Payment":{"account":"Ada"}}') == Payment("ada")
+    monkeypatch.delattr("wal._codec.adapting.Adapter.adapt")
+    assert codec.decode(b'{"Payment":{"account":"Ada","amounts":["1.5"]}}') == Payment("ada", [Decimal("1.5")])

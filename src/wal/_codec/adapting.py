@@ -16,16 +16,20 @@ from contextlib import suppress
 from functools import lru_cache
 from itertools import chain, repeat
 from numbers import Number
-from typing import Any
+from typing import Any, TypedDict
 
 from .classes import import_msgspec, is_model, is_pydantic
 from .comparison import same
-from .drift import warn_about_record
+from .drift import may_drift, warn_about_record
 from .exactness import is_plain_schema
 from .messages import warn_once
+from .serializers import decode_other
 from .shapes import Field, Shape
 
 _REJECTIONS = TypeError, ValueError, AttributeError, ArithmeticError, LookupError, AssertionError
+
+_Converter = Callable[[Any, Any], Any]
+"""Takes a value and the instance that it is for."""
 
 
 def needs_building(shape: Shape) -> bool:
@@ -68,6 +72,16 @@ class Adapter:
         self._models = {each for each in shapes if is_model(each.origin)}
         self.builds = bool(self._built)
         self.is_needed = self.builds or self._uses_aliases
+        self._root = root
+        self._decode_fields = _fields_decoder(root) if self._built == {root} and not self._uses_aliases else None
+
+    def build_directly(self, body: bytes) -> Any:
+        """Return the value of a record that needs no walk, or else ``None``."""
+        try:
+            values = self._decode_fields and self._decode_fields(body)
+        except import_msgspec().DecodeError:  # a field is missing, or needs its converter first
+            return None
+        return _assemble(self._root, values, {}) if values else None
 
     def finish(self, shape: Shape, adapted: Any) -> Any:
         """Return the value for what ``adapt`` has returned, outside any pydantic model."""
@@ -130,6 +144,15 @@ class Adapter:
         return _assemble(shape, values, unfit)
 
 
+def _fields_decoder(root: Shape) -> Callable[[bytes], dict[str, Any]] | None:
+    """Return a decoder for all the fields of an attrs class, unless one of them needs adapting itself."""
+    if hasattr(root.origin, "__attrs_attrs__") and not any(root in p.walk() or may_drift(p) for p in root.parts):
+        with suppress(TypeError, NameError, NotImplementedError):  # a type that only the converter understands
+            fields = TypedDict("fields", {each.name: each.shape.annotation for each in root.fields})  # type: ignore[misc]
+            return import_msgspec().json.Decoder(fields, dec_hook=decode_other).decode  # type: ignore[no-any-return]
+    return None
+
+
 def _misfit(shape: Shape, stored: Any) -> float:
     """Return how badly parsed JSON fits a member of a union."""
     if shape.is_choice:
@@ -185,35 +208,46 @@ def _validate(shape: Shape, values: dict[str, Any], unfit: dict[str, Any]) -> An
 
 def _assemble(shape: Shape, values: dict[str, Any], unfit: dict[str, Any]) -> Any:
     """Do what the generated ``__init__`` does. The class may have another one, and some fields are no arguments."""
-    instance = object.__new__(shape.origin)
-    _call_hook(instance, "__attrs_pre_init__")
-    for field in shape.fields:
-        name, convert = field.name, _converter(field.declaration, instance)
-        if name in values:
-            value = _convert_again(convert, values[name])
-        elif name in unfit:
-            value = convert(unfit[name])
-        elif field.default:
-            takes_self = getattr(field.declaration.default, "takes_self", False)
-            value = convert(field.default(instance) if takes_self else field.default())
+    instance, (fields, validated, post_init) = object.__new__(shape.origin), _steps(shape)
+    if hook := getattr(instance, "__attrs_pre_init__", None):
+        hook()
+    for field, convert in fields:
+        if (name := field.name) in values:
+            value = _convert_again(convert, values[name], instance) if convert else values[name]
         else:
-            raise ValueError(f"{shape.origin.__name__} is missing required field `{name}`")
+            value = unfit[name] if name in unfit else _default(field, instance)
+            value = convert(value, instance) if convert else value
         object.__setattr__(instance, name, value)
-    for field in shape.fields:
-        if validator := getattr(field.declaration, "validator", None):
-            validator(instance, field.declaration, getattr(instance, field.name))
+    for each in validated:
+        each.validator(instance, each, getattr(instance, each.name))
     if _caches_hash(shape.origin):
         object.__setattr__(instance, "_attrs_cached_hash", None)
-    _call_hook(instance, "__attrs_post_init__" if hasattr(instance, "__attrs_attrs__") else "__post_init__")
+    if hook := getattr(instance, post_init, None):
+        hook()
     return instance
 
 
-def _convert_again(convert: Callable[[Any], Any], value: Any) -> Any:
+@lru_cache(maxsize=1024)
+def _steps(shape: Shape) -> tuple[list[tuple[Field, _Converter | None]], list[Any], str]:
+    """Return each field with its converter, the declarations that have validators, and the name of the last hook."""
+    validated = [each.declaration for each in shape.fields if getattr(each.declaration, "validator", None)]
+    post_init = "__attrs_post_init__" if hasattr(shape.origin, "__attrs_attrs__") else "__post_init__"
+    return [(each, _converter(each.declaration)) for each in shape.fields], validated, post_init
+
+
+def _default(field: Field, instance: Any) -> Any:
+    if not field.default:
+        raise ValueError(f"{type(instance).__name__} is missing required field `{field.name}`")
+    return field.default(instance) if getattr(field.declaration.default, "takes_self", False) else field.default()
+
+
+def _convert_again(convert: _Converter, value: Any, instance: Any) -> Any:
     try:
-        converted = convert(value)
-        if converted is value or _is_other_number(value, converted):
+        converted = convert(value, instance)
+        if converted is value or (type(converted) is type(value) is str and converted == value):
             return value
-        return converted if same(converted, convert(converted)) else value
+        is_stable = not _is_other_number(value, converted) and same(converted, convert(converted, instance))
+        return converted if is_stable else value
     except _REJECTIONS:  # the converter does not take its own results
         return value
 
@@ -222,11 +256,8 @@ def _is_other_number(value: Any, result: Any) -> bool:
     return isinstance(value, Number) and isinstance(result, Number) and value != result
 
 
-def _converter(attribute: Any, instance: Any) -> Callable[[Any], Any]:
-    converter: Any = getattr(attribute, "converter", None) or (lambda value: value)
-    return (lambda value: converter(value, instance, attribute)) if hasattr(converter, "takes_field") else converter
-
-
-def _call_hook(instance: Any, name: str) -> None:
-    if hook := getattr(instance, name, None):
-        hook()
+def _converter(attribute: Any) -> _Converter | None:
+    converter: Any = getattr(attribute, "converter", None)
+    if hasattr(converter, "takes_field"):
+        return lambda value, instance: converter(value, instance, attribute)
+    return (lambda value, instance: converter(value)) if converter else None

@@ -171,6 +171,8 @@ class Plan:
         return self._parse(body) if self._is_harmless and self._is_harmless(body) else self._adapt(body)
 
     def _adapt(self, body: bytes, warns: bool = True) -> Any:
+        if (value := self._adapter.build_directly(body)) is not None:
+            return value
         adapted = self._adapter.adapt(self.shape, json.loads(body), in_model=False, warns=warns)
         if self._adapter.builds:
             return self._adapter.finish(self.shape, adapted)
