@@ -17,7 +17,7 @@ import wal
 from storage.test_growth import peak_bytes
 from support.damage import flip_bit
 from support.failing_store import FailingStore
-from support.logs import Disk
+from support.logs import Disk, in_child
 from support.storages import entries, snapshot_file
 from support.unsynced import UNSYNCED
 from wal import CommitState, SnapshotData, SnapshotMarker
@@ -277,3 +277,19 @@ def test_every_store_streams_snapshots(any_backend):
     storage, recovered = wal.open_storage(any_backend(), lazy=True)
     with storage, recovered.snapshot.open() as file:
         assert (file.read(), recovered.snapshot.metadata) == (DATA, b"members")
+
+
+@pytest.mark.posix("fork")
+@pytest.mark.parametrize("is_remote", [False, True])
+def test_a_forked_child_leaves_the_snapshot_of_its_parent_alone(memory, is_remote):
+    place = (memory / "log").as_uri() if is_remote else memory / "log"
+    with wal.open_storage(place)[0] as storage:
+        storage.save(CommitState(1), entries(1, 1))
+        with (block := storage.write_snapshot(1)) as file:
+            file.write(DATA)
+            in_child(lambda: block.__exit__(SystemExit, SystemExit(), None))
+            assert in_child(lambda: block.__exit__(None, None, None)) == "WALClosedError"
+            assert in_child(lambda: file.write(b"the parent would never see this")) == "WALClosedError"
+    storage, recovered = wal.open_storage(place)
+    with storage:
+        assert recovered.snapshot == SnapshotData(1, DATA)

@@ -9,11 +9,12 @@ from __future__ import annotations
 
 import errno
 import io
+import os
 from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from .._errors import CorruptionError
+from .._errors import CorruptionError, WALClosedError
 from .._segment.checksum import extend
 
 if TYPE_CHECKING:
@@ -40,6 +41,7 @@ class PartWriter(io.BufferedIOBase):
         self._part_bytes = part_bytes
         self._part = bytearray()
         self._failure: BaseException | None = None
+        self._process = os.getpid()
 
     def writable(self) -> bool:
         return True
@@ -60,6 +62,8 @@ class PartWriter(io.BufferedIOBase):
         return bytes(self._part)
 
     def _append(self, data: memoryview) -> None:
+        if os.getpid() != self._process:  # the parent would complete the snapshot without this data
+            raise WALClosedError("this snapshot belongs to the parent of this process, and only that can write it")
         if self._failure:  # the application has caught it, but the snapshot lacks some of that write
             raise self._failure
         try:

@@ -174,7 +174,7 @@ class Snapshotter:
     def _write(self, index: int, metadata: bytes, expected_bytes: int = _STREAM_BYTES) -> Iterator[PartWriter]:
         """Yield a file for the data of a snapshot, which is durable after the block. An exception leaves nothing."""
         fs, path, started = self._fs, self._file(index), time.perf_counter()
-        temporary = path.with_name(f"{path.name}.tmp")
+        temporary, process = path.with_name(f"{path.name}.tmp"), os.getpid()
         make_directories(fs, self.path)
         sync_parent(fs, self.path)  # the process that created the directory may have been killed before
         with suppress(FileNotFoundError):
@@ -188,8 +188,9 @@ class Snapshotter:
                 sync_s = time.perf_counter() - written
             fs.rename(temporary, path)
         except BaseException:
-            with suppress(OSError):
-                fs.unlink(temporary)
+            if os.getpid() == process:  # a forked child leaves the block too, while its parent is still writing
+                with suppress(OSError):
+                    fs.unlink(temporary)
             raise
         sync_directory(fs, self.path)
         if self._observer:

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import logging
+import os
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
@@ -169,7 +170,7 @@ class RemoteBackend:
     @contextmanager
     def stream_snapshot(self, metadata: bytes) -> Iterator[tuple[int, PartWriter]]:
         """Yield the next free number, and a file for the data. After an exception, delete what was stored."""
-        number = self._next_snapshot_number()
+        number, process = self._next_snapshot_number(), os.getpid()
         try:
             with self._snapshots._write_at(number << PART_BITS, metadata) as file:
                 yield number, file
@@ -177,7 +178,7 @@ class RemoteBackend:
             raise  # a later ``release`` deletes it
         except BaseException:
             with suppress(WALError):  # a new owner may have stored the same bytes under this number
-                if self._values.objects.read_last().owner == self._values.log.fence.owner:
+                if os.getpid() == process and self._values.objects.read_last().owner == self._values.log.fence.owner:
                     self._snapshots.remove(number)
             raise
 
