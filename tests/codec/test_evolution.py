@@ -176,8 +176,12 @@ def test_the_fields_of_a_named_tuple_are_warned_about(kind):
 @pytest.mark.parametrize("total", [False, True])
 def test_a_renamed_optional_key_is_warned_about(kind, total):
     optional = NotRequired[int] if total else int
-    fees = TypedDict("Fees", {"amount": optional, "tax": optional}, total=total)
-    cls = define(kind, "Pay", {"fees": fees})
+
+    class Fees(TypedDict, total=total):
+        amount: optional
+        tax: optional
+
+    cls = define(kind, "Pay", {"fees": Fees})
     for harmless in b"{}", b'{"tax":1}', b'{"amount":5,"tax":1,"removed":2}':
         read(cls, b'{"Pay":{"fees":%b}}' % harmless)
     with pytest.warns(RuntimeWarning, match="Fees was stored with cents, .* without amount, which stays absent"):
