@@ -130,3 +130,13 @@ def test_a_snapshot_saves_its_arguments_as_they_were_at_the_call(path):
     storage.close()
     assert recovered.snapshot == wal.SnapshotData(5, b"old", b"old")
     assert (recovered.state, recovered.marker) == (State(5), Marker(5, term=1))
+
+
+def test_a_storage_does_not_scan_its_covered_entries_in_the_loop(path):
+    async def main():
+        async with (await wal.aio.open_storage(path))[0] as storage:
+            with pytest.raises(RuntimeError, match="to_thread"):
+                _ = storage.first_index
+            assert await asyncio.to_thread(lambda: storage.first_index) == 1
+
+    run(main)

@@ -17,7 +17,7 @@ from .._storage.retention import DEFAULT_RETENTION, Retention
 from .._wal.options import Options
 from .._wal.records import EntryT, NewEntryT, NewStateT, RecordRegistry, Snapshot, StateT
 from .wal import AsyncWAL
-from .worker import Worker
+from .worker import Worker, refuse_in_loop
 
 if TYPE_CHECKING:
     from .._remote.store import Store
@@ -32,6 +32,12 @@ class AsyncStorage(AsyncWAL[EntryT, StateT]):
     """
 
     log: BaseStorage[EntryT, StateT]
+
+    @property
+    def first_index(self) -> int:
+        """See ``WAL.first_index``. It may scan all that a snapshot covers, so get it with ``asyncio.to_thread``."""
+        refuse_in_loop("storage.first_index")
+        return self.log.first_index
 
     @asynccontextmanager
     async def write_snapshot(
