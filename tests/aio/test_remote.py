@@ -147,3 +147,34 @@ def test_tasks_save_more_than_the_store_accepts_at_once() -> None:
                 await log.extend([bytes(9000)] * 20)
 
     run(main)
+
+
+def test_a_remote_storage_is_followed_without_a_request_in_the_loop(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def main() -> None:
+        store, threads = MemoryStore(), set[threading.Thread]()
+        series = type(store.series("log"))
+
+        def noted(method: Any) -> Any:
+            return lambda *arguments: threads.add(threading.current_thread()) or method(*arguments)
+
+        for name in "read", "numbers", "objects":
+            monkeypatch.setattr(series, name, noted(getattr(series, name)))
+        async with (await wal.aio.open_storage(store))[0] as storage:
+            await storage.save_entry([wal.Entry(wal.NEXT)] * 5)
+            with wal.open_reader(store) as reader:
+                async with wal.aio.follow(reader, 6) as records:
+                    await storage.truncate_after(0)  # before the first step, and before the index
+                    assert (await anext(records)).value == (1, 0)
+                    step = asyncio.ensure_future(anext(records))
+                    await until(lambda: bool(records._changes._waiting))
+                    step.cancel()
+                    await asyncio.wait([step])
+                    await storage.save_entry([wal.Entry(1, b"new")])
+                    assert (await anext(records)).value == wal.Entry(1, b"new")
+                assert [record async for record in records] == []
+                await storage.reset(9)
+                with pytest.raises(wal.CompactedError):
+                    await anext(wal.aio.follow(reader, 1))
+        assert threads and threading.current_thread() not in threads
+
+    run(main)

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from itertools import chain
 from typing import Self, TypeVar
 
 from .._deprecation import legacy
@@ -31,11 +32,13 @@ class AsyncFollower(AsyncIterator[T], Uncopyable):
         changes: Waiting,
         timeout_s: float | None = None,
         release: Callable[[], object] | None = None,
+        starts_late: bool = False,
     ) -> None:
         self._poll = poll  # is called in a thread, and returns None if there is nothing now
         self._changes = changes
         self._timeout_s = timeout_s
         self._release = release
+        self._starts_late = starts_late  # whether only the first poll fixes where following begins
         self._batch: Iterator[T] = iter(())
         self._polling: asyncio.Future[Iterable[T] | None] | None = None
         self._is_closed = False
@@ -77,6 +80,8 @@ class AsyncFollower(AsyncIterator[T], Uncopyable):
                 self._release()
 
     async def __aenter__(self) -> Self:
+        if self._starts_late:
+            self._batch = chain(self._batch, await self._next_batch() or ())
         return self
 
     async def __aexit__(self, *_: object) -> None:

@@ -11,7 +11,9 @@ from typing import Any, Generic, Literal, NamedTuple, Self, TypeVar, Unpack, ove
 
 from .._deprecation import legacy
 from .._disk.ownership import Uncopyable
-from .._wal.follower import Follower, watch_of
+from .._storage.remote.follower import RemoteFollower
+from .._storage.remote.remote_reader import RemoteReader
+from .._wal.follower import Follower
 from .._wal.options import Options
 from .._wal.read_wal import read_wal as _read_wal
 from .._wal.reader import WALReader
@@ -24,7 +26,7 @@ from .awaitable import Opening
 from .batcher import Batcher
 from .follower import AsyncFollower
 from .ordering import OrderedWrites
-from .waiting import Changes
+from .waiting import Changes, StoreChanges, Waiting
 from .worker import Worker
 
 _T = TypeVar("_T")
@@ -82,13 +84,7 @@ class AsyncWAL(Uncopyable, Generic[EntryT, StateT]):
         **options: Unpack[Options],
     ) -> Opening[AsyncWAL[NewEntryT, NewStateT]]:
         """Create a log, durably. See ``WAL.create`` and ``wal.Options``."""
-
-        async def create() -> AsyncWAL[NewEntryT, NewStateT]:
-            worker = Worker(path)
-            log = await worker.open(lambda: WAL.create(path, metadata, registry=registry, **options), WAL.close)
-            return AsyncWAL(worker, log)
-
-        return Opening(create())
+        return Opening(_open(path, lambda: WAL.create(path, metadata, registry=registry, **options)))
 
     @staticmethod
     def open(
@@ -99,13 +95,7 @@ class AsyncWAL(Uncopyable, Generic[EntryT, StateT]):
         **options: Unpack[Options],
     ) -> Opening[AsyncWAL[NewEntryT, NewStateT]]:
         """Open a log for appending, recovering it if necessary. See ``WAL.open`` and ``wal.Options``."""
-
-        async def open() -> AsyncWAL[NewEntryT, NewStateT]:
-            worker = Worker(path)
-            log = await worker.open(lambda: WAL.open(path, snapshot, registry=registry, **options), WAL.close)
-            return AsyncWAL(worker, log)
-
-        return Opening(open())
+        return Opening(_open(path, lambda: WAL.open(path, snapshot, registry=registry, **options)))
 
     def save(self, state: StateT | None, entries: Iterable[EntryT] | None) -> Coroutine[Any, Any, range]:
         """
@@ -208,6 +198,11 @@ class AsyncWAL(Uncopyable, Generic[EntryT, StateT]):
         await self.close()
 
 
+async def _open(path: str | os.PathLike[str], call: Callable[[], WAL[EntryT, StateT]]) -> AsyncWAL[EntryT, StateT]:
+    worker = Worker(path)
+    return AsyncWAL(worker, await worker.open(call, WAL.close))
+
+
 @legacy
 class AsyncOpenedLog(NamedTuple, Generic[EntryT, StateT, EntriesT]):
     """The result of ``wal.aio.read_wal``. See ``wal.OpenedLog``."""
@@ -265,7 +260,9 @@ async def read_wal(
     return AsyncOpenedLog(AsyncWAL(worker, opened.wal), opened.metadata, opened.state, opened.entries)
 
 
-def follow(reader: WALReader[EntryT, StateT], index: int | None = None) -> AsyncFollower[LogRecord]:
+def follow(
+    reader: WALReader[EntryT, StateT] | RemoteReader[EntryT, StateT], index: int | None = None
+) -> AsyncFollower[LogRecord]:
     """
     Return an asynchronous iterator over the records of a log that waits for new ones. See ``WALReader.follow``.
 
@@ -276,16 +273,23 @@ def follow(reader: WALReader[EntryT, StateT], index: int | None = None) -> Async
                 ...
 
     Args:
-        reader: Reads the log.
+        reader: Reads the log. In a store, following begins with ``async with``, or else with the first step.
         index: Start with this entry, which need not exist yet.
     """
-    if not isinstance(reader, WALReader):
-        raise TypeError("wal.aio.follow needs a WALReader. Iterate over a remote storage's follower in a thread")
-    follower: Follower[EntryT] = reader.follow(index)
-    changes = Changes(follower.path, watch_of(follower), object)
+    follower: Follower[EntryT] | RemoteFollower
+    changes: Waiting
+    if isinstance(reader, WALReader):
+        follower = reader.follow(index)
+        changes = Changes(follower.path, follower._watch, object)
+    elif isinstance(reader, RemoteReader):  # its ``follow`` would make requests
+        follower = RemoteFollower(reader._values, index, reader._registry, None)
+        changes = StoreChanges(reader._values.objects.path.parent, reader._values.poll_s, object)
+    else:
+        raise TypeError("wal.aio.follow needs a WALReader, or a reader from wal.open_reader")
 
     def close() -> None:
         changes.close()
         follower.close()
 
-    return AsyncFollower(lambda: follower.poll() or None, changes, release=close)
+    starts_late = isinstance(follower, RemoteFollower)
+    return AsyncFollower(lambda: follower.poll() or None, changes, release=close, starts_late=starts_late)

@@ -9,10 +9,12 @@ writer truncates never is, and nothing is returned twice, whatever happens to th
 from __future__ import annotations
 
 import time
+from abc import ABC, abstractmethod
 from collections.abc import Iterator
 from contextlib import suppress
+from math import inf
 from pathlib import Path
-from typing import Any, Generic, Self
+from typing import Generic, Self
 
 from .._deprecation import legacy
 from .._disk.clock import monotonic
@@ -36,8 +38,79 @@ CHECK_SHARE = 100
 BATCH_RECORDS, BATCH_BYTES = 1000, 1 << 20
 
 
+class BaseFollower(Uncopyable, ABC):
+    """Iterating and failing, which are the same in a directory and in a store."""
+
+    def __init__(self, timeout_s: Duration | None) -> None:
+        self._timeout_s = inf if (seconds := timeout("timeout_s", timeout_s)) is None else seconds
+        self._batch: Iterator[LogRecord] = iter(())
+        self._failure: Exception | None = None
+        self._is_closed = False
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> LogRecord:
+        """
+        Wait for the next record.
+
+        Raises:
+            StopIteration: The follower is closed, or the timeout has expired.
+            CompactedError: The next record was purged before it was read. Start again at a later entry.
+            CorruptionError: The log is damaged.
+            RecordDecodeError: The registry is not the one that the log was written with.
+            WALNotFoundError: The log was removed.
+        """
+        deadline = monotonic() + self._timeout_s
+        while not self._is_closed:
+            for record in self._batch:
+                return record
+            self._batch = iter(batch := self.poll())
+            if not batch and not self._wait(deadline):
+                break
+        raise StopIteration
+
+    def poll(self) -> list[LogRecord]:
+        """Return some of the next records without waiting, or an empty list if there are none now."""
+        if self._failure:  # reading may be past records that were never returned
+            raise self._failure
+        records: list[LogRecord] = []
+        try:
+            self._poll(records)
+        except Exception as error:
+            self._failure = self._explain(error)
+            if not records:
+                raise self._failure from (error.__cause__ if self._failure is error else error)
+        except BaseException:
+            self._failure = InterruptedError("following the log was interrupted; start again after the last record")
+            raise
+        return records
+
+    @abstractmethod
+    def _poll(self, records: list[LogRecord]) -> None:
+        """Append some of the next records, if there are any."""
+
+    @abstractmethod
+    def _wait(self, deadline: float) -> bool:
+        """Wait until there may be new records. Return ``False`` if the time is over instead."""
+
+    @abstractmethod
+    def _explain(self, error: Exception) -> Exception:
+        """Return the error with which following ends."""
+
+    @abstractmethod
+    def close(self) -> None:
+        """End the iteration, also in another thread, and release all resources. Idempotent."""
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
 @legacy
-class Follower(Uncopyable, Generic[EntryT]):
+class Follower(BaseFollower, Generic[EntryT]):
     """
     An iterator over the records of a log that waits for new ones. ``WALReader.follow`` returns it.
 
@@ -65,9 +138,9 @@ class Follower(Uncopyable, Generic[EntryT]):
     ) -> None:
         if index is not None and index < 1:
             raise ValueError(f"index must be at least 1, not {index}")
+        super().__init__(timeout_s)
         self.path = path
         self._fs = fs
-        self._timeout_s = timeout("timeout_s", timeout_s)
         self._is_seeking = index is not None
         if index is None:
             self._replay = Replay(fs, path, start, registry)
@@ -80,69 +153,19 @@ class Follower(Uncopyable, Generic[EntryT]):
         live = read_tail(path / LIVE, fs)  # without it, all counts as news, which only yields more records
         self._news_from = (live.sequence, live.end) if live else (0, 0)
         self._reading = self._replay.read(self._news_from)
-        self._batch: Iterator[LogRecord] = iter(())
-        self._failure: Exception | None = None
         self._last_read = monotonic()
         self._next_check = self._last_read + RECHECK_S
         self._was_checked = False
-        self._is_closed = False
         self._watch = Watch(path)
 
-    def __iter__(self) -> Self:
-        return self
-
-    def __next__(self) -> LogRecord:
-        """
-        Wait for the next record.
-
-        Raises:
-            StopIteration: The follower is closed, or the timeout has expired.
-            CompactedError: The next record was purged before it was read. Start again at a later entry.
-            CorruptionError: The log is damaged.
-            RecordDecodeError: The registry is not the one that the log was written with.
-            WALNotFoundError: The log was removed.
-        """
-        start = monotonic()
-        while not self._is_closed:
-            record = next(self._batch, None)
-            if record is not None:
-                return record
-            batch = self.poll()
-            self._batch = iter(batch)
-            if not batch:
-                left = RECHECK_S
-                if self._timeout_s is not None:
-                    left = min(left, start + self._timeout_s - monotonic())
-                    if left <= 0:
-                        break
-                if self._watch.wait(left):
-                    time.sleep(max(0.0, self._last_read + PAUSE_S - monotonic()))
-        raise StopIteration
-
-    def poll(self) -> list[LogRecord]:
-        """
-        Return some of the next records without waiting, or an empty list if there are none now.
-        """
-        if self._failure:
-            raise self._failure
-        records: list[LogRecord] = []
-        self._watch.wait(0)  # forget the changes so far
-        self._last_read = monotonic()
-        try:
-            self._poll(records)
-        except Exception as error:
-            self._failure = self._explain(error)
-            if not records:
-                raise self._failure from error
-        except BaseException:
-            self._failure = InterruptedError("following the log was interrupted; start again after the last record")
-            raise
-        finally:
-            if self._is_closed:
-                self._reading.close()
-        return records
+    def _wait(self, deadline: float) -> bool:
+        if (left := deadline - monotonic()) > 0 and self._watch.wait(min(left, RECHECK_S)):
+            time.sleep(max(0.0, self._last_read + PAUSE_S - monotonic()))
+        return left > 0
 
     def _poll(self, records: list[LogRecord]) -> None:
+        self._watch.wait(0)  # forget the changes so far
+        self._last_read = monotonic()
         try:
             self._read(records)
             if records:
@@ -154,6 +177,9 @@ class Follower(Uncopyable, Generic[EntryT]):
                 raise
             self._reading = self._replay.read(self._news_from)
             self._poll(records)
+        finally:
+            if self._is_closed:
+                self._reading.close()
 
     def _read(self, records: list[LogRecord]) -> None:
         for record in self._reading:
@@ -185,25 +211,13 @@ class Follower(Uncopyable, Generic[EntryT]):
         return error
 
     def close(self) -> None:
-        """End the iteration, also in another thread, and release all resources. Idempotent."""
         self._is_closed = True
         self._watch.close()
         with suppress(ValueError):  # another thread is reading, and closes the file when it is done
             self._reading.close()
 
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
-
     def __repr__(self) -> str:
         return f"<Follower of {str(self.path)!r} after entry {self._replay.last_entry}>"
-
-
-def watch_of(follower: Follower[Any]) -> Watch:
-    """Return what a follower waits on, for the asyncio API, which does the waiting itself."""
-    return follower._watch
 
 
 def _segments_with(

@@ -3,17 +3,18 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Generic, Self
 
 from ..._disk.ownership import Uncopyable
-from ..._errors import CompactedError, CorruptionError
+from ..._errors import CompactedError, CorruptionError, WALError
 from ..._remote.store import Store
-from ..._remote.values import StoredCursor, StoredValues
-from ..._times import Duration, timeout
+from ..._remote.values import StoredValues
+from ..._times import Duration
 from ..._wal.records import EntryT, RecordRegistry, StateT, resolve_registry
 from ..recovered import Recovered
 from .follower import RemoteFollower
-from .format import KIND, Marker, find_markers
+from .format import KIND
 from .recovery import Recovery
 from .snapshots import StoredSnapshots
 
@@ -63,19 +64,11 @@ class RemoteReader(Uncopyable, Generic[EntryT, StateT]):
         Raises:
             CompactedError: The entry was deleted, or the owner has deleted entries faster than they were read.
         """
-        return RemoteFollower(self._find_start, index, self._registry, timeout("timeout_s", timeout_s))
-
-    def _find_start(self, index: int | None) -> tuple[StoredCursor, int, int]:
-        """See ``RemoteFollower``."""
-        extent = self._values.look()
-        newest = Marker.of(extent)
-        index = index or newest.next_entry
-        if index < newest.first_entry:
-            raise CompactedError(index, f"entry {index} was truncated; the first one is {newest.first_entry}")
-        for marker in find_markers(self._values, extent):
-            if index > marker.last_entry:
-                return marker.cursor(self._values), index, extent.number
-        return Marker(start=newest.first_object).cursor(self._values), index, extent.number
+        follower = RemoteFollower(self._values, index, self._registry, timeout_s)
+        if index is not None:  # starting later could skip a truncation that happens in between
+            with suppress(WALError):  # iterating tries again, and raises
+                follower._start()
+        return follower
 
     def close(self) -> None:
         """Close all connections."""
