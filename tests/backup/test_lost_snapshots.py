@@ -1,14 +1,16 @@
 """Backups and salvage of a log that has lost its start, or the snapshot that covers it."""
 
 import json
+from dataclasses import dataclass
 from functools import partial
 
 import pytest
 
 import wal
 from support.commands import run
+from support.damage import flip_bit
 from support.histories import REGISTRIES, random_history, recover
-from support.logs import SMALL, segments
+from support.logs import HANG, SMALL, segments
 from wal import CommitState, Entry, SnapshotData
 from wal._backup.salvage import UnsalvageableError, salvage_wal
 from wal._backup.scan import LogScan
@@ -249,3 +251,97 @@ def test_the_check_agrees_with_recovery_after_the_first_segment_is_lost(memory, 
             assert code == Exit.FOUND, seed
         else:
             assert code == Exit.OK, seed
+
+
+@pytest.mark.parametrize("is_truncated", [False, True])
+def test_a_salvaged_log_lists_its_first_marker_once(memory, packed, is_truncated):
+    with wal.open_storage("log", packed=packed)[0] as storage:
+        storage.save(CommitState(2), entries(1, 2))
+        if is_truncated:
+            storage.truncate_before(2)
+        storage.save(CommitState(4), entries(3, 4))
+        storage.save_snap(SnapshotData(4, b"state"))
+        storage.save(None, entries(5, 6))
+    flip_bit(segments(memory / "log")[-2], 1000)
+    assert run("salvage", "log", "new")[0] == Exit.OK
+    assert wal.valid_snapshots("new") == [wal.SnapshotMarker(4)]
+    assert recover("new", None) == (4, entries(5, 6), 6)
+
+
+@pytest.mark.parametrize("is_snapshot_last", [False, True])
+def test_a_truncated_storage_without_snapshot_files_is_pointed_out(memory, url, is_snapshot_last):
+    with build("whole") as storage:
+        storage.truncate_before(5)
+        if is_snapshot_last:
+            storage.save_snap(SnapshotData(20, b"newer"))
+    for file in (memory / "log").glob("*.snap"):
+        file.unlink()
+    wal.Replicator("log", url).close()
+    for command in (
+        ("verify", "log"),
+        ("copy", "log", "a"),
+        ("salvage", "log", "b"),
+        ("salvage", "log", "c", "--json"),
+        ("restore", url, "d"),
+    ):
+        code, output = run(*command)
+        assert (code, "has no snapshot files" in output, "same call" in output) == (Exit.OK, True, False)
+
+
+def test_a_truncated_log_that_never_had_a_snapshot_needs_none(memory):
+    with wal.WAL.create("log") as log:
+        log.save(None, entries(1, 9))
+        log.truncate_before(5)
+    assert "snapshot" not in run("copy", "log", "new")[1].replace(str(memory), "")
+
+
+@pytest.mark.parametrize("order", ["truncation, snapshot, loss", "snapshot, loss, truncation"])
+def test_the_loss_of_the_newest_snapshot_is_noticed_whenever_the_log_was_truncated(memory, url, order):
+    storage, _ = wal.open_storage("log")
+    storage.save(CommitState(9), entries(1, 9))
+    storage.save_snap(SnapshotData(2))
+    steps = {
+        "truncation": lambda: storage.truncate_before(5),
+        "snapshot": lambda: storage.save_snap(SnapshotData(8)),
+        "loss": (memory / "log" / f"{8:016x}.snap").unlink,
+    }
+    with storage, pytest.raises(wal.CorruptionError, match="needs a snapshot"):
+        with wal.Replicator("log", url, interval_s=HANG) as replicator:
+            for step in order.split(", "):
+                replicator.sync()
+                steps[step]()
+    assert run("verify", "log")[0] == Exit.FOUND
+
+
+@dataclass
+class Marker(wal.Snapshot):
+    index: int = 0
+
+    def marshal(self):
+        return self.index.to_bytes(8)
+
+    @classmethod
+    def unmarshal(cls, data):
+        return cls(int.from_bytes(data))
+
+
+CUSTOM = wal.RecordRegistry(snapshot=Marker)
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_a_loss_that_only_the_marker_class_could_show_is_reported_as_unchecked(memory, url, caplog, is_lost):
+    with wal.open_storage("log", registry=CUSTOM)[0] as storage:
+        storage.save(CommitState(12), entries(1, 12))
+        for index in 5, 10:
+            storage.save_snap(SnapshotData(index))
+        storage.truncate_before(11)
+    if is_lost:
+        max((memory / "log").glob("*.snap")).unlink()
+    wal.Replicator("log", url).close()
+    assert [record.wal_event for record in caplog.records] == ["not_checked"] * is_lost
+    for command in ("verify", "log"), ("verify", "log", "--json"), ("verify", url), ("restore", url, "new"):
+        code, output = run(*command)
+        assert (code, "was not checked" in output) == (Exit.OK, is_lost)
+    for place in "log", url:
+        code, output = run("verify", place, "--registry", "backup.test_lost_snapshots:CUSTOM")
+        assert (code, "was not checked" in output) == (Exit.FOUND if is_lost else Exit.OK, False)

@@ -28,6 +28,7 @@ from .._log.local.position import position_files
 from .._segment.batch import MAX_HEADER_BYTES, read_header
 from .._segment.decoder import FRAME_START_BYTES, Frame, Position, parse_frame
 from .._segment.format import RecordType
+from .._segment.truncation import decode_truncation
 from .._storage.layout import find_backup_layout
 from .._storage.log_start import LogStart
 from .._wal.snapshots import Snapshotter, check_snapshot
@@ -101,6 +102,7 @@ class Capture:
         snapshots: The snapshot files.
         first_segment: The oldest segment when this object was made.
         has_values: Whether it is a log of values.
+        first_entry: The first index that the last truncation in any image has left, or 0.
 
     Raises:
         WALNotFoundError: There is no log.
@@ -112,6 +114,7 @@ class Capture:
         self.snapshots = Snapshotter(snapshots, fs=fs)
         self.first_segment = segments_after(fs, self.path, None)[0]
         self.has_values = is_shared(self.path, fs=fs)
+        self.first_entry = 0
         self._end = End()
         self._sizes: dict[str, int] = {}
         self._held: dict[str, File] = {}
@@ -175,6 +178,9 @@ class Capture:
         for block in reader.blocks():
             self._end = End(str(reader.name), block.offsets[-1], block.offsets[-2], block.crcs[-1])
             self._sizes[self._end.segment] = self._end.size
+            if (number := block.types.rfind(RecordType.TRUNCATE)) >= 0:
+                with suppress(ValueError):  # whatever replays that record reports it
+                    self.first_entry = decode_truncation(block.data[number])[0].first_index
         return reader
 
     def _read_positions(self) -> dict[str, bytes]:

@@ -13,7 +13,7 @@ from .._engine.findings import LostSnapshotError
 from .._engine.inspection import salvage_segments
 from .._engine.kinds import is_shared
 from .._errors import CorruptionError, RecordDecodeError, RecordTypeError, SnapshotNotFoundError
-from .._storage.log_start import LogStart
+from .._storage.log_start import LogStart, lost_snapshot
 from .._storage.recovery import recover, scan_log
 from .._wal.records.registry import RecordRegistry
 from .._wal.snapshots import Snapshotter
@@ -38,8 +38,8 @@ def check_opens(directory: Path, registry: RecordRegistry[Any] | None, *, needs_
     snapshots, start = Snapshotter(directory), LogStart.read(directory)
     start.check(snapshots)
     files = snapshots.indexes()
-    if needs_file and not files and start.needs_snapshot:
-        raise _lost(directory, start.index)
+    if needs_file and not files and start.needed:
+        raise lost_snapshot(directory, start.needed)
     if (has_values := is_shared(directory)) or registry is None:
         return has_values
     scan = partial(scan_log, OPERATING_SYSTEM, directory, registry)
@@ -49,17 +49,12 @@ def check_opens(directory: Path, registry: RecordRegistry[Any] | None, *, needs_
         else:
             scan(None, None)
     except SnapshotNotFoundError as error:
-        raise _lost(directory, error.index) from None
+        raise lost_snapshot(directory, error.index) from None
     except (CorruptionError, RecordDecodeError, RecordTypeError) as error:
         if isinstance(error, CorruptionError) and error.path.suffix == ".snap":
             raise LostSnapshotError(error.path, error.offset, error.reason) from None
         return False  # the segments are intact, so the classes do not fit
     return True
-
-
-def _lost(directory: Path, index: int) -> LostSnapshotError:
-    reason = f"the log needs a snapshot at index {index} or later, and has no intact one"
-    return LostSnapshotError(directory / f"{index:016x}.snap", 0, reason)
 
 
 def check_with_any_classes(directory: Path, registry: RecordRegistry[Any] | None, *, needs_file: bool = False) -> bool:

@@ -66,6 +66,7 @@ class Point(NamedTuple):
         migrated: The last object of the replica in the old format that this one continues; 0 if there never was one,
             and negative once it has expired.
         has_values: Whether it is a log of values, which have times of their own.
+        is_in_doubt: Whether it takes the marker class to know that it has the snapshot that it needs.
     """
 
     number: int = 0
@@ -80,6 +81,7 @@ class Point(NamedTuple):
     oldest: int = 0
     migrated: int = 0
     has_values: bool = False
+    is_in_doubt: bool = False
 
     @classmethod
     def of(cls, extent: Extent) -> Point:

@@ -110,7 +110,8 @@ class ReplicaWriter:
             base = Extent.of(self._log.objects.read(newest.base))
             self._chain_bytes = self._points.extent.written_bytes - base.written_bytes
         self._searched = 0.0  # the cutoff of the last search for expired points
-        self._is_start_checked = False
+        self._checked: object = None
+        self._is_in_doubt = False
         with self._housekeeping():
             self._remove_unfinished()
 
@@ -182,11 +183,19 @@ class ReplicaWriter:
         if not files and old.names(".snap") and self._capture.start().index:
             # Or a storage that has lost its files would pass for a WAL that keeps its snapshots elsewhere.
             files = {name: old.files[name] for name in old.names(".snap")}
-        is_same = sorted(files) == old.names(".snap") and image.segments[0] == self._points.newest.start
-        if not (is_same and self._is_start_checked):
-            self._capture.start().check(self._capture.snapshots, intact=list(map(snapshot_index, files)))
-            self._is_start_checked = True
+        self._check_start(sorted(map(snapshot_index, files)), image.segments[0])
         return files
+
+    def _check_start(self, indexes: list[int], first_segment: str) -> None:
+        """Raise if the log has lost the snapshot that it needs. That takes reading, so it is done only on a change."""
+        is_cut_off = bool(indexes) and indexes[-1] < self._capture.first_entry - 1
+        if (inputs := (indexes, first_segment, is_cut_off)) != self._checked:
+            (start := self._capture.start()).check(self._capture.snapshots, intact=indexes)
+            self._checked, self._is_in_doubt = inputs, bool(indexes) and start.is_in_doubt(indexes)
+            if self._is_in_doubt:
+                message = "%s: a restore opens only if snapshot %d is the newest. Check with wal verify --registry"
+                path = self._capture.path
+                _logger.warning(message, path, indexes[-1], extra={"wal_event": "not_checked", "wal_path": str(path)})
 
     def _upload_segments(
         self, image: Image, files: dict[str, StoredFile], meter: ByteProgress, is_base: bool
@@ -242,6 +251,7 @@ class ReplicaWriter:
             start=next(name for name in image.segments if name in files),
             base=number if is_base else before.base,
             has_values=self._capture.has_values,
+            is_in_doubt=self._is_in_doubt,
         )
 
     def _commit(self, point: Point, files: dict[str, StoredFile], kept: int, tail: bytes) -> None:

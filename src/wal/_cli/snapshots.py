@@ -9,22 +9,29 @@ from .._locations import local_path
 from .._storage.layout import find_backup_layout
 from .._storage.log_start import LogStart
 from .._wal.snapshots import Snapshotter
-from .output import explain
+from .output import complain, explain
 
 
-def explain_external_snapshots(path: str | Path) -> bool:
-    """Return whether that is so. It is normal for a ``WAL``, but a storage without its files looks the same."""
+def explain_external_snapshots(path: str | Path, *, is_checked: bool = True, as_json: bool = False) -> bool:
+    """
+    Return whether a log may need a snapshot, and has no file of any. That is normal for a ``WAL``, but a storage
+    without its files looks the same. If it has some and ``is_checked`` is false, say whether they are in doubt.
+    """
     segments, snapshots = find_backup_layout(local_path(path))
-    start = LogStart() if Snapshotter(snapshots).indexes() else LogStart.read(segments)
-    if start.index and not start.is_truncated:
-        explain(
-            f"{path} has no snapshot files, and needs a snapshot at index {start.index:,} or later. It opens with"
-            " wal.read_wal, but not with wal.open_storage. Back up your snapshots separately."
+    start, indexes = LogStart.read(segments), Snapshotter(snapshots).indexes()
+    write = complain if as_json else explain
+    if is_external := not indexes and bool(start.needed or start.is_in_doubt(indexes)):
+        need = f"needs a snapshot at index {start.needed:,} or later. It" if start.needed else "if it ever had any, it"
+        write(
+            f"{path} has no snapshot files, and {need} opens with wal.read_wal, but not with wal.open_storage. Back up"
+            " your snapshots separately."
         )
-        return True
-    return False
+    elif not is_checked and start.is_in_doubt(indexes):
+        explain_unchecked(path, as_json=as_json)
+    return is_external
 
 
-def explain_unchecked(path: str | Path) -> None:
-    """Say that a new log could not be replayed."""
-    explain(f"Whether {path} opens was not checked, because that needs a --registry with its record classes.")
+def explain_unchecked(path: str | Path, *, as_json: bool = False) -> None:
+    """Say that a log could not be replayed."""
+    write = complain if as_json else explain
+    write(f"Whether {path} opens was not checked, because that needs a --registry with its record classes.")

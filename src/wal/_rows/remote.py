@@ -79,6 +79,7 @@ class RemoteRows:
         self.is_queue = self.kind == KINDS[QUEUE]
         self.has_values = self.kind in KINDS.values()
         self.is_replica = self.kind in (REPLICA_KIND, OLD_KIND)
+        self.is_in_doubt = False  # ``verify`` sets it; see ``Point``
         self.unit = "values" if self.has_values else "files" if self.is_replica else "records"
         self._values = StoredValues(self._store, [*KINDS.values(), KIND])
 
@@ -241,6 +242,8 @@ class RemoteRows:
             CorruptionError: Something is damaged or missing.
         """
         if self.is_replica:
-            return Replica(self._store, self._progress).verify()
+            replica = Replica(self._store, self._progress)
+            self.is_in_doubt = replica.points.newest.is_in_doubt
+            return replica.verify()
         StoredSnapshots(self._store, self._values).verify()
         return sum(1 for _ in self.read())

@@ -8,7 +8,7 @@ application keeps them elsewhere, so both pass if the log has a marker.
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -37,14 +37,14 @@ class LogStart:
 
     Attributes:
         complete_after, first_entry: As in ``Coverage``.
-        newest: The index of the newest snapshot at the last truncation, or 0 unless its marker has the default class.
+        newest: The index of the newest snapshot of a truncated log, or ``None`` if that takes its marker class.
         metadata: The metadata of the log.
         path, fs: Where the segments of a local ``WAL`` are. ``check`` searches them for a marker.
     """
 
     complete_after: int = 0
     first_entry: int = 0
-    newest: int = 0
+    newest: int | None = 0
     metadata: bytes | None = None
     path: Path | None = None
     fs: FileSystem = OPERATING_SYSTEM
@@ -84,7 +84,7 @@ class LogStart:
                 self._truncate(*decode_truncation(head.truncation))
 
     def _truncate(self, truncation: Truncation, data: bytes) -> None:
-        self.first_entry, self.newest = truncation.first_index, 0
+        self.first_entry, self.newest = truncation.first_index, None
         with suppress(ValueError):  # one number and nothing else: any other marker would take its class, or a guess
             marker = SnapshotMarker.unmarshal(data)
             if marker.marshal() == data and marker.index <= truncation.last_index:
@@ -101,14 +101,18 @@ class LogStart:
         return self.first_entry > 0
 
     @property
-    def needs_snapshot(self) -> bool:
-        """Whether the log is known not to open without any snapshot."""
-        return not self._opens_at(0, 0)
+    def needed(self) -> int:
+        """The oldest snapshot that would do, or 0 unless the log is known not to open without any."""
+        return min(index for index in (0, self.newest or 0, self.index) if self._opens_at(index, 0))
+
+    def is_in_doubt(self, indexes: Iterable[int]) -> bool:
+        """Return whether it takes the marker class to know that none newer than these snapshots is needed."""
+        return self.newest is None and max(indexes, default=0) < self.first_entry - 1
 
     def _opens_at(self, index: int, newest_file: int) -> bool:
         # Heads alone, as in a replica, miss the last truncation, which may have removed segments.
         complete_after = self.complete_after if self.path or not self.is_truncated else 0
-        return Coverage(complete_after, self.first_entry, max(self.newest, newest_file)).opens_at(index)
+        return Coverage(complete_after, self.first_entry, max(self.newest or 0, newest_file)).opens_at(index)
 
     def check(self, snapshots: Snapshotter, intact: Collection[int] = ()) -> None:
         """Raise what ``find_loss`` finds."""
@@ -128,9 +132,13 @@ class LogStart:
                     return retry_if_purged(partial(_find_lost_marker, self.fs, path))
                 return None
             checked = indexes
-        needed = min(self.index, self.newest) if self.newest and self._opens_at(self.newest, 0) else self.index
-        reason = f"the log needs a snapshot at index {needed} or later, and has no intact one"
-        return LostSnapshotError(snapshots.path / f"{usable[0] if usable else needed:016x}.snap", 0, reason)
+        return lost_snapshot(snapshots.path, self.needed or self.index, usable[0] if usable else 0)
+
+
+def lost_snapshot(directory: Path, needed: int, damaged: int = 0) -> LostSnapshotError:
+    """Return the error for a log that has no intact snapshot from this index on."""
+    reason = f"the log needs a snapshot at index {needed} or later, and has no intact one"
+    return LostSnapshotError(directory / f"{damaged or needed:016x}.snap", 0, reason)
 
 
 def _find_lost_marker(fs: FileSystem, path: Path) -> LostSnapshotError | None:

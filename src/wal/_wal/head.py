@@ -38,13 +38,15 @@ def read_first_entry(fs: FileSystem, path: Path, newest: SegmentName) -> int:
 
 
 def read_truncation(fs: FileSystem, path: Path, newest: SegmentName) -> tuple[Truncation, bytes] | None:
-    """Return the last truncation and its marker. This reads the newest segment, or only its head if there is none."""
+    """Return the last truncation and marker. This reads the newest segment, or only its head if there is none."""
     found = None
     with suppress(CorruptionError, FileNotFoundError, ValueError):  # replay reports these when it gets there
         if read_head(fs, path, newest).truncation:
             for block in SaveReader(fs, path, [newest]).blocks():
                 if (number := block.types.rfind(RecordType.TRUNCATE)) >= 0:
                     found = decode_truncation(block.data[number])
+                if found and (later := block.types.rfind(RecordType.SNAPSHOT)) > number:
+                    found = found[0], block.data[later]
     return found
 
 

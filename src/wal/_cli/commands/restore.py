@@ -74,7 +74,7 @@ def restore(
         say(f"Restored {path} up to index {last:,}" if last else f"Restored {path}, which was empty at that point")
     else:
         say(f"Restored {path}")
-        explain_external_snapshots(path)
+        explain_external_snapshots(path, is_checked=bool(registry))
     return Exit.OK
 
 

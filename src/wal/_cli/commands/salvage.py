@@ -73,6 +73,7 @@ def salvage(
         stale = {"stale": _bounds([result.stale])} if result.stale else {}
         unchecked = {} if result.is_checked else {"checked": False}
         say_json({"path": new, "saved": _bounds(result.saved), "lost": _bounds(result.lost), **stale, **unchecked})
+        explain_external_snapshots(new, as_json=True)
     else:
         runs = [(run, "saved") for run in result.saved or ()] + [(run, "lost ") for run in result.lost or ()]
         for run, fate in sorted(runs, key=lambda found: found[0].start):

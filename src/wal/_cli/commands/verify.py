@@ -29,7 +29,7 @@ from ..exits import ArgumentsError, Exit, for_each, report_damage
 from ..monitoring.monitor import find_logs
 from ..output import complain, explain, say, say_json
 from ..progress import progress_bar
-from ..snapshots import explain_external_snapshots
+from ..snapshots import explain_external_snapshots, explain_unchecked
 from ..units import index_range, plural
 
 _MAX_GAPS = 5
@@ -73,6 +73,8 @@ def _verify_remote(url: str, registry: RegistryOption, *, as_json: bool) -> Exit
         say_json({"path": url, log.unit: count} | recovery)
     else:
         say(f"{url}: no damage in {plural(count, log.unit.removesuffix('s'))}")
+    if log.is_in_doubt and not registry:
+        explain_unchecked(url, as_json=as_json)
     return _explain_recovery(url, recovery, as_json=as_json)
 
 
@@ -92,7 +94,8 @@ def _verify_local(path: Path, registry: RegistryOption, *, as_json: bool) -> Exi
         _explain_loss(path)
     if not found and not as_json:
         say(f"{path}: no damage in {report.records:,} records, {report.bytes:,} bytes")
-        explain_external_snapshots(path)
+    if not found:
+        explain_external_snapshots(path, is_checked=bool(registry), as_json=as_json)
     code = _explain_recovery(path, recovery, as_json=as_json)
     return Exit.FOUND if found else code
 
