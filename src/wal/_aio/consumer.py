@@ -17,7 +17,7 @@ from .._log.bookmark import Start
 from .._log.internals import PollSteps
 from .._times import Duration, timeout
 from .awaitable import Opening
-from .waiting import StoreChanges, Waiting, changes_of
+from .waiting import Waiting, changes_of
 from .worker import Worker, refuse_in_loop
 
 if TYPE_CHECKING:
@@ -43,9 +43,8 @@ class Consumer(Uncopyable, Generic[V]):
         self._worker = worker
         self._consumer = consumer
         self._steps = steps = PollSteps(consumer)
-        self._changes: Waiting
         if steps.source.is_polled:  # with one reader, reading is as cheap as asking for changes
-            self._changes = StoreChanges(consumer.path, steps.source.interval_s, object)
+            self._changes = Waiting(consumer.path, object, None, steps.source.interval_s)
         else:
             self._changes = changes_of(steps.source)
         self._is_in_call = False

@@ -21,11 +21,16 @@ class Waiting:
 
     Args:
         name: What is open, for messages.
+        token: Returns something else if there may be new data. It is polled, once for all tasks.
+        watch: Reports the changes in a directory, but may miss some. It is closed with this.
+        poll_s: How often to ask a store, which has no watch. Only that request takes a thread.
     """
 
-    def __init__(self, name: object) -> None:
+    def __init__(self, name: object, token: Callable[[], object], watch: Watch | None, poll_s: float = 0.0) -> None:
         self.is_closed = False
-        self._name = name
+        self._name, self._token, self._watch, self._poll_s = name, token, watch, poll_s
+        self._seen = object()  # so that the first token reports what has changed before
+        self._next: asyncio.TimerHandle | asyncio.Task[None] | None = None
         self._loop = asyncio.get_running_loop()
         self._number = 0
         self._waiting: set[asyncio.Future[None]] = set()
@@ -64,12 +69,38 @@ class Waiting:
                 self._stop()
 
     def _start(self) -> None:
-        """Call ``notify`` from now on when there may be new data."""
-        raise NotImplementedError
+        if self._watch:
+            self._watch.attach(self._loop, self.notify)
+        self._set_timer()
+
+    def _set_timer(self) -> None:
+        self._next = self._loop.call_later(self._watch.interval_s if self._watch else self._poll_s, self._recheck)
+
+    def _recheck(self) -> None:
+        if self._watch:
+            self._set_timer()
+            self._compare(self._token())
+        else:
+            self._next = asyncio.create_task(self._ask())
+
+    async def _ask(self) -> None:
+        try:
+            self._compare(await asyncio.to_thread(self._token))
+        except Exception:
+            self.notify()  # the next read raises the error
+        self._set_timer()
+
+    def _compare(self, token: object) -> None:
+        if token != self._seen:
+            self._seen = token
+            self.notify()
 
     def _stop(self) -> None:
-        """Nobody waits any more. A second call does nothing."""
-        raise NotImplementedError
+        if self._next is not None:
+            self._next.cancel()
+            self._next = None
+            if self._watch:
+                self._watch.detach()
 
     def notify(self) -> None:
         """Let all tasks look again."""
@@ -85,90 +116,12 @@ class Waiting:
             if not self._loop.is_closed():
                 self._stop()
                 self.notify()
-
-
-class Changes(Waiting):
-    """
-    Waits for changes in a directory. This needs no thread, and one look a second.
-
-    Args:
-        name: What is open, for messages.
-        watch: Reports the changes. It is closed with this.
-        look: Returns a change token. It is polled, since the watch may miss changes.
-    """
-
-    def __init__(self, name: object, watch: Watch, look: Callable[[], object]) -> None:
-        super().__init__(name)
-        self._watch = watch
-        self._look = look
-        self._seen: object = object()  # so that the first look reports what has changed before
-        self._timer: asyncio.TimerHandle | None = None
-
-    def _start(self) -> None:
-        self._watch.attach(self._loop, self.notify)
-        self._set_timer()
-
-    def _set_timer(self) -> None:
-        self._timer = self._loop.call_later(self._watch.interval_s, self._recheck)
-
-    def _recheck(self) -> None:
-        self._set_timer()
-        seen, self._seen = self._seen, self._look()
-        if seen != self._seen:
-            self.notify()
-
-    def _stop(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
-            self._watch.detach()
-
-    def close(self) -> None:
-        """End all waiting. A second call does nothing."""
-        if not self.is_closed:
-            super().close()
-            self._watch.close()
-
-
-class StoreChanges(Waiting):
-    """
-    Waits for changes in a store, which must be asked. One request serves all tasks. In between, this needs no thread.
-
-    Args:
-        name: What is open, for messages.
-        poll_s: How often to ask, in seconds.
-        look: Returns something else if there may be new data. It is called in a thread.
-    """
-
-    def __init__(self, name: object, poll_s: float, look: Callable[[], object]) -> None:
-        super().__init__(name)
-        self._poll_s = poll_s
-        self._look = look
-        self._seen: object = None
-        self._asking: asyncio.Task[None] | None = None
-
-    def _start(self) -> None:
-        self._asking = asyncio.create_task(self._ask())
-
-    async def _ask(self) -> None:
-        while True:
-            await asyncio.sleep(self._poll_s)
-            try:
-                seen, self._seen = self._seen, await asyncio.to_thread(self._look)
-            except Exception:
-                self.notify()  # the next read raises the error
-            else:
-                if seen != self._seen:
-                    self.notify()
-
-    def _stop(self) -> None:
-        if self._asking is not None:
-            self._asking.cancel()
-            self._asking = None
+            if self._watch:
+                self._watch.close()
 
 
 def changes_of(source: Source) -> Waiting:
     """Return what waits for the new values of a log."""
     if source.is_polled:
-        return StoreChanges(source.path, source.interval_s, source.change_token)
-    return Changes(source.path, source.watch(), source.change_token)
+        return Waiting(source.path, source.change_token, None, source.interval_s)
+    return Waiting(source.path, source.change_token, source.watch())

@@ -26,7 +26,7 @@ from .awaitable import Opening
 from .batcher import Batcher
 from .follower import AsyncFollower
 from .ordering import OrderedWrites
-from .waiting import Changes, StoreChanges, Waiting
+from .waiting import Waiting
 from .worker import Worker
 
 _T = TypeVar("_T")
@@ -277,13 +277,12 @@ def follow(
         index: Start with this entry, which need not exist yet.
     """
     follower: Follower[EntryT] | RemoteFollower
-    changes: Waiting
     if isinstance(reader, WALReader):
         follower = reader.follow(index)
-        changes = Changes(follower.path, follower._watch, object)
+        changes = Waiting(follower.path, object, follower._watch)
     elif isinstance(reader, RemoteReader):  # its ``follow`` would make requests
         follower = RemoteFollower(reader._values, index, reader._registry, None)
-        changes = StoreChanges(reader._values.objects.path.parent, reader._values.poll_s, object)
+        changes = Waiting(reader._values.objects.path.parent, object, None, reader._values.poll_s)
     else:
         raise TypeError("wal.aio.follow needs a WALReader, or a reader from wal.open_reader")
 
