@@ -6,14 +6,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Coroutine, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
-from .._disk.ownership import Uncopyable
 from .._engine.value_cursor import ValueCursor
 from .._errors import WALClosedError
 from .._log import log_reader as blocking
 from .._log.internals import ReadSteps
 from .._times import Duration, Time, timeout
+from .awaitable import Closable
 from .follower import AsyncFollower
 from .waiting import Waiting, changes_of
 from .worker import Worker, refuse_in_loop
@@ -21,7 +21,7 @@ from .worker import Worker, refuse_in_loop
 V = TypeVar("V")
 
 
-class LogReader(Uncopyable, Generic[V]):
+class LogReader(Closable, Generic[V]):
     """
     A log opened with ``await wal.aio.open(path, "r")``. Use ``async for``, ``await log[i]`` and ``await log[a:b]``.
 
@@ -120,12 +120,6 @@ class LogReader(Uncopyable, Generic[V]):
             self.log.close()
         else:
             await self._worker.close()
-
-    async def __aenter__(self) -> Self:
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        await self.close()
 
 
 class _Batches(Generic[V]):

@@ -1,17 +1,30 @@
 # SPDX-License-Identifier: Apache-2.0
-"""An awaitable that is also an asynchronous context manager."""
+"""What can be opened and closed with ``async with``."""
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections.abc import Coroutine, Generator
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Self, TypeVar
+
+from .._disk.ownership import Uncopyable
 
 
-class _Closable(Protocol):
-    async def close(self) -> None: ...
+class Closable(Uncopyable, ABC):
+    """Closes itself as an asynchronous context manager."""
+
+    @abstractmethod
+    async def close(self) -> None:
+        """Release all resources."""
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
 
 
-_ClosableT = TypeVar("_ClosableT", bound=_Closable)
+_ClosableT = TypeVar("_ClosableT", bound=Closable)
 
 
 class Opening(Coroutine[Any, Any, _ClosableT]):

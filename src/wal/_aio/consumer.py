@@ -7,16 +7,15 @@ import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
 from .._codec.codec import Codec
 from .._disk.files import OPERATING_SYSTEM, FileSystem
-from .._disk.ownership import Uncopyable
 from .._log import consumer as blocking
 from .._log.bookmark import Start
 from .._log.internals import PollSteps
 from .._times import Duration, timeout
-from .awaitable import Opening
+from .awaitable import Closable, Opening
 from .waiting import Waiting, changes_of
 from .worker import Worker, refuse_in_loop
 
@@ -26,7 +25,7 @@ if TYPE_CHECKING:
 V = TypeVar("V")
 
 
-class Consumer(Uncopyable, Generic[V]):
+class Consumer(Closable, Generic[V]):
     """
     A named reader with a durable position. See ``wal.aio.consumer``.
 
@@ -96,12 +95,6 @@ class Consumer(Uncopyable, Generic[V]):
         """Close the consumer without committing. A waiting ``poll`` raises ``WALClosedError``."""
         self._changes.close()
         await self._worker.close()
-
-    async def __aenter__(self) -> Self:
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        await self.close()
 
 
 @overload

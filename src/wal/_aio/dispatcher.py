@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from concurrent.futures import Future
 from contextlib import suppress
 
 from .._errors import WALClosedError, WALError
@@ -26,7 +25,7 @@ class AsyncDispatcher:
 
     def __init__(self, session: Session) -> None:
         self._session = session
-        self._worker = Worker(session.path)
+        self.worker = Worker(session.path)
         self._started: deque[Job] = deque()  # by the thread
         self._ready: asyncio.Queue[Job | Exception] = asyncio.Queue()  # for the tasks
         self._looking = asyncio.Lock()  # two looks would start two jobs for the same task
@@ -50,7 +49,7 @@ class AsyncDispatcher:
         except TimeoutError:
             await self._look()  # maybe nobody has looked since this task has come
             if self._ready.empty():
-                dispatcher = await self._worker.call(self._session.open_dispatcher)
+                dispatcher = await self.worker.call(self._session.open_dispatcher)
                 raise dispatcher.timeout_error(timeout_s) from None
             job = self._ready.get_nowait()
         finally:
@@ -87,7 +86,7 @@ class AsyncDispatcher:
             if wanted <= 0:
                 await asyncio.sleep(0)  # until the tasks have got their jobs
                 return True
-            delay_s = await self._worker.call(self._start_jobs, wanted)
+            delay_s = await self.worker.call(self._start_jobs, wanted)
             with suppress(IndexError):  # the thread gives them back if the queue is closed, maybe just now
                 while not self._changes.is_closed:
                     self._ready.put_nowait(self._started.popleft())
@@ -111,9 +110,9 @@ class AsyncDispatcher:
 
     async def release(self, job: Job, error: BaseException | None) -> float | None:
         """Deliver a job again after a failed attempt. See ``Dispatcher.release``."""
-        if self._worker.is_closed:
+        if self.worker.is_closed:
             return None
-        giving = self._worker.start(self._session.open_dispatcher().release, job, error)
+        giving = self.worker.start(self._session.open_dispatcher().release, job, error)
         self._changes.notify()  # the next look comes after this, in the same thread
         return await giving
 
@@ -140,15 +139,7 @@ class AsyncDispatcher:
             job = self._ready.get_nowait()
             if isinstance(job, Job):
                 self._started.append(job)
-        self._worker.start(self._release_all)
-
-    def start_closing(self) -> Future[None]:
-        """End the thread. When the result is there, it does nothing any more."""
-        return self._worker.start_closing()
-
-    async def close(self) -> None:
-        """Wait until the thread has ended."""
-        await self._worker.close()
+        self.worker.start(self._release_all)
 
     def _release_all(self) -> None:
         """Give back the jobs that no task has got, so that this does not count as an attempt."""

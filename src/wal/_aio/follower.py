@@ -9,14 +9,14 @@ from itertools import chain
 from typing import Self, TypeVar
 
 from .._deprecation import legacy
-from .._disk.ownership import Uncopyable
+from .awaitable import Closable
 from .waiting import Waiting
 
 T = TypeVar("T")
 
 
 @legacy
-class AsyncFollower(AsyncIterator[T], Uncopyable):
+class AsyncFollower(AsyncIterator[T], Closable):
     """
     An asynchronous iterator over a log that waits for new items.
 
@@ -83,6 +83,3 @@ class AsyncFollower(AsyncIterator[T], Uncopyable):
         if self._starts_late:
             self._batch = chain(self._batch, await self._next_batch() or ())
         return self
-
-    async def __aexit__(self, *_: object) -> None:
-        await self.close()

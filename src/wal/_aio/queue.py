@@ -15,7 +15,6 @@ from typing import Any, Generic, Self, TypeVar, overload
 
 from .._codec.codec import Codec
 from .._disk.files import OPERATING_SYSTEM, FileSystem
-from .._disk.ownership import Uncopyable
 from .._engine.calls import find_interrupt
 from .._engine.observer import Observer
 from .._errors import WALClosedError
@@ -30,6 +29,7 @@ from .._queue.session import DRAIN_POLL_S, Session
 from .._queue.workers import Standby, check_run
 from .._remote.store import Store
 from .._times import Duration, timeout
+from .awaitable import Closable
 from .batcher import Batcher
 from .dispatcher import AsyncDispatcher
 from .groups import Append, append_group
@@ -39,7 +39,7 @@ from .worker import Worker, refuse_in_loop
 V = TypeVar("V")
 
 
-class Queue(Uncopyable, Generic[V]):
+class Queue(Closable, Generic[V]):
     """
     A durable job queue for asyncio::
 
@@ -292,16 +292,13 @@ class Queue(Uncopyable, Generic[V]):
                 pool.cancel()
             saves.flush()
             if self._dispatcher is not None and not worker.is_closed:
-                worker.start(self._dispatcher.start_closing().exception)  # the other thread ends first
+                worker.start(self._dispatcher.worker.start_closing().exception)  # the other thread ends first
             await worker.close()
             if self._dispatcher is not None:
-                await self._dispatcher.close()
+                await self._dispatcher.worker.close()
 
     async def __aenter__(self) -> Self:
         return await self
-
-    async def __aexit__(self, *_: object) -> None:
-        await self.close()
 
 
 def _times_cancelled() -> int:

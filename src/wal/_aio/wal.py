@@ -7,10 +7,9 @@ import asyncio
 import os
 from collections.abc import Callable, Coroutine, Generator, Iterable, Sequence
 from functools import partial
-from typing import Any, Generic, Literal, NamedTuple, Self, TypeVar, Unpack, overload
+from typing import Any, Generic, Literal, NamedTuple, TypeVar, Unpack, overload
 
 from .._deprecation import legacy
-from .._disk.ownership import Uncopyable
 from .._storage.remote.follower import RemoteFollower
 from .._storage.remote.remote_reader import RemoteReader
 from .._wal.follower import Follower
@@ -22,7 +21,7 @@ from .._wal.replay import LogRecord
 from .._wal.snapshots import SnapshotData
 from .._wal.truncation import keep_from, keep_nothing, keep_through
 from .._wal.wal import WAL
-from .awaitable import Opening
+from .awaitable import Closable, Opening
 from .batcher import Batcher
 from .follower import AsyncFollower
 from .ordering import OrderedWrites
@@ -55,7 +54,7 @@ async def _without_result(save: Coroutine[Any, Any, range]) -> None:
 
 
 @legacy
-class AsyncWAL(Uncopyable, Generic[EntryT, StateT]):
+class AsyncWAL(Closable, Generic[EntryT, StateT]):
     """
     A ``WAL`` whose methods do not block the event loop. Concurrent saves share one write and one sync.
 
@@ -190,12 +189,6 @@ class AsyncWAL(Uncopyable, Generic[EntryT, StateT]):
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {str(self.log.path)!r}>"
-
-    async def __aenter__(self) -> Self:
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        await self.close()
 
 
 async def _open(path: str | os.PathLike[str], call: Callable[[], WAL[EntryT, StateT]]) -> AsyncWAL[EntryT, StateT]:

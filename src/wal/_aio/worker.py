@@ -41,26 +41,22 @@ class WorkerThread(threading.Thread):
     def __init__(self) -> None:
         super().__init__(name="wal", daemon=True)
         self.is_cancelled = False
-        self._jobs: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
+        self.jobs: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
 
     def submit(self, function: Callable[..., _T], *arguments: Any) -> Job[_T]:
         """Make a call after all others."""
         job: Job[_T] = Job()
-        self._jobs.put(partial(_run, job, function, arguments))
+        self.jobs.put(partial(_run, job, function, arguments))
         return job
-
-    def post(self, call: Callable[[], None]) -> None:
-        """Like ``submit``, for a call that reports its own outcome and never raises."""
-        self._jobs.put(call)
 
     def stop(self) -> None:
         """End the thread after all calls so far."""
-        self._jobs.put(None)
+        self.jobs.put(None)
 
     def run(self) -> None:
         """Make the calls."""
         self._running.add(self)
-        while call := self._jobs.get():
+        while call := self.jobs.get():
             call()
             del call  # and the result, while this waits
         self._running.discard(self)
@@ -97,8 +93,8 @@ class Worker(Uncopyable):
     def __init__(self, path: str | os.PathLike[str] | Store) -> None:
         self._name = path if isinstance(path, (str, os.PathLike)) else getattr(path, "name", "the log")
         self._loop = asyncio.get_running_loop()
-        self._release: Callable[[], object] | None = None
-        self._closing: Job[None] | None = None
+        self._release: Callable[[], object] = lambda: None
+        self._closing: Job[object] | None = None
         self.is_closed = False
         self._process = os.getpid()
         self._thread = WorkerThread()
@@ -137,7 +133,7 @@ class Worker(Uncopyable):
         """Like ``start``, for a call that reports its own outcome and never raises."""
         if self._closing is not None:
             raise WALClosedError(f"{self._name} is closed")
-        self._thread.post(call)
+        self._thread.jobs.put(call)
 
     def check(self) -> None:
         """Raise if this is closed, or belongs to another event loop."""
@@ -162,17 +158,13 @@ class Worker(Uncopyable):
             await _result_of(self.start_closing())
             self._thread.join()
 
-    def start_closing(self) -> Job[None]:
+    def start_closing(self) -> Job[object]:
         """The same without waiting for it."""
         if self._closing is None:
             self.is_closed = True
-            self._closing = self._thread.submit(self._close)
+            self._closing = self._thread.submit(lambda: self._release())  # opening may still be under way
             self._thread.stop()
         return self._closing
-
-    def _close(self) -> None:
-        if self._release is not None:
-            self._release()
 
     def __del__(self) -> None:
         if hasattr(self, "_thread"):
