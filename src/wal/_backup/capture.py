@@ -30,7 +30,6 @@ from .._segment.decoder import FRAME_START_BYTES, Frame, Position, parse_frame
 from .._segment.format import RecordType
 from .._segment.truncation import decode_truncation
 from .._storage.layout import find_backup_layout
-from .._storage.log_start import LogStart
 from .._wal.snapshots import Snapshotter, check_snapshot
 
 MAX_OPEN = 16
@@ -225,10 +224,6 @@ class Capture:
             self._damaged[name] = fingerprint
             return False
         return True
-
-    def start(self) -> LogStart:
-        """Return which snapshot the log needs now."""
-        return LogStart.read(self.path, self._fs)
 
 
 def read_chunks(file: File, start: int, stop: int, length: int) -> Iterator[bytes]:

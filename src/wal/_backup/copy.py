@@ -17,6 +17,7 @@ from .._errors import WALExistsError
 from .._log.local.position import position_files
 from .._segment.decoder import Decoder, Position
 from .._segment.encoder import Encoder
+from .._storage.log_start import LogStart
 from .._wal.records.registry import RecordRegistry
 from .capture import Capture, Image, read_chunks, snapshot_index
 from .check import check_with_any_classes
@@ -79,7 +80,7 @@ def _copy_image(capture: Capture, image: Image, target: Path, copied: set[str], 
             copied.add(name)
     intact = [name for name, fingerprint in image.snapshots.items() if capture.is_intact(name, fingerprint)]
     if len(intact) < len(image.snapshots):
-        capture.start().check(capture.snapshots, intact=list(map(snapshot_index, intact)))
+        LogStart.read(capture.path).check(capture.snapshots, intact=list(map(snapshot_index, intact)))
     for name in intact:
         with capture.open(name) as file:
             meter.total += file.size()

@@ -88,7 +88,7 @@ class RecordIndexes:
         if self.registry:
             index: int | None = _unmarshal_index(self.registry.entry_codec, data)
         else:
-            index = _recognize_entry(data) if self._is_confirmed else None
+            index = _classify_entry(data)[1] if self._is_confirmed else None
         return range(index, index + 1) if index else None
 
     def marker(self, data: bytes) -> int | None:
@@ -102,7 +102,7 @@ class RecordIndexes:
         """Guess the index of an entry or a marker that cannot be decoded."""
         if self._is_confirmed is False and type is RecordType.ENTRY:
             return None
-        index = _recognize_entry(data) if type is RecordType.ENTRY else _recognize_marker(data)
+        index = _classify_entry(data)[1] if type is RecordType.ENTRY else _recognize_marker(data)
         return None if index is None else Guess(index)
 
     def stand_ins(self) -> RecordRegistry[Any]:
@@ -135,7 +135,7 @@ def empty_marker(registry: RecordRegistry[Any] | None, records: Iterable[RawReco
             is_default = RecordIndexes().marker(data) is not None and _json_index(data) is None
             break
         if isinstance(found, RawRecord) and found.type is RecordType.ENTRY:
-            is_default = _recognize_entry(found.data) is not None and _json_index(found.data) is None
+            is_default = _classify_entry(found.data)[1] is not None and _json_index(found.data) is None
         elif isinstance(found, RawRecord) and found.type is RecordType.BATCH and found.data and not is_default:
             is_default = decode_batch(found.data)[2]
     return SnapshotMarker(0).marshal() if is_default else None
@@ -148,10 +148,6 @@ def _unmarshal_index(codec: RecordCodec, data: bytes) -> int:
         raise RecordTypeError(
             f"the registry does not match the log: {codec.name}.unmarshal raised {error!r}"
         ) from error
-
-
-def _recognize_entry(data: bytes) -> int | None:
-    return _classify_entry(data)[1]
 
 
 def _classify_entry(data: bytes) -> tuple[str, int | None]:

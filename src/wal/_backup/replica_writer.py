@@ -33,6 +33,7 @@ from .._remote.objects import WENT_BACK, LogObject, LogObjects
 from .._remote.store import Store, former_identity_of, identity_of
 from .._remote.values import Extent, ValueWriter
 from .._segment.checksum import extend
+from .._storage.log_start import LogStart
 from .capture import Capture, End, Image, read_chunks, snapshot_index
 from .points import BLOB_BITS, KIND, OLD_KIND, RESTORED_FROM, Blob, Manifest, Point, Points, StoredFile, pack_text
 from .progress import ByteProgress
@@ -180,7 +181,7 @@ class ReplicaWriter:
                     meter.total += file.size()
                     blobs = self._upload(meter.count(read_chunks(file, 0, file.size(), self._blob_bytes)))
                 files[name] = StoredFile(blobs, fingerprint)
-        if not files and old.names(".snap") and self._capture.start().index:
+        if not files and old.names(".snap") and LogStart.read(self._capture.path, self._fs).index:
             # Or a storage that has lost its files would pass for a WAL that keeps its snapshots elsewhere.
             files = {name: old.files[name] for name in old.names(".snap")}
         self._check_start(sorted(map(snapshot_index, files)), image.segments[0])
@@ -190,11 +191,11 @@ class ReplicaWriter:
         """Raise if the log has lost the snapshot that it needs. That takes reading, so it is done only on a change."""
         is_cut_off = bool(indexes) and indexes[-1] < self._capture.first_entry - 1
         if (inputs := (indexes, first_segment, is_cut_off)) != self._checked:
-            (start := self._capture.start()).check(self._capture.snapshots, intact=indexes)
+            start = LogStart.read(path := self._capture.path, self._fs)
+            start.check(self._capture.snapshots, intact=indexes)
             self._checked, self._is_in_doubt = inputs, bool(indexes) and start.is_in_doubt(indexes)
             if self._is_in_doubt:
                 message = "%s: a restore opens only if snapshot %d is the newest. Check with wal verify --registry"
-                path = self._capture.path
                 _logger.warning(message, path, indexes[-1], extra={"wal_event": "not_checked", "wal_path": str(path)})
 
     def _upload_segments(
