@@ -100,7 +100,7 @@ class BaseFollower(Uncopyable, ABC):
 
     @abstractmethod
     def close(self) -> None:
-        """End the iteration, also in another thread, and release all resources. Idempotent."""
+        """End the iteration, from any thread."""
 
     def __enter__(self) -> Self:
         return self
@@ -211,6 +211,7 @@ class Follower(BaseFollower, Generic[EntryT]):
         return error
 
     def close(self) -> None:
+        """End the iteration, also in another thread, and release all resources. Idempotent."""
         self._is_closed = True
         self._watch.close()
         with suppress(ValueError):  # another thread is reading, and closes the file when it is done
