@@ -12,8 +12,7 @@ import pytest
 import wal
 from support.formats import BOTH_FORMATS
 from support.unsynced import UNSYNCED
-from wal._codec.bulk import RUN_VALUES
-from wal._wal.lines import LINES_BATCH_BYTES
+from wal._wal.lines import LINES_BATCH_BYTES, PART_ENTRIES
 
 pytestmark = BOTH_FORMATS
 
@@ -108,7 +107,7 @@ def test_plain_classes_are_not_copied(path, cls, monkeypatch):
 
 
 @pytest.mark.parametrize("assigned", [False, True], ids=["explicit", "NEXT"])
-@pytest.mark.parametrize("count", [16, RUN_VALUES, RUN_VALUES + 1, 2 * RUN_VALUES + 20])
+@pytest.mark.parametrize("count", [16, PART_ENTRIES, PART_ENTRIES + 1, 2 * PART_ENTRIES + 20])
 @pytest.mark.parametrize("classes", [[Plain], [Model], [Attrs, Struct], STAMPED], ids=len)
 def test_every_entry_of_a_long_list_comes_back(path, classes, count, assigned):
     rng = random.Random(count)

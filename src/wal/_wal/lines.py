@@ -17,13 +17,16 @@ from io import BytesIO
 from itertools import islice
 from typing import Any
 
-from .._codec.bulk import PLACEHOLDER, RUN_VALUES, split_lines
+from .._codec.bulk import PLACEHOLDER, split_lines
 from .._segment.entries import BATCH_HEADER, encode_batch
 from .._segment.format import Records, RecordType
 from .._segment.values import pack_lengths
 from .numbering import NEXT, has_leaked
 
-LINES_BATCH_BYTES = 24 << 10
+PART_ENTRIES = 256
+"""The lines are made in parts, whose memory the next part can reuse."""
+
+LINES_BATCH_BYTES = 32 << 10
 """A batch ends with the entry that reaches this size, because looking up one entry reads and verifies its batch."""
 
 _ENTRY, _BATCH = RecordType.ENTRY.value, RecordType.BATCH.value
@@ -33,12 +36,12 @@ Encode = Callable[[Sequence[Any]], bytes | None]
 
 
 def encode_lines(encode: Encode, entries: list[Any], max_bytes: int, max_total: int) -> list[bytes] | None:
-    """Return the lines of each ``RUN_VALUES`` entries, or ``None`` if they must be marshalled one by one."""
+    """Return the lines of each ``PART_ENTRIES`` entries, or ``None`` if they must be marshalled one by one."""
     if len(entries) == 1:
         return [line] if (line := encode(entries)) and len(line) <= max_bytes else None
     parts, total = [], 0
-    for start in range(0, len(entries), RUN_VALUES):
-        if not (part := encode(entries[start : start + RUN_VALUES])) or (total := total + len(part)) > max_total:
+    for start in range(0, len(entries), PART_ENTRIES):
+        if not (part := encode(entries[start : start + PART_ENTRIES])) or (total := total + len(part)) > max_total:
             return None
         if len(part) > max_bytes and max(map(len, BytesIO(part))) > max_bytes:
             return None
@@ -51,10 +54,10 @@ def records_of(first: int, count: int, parts: list[bytes], packed: bool) -> Reco
     if count == 1:
         value = parts.pop()[:-1] + b"}"
         return [(_BATCH, encode_batch(first, [value], False)) if packed else (_ENTRY, value)]
-    records: Records = []
-    for index in range(first, first + count, RUN_VALUES):
-        records += _batches(index, parts.pop(0)) if packed else [(_ENTRY, split_lines(parts.pop(0)))]
-    return records
+    records: list[Any] = []
+    for index in range(first, first + count, PART_ENTRIES):
+        records += _batches(index, parts.pop(0)) if packed else split_lines(parts.pop(0))
+    return records if packed else [(_ENTRY, records)]
 
 
 def _batches(first: int, lines: bytes) -> Records:
@@ -82,7 +85,7 @@ class Stencil:
         if self.length == 1:
             return [self._parts[0] % first]
         indexes = iter(range(first, first + self.length))
-        return [part % tuple(islice(indexes, RUN_VALUES)) for part in self._parts]
+        return [part % tuple(islice(indexes, PART_ENTRIES)) for part in self._parts]
 
 
 def make_stencil(encode: Encode, entries: list[Any], max_bytes: int, max_total: int) -> Stencil | None:
