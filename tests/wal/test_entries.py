@@ -461,3 +461,20 @@ def test_the_index_grows_with_the_log_and_not_with_its_entries(path: Path) -> No
     found = {reader._entries._replay.index.find(index) for index in range(1, last + 1)}
     assert len(found) <= wal.verify(path).bytes // CHECKPOINT_BYTES + 1
     assert reader.entries(1, last + 1) == wal.WALReader(path).read_all().entries
+
+
+@pytest.mark.parametrize("looked_up_before", [False, True])
+@pytest.mark.parametrize("later_saves", [0, 1, 200])
+def test_a_writer_does_not_take_damage_for_the_end_of_its_log(path, looked_up_before, later_saves):
+    with create(path, 1 << 22) as log:
+        log.save(None, [Entry(1), Entry(2, b"replaced")])
+        if looked_up_before:
+            assert log.entry(2).data == b"replaced"
+        log.save(None, [Entry(2, b"replacement")])
+        for _ in range(later_saves):
+            log.save(None, [Entry(wal.NEXT, bytes(10_000))])
+        [segment] = segments(path)
+        overwrite(segment, segment.read_bytes().index(b"replacement"), b"R")
+        for index in 2, log.last_index:
+            with pytest.raises(wal.CorruptionError):
+                log.entry(index)

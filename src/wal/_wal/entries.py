@@ -250,10 +250,14 @@ class EntryReader(Generic[EntryT]):
         replay = known or self._start_replay()
         for stretch in self._writer.stretches.after(*replay.place) if self._writer else ():
             replay.skip(stretch)
+        written = self._limit() if self._limit else None
         replay.scan()
         replay.snapshots.clear()
-        if known is None and self._limit is None:
-            replay.reader.check_end()  # or damage would look like the end of the log
+        # Without these checks, damage would look like the end of the log.
+        if written and replay.place < written:
+            raise CorruptionError(replay.reader.path, replay.place[1], "this save was damaged after it was written")
+        if known is None and not written:
+            replay.reader.check_end()
         self._replay = replay
         return replay.index
 
