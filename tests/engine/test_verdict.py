@@ -443,6 +443,18 @@ def test_saves_that_were_never_synced_are_not_a_loss(memory, extra):
     assert WAL.read(memory) == WAL.open(memory) == COUNT - 1
 
 
+@pytest.mark.parametrize("finish", ["sync", "close"])
+def test_saves_that_were_synced_later_are_a_loss(memory, finish):
+    with wal.WAL.create(memory, sync=False) as log:
+        for data in b"old", b"new":
+            log.save(None, [wal.Entry(1, data)])
+        getattr(log, finish)()
+        [segment] = memory.glob("*.wal")
+        segment.write_bytes(segment.read_bytes().partition(b"new")[0].ljust(segment.stat().st_size, b"\0"))
+        with pytest.raises(wal.CorruptionError, match="was acknowledged"):
+            wal.WALReader(memory).entry(1)
+
+
 @pytest.mark.parametrize("sync", [False, True])
 def test_a_live_file_of_0_1_counts_after_a_reboot_only_if_every_save_was_synced(memory, sync, monkeypatch):
     build(WAL, memory)

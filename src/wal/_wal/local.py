@@ -114,9 +114,8 @@ class LocalBackend:
             self._readable_end = self._readable_end[0], encoder.offset
             if encoder.offset >= self._stretches.due:
                 self._mark(after)
-            if saves:
-                last = after.last_entry if after.last_entry > after.last_snapshot else after.last_snapshot
-                self._live.commit(encoder.offset, last, synced - written)
+            last = after.last_entry if after.last_entry > after.last_snapshot else after.last_snapshot
+            self._live.commit(encoder.offset, last, synced - written if saves else None)
         except BaseException as error:
             self._live.fail()
             report_failure(self.path, observer, error)
