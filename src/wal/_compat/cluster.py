@@ -27,6 +27,7 @@ from .._deprecation import LegacyFormatError, warn
 from .._remote.requests import RepeatedRequests
 from .._remote.store import SubStore
 from .._remote.urls import locate
+from .._storage.remote.follower import find_start
 from .._storage.remote.format import read_records
 from .etcd_format import EtcdLog
 
@@ -90,7 +91,7 @@ class EtcdFollower(Iterator[wal.LogRecord]):
     def __init__(self, reader: Any, index: int | None) -> None:
         self._reader = reader
         self._is_stopped = False
-        self._cursor, self._skip_to, _ = reader._find_start(index)
+        self._cursor, self._skip_to, _ = find_start(reader._values, index)
         self._records: deque[wal.LogRecord] = deque()
         if index is None:
             self._skip_to = 0

@@ -17,6 +17,17 @@ from ..._wal.replay import LogRecord
 from .format import Marker, find_markers, read_records
 
 
+def find_start(values: StoredValues, index: int | None) -> tuple[StoredCursor, int, int]:
+    """Return where to start reading, the first entry to yield, and the last object so far."""
+    extent = values.look()
+    newest = Marker.of(extent)
+    index = index or newest.next_entry
+    if index < newest.first_entry:
+        raise CompactedError(index, f"entry {index} was truncated; the first one is {newest.first_entry}")
+    earlier = (marker for marker in find_markers(values, extent) if index > marker.last_entry)
+    return next(earlier, Marker(start=newest.first_object)).cursor(values), index, extent.number
+
+
 class RemoteFollower(BaseFollower):
     """An iterator over the records of a remote storage that waits for new ones. See ``RemoteReader.follow``."""
 
@@ -33,14 +44,8 @@ class RemoteFollower(BaseFollower):
 
     def _start(self) -> None:
         """Read up to the first entry, so that deleting earlier objects cannot affect the follower."""
-        extent = self._values.look()
-        newest = Marker.of(extent)
-        index = self._index or newest.next_entry
-        if index < newest.first_entry:
-            raise CompactedError(index, f"entry {index} was truncated; the first one is {newest.first_entry}")
-        earlier = (marker for marker in find_markers(self._values, extent) if index > marker.last_entry)
-        cursor = next(earlier, Marker(start=newest.first_object)).cursor(self._values)
-        self._skip_to, self._history_end, self._last_entry, self._unread = index, extent.number, 0, []
+        cursor, self._skip_to, self._history_end = find_start(self._values, self._index)
+        self._last_entry, self._unread = 0, []
         while self._skip_to and cursor.next_number <= self._history_end:
             if (found := self._read_object(cursor)) is None:
                 break
