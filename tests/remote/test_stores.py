@@ -125,7 +125,8 @@ def test_the_name_of_a_log_may_begin_with_that_of_another_one(
     kind: str, request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:
     """Also if a name looks like a part of another log, or like one of its objects."""
-    names = ["orders", "orders/eu", "orders/log", "orders/log/2024", "order"]
+    stem = next(_names)  # the servers are shared with other tests
+    names = [f"{stem}-{name}" for name in ("orders", "orders/eu", "orders/log", "orders/log/2024", "order")]
     for name in names:
         store = DirectoryStore(tmp_path / name) if kind == "directory" else request.getfixturevalue(kind).store(name)
         with wal.open_storage(store)[0] as storage:
