@@ -36,7 +36,10 @@ def test_a_list_is_stored_like_an_iterator(tmp_path, packed):
     for name, convert in {"list": list, "tuple": tuple, "iterator": iter}.items():
         with create(tmp_path / name, packed=packed) as log:
             assert log.save(None, convert(puts())) == range(1, COUNT + 1)
-    assert len({segment.read_bytes() for segment in tmp_path.glob("*/*.wal")}) == 1
+    records = {tuple((each.type, each.data) for each in wal.salvage(path)) for path in tmp_path.iterdir()}
+    assert [len(each) >= COUNT for each in records] == [True]
+    if not packed:  # a list is divided into smaller batches
+        assert len({segment.read_bytes() for segment in tmp_path.glob("*/*.wal")}) == 1
 
 
 @PLACES
