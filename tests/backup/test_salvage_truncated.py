@@ -62,3 +62,21 @@ def test_entries_dropped_by_a_reset_after_the_damage_are_stale(path, tmp_path):
         log.reset(1)
         log.save_entry([Entry(1, b"new")])
     assert b"stale  1 to 2" in damage_and_salvage(path, tmp_path / "new")
+
+
+@pytest.mark.parametrize("packed", [False, True])
+@pytest.mark.parametrize("is_emptied", [False, True])
+def test_a_log_that_has_lost_its_only_truncation_record_is_salvaged(path, tmp_path, packed, is_emptied):
+    with wal.WAL.create(path, segment_bytes=4096, packed=packed) as log:
+        for index in range(1, 31):
+            log.save(wal.CommitState(index), [Entry(index, bytes(1000))])
+        log.truncate_before(15)
+        log.save_entry([Entry(31)])
+    *_, newest = sorted(path.glob("*.wal"))
+    newest.write_bytes(b"") if is_emptied else newest.unlink()
+    report = json.loads(damage_and_salvage(path, tmp_path / "new", "--json").splitlines()[0])
+    log, _, state, entries = wal.read_wal(tmp_path / "new")
+    log.close()
+    assert entries[0].index <= 15
+    assert entries == [Entry(index, bytes(1000)) for index in range(entries[0].index, 31)]
+    assert (state.committed, report["lost"][-1]) == (30, {"from": 31, "to": 31})

@@ -93,7 +93,9 @@ def salvage_wal(scan: LogScan, target: Path, registry: RecordRegistry[Any] | Non
 
 def _salvage_wal(scan: LogScan, target: Path, registry: RecordRegistry[Any] | None) -> Salvaged:
     survey = _survey(scan, registry)
-    if len(survey.sections) == 1 and (lost_start := _lost_start(scan, survey)):
+    later = survey.sections[1:]
+    has_lost_end = survey.current and survey.survivor() is None and not any(section.spans for section in later)
+    if (not later or has_lost_end) and (lost_start := _lost_start(scan, survey)):
         return _salvage_truncated(scan, survey, target, registry, lost_start)
     section = survey.survivor()
     if section is None:
@@ -135,14 +137,16 @@ def _salvage_truncated(
     marker = empty_marker(registry, scan.records())
     if marker is None or not survey.is_exact:
         raise UnsalvageableError(f"{damage}. A new log cannot be started without the record classes")
-    kept = range(survey.current[0][1].start if survey.current else survey.last_index + 1, survey.last_index + 1)
+    end, runs = survey.last_index + 1, [run for _, run in survey.current]
+    kept = range(runs[0].start, runs[-1].stop) if runs else range(end, end)
+    lost = [part for part in (range(1, kept.start), range(kept.stop, end)) if part]
     rewrite_truncated(survey, kept.start, _current_entries(scan, survey), marker, target)
     copy_snapshots(scan.snapshots.path, target, ".snap.db")  # no snapshot is valid in the new log
     return Salvaged(
         [damage, *survey.damage],
         count=len(kept),
         saved=[kept] if kept else [],
-        lost=[range(1, kept.start)] if kept.start > 1 else [],
+        lost=lost if survey.is_end_known or len(survey.sections) == 1 else None,
         has_start=False,
     )
 

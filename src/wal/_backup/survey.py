@@ -8,7 +8,7 @@ Unlike a log of values, these cannot have gaps. Damage splits the log into *sect
 2. A section is usable if it has every entry after some snapshot marker, and that snapshot is intact. Marker 0 needs no
    snapshot.
 3. The last usable section wins, unless a later snapshot alone covers more.
-4. A log that has lost only its start, or the snapshot that covers its start, is kept as a truncated log.
+4. A log without a gap that has lost its start, or the snapshot that covers its start, is kept as a truncated log.
 
 Entries of an unknown class are counted. Since an entry may replace earlier ones, counting gives an upper bound of each
 index. That suffices for rule 2, and the bound is exact if it agrees with the segment names and the last known index.
