@@ -189,3 +189,19 @@ def test_force_reports_a_lost_start_together_with_damage_at_the_end(path):
     assert report.backup and "segments before this one are missing" in report.reason
     with wal.Queue(path) as queue:
         assert len(queue) == 1
+
+
+@pytest.mark.parametrize("keep_bytes", [None, 64], ids=["deleted", "cut"])
+def test_a_new_job_does_not_inherit_the_attempts_of_a_lost_one(tmp_path, keep_bytes):
+    live, crashed = tmp_path / "live", tmp_path / "crashed"
+    with wal.Queue(live, attempts=1) as queue:
+        queue.put(b"lost")
+        with queue.take(0):
+            shutil.copytree(live, crashed, ignore=shutil.ignore_patterns("*.lock"))
+    [segment] = segments(crashed)
+    os.truncate(segment, keep_bytes) if keep_bytes else segment.unlink()
+    wal.repair(crashed, force=True)
+    with wal.Queue(crashed, attempts=1) as queue:
+        queue.put(b"new")
+        with queue.take(0) as job:
+            assert job == b"new"

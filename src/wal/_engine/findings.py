@@ -41,7 +41,7 @@ from .._segment.format import ALIGNMENT
 from .directory import SegmentName, exists, first_needed, list_segments
 from .kinds import is_shared, value_before
 from .live import is_original
-from .tail import FAILED, LIVE, NOTHING, TAIL, UNSYNCED, Tail, is_from_this_boot, is_latest, read_tail
+from .tail import ATTEMPTS, FAILED, LIVE, NOTHING, TAIL, UNSYNCED, Tail, is_from_this_boot, is_latest, read_tail
 
 _ACCEPT = "To accept the loss, call wal.repair(path, force=True)"
 
@@ -242,8 +242,12 @@ def segments_after(fs: FileSystem, path: Path, start: int | SegmentName | None) 
 
 
 def forget_witness(fs: FileSystem, path: Path) -> None:
-    """Durably remove the record of how long a log was. This must precede making it shorter, or starting a new one."""
-    if names := sorted({TAIL, LIVE}.intersection(fs.listdir(path))):
+    """
+    Durably remove the record of how long a log was. This must precede making it shorter, or starting a new one.
+
+    A queue's count of attempts goes too, since new jobs will get the indexes of the lost ones.
+    """
+    if names := sorted({TAIL, LIVE, ATTEMPTS}.intersection(fs.listdir(path))):
         for name in names:
             fs.unlink(path / name)
         sync_directory(fs, path)

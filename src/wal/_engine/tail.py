@@ -27,6 +27,7 @@ TAIL = "tail"
 LIVE = "live"
 """The same for a log that has one writer: see ``live``."""
 CONSUMERS = "consumers"
+ATTEMPTS = "attempts"
 
 FAILED = 1
 """A write or a sync has failed. Nobody appends until somebody opens the log."""

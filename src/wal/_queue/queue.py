@@ -19,6 +19,7 @@ from .._codec.json import JSON
 from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._disk.ownership import Uncopyable
 from .._engine.observer import Observer
+from .._engine.tail import ATTEMPTS
 from .._errors import EntryTooLargeError
 from .._log.log import Log
 from .._remote.store import Store
@@ -107,7 +108,7 @@ class Queue(Uncopyable, Generic[V]):
         )
         open_attempts: Callable[[], Attempts] = partial(AttemptRecords, self._log)
         if isinstance(location, Path):
-            open_attempts = partial(AttemptsFile, location / "attempts", fs)
+            open_attempts = partial(AttemptsFile, location / ATTEMPTS, fs)
         self.path = self._log.path
         self._codec = codec
         self._reserve = DiskReserve(self.path, self._log)

@@ -9,6 +9,7 @@ from pathlib import Path
 from ..._disk.files import OPERATING_SYSTEM
 from ..._disk.probe import is_held
 from ..._disk.processes import locking_pid
+from ..._engine.tail import ATTEMPTS
 from ..._log.local.cursor import Cursor, first_index, last_index
 from ..._queue.attempts import AttemptsFile
 from ..._queue.jobs import JobCounts
@@ -36,7 +37,7 @@ class JobMeter:
 
 def queue_status(path: Path, counts: JobCounts, locks: dict[str, int] | None = None) -> QueueStatus:
     """Return how a queue is doing whose records were counted."""
-    attempts = path / "attempts"
+    attempts = path / ATTEMPTS
     processes, tried, taken_s = describe_processes([locking_pid(attempts, locks)]), [], 0.0
     with suppress(FileNotFoundError):  # nobody has taken a job yet
         tried = [recorded for index, recorded in AttemptsFile.look(attempts).items() if index in counts]
