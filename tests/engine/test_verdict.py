@@ -443,6 +443,16 @@ def test_saves_that_were_never_synced_are_not_a_loss(memory, extra):
     assert WAL.read(memory) == WAL.open(memory) == COUNT - 1
 
 
+def test_a_storage_with_only_its_snapshot_left_is_a_known_loss(memory):
+    with wal.open_storage(memory)[0] as storage:
+        storage.save(wal.CommitState(1), [wal.Entry(1)])
+        storage.save_snap(wal.SnapshotData(1, b"state"))
+    for segment in segments(memory):
+        segment.unlink()
+    with pytest.raises(wal.CorruptionError, match="all segments are missing"):
+        wal.open_storage(memory)
+
+
 @pytest.mark.parametrize("finish", ["sync", "close"])
 def test_saves_that_were_synced_later_are_a_loss(memory, finish):
     with wal.WAL.create(memory, sync=False) as log:
