@@ -73,8 +73,7 @@ DROPS = {
 def test_whatever_drops_entries_reaches_every_running_follower(backend, packed, drop, has_caught_up):
     with open_storage(backend) as log, ExitStack() as stack:
         log.save(CommitState(1), [Put(NEXT, "old")] * 5)
-        starts = [1, 4, 5, 6, None] if has_caught_up else [1, 4, 5, 6]
-        mirrors = [Mirror(backend, log.entries(1, index or 1), index) for index in starts]
+        mirrors = [Mirror(backend, log.entries(1, index or 1), index) for index in (1, 4, 5, 6, None)]
         for mirror in mirrors:
             stack.enter_context(mirror.records)
             assert not has_caught_up or mirror.catch_up() == contents(log)
@@ -107,6 +106,14 @@ def test_release_ends_only_a_follower_that_has_missed_something(backend, unread)
             log.release(SnapshotData(10))
             log.save(None, [Put(NEXT, "new")])
             assert mirror.catch_up() == [Put(11, "new")]
+
+
+def test_a_follower_without_an_index_starts_where_the_log_did_at_the_call(backend):
+    with open_storage(backend) as log:
+        log.save(CommitState(2), [Put(NEXT, "a"), Put(NEXT, "b")])
+        with open_reader(backend).follow(timeout_s=0) as follower:
+            log.save_snap(SnapshotData(2, b"state"))
+            assert [record.value.index for record in follower if record.type is RecordType.ENTRY] == [1, 2]
 
 
 def test_every_entry_that_a_lookup_returns_can_be_followed(backend):

@@ -65,9 +65,8 @@ class RemoteReader(Uncopyable, Generic[EntryT, StateT]):
             CompactedError: The entry was deleted, or the owner has deleted entries faster than they were read.
         """
         follower = RemoteFollower(self._values, index, self._registry, timeout_s)
-        if index is not None:  # starting later could skip a truncation that happens in between
-            with suppress(WALError):  # iterating tries again, and raises
-                follower._start()
+        with suppress(WALError):  # iterating tries again, and raises
+            follower._start()  # starting later could skip a snapshot or a truncation that happens in between
         return follower
 
     def close(self) -> None:
