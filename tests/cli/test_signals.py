@@ -29,6 +29,12 @@ run_until_terminated(command)
 
 
 @pytest.mark.posix("dying of a signal")
-def test_a_signal_that_interrupts_a_finalizer_is_not_lost():
-    done = subprocess.run([sys.executable, "-c", IN_A_FINALIZER], capture_output=True, text=True)
-    assert (done.returncode, done.stdout, done.stderr) == (-signal.SIGTERM, "cleaned up\n", "")
+@pytest.mark.parametrize("name", ["SIGTERM", "SIGINT"])
+def test_a_signal_that_interrupts_a_finalizer_is_not_lost(name):
+    done = subprocess.run(
+        [sys.executable, "-c", IN_A_FINALIZER.replace("SIGTERM", name)], capture_output=True, text=True
+    )
+    last_error = done.stderr.splitlines()[-1:]
+    assert last_error == (["KeyboardInterrupt"] if name == "SIGINT" else [])
+    assert "Exception ignored" not in done.stderr
+    assert (done.returncode, done.stdout) == (-getattr(signal, name), "cleaned up\n")

@@ -35,17 +35,17 @@ def run_until_terminated(run: Callable[[], int]) -> int:
         if is_first:  # a repeated signal must not abort the cleanup
             raise _Terminated
 
-    def resend_signal(has_started: threading.Event) -> None:
+    def resend_signal(number: int, has_started: threading.Event) -> None:
         has_started.wait()  # or the signal could interrupt the hook, and be discarded again
         time.sleep(_RESEND_S)
-        number = received[0]
         received.clear()
         interrupt_main(signal.Signals(number))
 
     def on_unraisable(unraisable: sys.UnraisableHookArgs) -> None:
         # If the signal interrupted a finalizer, Python has discarded the exception.
-        if isinstance(unraisable.exc_value, _Terminated):
-            threading.Thread(target=resend_signal, args=[has_started := threading.Event()], daemon=True).start()
+        if isinstance(unraisable.exc_value, _Terminated if received else KeyboardInterrupt):
+            number, has_started = received[0] if received else signal.SIGINT, threading.Event()
+            threading.Thread(target=resend_signal, args=[number, has_started], daemon=True).start()
             has_started.set()
         else:
             previous_hook(unraisable)
