@@ -63,7 +63,11 @@ def test_a_forced_repair_reports_the_loss_once(memory, caplog):
 
 
 def test_saves_that_were_never_synced_are_not_reported_as_lost(memory, caplog):
-    build(memory, sync=False)
+    with wal.WAL.create(memory, sync=False) as log:
+        for index in range(1, 11):
+            log.save(None, [Entry(index, b"x" * 2000)])
+        unsynced = (memory / "live").read_bytes()  # closing syncs
+    (memory / "live").write_bytes(unsynced)
     cut_after_entry_4(memory, 0)
     assert (run("verify", memory)[0], last_index(memory), events(caplog)) == (Exit.OK, 4, [])
 

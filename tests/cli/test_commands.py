@@ -36,6 +36,7 @@ def log(tmp_path: Path, packed: bool) -> Path:
 def tear(log: Path) -> None:
     remove_footer(segments(log)[-1])
     truncate(segments(log)[-1], 150)
+    (log / "live").unlink()  # or it would show that the save was synced
 
 
 def corrupt(log: Path, number: int) -> None:
