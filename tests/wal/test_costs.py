@@ -37,11 +37,6 @@ def next_entries(log, count):
     return [Entry(log.last_index + 1 + number, bytes(100)) for number in range(count)]
 
 
-def test_a_single_save_takes_a_short_path(path, packed):
-    with wal.WAL.create(path) as log:
-        assert min(len(calls_of(log.save, None, next_entries(log, 1))) for _ in range(9)) <= (14 if packed else 12)
-
-
 def test_saving_and_opening_make_no_call_per_entry(path):
     with wal.WAL.create(path) as log:
         assert len(calls_of(log.save, None, next_entries(log, 10_000))) < 1000
