@@ -9,6 +9,7 @@ from contextlib import redirect_stdout
 from enum import EnumType
 from functools import cache
 from io import StringIO
+from itertools import dropwhile, takewhile
 from pathlib import Path
 
 import pytest
@@ -21,10 +22,15 @@ DATA = Path(__file__).parent / "data"
 _FLAGS_OF_OTHER_PROGRAMS = {"$ wal dump -r", "$ wal follow -f"}  # the help mentions jq -r and tail -f
 
 
-def unpack(sample, directory):
+def unpack(sample, directory, folder=""):
+    """Extract an archive, or one of its folders."""
+
+    def is_wanted(member):
+        return member.name.startswith(folder)
+
     with tarfile.open(DATA / sample) as archive:
         archive.extraction_filter = getattr(tarfile, "data_filter", None)
-        archive.extractall(directory)
+        archive.extractall(directory, takewhile(is_wanted, dropwhile(lambda each: not is_wanted(each), archive)))
 
 
 def api(commit):
