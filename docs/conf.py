@@ -7,6 +7,7 @@ import re
 import sys
 from dataclasses import fields, is_dataclass
 from inspect import get_annotations, isasyncgenfunction, isclass, isgeneratorfunction, unwrap
+from pathlib import Path
 from typing import Any, TypeVar, get_args, get_overloads, is_typeddict
 
 from sphinx.addnodes import pending_xref
@@ -19,7 +20,9 @@ project = "wal"
 author = "the authors of wal"
 release = wal.__version__
 
-extensions = ["myst_parser", "sphinx.ext.autodoc", "sphinx.ext.napoleon"]
+sys.path.insert(0, str(Path(__file__).parent / "_ext"))
+extensions = ["myst_parser", "sphinx.ext.autodoc", "sphinx.ext.napoleon", "api_links"]
+myst_enable_extensions = ["alert"]  # GitHub's "> [!WARNING]"
 myst_heading_anchors = 3
 
 autodoc_default_options = {"members": True}

@@ -1,0 +1,75 @@
+"""
+Link API names in the Markdown pages to the reference, so that the pages stay plain Markdown.
+
+The first mention of a name in each section is linked, with or without arguments: ``read_wal``, ``wal.open(path)``,
+``WAL.save``. A bare member, such as ``save`` or ``log.last_index``, could belong to several classes, so a page says
+which ones it means. ``<!-- api: WAL FileStorage -->`` holds until the next such comment; the first match wins.
+"""
+
+from __future__ import annotations
+
+import re
+import sys
+from collections.abc import Iterator
+from typing import Any
+
+from docutils import nodes
+from sphinx.util import logging
+from sphinx.util.nodes import make_refnode
+
+SCOPE = re.compile(r"<!-- api:(.*?)-->")
+MENTION = re.compile(r"(?:@|await )?(?P<name>[A-Za-z_][\w.]*)(?:\(.*\))?")
+
+# These are also variables, options or other modules, so they are linked only with a prefix or as a call.
+COMMON_WORDS = {"data", "entries", "entry", "etcd", "index", "inspect", "metadata", "open", "snapshot", "state", "sync"}
+
+
+def candidates(text: str, classes: list[str]) -> Iterator[str]:
+    """Yield the full names that a piece of inline code may stand for, the most specific first."""
+    mention = MENTION.fullmatch(text)
+    if not mention or text in COMMON_WORDS:
+        return
+    name = mention["name"]
+    prefix, _, member = name.rpartition(".")
+    if name.startswith("wal."):
+        yield name
+    elif prefix not in sys.stdlib_module_names:
+        if not prefix or prefix.islower():
+            yield from (f"wal.{cls}.{member}" for cls in classes)
+        yield f"wal.{name}"
+        yield f"wal.aio.{name}"
+
+
+def is_linkable(node: nodes.Element) -> bool:
+    while node := node.parent:
+        if isinstance(node, (nodes.reference, nodes.title)):
+            return False
+    return True
+
+
+def link_names(app: Any, doctree: nodes.document, page: str) -> None:
+    if app.env.doc2path(page).suffix != ".md":
+        return
+    objects = app.env.domains["py"].objects
+    classes: list[str] = []
+    linked: set[str] = set()
+    for node in list(doctree.findall(nodes.Element)):
+        if isinstance(node, nodes.section):
+            linked.clear()
+        elif isinstance(node, nodes.raw) and (scope := SCOPE.search(node.astext())):
+            classes = scope[1].split()
+            for unknown in (cls for cls in classes if f"wal.{cls}" not in objects):
+                logging.getLogger(__name__).warning("wal.%s is not in the reference", unknown, location=node)
+        elif isinstance(node, nodes.literal) and is_linkable(node):
+            name = next((name for name in candidates(node.astext(), classes) if name in objects), None)
+            if name and name not in linked:
+                linked.add(name)
+                target = objects[name]
+                node.replace_self(
+                    make_refnode(app.builder, page, target.docname, target.node_id, node.deepcopy(), name)
+                )
+
+
+def setup(app: Any) -> dict[str, bool]:
+    app.connect("doctree-resolved", link_names)
+    return {"parallel_read_safe": True}
