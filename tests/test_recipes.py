@@ -12,7 +12,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from threading import Thread
@@ -22,6 +22,7 @@ import httpx
 import pytest
 
 import wal
+from support.commands import run
 from support.waiting import wait_until
 
 EXAMPLES = Path(__file__).parents[1] / "examples"
@@ -48,7 +49,8 @@ def running(*arguments: object, output: str = "output.txt") -> Iterator[subproce
 
 
 def kill(process: subprocess.Popen[bytes]) -> None:
-    os.killpg(process.pid, signal.SIGKILL)
+    with suppress(ProcessLookupError):  # it has ended by itself
+        os.killpg(process.pid, signal.SIGKILL)
 
 
 class Service(ThreadingHTTPServer):
@@ -126,7 +128,7 @@ def test_every_email_that_the_web_service_has_accepted_is_sent() -> None:
 @KILLS
 @pytest.mark.proof
 def test_every_order_reaches_the_database_and_the_warehouse() -> None:
-    from outbox import Order
+    from deliver import Order
 
     with wal.open("orders", codec=wal.JSON(Order)) as log:
         log.extend([Order("lamp", number) for number in range(1, 21)])
@@ -138,13 +140,13 @@ def test_every_order_reaches_the_database_and_the_warehouse() -> None:
             return database.execute("SELECT * FROM orders").fetchall()
 
     for most in 8, 20:
-        with running(EXAMPLES / "outbox.py", "database"):
+        with running(EXAMPLES / "deliver.py", "database"):
             wait_until(lambda most: len(saved()) >= most, most)
     assert sorted(saved()) == [(number, "lamp", number) for number in range(1, 21)]
 
     with Service() as warehouse:
         for _ in range(3):  # it ends at the first error, which is every third call
-            command = [sys.executable, str(EXAMPLES / "outbox.py"), "warehouse", warehouse.url]
+            command = [sys.executable, str(EXAMPLES / "deliver.py"), "warehouse", warehouse.url]
             subprocess.run(command, stderr=subprocess.DEVNULL)
         assert [path for path, _ in warehouse.accepted] == [f"/orders/{number}" for number in range(1, 7)]
 
@@ -193,3 +195,62 @@ def test_an_absent_collector_costs_no_spans() -> None:
 def test_a_log_is_read_after_its_types_have_changed() -> None:
     for program, output in ("bank.py", ""), ("bank_later.py", "{'ada': 350, 'bob': 50}\n"):
         assert subprocess.check_output([sys.executable, EXAMPLES / program], text=True) == output
+
+
+SELLER = """
+import os
+from shared_state import Stock
+stock = Stock("stock", snapshot_every=7)
+try:
+    while True:
+        stock.change("lamp", -1)
+        os.write(1, b".")
+except ValueError:
+    stock.close()
+"""
+
+
+@KILLS
+@pytest.mark.proof
+def test_processes_that_share_a_stock_sell_each_item_once() -> None:
+    from shared_state import Stock
+
+    def sold() -> int:
+        return Path("output.txt").stat().st_size
+
+    with closing(Stock("stock")) as stock:
+        stock.change("lamp", 10**6)
+        for _ in range(3):
+            with running("-c", SELLER), running("-c", SELLER), running("-c", SELLER):
+                wait_until(lambda most: sold() >= most, sold() + 100)
+        stock.change("chair", 1)  # settles a save that the last kill interrupted
+        left = stock.count("lamp")
+        assert 0 <= 10**6 - left - sold() <= 9  # each kill can take one acknowledgment
+
+        stock.change("lamp", 200 - left)
+        before = sold()
+        with running("-c", SELLER) as first, running("-c", SELLER) as second, running("-c", SELLER) as third:
+            assert [seller.wait() for seller in (first, second, third)] == [0, 0, 0]
+        assert (sold() - before, stock.count("lamp")) == (200, 0)
+
+    with closing(Stock("stock")) as stock:
+        assert (stock.count("lamp"), stock.count("chair")) == (0, 1)
+
+
+def test_an_idle_stock_and_a_backup_continue_from_a_snapshot() -> None:
+    from shared_state import Stock
+
+    with closing(Stock("stock", snapshot_every=50)) as busy, closing(Stock("stock")) as idle:
+        for _ in range(200):
+            busy.change("lamp", 1)
+        assert wal.Snapshotter("stock").indexes() == [200, 150]
+        with wal.open("stock") as log:
+            assert log.trim(before=201) == 201  # the recipe's own trims need a full segment
+        busy.change("lamp", 10)
+        with pytest.raises(ValueError, match="not enough"):
+            idle.change("lamp", -211)
+        assert idle.count("lamp") == 210
+
+    assert run("copy", "stock", "backup")[0] == 0
+    with closing(Stock("backup")) as restored:
+        assert restored.count("lamp") == 210

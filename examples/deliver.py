@@ -1,4 +1,4 @@
-"""Deliver logged orders to two systems: ``python outbox.py database`` and ``python outbox.py warehouse URL``."""
+"""Deliver logged orders to two systems: ``python deliver.py database`` and ``python deliver.py warehouse URL``."""
 
 import sqlite3
 import sys
