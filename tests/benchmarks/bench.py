@@ -2,7 +2,8 @@
 Measure this library beside etcd's log in Go, sqlite3, LMDB, RocksDB, persist-queue and the bare disk: ``make bench``.
 
 Each measurement runs in a new process and a new directory. In each round the subjects take turns at each row, so a
-slow spell of the machine affects them all. The figures are medians of the rounds.
+slow spell of the machine affects them all. Every subject is warmed up first; see ``timing.py``. The figures are medians
+of the rounds.
 """
 
 import argparse
@@ -25,7 +26,7 @@ ROOT = Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(ROOT / "tests"))
 
 from benchmarks import ours, peers, report  # noqa: E402
-from benchmarks.rows import BYTES, HEADLINES, QUEUES, RECORDS, ROWS, TARGETS  # noqa: E402
+from benchmarks.rows import HEADLINES, ROWS, TABLES  # noqa: E402
 
 OURS = {"WAL": ours.WAL, "WAL, packed": ours.PackedWAL, "wal.open": ours.Log}
 PEERS = {"Go": peers.Go, "sqlite3": peers.Sqlite, "LMDB": peers.LMDB, "RocksDB": peers.RocksDB}
@@ -36,10 +37,10 @@ OTHER = "other "
 def serve():
     """Take one measurement for each line of the input, in a forked child: importing takes longer than most of them."""
     for line in sys.stdin:
-        name, method, size, path = json.loads(line)
+        name, method, argument, path = json.loads(line)
         if not os.fork():
             try:
-                answer = getattr(SUBJECTS[name](Path(path, "log")), method)(size)
+                answer = getattr(SUBJECTS[name](Path(path, "log")), method)(argument)
             except BaseException:
                 answer = traceback.format_exc()
             print(json.dumps(answer), flush=True)
@@ -58,7 +59,7 @@ def measure(name, row, server, directory):
     """Return one figure, or ``None`` if the other checkout lacks an option or a name that the row needs."""
     with tempfile.TemporaryDirectory(dir=directory) as path:
         os.sync()  # earlier measurements must not leave this one their dirty pages
-        print(json.dumps([name.removeprefix(OTHER), row.method, row.size, path]), file=server.stdin, flush=True)
+        print(json.dumps([name.removeprefix(OTHER), row.method, row.argument, path]), file=server.stdin, flush=True)
         answer = json.loads(server.stdout.readline() or '"the process has ended"')
     if not isinstance(answer, str):
         return answer
@@ -99,10 +100,12 @@ def installed_subjects():
 def write_documents(medians):
     system = f"{platform.system()} {platform.release().partition('-')[0]}, {os.cpu_count()} {platform.machine()} cores"
     method = f"Measured on {system}, Python {platform.python_version()}."
-    tables = [report.figure_table(medians, SUBJECTS, rows) for rows in (RECORDS, BYTES, QUEUES)]
-    report.write(ROOT / "docs" / "performance.md", "\n\n".join([*tables, method]))
+    for name, rows in TABLES.items():
+        table = report.figure_table(medians, SUBJECTS, rows)
+        text = f"{table}\n\n{method}" if name == "records" else table
+        report.write(ROOT / "docs" / "performance.md", text, report.START.replace(": -->", f" ({name}): -->"))
     report.write(ROOT / "README.md", report.figure_table(medians, OURS | PEERS, HEADLINES))
-    report.draw_chart(medians, OURS, PEERS, HEADLINES[:4], ROOT / "docs" / "performance.svg")
+    report.draw_chart(medians, OURS, PEERS, [*HEADLINES[:3], HEADLINES[-1]], ROOT / "docs" / "performance.svg")
 
 
 def main():
@@ -110,9 +113,7 @@ def main():
     parser.add_argument("--rounds", type=int, help="default: from 1 to 9, depending on the row")
     parser.add_argument("--only", nargs="+", help="only rows whose title contains one of these texts")
     parser.add_argument("--subjects", nargs="+", choices=SUBJECTS, help="only these columns")
-    parser.add_argument(
-        "--against", type=Path, metavar="PATH", help="also measure another checkout; its record rows only with --only"
-    )
+    parser.add_argument("--against", type=Path, metavar="PATH", help="also measure another checkout")
     parser.add_argument("--directory", type=Path, default=ROOT, help="where to write; must be on a real disk")
     parser.add_argument("--write", action="store_true", help="update docs/performance.md, its chart, and README.md")
     parser.add_argument("--serve", action="store_true", help=argparse.SUPPRESS)
@@ -129,19 +130,11 @@ def main():
         baselines.append(OTHER + "{}")
     rows = [row for row in ROWS if any(text in row.title.replace("`", "") for text in options.only or [""])]
     names_by_row = {
-        row: [
-            name
-            for name in checkouts
-            if hasattr(SUBJECTS[name.removeprefix(OTHER)], row.method)
-            if options.only or row not in RECORDS or not name.startswith(OTHER)
-        ]
-        for row in rows
+        row: [name for name in checkouts if hasattr(SUBJECTS[name.removeprefix(OTHER)], row.method)] for row in rows
     }
     with tempfile.TemporaryDirectory(prefix=".bench-", dir=options.directory) as directory:
         medians = measure_all(checkouts, names_by_row, options.rounds, Path(directory))
     print(report.figure_table(medians, checkouts, rows), report.ratio_table(medians, OURS, baselines, rows), sep="\n\n")
-    if any(row in rows for row, _, _ in TARGETS):
-        print(f"\n{report.target_table(medians, TARGETS)}")
     if options.write:
         write_documents(medians)
 

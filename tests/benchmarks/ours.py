@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import threading
 import tracemalloc
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -13,16 +12,17 @@ from itertools import count, repeat
 
 import wal
 from benchmarks.peers import Disk
-from benchmarks.records import TEXT, Delete, Put, batches, put
+from benchmarks.records import Delete, Progress, Put, batches, put
 from benchmarks.timing import (
     VALUE,
     Lookups,
     RecordWriter,
     Writer,
-    rate_of_tasks,
-    rate_of_threads,
     relative_speed,
+    second_run_ms,
     seconds,
+    steady_rate_of_tasks,
+    steady_rate_of_threads,
 )
 
 
@@ -41,6 +41,10 @@ class Custom(wal.LogEntry):
         return cls(*json.loads(data))
 
 
+def registry(cls):
+    return wal.RecordRegistry(entry=cls, state=Progress)
+
+
 def round_trip(entries):
     for entry in entries:
         Custom.unmarshal(entry.marshal())
@@ -53,7 +57,7 @@ def peak_mb(call):
     return tracemalloc.get_traced_memory()[1] / 1e6
 
 
-class Subject(Writer, RecordWriter):
+class Subject(Writer, RecordWriter, Lookups):
     """The workloads of both APIs. A subclass creates logs, and returns the calls that save to them."""
 
     def __init__(self, path):
@@ -63,13 +67,8 @@ class Subject(Writer, RecordWriter):
         with self.create() as log:
             return list(map(seconds, self.saves(log, values, number)))
 
-    def time_records(self, cls, size, number):
-        with self.create_for(cls) as log:
-            return [seconds(self.saver(log, records)) for records in batches(cls, size, number)]
-
-    def read_puts(self, number):
-        self.fill_with_puts(number)
-        return seconds(self.read_all_puts) * 1e3
+    def read_ms(self, cls, number):
+        return second_run_ms(partial(self.read_records, cls))
 
     def compare_with_write(self, number):
         write = partial(Disk(self._path.with_name("disk")).write, (VALUE * 2)[: self.frame_bytes])
@@ -82,20 +81,14 @@ class Subject(Writer, RecordWriter):
 
     def read(self, values):
         self.fill(values)
-        return seconds(self.read_all) * 1e3
-
-    def read_single_saves(self, values):
-        with self.create(sync=False) as log:
-            for save in self.saves(log, [VALUE], values):
-                save()
-        return seconds(self.read_all) * 1e3
+        return second_run_ms(self.read_all)
 
     def replay_memory(self, megabytes):
         self.time_saves([VALUE * 100] * 100, megabytes)
         return peak_mb(self.replay)
 
 
-class WAL(Subject, Lookups):
+class WAL(Subject):
     """``wal.WAL`` in etcd's format. Each value is an entry."""
 
     frame_bytes = 128
@@ -110,38 +103,38 @@ class WAL(Subject, Lookups):
         for first in range(1, len(values) * number + 1, len(values)):
             yield partial(log.save, None, [wal.Entry(index, value) for index, value in enumerate(values, first)])
 
-    def create_for(self, cls, name="log"):
-        return wal.WAL.create(self._path.with_name(name), registry=wal.RecordRegistry(entry=cls), **self.options())
+    def create_for(self, cls, name="log", **options):
+        return wal.WAL.create(self._path.with_name(name), registry=registry(cls), **self.options(), **options)
 
-    def saver(self, log, records):
-        return partial(log.save, None, records)
+    def time_records(self, cls, size, number, state=False, explicit=False, sync=True):
+        progress, saves = (
+            Progress(wal.NEXT) if state else None,
+            batches(cls, size, number, None if explicit else wal.NEXT),
+        )
+        with self.create_for(cls, sync=sync) as log:
+            return [seconds(partial(log.save, progress, records)) for records in saves]
 
-    def read_all_puts(self):
-        log, _, _, entries = wal.read_wal(self._path, registry=wal.RecordRegistry(entry=Put))
+    def read_records(self, cls):
+        log, _, _, entries = wal.read_wal(self._path, registry=registry(cls))
         log.close()
         return entries
 
     @contextmanager
     def filled(self, number):
-        self.fill_with_puts(number)
-        with wal.WAL.open(self._path, registry=wal.RecordRegistry(entry=Put)) as log:
+        self.time_records(Put, 1000, number // 1000, explicit=True, sync=False)
+        with wal.WAL.open(self._path, registry=registry(Put)) as log:
             yield log.entry
 
-    def compare_next(self, size):
-        unnumbered = ([Put(wal.NEXT, each.key, TEXT) for each in records] for records in batches(Put, size, 40))
-        return self._compare_with_puts(Put, unnumbered, size)
-
     def compare_union(self, size):
-        return self._compare_with_puts(Put | Delete, batches(Put | Delete, size, 40), size)
+        def saves(log, cls):
+            return (partial(log.save, None, records) for records in batches(cls, size, 40, wal.NEXT))
 
-    def _compare_with_puts(self, cls, saves, size):
-        with self.create_for(cls) as log, self.create_for(Put, "baseline") as baseline:
-            puts = map(partial(self.saver, baseline), batches(Put, size, 40))
-            return relative_speed(map(partial(self.saver, log), saves), puts)
+        with self.create_for(Put | Delete) as log, self.create_for(Put, "baseline") as baseline:
+            return relative_speed(saves(log, Put | Delete), saves(baseline, Put))
 
-    def save_puts_in_threads(self, threads):
+    def save_in_threads(self, threads):
         with self.create_for(Put) as log:
-            return rate_of_threads(self.saver(log, [put(wal.NEXT)]), threads, 12_800)
+            return steady_rate_of_threads(partial(log.save, None, [put(wal.NEXT)]), threads, 12_800)
 
     def truncate(self, values):
         with self.create(sync=False) as log:
@@ -157,22 +150,10 @@ class WAL(Subject, Lookups):
             saves = [partial(log.save, None, run) for run in runs]
             return relative_speed(saves, [partial(round_trip, run) for run in runs])
 
-    def save_in_threads(self, threads: int) -> float:
-        indexes, order = count(1), threading.Lock()
-        with self.create() as log:
-
-            def save() -> None:
-                with order:
-                    pending = log.submit(None, [wal.Entry(next(indexes), VALUE)])
-                pending.wait()
-
-            return rate_of_threads(save, threads, 12_800)
-
-    def save_in_tasks(self, tasks: int) -> float:
-        async def measure() -> float:
-            indexes = count(1)
-            async with await wal.aio.AsyncWAL.create(self._path, **self.options()) as log:
-                return await rate_of_tasks(lambda: log.save(None, [wal.Entry(next(indexes), VALUE)]), tasks, 25_600)
+    def save_in_tasks(self, tasks):
+        async def measure():
+            async with await wal.aio.AsyncWAL.create(self._path, registry=registry(Put), **self.options()) as log:
+                return await steady_rate_of_tasks(partial(log.save, None, [put(wal.NEXT)]), tasks, 25_600)
 
         return asyncio.run(measure())
 
@@ -187,7 +168,7 @@ class WAL(Subject, Lookups):
 
     def open(self, values):
         self.fill(values)
-        return seconds(lambda: wal.WAL.open(self._path).close()) * 1e3
+        return second_run_ms(lambda: wal.WAL.open(self._path).close())
 
 
 class PackedWAL(WAL):
@@ -208,27 +189,28 @@ class Log(Subject):
     def saves(self, log, values, number):
         return repeat(partial(log.append, *values) if len(values) == 1 else partial(log.extend, values), number)
 
-    def create_for(self, cls):
-        return wal.open(self._path, codec=wal.JSON(cls))
+    def time_records(self, cls, size, number, state=False, explicit=False, sync=True):
+        """A log of values has no hard state, so it saves the records alone."""
+        with self.create(codec=wal.JSON(cls), sync=sync) as log:
+            return [seconds(next(self.saves(log, records, 1))) for records in batches(cls, size, number)]
 
-    def saver(self, log, records):
-        return partial(log.append, *records) if len(records) == 1 else partial(log.extend, records)
+    def read_records(self, cls):
+        return [value for _, value in wal.open(self._path, "r", codec=wal.JSON(cls))]
 
-    def read_all_puts(self):
-        return [value for _, value in wal.open(self._path, "r", codec=wal.JSON(Put))]
+    @contextmanager
+    def filled(self, number):
+        self.time_records(Put, 1000, number // 1000, sync=False)
+        with self.create(codec=wal.JSON(Put)) as log:
+            yield log.__getitem__
 
-    def save_puts_in_threads(self, threads):
-        with self.create_for(Put) as log:
-            return rate_of_threads(self.saver(log, [put(1)]), threads, 12_800)
+    def save_in_threads(self, threads):
+        with self.create(codec=wal.JSON(Put)) as log:
+            return steady_rate_of_threads(partial(log.append, put(1)), threads, 12_800)
 
-    def save_in_threads(self, threads: int) -> float:
-        with wal.open(self._path) as log:
-            return rate_of_threads(lambda: log.append(VALUE), threads, 12_800)
-
-    def save_in_tasks(self, tasks: int) -> float:
-        async def measure() -> float:
-            async with wal.aio.open(self._path) as log:
-                return await rate_of_tasks(lambda: log.append(VALUE), tasks, 51_200)
+    def save_in_tasks(self, tasks):
+        async def measure():
+            async with wal.aio.open(self._path, codec=wal.JSON(Put)) as log:
+                return await steady_rate_of_tasks(partial(log.append, put(1)), tasks, 25_600)
 
         return asyncio.run(measure())
 
@@ -241,7 +223,7 @@ class Log(Subject):
 
     def open(self, values: int) -> float:
         self.fill(values)
-        return seconds(lambda: wal.open(self._path).close()) * 1e3
+        return second_run_ms(lambda: wal.open(self._path).close())
 
     def put_and_take(self, threads: int) -> float:
         with wal.Queue(self._path) as queue:
@@ -251,4 +233,4 @@ class Log(Subject):
                 with queue.take():
                     pass
 
-            return rate_of_threads(put_and_take, threads, 3200)
+            return steady_rate_of_threads(put_and_take, threads, 3200)

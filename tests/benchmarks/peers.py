@@ -2,16 +2,30 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import sqlite3
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import partial
-from itertools import count
+from itertools import count, repeat
+from operator import itemgetter
 from pathlib import Path
 
-from benchmarks.records import Put, batches, decode_put, encoder, put
-from benchmarks.timing import VALUE, Lookups, PutWriter, RecordWriter, Writer, rate_of_threads, seconds
+from benchmarks.records import Progress, Put, batches, decoder, encoder, put
+from benchmarks.timing import (
+    SAVES,
+    VALUE,
+    Lookups,
+    PutWriter,
+    RecordWriter,
+    Writer,
+    second_run_ms,
+    seconds,
+    steady_rate_of_tasks,
+    steady_rate_of_threads,
+)
 
 
 class Disk(Writer):
@@ -20,7 +34,7 @@ class Disk(Writer):
     def __init__(self, path: Path) -> None:
         self._file = os.open(path, os.O_RDWR | os.O_CREAT)
         self._end = 0
-        os.pwrite(self._file, bytes(40_000_000), 0)  # new blocks would make each sync slower
+        os.pwrite(self._file, bytes(20_000_000), 0)  # new blocks would make each sync slower
         os.fsync(self._file)
 
     def write(self, data: bytes) -> None:
@@ -33,123 +47,160 @@ class Disk(Writer):
         return [seconds(write) for _ in range(number)]
 
 
-class Sqlite(Writer, RecordWriter, Lookups):
-    """sqlite3 with a write-ahead log and ``synchronous=FULL``."""
+class Database(Writer, RecordWriter):
+    """
+    The workloads of a library that stores rows.
 
-    def __init__(self, path: Path) -> None:
-        self._database = sqlite3.connect(path, isolation_level=None, check_same_thread=False)
-        self._database.execute("PRAGMA journal_mode=WAL")
-        self._database.execute("PRAGMA synchronous=FULL")
-        self._database.execute("CREATE TABLE log (number INTEGER PRIMARY KEY, value BLOB)")
+    A subclass has ``connect(sync)``, ``close()``, ``commit(indexes, values, state)`` and ``values()``. The state is
+    overwritten in the transaction of the entries.
+    """
 
-    def _insert(self, rows):
-        self._database.execute("BEGIN")
-        self._database.executemany("INSERT INTO log (value) VALUES (?)", rows)
-        self._database.execute("COMMIT")
+    def __init__(self, path):
+        self._path = path
 
     def time_saves(self, values, number):
-        insert = partial(self._insert, [(value,) for value in values])
-        return [seconds(insert) for _ in range(number)]
+        self.connect()
+        firsts = range(1, len(values) * number + 1, len(values))
+        times = [seconds(partial(self.commit, range(first, first + len(values)), values, None)) for first in firsts]
+        self.close()
+        return times
+
+    def time_records(self, cls, size, number, state=False, explicit=False, sync=True):
+        encode, encode_state = encoder(cls), encoder(Progress)
+
+        def save(records, state):
+            indexes = range(records[0].index, records[-1].index + 1)
+            self.commit(indexes, [*map(encode, records)], None if state is None else encode_state(state))
+
+        self.connect(sync)
+        times = [
+            seconds(partial(save, records, Progress(records[-1].index) if state else None))
+            for records in batches(cls, size, number)
+        ]
+        self.close()
+        return times
+
+    def _single_saver(self):
+        encode, record, indexes, lock = encoder(Put), put(1), count(1), threading.Lock()
+
+        def save():
+            with lock:  # the entries of a log are committed in the order of their indexes
+                self.commit([next(indexes)], [encode(record)], None)
+
+        self.connect()
+        return save
+
+    def save_in_threads(self, threads):
+        return steady_rate_of_threads(self._single_saver(), threads, 1280)
+
+    def save_in_tasks(self, tasks):
+        async def measure():
+            with ThreadPoolExecutor(1) as worker:
+                save = partial(asyncio.get_running_loop().run_in_executor, worker, self._single_saver())
+                return await steady_rate_of_tasks(save, tasks, 1280)
+
+        return asyncio.run(measure())
+
+    def _read_all(self, collect):
+        self.connect()
+        found = collect(self.values())
+        self.close()
+        return found
 
     def read(self, values):
         self.fill(values)
-        return seconds(self._database.execute("SELECT * FROM log").fetchall) * 1e3
+        return second_run_ms(partial(self._read_all, list))
 
-    def time_records(self, cls, size, number):
-        encode = encoder(cls)
+    def read_ms(self, cls, number):
+        decode = decoder(cls)
+        return second_run_ms(partial(self._read_all, lambda values: [*map(decode, values)]))
 
-        def save(records):
-            self._insert([(encode(record),) for record in records])
 
-        return [seconds(partial(save, records)) for records in batches(cls, size, number)]
+class Sqlite(Database, Lookups):
+    """sqlite3 with a write-ahead log and ``synchronous=FULL``."""
 
-    def save_puts_in_threads(self, threads):
-        encode, record, lock = encoder(Put), put(1), threading.Lock()
+    def connect(self, sync=True):
+        self._database = sqlite3.connect(self._path, isolation_level=None, check_same_thread=False)
+        self._database.execute("PRAGMA journal_mode=WAL")
+        self._database.execute(f"PRAGMA synchronous={'FULL' if sync else 'OFF'}")
+        self._database.execute("CREATE TABLE IF NOT EXISTS log (number INTEGER PRIMARY KEY, value BLOB)")
+        self._database.execute("CREATE TABLE IF NOT EXISTS state AS SELECT x'' AS value")
 
-        def save():
-            with lock:  # with a connection each, the threads would poll for the database's lock
-                self._database.execute("INSERT INTO log (value) VALUES (?)", (encode(record),))
+    def close(self):
+        self._database.close()
 
-        return rate_of_threads(save, threads, 1280)
+    def commit(self, indexes, values, state):
+        execute = self._database.execute
+        if len(values) == 1 and state is None:
+            execute("INSERT INTO log (value) VALUES (?)", values)
+            return
+        execute("BEGIN")
+        self._database.executemany("INSERT INTO log (value) VALUES (?)", zip(values))
+        if state is not None:
+            execute("UPDATE state SET value = ?", (state,))
+        execute("COMMIT")
 
-    def read_puts(self, number):
-        self.fill_with_puts(number)
-        return seconds(lambda: [decode_put(data) for (data,) in self._database.execute("SELECT value FROM log")]) * 1e3
+    def values(self):
+        return map(itemgetter(0), self._database.execute("SELECT value FROM log"))
 
     @contextmanager
     def filled(self, number):
-        self.fill_with_puts(number)
-        execute = self._database.execute
-        yield lambda index: decode_put(execute("SELECT value FROM log WHERE number = ?", (index,)).fetchone()[0])
+        self.time_records(Put, 1000, number // 1000, sync=False)
+        self.connect()
+        execute, decode = self._database.execute, decoder(Put)
+        yield lambda index: decode(execute("SELECT value FROM log WHERE number = ?", (index,)).fetchone()[0])
 
 
-class KeyValueStore(Writer, RecordWriter):
-    """A store keyed by index. For bytes, building the keys is not timed, just as building entries is not."""
-
-    def time_saves(self, values, number):
-        keys = (index.to_bytes(8) for index in count(1))
-        return [seconds(partial(self.put, [(next(keys), value) for value in values])) for _ in range(number)]
-
-    def read(self, values):
-        self.fill(values)
-        return seconds(self.items) * 1e3
-
-    def time_records(self, cls, size, number):
-        encode = encoder(cls)
-
-        def save(records):
-            self.put([(record.index.to_bytes(8), encode(record)) for record in records])
-
-        return [seconds(partial(save, records)) for records in batches(cls, size, number)]
-
-    def read_puts(self, number):
-        self.fill_with_puts(number)
-        return seconds(self.puts) * 1e3
+STATE_KEY, FIRST_KEY = bytes(8), (1).to_bytes(8)
 
 
-class LMDB(KeyValueStore):
+class LMDB(Database):
     """One transaction per save, in append mode."""
 
-    def __init__(self, path):
+    def connect(self, sync=True):
         import lmdb
 
-        self._database = lmdb.open(str(path), map_size=1 << 30)
+        self._database = lmdb.open(str(self._path), map_size=1 << 30, sync=sync)
 
-    def put(self, items):
+    def close(self):
+        self._database.close()
+
+    def commit(self, indexes, values, state):
         with self._database.begin(write=True) as transaction:
-            transaction.cursor().putmulti(items, append=True)
+            transaction.cursor().putmulti(zip(map(int.to_bytes, indexes, repeat(8)), values, strict=True), append=True)
+            if state is not None:
+                transaction.put(STATE_KEY, state)
 
-    def items(self):
-        with self._database.begin() as transaction:
-            return list(transaction.cursor())
-
-    def puts(self):
-        with self._database.begin() as transaction:
-            return [*map(decode_put, transaction.cursor().iternext(keys=False))]
+    def values(self):
+        cursor = self._database.begin().cursor()
+        cursor.set_key(FIRST_KEY)
+        return cursor.iternext(keys=False)
 
 
-class RocksDB(KeyValueStore):
+class RocksDB(Database):
     """One synced write batch per save, through rocksdict in raw mode."""
 
-    def __init__(self, path):
+    def connect(self, sync=True):
         import rocksdict
 
-        self._database = rocksdict.Rdict(str(path), rocksdict.Options(raw_mode=True))
+        self._database = rocksdict.Rdict(str(self._path), rocksdict.Options(raw_mode=True))
         self._new_batch = partial(rocksdict.WriteBatch, raw_mode=True)
         self._options = rocksdict.WriteOptions()
-        self._options.sync = True
+        self._options.sync = sync
 
-    def put(self, items):
+    def close(self):
+        self._database.close()
+
+    def commit(self, indexes, values, state):
         batch = self._new_batch()
-        for key, value in items:
-            batch.put(key, value)
+        for index, value in zip(indexes, values, strict=True):
+            batch.put(index.to_bytes(8), value)
+        if state is not None:
+            batch.put(STATE_KEY, state)
         self._database.write(batch, self._options)
 
-    def items(self):
-        return list(self._database.items())
-
-    def puts(self):
-        return [*map(decode_put, self._database.values())]
+    def values(self):
+        return self._database.values(from_key=FIRST_KEY)
 
 
 class Go(Writer, PutWriter):
@@ -165,25 +216,23 @@ class Go(Writer, PutWriter):
     def time_saves(self, values, number):
         return self._go.measure_saves(self._path, saves=number, sizes=list(map(len, values)), threads=1)["Seconds"]
 
-    def save_in_threads(self, threads):
-        return 1280 / self._go.measure_saves(self._path, saves=1280, sizes=[len(VALUE)], threads=threads)["Total"]
+    def time_records(self, cls, size, number, state=False, explicit=False, sync=True):
+        return self._go.measure_saves(self._path, saves=number, puts=size, threads=1, state=state, sync=sync)["Seconds"]
 
-    save_in_tasks = save_in_threads  # both are goroutines
+    def save_in_threads(self, threads):
+        saves = self._go.measure_saves(self._path, saves=3072, puts=1, threads=threads)["Seconds"][SAVES[1][0] :]
+        return len(saves) / sum(saves)  # the goroutines save one at a time
+
+    save_in_tasks = save_in_threads
 
     def read(self, values):
         self.fill(values)
-        return self._go.measure_reading(self._path) * 1e3
+        return self.read_ms(None, 0)
 
     open = read  # it must read everything before it can save
 
-    def time_records(self, cls, size, number):
-        return self._go.measure_saves(self._path, saves=number, puts=size, threads=1)["Seconds"]
-
-    def save_puts_in_threads(self, threads):
-        return 1280 / self._go.measure_saves(self._path, saves=1280, puts=1, threads=threads)["Total"]
-
-    def read_puts(self, number):
-        self.fill_with_puts(number)
+    def read_ms(self, cls, number):
+        self._go.measure_reading(self._path, puts=number)
         return self._go.measure_reading(self._path, puts=number) * 1e3
 
 
@@ -200,4 +249,4 @@ class PersistQueue:
             self._queue.put(VALUE)
             self._queue.ack(self._queue.get(raw=True))
 
-        return rate_of_threads(put_and_take, threads, 640)
+        return steady_rate_of_threads(put_and_take, threads, 640)

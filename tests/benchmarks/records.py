@@ -3,8 +3,10 @@
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
+from typing import Annotated, Literal
 from uuid import UUID
 
+import attrs
 import msgspec
 import pydantic
 
@@ -22,6 +24,12 @@ class Put(wal.JSONRecord, wal.LogEntry):
 class Delete(wal.JSONRecord, wal.LogEntry):
     index: int
     key: str
+
+
+@dataclass
+class Progress(wal.JSONRecord, wal.HardState):
+    committed: int = 0
+    node: str = "web"
 
 
 class Model(wal.JSONRecord, wal.LogEntry, pydantic.BaseModel):
@@ -47,39 +55,109 @@ class Order(wal.JSONRecord, wal.LogEntry):
     note: str | None = None
 
 
-TEXT = "v" * 50
+class Deposited(pydantic.BaseModel):
+    kind: Literal["deposited"] = "deposited"
+    account: str
+    cents: int
 
 
-def put(index):
-    return Put(index, f"user:{index % 1_000_000:06}", TEXT)
+class Withdrawn(pydantic.BaseModel):
+    kind: Literal["withdrawn"] = "withdrawn"
+    account: str
+    cents: int
 
 
-def put_or_delete(index):
-    return put(index) if index % 2 else Delete(index, f"user:{index:06}")
+class Closed(pydantic.BaseModel):
+    kind: Literal["closed"] = "closed"
+    account: str
 
 
-def model(index):
-    return Model(index=index, key=f"user:{index:06}", value=TEXT)
+class Event(wal.JSONRecord, wal.LogEntry, pydantic.BaseModel):
+    index: int
+    change: Annotated[Deposited | Withdrawn | Closed, pydantic.Field(discriminator="kind")]
 
 
-def order(index):
-    lines = [Line(f"sku-{index % 997 + number}", number + 1, Decimal("9.99")) for number in range(3)]
-    at = datetime(2025, 1, 1, tzinfo=UTC) + timedelta(microseconds=1009 * index)
-    return Order(index, UUID(int=index), at, lines, {"by": "web"}, None if index % 2 else "gift")
+class Address(pydantic.BaseModel):
+    city: str
+    street: str | None = None
+    country: str = "DE"
 
 
-BUILDERS = {Put: put, Model: model, Order: order, Put | Delete: put_or_delete}
+class Customer(wal.JSONRecord, wal.LogEntry, pydantic.BaseModel):
+    index: int
+    name: str
+    home: Address
+    offices: list[Address] = []
+    active: bool = True
 
 
-def batches(cls, size, number):
-    """Yield lists of records with consecutive indexes."""
-    for first in range(1, size * number + 1, size):
-        yield [*map(BUILDERS[cls], range(first, first + size))]
+@attrs.define
+class Upload(wal.JSONRecord, wal.LogEntry):
+    index: int
+    name: str = attrs.field(converter=str.lower)
+    size: int = attrs.field(converter=int)
+    tags: tuple[str, ...] = attrs.field(converter=tuple)
+
+
+def key(number):
+    return f"user:{number % 1_000_000:06}"
+
+
+def put(index, number=1):
+    """Values have 20 to 80 characters. Records of one length would be easier to write and to read."""
+    return Put(index, key(number), "v" * (20 + number * number % 61))
+
+
+def put_or_delete(index, number):
+    return put(index, number) if number % 2 else Delete(index, key(number))
+
+
+def model(index, number):
+    return Model(**vars(put(index, number)))
+
+
+def order(index, number):
+    lines = [Line(f"sku-{number % 997 + line}", line + 1, Decimal("9.99")) for line in range(3)]
+    at = datetime(2025, 1, 1, tzinfo=UTC) + timedelta(microseconds=1009 * number)
+    return Order(index, UUID(int=number), at, lines, {"by": "web"}, None if number % 2 else "gift")
+
+
+def event(index, number):
+    cls = (Deposited, Withdrawn, Closed)[number % 3]
+    return Event(index=index, change=cls(account=key(number), **({} if cls is Closed else {"cents": number})))
+
+
+def customer(index, number):
+    return Customer(index=index, name=key(number), home=Address(city="Bonn"), offices=[Address(city="Ulm")])
+
+
+def upload(index, number):
+    return Upload(index, f"Report-{number}.PDF", str(number), ["inbox", "scanned"])
+
+
+BUILDERS = {
+    Put: put,
+    Put | Delete: put_or_delete,
+    Model: model,
+    Order: order,
+    Event: event,
+    Customer: customer,
+    Upload: upload,
+}
+
+
+def batches(cls, size, count, index=None):
+    """Yield lists of records, which all have ``index``, or else consecutive indexes."""
+    build = BUILDERS[cls]
+    for first in range(1, size * count + 1, size):
+        yield [build(index or number, number) for number in range(first, first + size)]
 
 
 def encoder(cls):
     """Return how the peers serialize a record: as fast as its library can, and without any check."""
-    return Model.__pydantic_serializer__.to_json if cls is Model else msgspec.json.Encoder().encode
+    return cls.__pydantic_serializer__.to_json if issubclass(cls, pydantic.BaseModel) else msgspec.json.Encoder().encode
 
 
-decode_put = msgspec.json.Decoder(Put).decode
+def decoder(cls):
+    is_model = issubclass(cls, pydantic.BaseModel)
+    return cls.__pydantic_validator__.validate_json if is_model else msgspec.json.Decoder(cls).decode

@@ -32,19 +32,6 @@ def ratio_table(medians, ours, peers, rows):
     return markdown(["workload", "speed of", *(f"/ {peer.format('checkout')}" for peer in peers)], lines)
 
 
-def target_table(medians, targets):
-    """Return each ratio that has a target, beside that target."""
-    lines = []
-    for row, name, goals in targets:
-        for peer, goal in goals.items():
-            if (row, name) in medians and (peer is None or (row, peer) in medians):
-                speed = row.speed(medians[row, name], medians[row, peer]) if peer else medians[row, name]
-                lines.append(
-                    [row.title, name, peer or "", cell(speed), cell(goal), "met" if speed >= goal else "short"]
-                )
-    return markdown(["workload", "speed of", "divided by", "ratio", "target", "result"], lines)
-
-
 def draw_chart(medians, ours, peers, rows, path):
     """Write an SVG file with one bar chart per row."""
     import matplotlib
@@ -58,10 +45,10 @@ def draw_chart(medians, ours, peers, rows, path):
         bars = axes.barh(names, figures, color=["#2563eb" if name in ours else "#9ca3af" for name in names])
         axes.bar_label(bars, [f"{cell(figure)} {row.unit}" for figure in figures], padding=3)
         axes.set_title(row.title.replace("`", ""), loc="left", fontweight="bold")
-        axes.set(xlim=(0, max(figures) * 1.3), xticks=[])
+        axes.set(xlim=(0, max(figures) * 1.45), xticks=[])
         axes.invert_yaxis()
         axes.spines[["top", "right", "bottom"]].set_visible(False)
-    figure.supxlabel("Median time; shorter is faster", fontsize=9)
+    figure.supxlabel("Times: shorter is faster. Rates: longer is faster.", fontsize=9)
     figure.savefig(path, metadata={"Date": None})
 
 

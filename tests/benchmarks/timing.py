@@ -6,15 +6,17 @@ import asyncio
 import random
 from collections.abc import Awaitable, Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
-from statistics import median, quantiles
+from functools import partial
+from statistics import mean, median, quantiles
 from time import perf_counter
 
-from benchmarks.records import Model, Order, Put
+from benchmarks import records
+from benchmarks.records import Put
 
 VALUE = random.Random(1).randbytes(100)
 
-SAVES = {1: 300, 100: 150, 1000: 60}
-"""How many saves of each size make one measurement."""
+SAVES = {1: (1500, 1000), 100: (400, 300), 1000: (50, 40)}
+"""For each size: how many saves warm a subject up, and how many are then measured."""
 
 LOOKUPS = 5000
 
@@ -24,6 +26,22 @@ def seconds(call: Callable[[], object]) -> float:
     start = perf_counter()
     call()
     return perf_counter() - start
+
+
+def second_run_ms(call: Callable[[], object]) -> float:
+    """Return how long a call takes once its code and its files have been loaded."""
+    call()
+    return seconds(call) * 1e3
+
+
+def steady_us(time_saves: Callable[[int], list[float]], size: int) -> float:
+    """
+    Return the mean time of a save after the warm-up.
+
+    A median would leave out the periodic work, such as a checkpoint of sqlite3 or the growth of our segment.
+    """
+    warm_up, measured = SAVES[size]
+    return mean(time_saves(warm_up + measured)[warm_up:]) * 1e6
 
 
 def median_us(calls: Iterable[Callable[[], object]]) -> float:
@@ -61,41 +79,67 @@ def relative_speed(calls, baselines):
     return median(theirs) / median(ours)
 
 
+def steady_rate_of_threads(call: Callable[[], object], threads: int, number: int) -> float:
+    rate_of_threads(call, threads, SAVES[1][0])
+    return rate_of_threads(call, threads, number)
+
+
+async def steady_rate_of_tasks(call: Callable[[], Awaitable[object]], tasks: int, number: int) -> float:
+    await rate_of_tasks(call, tasks, SAVES[1][0] + tasks)
+    return await rate_of_tasks(call, tasks, number)
+
+
 class Writer:
     """The workloads that save bytes, for a subclass whose ``time_saves(values, number)`` returns seconds per save."""
 
-    def save(self, values):
-        return median(self.time_saves([VALUE] * values, SAVES[values])) * 1e6
+    def save(self, size):
+        return steady_us(partial(self.time_saves, [VALUE] * size), size)
 
-    def save_mixed(self, values):
-        rng = random.Random(1)
-        return median(self.time_saves([rng.randbytes(rng.randint(20, 300)) for _ in range(values)], 50)) * 1e6
+    def save_after(self, earlier):
+        return mean(self.time_saves([VALUE], earlier + 300)[earlier:]) * 1e6
 
     def save_p99(self, number):
-        return quantiles(self.time_saves([VALUE], number), n=100)[-1] * 1e6
+        return quantiles(self.time_saves([VALUE], SAVES[1][0] + number)[-number:], n=100)[-1] * 1e6
 
     def fill(self, values):
         self.time_saves([VALUE] * 1000, values // 1000)
 
 
 class PutWriter:
-    """The same for records, with ``time_records(cls, size, number)``."""
+    """
+    The same for records, for a subclass with two methods.
+
+    ``time_records(cls, size, number, state=False, explicit=False, sync=True)`` returns seconds per save. Each save has
+    a hard state if ``state`` is set, and ``explicit`` keeps a ``WAL`` from using ``wal.NEXT``. ``read_ms(cls, number)``
+    returns how long it takes to open the log and to decode its records.
+    """
 
     def save_puts(self, size):
-        return median(self.time_records(Put, size, SAVES[size])) * 1e6
+        return steady_us(partial(self.time_records, Put, size), size)
 
-    def fill_with_puts(self, number):
-        self.time_records(Put, 1000, number // 1000)
+    def save_with_state(self, size):
+        return steady_us(partial(self.time_records, Put, size, state=True), size)
+
+    def replay_single_saves(self, number):
+        self.time_records(Put, 1, number, state=True, sync=False)
+        return self.read_ms(Put, number)
+
+    def replay_batches(self, number):
+        return self._replay(Put, number)
+
+    def _replay(self, cls, number):
+        self.time_records(cls, 1000, number // 1000, explicit=True, sync=False)
+        return self.read_ms(cls, number)
 
 
 class RecordWriter(PutWriter):
-    """A subject that can also save the classes that only Python has."""
+    """A subject that can also save the classes that only Python has. Indexes are explicit, as release 0.2 needs."""
 
-    def save_models(self, size):
-        return median(self.time_records(Model, size, 30)) * 1e6
+    def save_class(self, name):
+        return steady_us(partial(self.time_records, getattr(records, name), 1000, explicit=True), 1000)
 
-    def save_orders(self, size):
-        return median(self.time_records(Order, size, 15)) * 1e6
+    def replay_class(self, name):
+        return self._replay(getattr(records, name), 20_000)
 
 
 class Lookups:
@@ -108,10 +152,11 @@ class Lookups:
         return self._look_up(number, range(1, number + 1))
 
     def _look_up(self, number, indexes):
-        """Return the mean, which counts the lookups that fill a cache, too."""
-        chosen = random.Random(1).choices(indexes, k=LOOKUPS)
+        warm_up, chosen = (random.Random(seed).choices(indexes, k=LOOKUPS) for seed in (1, 2))
         with self.filled(number) as look_up:
+            for index in warm_up:
+                assert look_up(index).index == index
             start = perf_counter()
             for index in chosen:
-                assert look_up(index).index == index
+                look_up(index)
             return (perf_counter() - start) / LOOKUPS * 1e6

@@ -31,6 +31,7 @@ type command struct {
 	// To measure: the number of saves and goroutines, and the size of each entry of a save or its number of puts.
 	Saves, Threads, Puts int
 	Sizes                []int
+	WithState, Unsynced  bool
 }
 
 // put is the benchmark's record class Put.
@@ -168,12 +169,15 @@ func (a *answer) measureSaves(c command) {
 	log, err := wal.Create(logger, c.Path, nil)
 	check(err)
 	defer log.Close()
+	if c.Unsynced {
+		log.SetUnsafeNoFsync()
+	}
 	var (
 		done  sync.WaitGroup
 		mutex sync.Mutex // the caller of etcd's log must keep its saves in order
 		index uint64
 		data  = make([]byte, 1<<16)
-		text  = strings.Repeat("v", 50)
+		text  = strings.Repeat("v", 80)
 	)
 	start := time.Now()
 	for thread := 0; thread < c.Threads; thread++ {
@@ -190,7 +194,7 @@ func (a *answer) measureSaves(c command) {
 				puts := make([]put, c.Puts)
 				for i := range puts {
 					index++
-					puts[i] = put{index, fmt.Sprintf("user:%06d", index), text}
+					puts[i] = put{index, fmt.Sprintf("user:%06d", index), text[:20+index*index%61]}
 				}
 				before := time.Now()
 				for i := range puts {
@@ -198,7 +202,11 @@ func (a *answer) measureSaves(c command) {
 					check(err)
 					entries = append(entries, raftpb.Entry{Term: 1, Index: puts[i].Index, Data: encoded})
 				}
-				check(log.Save(raftpb.HardState{}, entries))
+				var state raftpb.HardState
+				if c.WithState {
+					state = raftpb.HardState{Term: 1, Commit: index}
+				}
+				check(log.Save(state, entries))
 				a.Seconds = append(a.Seconds, time.Since(before).Seconds())
 				mutex.Unlock()
 			}

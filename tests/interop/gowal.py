@@ -100,14 +100,31 @@ class GoWAL:
         return bool(self._ask("repair", path)["Repaired"])
 
     def measure_saves(
-        self, path: Path, *, saves: int, threads: int, sizes: Iterable[int] = (), puts: int = 0
+        self,
+        path: Path,
+        *,
+        saves: int,
+        threads: int,
+        sizes: Iterable[int] = (),
+        puts: int = 0,
+        state: bool = False,
+        sync: bool = True,
     ) -> dict[str, Any]:
         """
         Create a log and save to it. Return how many ``Seconds`` each save took, and the ``Total``.
 
         A save has either entries of these sizes, or this many structs as JSON.
         """
-        return self._ask("measure_saves", path, Saves=saves, Sizes=[*sizes], Puts=puts, Threads=threads)
+        return self._ask(
+            "measure_saves",
+            path,
+            Saves=saves,
+            Sizes=[*sizes],
+            Puts=puts,
+            Threads=threads,
+            WithState=state,
+            Unsynced=not sync,
+        )
 
     def measure_reading(self, path: Path, *, puts: int = 0) -> float:
         """Return how many seconds it takes to open a log, read all of it, and decode this many structs."""
