@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import json
+import pickle
 from dataclasses import dataclass
 from pathlib import Path
-from typing import assert_type
+from typing import Any, assert_type
 
 import msgspec
 
@@ -25,6 +27,11 @@ class Withdrawal(msgspec.Struct):
 @dataclass
 class Closed:
     account: str
+
+
+def serializers(path: Path) -> None:
+    assert_type(wal.open(path, codec=json), wal.Log[Any])
+    assert_type(wal.Queue(path, codec=pickle), wal.Queue[Any])
 
 
 def codecs() -> None:

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
-from .._codec.codec import Codec
+from .._codec.codec import Codec, Serializer
 from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._log import consumer as blocking
 from .._log.bookmark import Start
@@ -112,7 +112,7 @@ def consumer(
     path: str | os.PathLike[str] | Store,
     name: str,
     *,
-    codec: Codec[V],
+    codec: Codec[V] | Serializer[V],
     start: Start = ...,
     missing_ok: bool = ...,
     fs: FileSystem = ...,
@@ -121,7 +121,7 @@ def consumer(
     path: str | os.PathLike[str] | Store,
     name: str,
     *,
-    codec: Codec[Any] | None = None,
+    codec: Codec[Any] | Serializer[Any] | None = None,
     start: Start = "oldest",
     missing_ok: bool = False,
     fs: FileSystem = OPERATING_SYSTEM,

@@ -10,7 +10,7 @@ from collections.abc import Callable, Coroutine, Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, overload
 
-from .._codec.codec import Codec
+from .._codec.codec import Codec, Serializer
 from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._engine.observer import Observer
 from .._locations import is_url
@@ -108,7 +108,7 @@ def open(
 ) -> Opening[LogReader[bytes]]: ...
 @overload
 def open(
-    path: str | os.PathLike[str] | Store, mode: Literal["r"], *, codec: Codec[V], fs: FileSystem = ...
+    path: str | os.PathLike[str] | Store, mode: Literal["r"], *, codec: Codec[V] | Serializer[V], fs: FileSystem = ...
 ) -> Opening[LogReader[V]]: ...
 @overload
 def open(
@@ -126,7 +126,7 @@ def open(
     path: str | os.PathLike[str] | Store,
     mode: Literal["a"] = "a",
     *,
-    codec: Codec[V],
+    codec: Codec[V] | Serializer[V],
     keep: Keep | None = ...,
     sync: bool | None = ...,
     observer: Observer | None = ...,
@@ -136,7 +136,7 @@ def open(
     path: str | os.PathLike[str] | Store,
     mode: Literal["a", "r"] = "a",
     *,
-    codec: Codec[Any] | None = None,
+    codec: Codec[Any] | Serializer[Any] | None = None,
     keep: Keep | None = KEEP_ALL,
     sync: bool | None = True,
     observer: Observer | None = None,

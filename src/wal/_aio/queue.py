@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Generic, Self, TypeVar, overload
 
-from .._codec.codec import Codec
+from .._codec.codec import Codec, Serializer
 from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._engine.calls import find_interrupt
 from .._engine.observer import Observer
@@ -67,7 +67,7 @@ class Queue(Closable, Generic[V]):
     def __init__(
         self,
         path: str | os.PathLike[str] | Store,
-        codec: Codec[V],
+        codec: Codec[V] | Serializer[V],
         *,
         attempts: int = ...,
         retry_delay_s: Duration = ...,
@@ -77,7 +77,7 @@ class Queue(Closable, Generic[V]):
     def __init__(
         self,
         path: str | os.PathLike[str] | Store,
-        codec: Codec[Any] | None = None,
+        codec: Codec[Any] | Serializer[Any] | None = None,
         *,
         attempts: int = 10,
         retry_delay_s: Duration = 1.0,

@@ -13,7 +13,7 @@ from contextlib import ExitStack
 from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, overload
 
-from .._codec.codec import Codec, check_codec
+from .._codec.codec import Codec, Serializer, check_codec
 from .._codec.json import decode_run
 from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._disk.forks import current_process
@@ -309,7 +309,7 @@ def consumer(
     path: str | os.PathLike[str] | Store,
     name: str,
     *,
-    codec: Codec[V],
+    codec: Codec[V] | Serializer[V],
     start: Start = ...,
     missing_ok: bool = ...,
     fs: FileSystem = ...,
@@ -318,7 +318,7 @@ def consumer(
     path: str | os.PathLike[str] | Store,
     name: str,
     *,
-    codec: Codec[Any] | None = None,
+    codec: Codec[Any] | Serializer[Any] | None = None,
     start: Start = "oldest",
     missing_ok: bool = False,
     fs: FileSystem = OPERATING_SYSTEM,
@@ -344,7 +344,7 @@ def consumer(
         UnavailableError: The log lacks the value that this consumer committed last, so it is not the same log.
         StoreUnavailableError, StoreRefusedError: The store is unreachable, or refused the request.
     """
-    check_codec(codec)
+    codec = check_codec(codec)
     return Consumer(path, name, codec, start, missing_ok=missing_ok, fs=fs)
 
 

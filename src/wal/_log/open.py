@@ -6,7 +6,7 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, overload
 
-from .._codec.codec import Codec, check_codec
+from .._codec.codec import Codec, Serializer, check_codec
 from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._engine.observer import Observer
 from .backends import select
@@ -27,7 +27,7 @@ def open(
 ) -> LogReader[bytes]: ...
 @overload
 def open(
-    path: str | os.PathLike[str] | Store, mode: Literal["r"], *, codec: Codec[V], fs: FileSystem = ...
+    path: str | os.PathLike[str] | Store, mode: Literal["r"], *, codec: Codec[V] | Serializer[V], fs: FileSystem = ...
 ) -> LogReader[V]: ...
 @overload
 def open(
@@ -45,7 +45,7 @@ def open(
     path: str | os.PathLike[str] | Store,
     mode: Literal["a"] = "a",
     *,
-    codec: Codec[V],
+    codec: Codec[V] | Serializer[V],
     keep: Keep | None = ...,
     sync: bool | None = ...,
     observer: Observer | None = ...,
@@ -55,7 +55,7 @@ def open(
     path: str | os.PathLike[str] | Store,
     mode: Literal["a", "r"] = "a",
     *,
-    codec: Codec[Any] | None = None,
+    codec: Codec[Any] | Serializer[Any] | None = None,
     keep: Keep | None = KEEP_ALL,
     sync: bool | None = True,
     observer: Observer | None = None,
@@ -94,7 +94,7 @@ def open(
         )
     if mode not in ("a", "r"):
         raise ValueError(f"mode must be 'a' or 'r', not {mode!r}")
-    check_codec(codec)
+    codec = check_codec(codec)
     if not isinstance(keep, Keep | None):
         raise TypeError(f"keep must be a wal.Keep, such as wal.Keep(bytes=100_000_000), not {keep!r}")
     if mode == "a":
