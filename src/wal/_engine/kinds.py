@@ -127,6 +127,11 @@ def wrong_kind(path: Path, found: bytes) -> WALExistsError:
     return WALExistsError(path, f"this log was created by {MAKERS.get(found, 'WAL.create')}. {advice}")
 
 
+def unknown_type(path: Path, offset: int, type: int) -> CorruptionError:
+    """Return the error for an intact record whose type has no rule in this release."""
+    return CorruptionError(path, offset, f"record type {type} is unknown; a newer release may have written it")
+
+
 def metadata_differs(path: Path, offset: int, metadata: bytes) -> CorruptionError:
     """Return the error for a segment that has other metadata than the one before."""
     return CorruptionError(path, offset, f"the segment is from another log, with the metadata {metadata!r:.40}")

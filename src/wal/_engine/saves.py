@@ -136,6 +136,11 @@ class SaveReader:
     def _find_new_segments(self) -> None:
         self.names[self._current :] = segments_after(self.fs, self.directory, self.name)
 
+    def forget_earlier_segments(self) -> None:
+        """Drop the names of the segments that were read. A reader that lives long would otherwise collect them."""
+        if self._current:
+            self.names, self._current = self.names[self._current :], 0
+
     def leave_removed_segment(self) -> bool:
         """Move on if the current segment was removed after all of it had been read, which the CRC chain shows."""
         names, end = list_segments(self.fs, self.directory), self.segment.end

@@ -9,8 +9,11 @@ The data of a ``TRUNCATE`` record::
 
 from __future__ import annotations
 
+from pathlib import Path
 from struct import Struct
 from typing import NamedTuple
+
+from .._errors import CorruptionError
 
 _BOUNDS = Struct("<QQ")
 
@@ -40,3 +43,11 @@ def decode_truncation(data: bytes) -> tuple[Truncation, bytes]:
         if 0 < first <= last + 1:
             return Truncation(first, last), data[_BOUNDS.size :]
     raise ValueError("the truncation record is malformed")
+
+
+def truncation_at(data: bytes, path: Path, offset: int) -> tuple[Truncation, bytes]:
+    """Like ``decode_truncation``, but report a malformed record as damage at this place."""
+    try:
+        return decode_truncation(data)
+    except ValueError as error:
+        raise CorruptionError(path, offset, str(error)) from None

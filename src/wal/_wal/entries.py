@@ -121,7 +121,7 @@ class EntryReader(Generic[EntryT]):
         with self._lock:
             last = self._catch_up().last_index
             if replay := self._replay:
-                replay.check_certain(max(last, replay.last_snapshot + 1))
+                replay.check_certain(max(last, replay.rules.last_snapshot + 1))
             return last
 
     def entries(self, lo: int, hi: int, max_size: int | None = None) -> list[EntryT]:

@@ -29,8 +29,10 @@ from .._errors import CompactedError, SnapshotNotFoundError, WALNotFoundError
 from .._segment.format import RecordType
 from .._times import Duration, timeout
 from .entries import EntryReader
+from .head import start_reading
+from .record_stream import RecordStream
 from .records import EntryT, RecordRegistry
-from .replay import LogRecord, Replay
+from .replay import LogRecord
 
 CHECK_SHARE = 100
 """Checking for damage may read the rest of a segment. It takes no more than one part in 100 of a follower's time."""
@@ -142,17 +144,13 @@ class Follower(BaseFollower, Generic[EntryT]):
         self.path = path
         self._fs = fs
         self._is_seeking = index is not None
-        if index is None:
-            self._replay = Replay(fs, path, start, registry)
-        else:
-            reader = SaveReader(fs, path, _segments_with(fs, path, index, registry))
-            self._replay = Replay(fs, path, index - 1, registry, reader=reader)
-        truncated = self._replay.skip_truncated()
-        if index is not None and index <= truncated:
+        reader = None if index is None else SaveReader(fs, path, _segments_with(fs, path, index, registry))
+        self._stream = RecordStream(*start_reading(fs, path, start if index is None else index - 1, registry, reader))
+        if index is not None and index <= (truncated := self._stream.truncated):
             raise CompactedError(index, f"{path}: entry {index} was truncated; the first one is {truncated + 1}")
         live = read_tail(path / LIVE, fs)  # without it, all counts as news, which only yields more records
         self._news_from = (live.sequence, live.end) if live else (0, 0)
-        self._reading = self._replay.read(self._news_from)
+        self._reading = self._stream.read(self._news_from)
         self._last_read = monotonic()
         self._next_check = self._last_read + RECHECK_S
         self._was_checked = False
@@ -173,9 +171,9 @@ class Follower(BaseFollower, Generic[EntryT]):
             elif self._last_read >= self._next_check or self._has_stopped_short():
                 self._check()
         except WALNotFoundError:
-            if not exists(self.path, fs=self._fs) or not self._replay.reader.leave_removed_segment():
+            if not exists(self.path, fs=self._fs) or not self._stream.reader.leave_removed_segment():
                 raise
-            self._reading = self._replay.read(self._news_from)
+            self._reading = self._stream.read(self._news_from)
             self._poll(records)
         finally:
             if self._is_closed:
@@ -184,29 +182,29 @@ class Follower(BaseFollower, Generic[EntryT]):
     def _read(self, records: list[LogRecord]) -> None:
         for record in self._reading:
             if self._is_seeking:
-                if record.type is not RecordType.ENTRY and self._replay.is_before_start:
+                if record.type is not RecordType.ENTRY and self._stream.is_before_start:
                     continue
                 self._is_seeking = False
             records.append(record)
             if len(records) == BATCH_RECORDS or not 0 <= record.offset - records[0].offset <= BATCH_BYTES:
                 return
-        self._reading = self._replay.read(self._news_from)
+        self._reading = self._stream.read(self._news_from)
 
     def _has_stopped_short(self) -> bool:
         """Return whether reading has stopped before the end that the writer had published, and nobody knows why."""
-        reader = self._replay.reader
+        reader = self._stream.reader
         return not self._was_checked and (reader.name.sequence, reader.segment.end.offset) < self._news_from
 
     def _check(self) -> None:
         """Find out whether the log is idle or damaged."""
         self._was_checked = True
-        self._replay.reader.check_end()
+        self._stream.reader.check_end()
         now = monotonic()
         self._next_check = now + max(RECHECK_S, (now - self._last_read) * CHECK_SHARE)
 
     def _explain(self, error: Exception) -> Exception:
         if isinstance(error, WALNotFoundError) and exists(self.path, fs=self._fs):
-            index = self._replay.last_entry + 1
+            index = self._stream.rules.last_entry + 1
             return CompactedError(index, f"{self.path}: what follows entry {index - 1} was purged before it was read")
         return error
 
@@ -218,7 +216,7 @@ class Follower(BaseFollower, Generic[EntryT]):
             self._reading.close()
 
     def __repr__(self) -> str:
-        return f"<Follower of {str(self.path)!r} after entry {self._replay.last_entry}>"
+        return f"<Follower of {str(self.path)!r} after entry {self._stream.rules.last_entry}>"
 
 
 def _segments_with(

@@ -15,7 +15,8 @@ from .._locations import local_path
 from .._times import Duration
 from .entries import EntryReader
 from .follower import Follower
-from .head import segments_from
+from .head import segments_from, start_reading
+from .record_stream import RecordStream
 from .records import EntryT, RecordRegistry, Snapshot, StateT, snapshot_index
 from .replay import LogContents, LogRecord, Replay
 
@@ -63,9 +64,12 @@ class WALReader(Generic[EntryT, StateT]):
 
     def __iter__(self) -> Iterator[LogRecord]:
         self.tail = None
-        replay = Replay(self._fs, self.path, self._start, self._registry)
-        yield from replay
-        self.tail = replay.tail
+        reader, rules = start_reading(self._fs, self.path, self._start, self._registry)
+        yield from RecordStream(reader, rules).read()
+        tail = reader.check_end()
+        if self._start is not None:
+            rules.find_start(self.path)
+        self.tail = tail
 
     def read_all(self) -> LogContents[EntryT, StateT]:
         """Return the contents of the log. A ``CorruptionError`` carries the entries before the damage."""

@@ -6,6 +6,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from ..._engine.kinds import unknown_type
 from ..._errors import CorruptionError, RecordDecodeError
 from ..._remote.values import Extent, StoredValues
 from ..._segment.format import Payload, RecordType
@@ -107,10 +108,12 @@ class Recovery:
                 self._state_data, self._state_at = data, (path, offset)
             elif type == RecordType.SNAPSHOT:
                 self._add_marker(value, data)
-            else:
+            elif type == RecordType.TRUNCATE:
                 self._truncate_after(value.last_index)
                 if marker := decode_truncation(data)[1]:
                     self._add_marker(decode_record(self._registry, RecordType.SNAPSHOT, marker, path, offset), marker)
+            else:
+                raise unknown_type(path, offset, type)
         if run:
             self._add_run(run, number, len(payloads) - len(run))
 
