@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import operator
+from collections.abc import Callable
 from typing import Any
 
 
@@ -31,3 +32,12 @@ def integer(name: str, value: Any, *, minimum: int | None = None) -> int:
     if minimum is not None and number < minimum:
         raise ValueError(f"{name} must be at least {minimum}, not {number}")
     return number
+
+
+def default_range(
+    lo: int | None, hi: int | None, first_index: Callable[[], int], last_index: Callable[[], int]
+) -> tuple[int, int]:
+    """Fill in the bounds of ``entries``. A given bound that is outside the log stays outside, to get its error."""
+    if lo is None:
+        lo = first_index() if hi is None else min(first_index(), hi)
+    return lo, max(last_index() + 1, lo) if hi is None else hi

@@ -145,8 +145,8 @@ class AsyncWAL(Closable, Generic[EntryT, StateT]):
         """Read one entry. See ``WAL.entry``."""
         return await self._call(self.log.entry, index)
 
-    async def entries(self, lo: int, hi: int, max_size: int | None = None) -> list[EntryT]:
-        """Read the entries from ``lo`` up to, but not including, ``hi``. See ``WAL.entries``."""
+    async def entries(self, lo: int | None = None, hi: int | None = None, max_size: int | None = None) -> list[EntryT]:
+        """Read the entries from ``lo`` up to, but not including, ``hi``; by default, all. See ``WAL.entries``."""
         return await self._call(self.log.entries, lo, hi, max_size)
 
     async def sync(self) -> None:

@@ -10,9 +10,10 @@ from __future__ import annotations
 import logging
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
+from typing import TypeVar
 
 from .._disk.clock import monotonic
 from .._disk.files import OPERATING_SYSTEM, File, FileSystem, list_if_present, open_directory
@@ -29,7 +30,10 @@ OWNER_CHECK_S = 1.0
 """How often to look whether another process owns the log. At first, it may be about to close it."""
 LOCK_POLL_S = 0.001
 """How often to try to lock a log, after the first moments. This is the same for all who wait, so each gets its turn."""
+OWNER_POLL_S = 0.02
+"""The pause between two attempts to take over a log."""
 
+_T = TypeVar("_T")
 _logger = logging.getLogger("wal")
 
 
@@ -76,6 +80,19 @@ def wait_for_lock(directory: File, timeout_s: float = LOCK_TIMEOUT_S) -> None:
                 warning.start()
         # The system could wake us when the lock is free, but then we could not look at anything else meanwhile.
         time.sleep(0.0001 if now < start + 0.01 else LOCK_POLL_S)
+
+
+def wait_for_owner(open_log: Callable[[], _T], timeout_s: float | None) -> _T:
+    """Repeat an opening while it raises ``WALLockedError``, for this long, or until ``wal.aio`` cancels it."""
+    start = monotonic()
+    while True:
+        try:
+            return open_log()
+        except WALLockedError:
+            is_late = timeout_s is not None and monotonic() - start >= timeout_s
+            if is_late or getattr(threading.current_thread(), "is_cancelled", False):
+                raise
+        time.sleep(OWNER_POLL_S)
 
 
 def _is_owned(directory: File) -> bool:

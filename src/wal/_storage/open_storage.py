@@ -5,12 +5,14 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal, Unpack, overload
 
 from .._deprecation import legacy
 from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._engine import directory
+from .._engine.locks import wait_for_owner
 from .._locations import check_not_a_store, is_url, local_path
 from .._options import flag
 from .._wal.options import Options, Settings
@@ -100,8 +102,9 @@ def open_storage(
         retention: What ``release`` keeps; ``None`` keeps everything.
         lazy: Return the entries as a sequence that reads them on demand. Use it while the storage is open.
         options: ``sync=True``, ``packed=False``, ``segment_bytes=64_000_000``, ``max_record_bytes=10_000_000``,
-            ``save_marks=True``, ``observer``, and ``fs``. See ``wal.Options``. A remote storage uses only
-            ``max_record_bytes`` and ``observer``; it always syncs, and always packs a save into one object.
+            ``save_marks=True``, ``lock_timeout_s=0``, ``observer``, and ``fs``. See ``wal.Options``. A remote storage
+            uses only ``max_record_bytes`` and ``observer``. It has no lock to wait for, always syncs, and always packs
+            a save into one object.
 
     Raises:
         CorruptionError: The log is damaged beyond a torn write, or every usable snapshot is damaged.
@@ -118,7 +121,8 @@ def open_storage(
     lazy, location = flag("lazy", lazy, default=False), _resolve(path)
     if isinstance(location, Path):
         check_not_a_store(location)
-        return open_file_storage(location, metadata, registry, retention, settings, lazy=lazy)
+        begin = partial(open_file_storage, location, metadata, registry, retention, settings, lazy=lazy)
+        return wait_for_owner(begin, settings.lock_timeout_s)
 
     from .remote.storage import open_remote_storage
 

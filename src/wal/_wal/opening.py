@@ -118,7 +118,7 @@ def open_log(
         marshaller: Turns records into bytes.
         entries: Collects the entries, if the caller wants them as objects.
     """
-    fs, start = settings.fs, snapshot_index(snapshot) if snapshot else None
+    fs, start = settings.fs, None if snapshot is None else snapshot_index(snapshot)
     check_not_shared(fs, path)
     directory = LogDirectory(fs, path)
     try:

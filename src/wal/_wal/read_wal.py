@@ -7,12 +7,15 @@ import os
 from collections.abc import Sequence
 from typing import Any, Generic, Literal, NamedTuple, Unpack, overload
 
+from .._codec.messages import warn_caller
 from .._deprecation import legacy
+from .._engine.directory import list_segments
+from .._engine.locks import wait_for_owner
 from .._errors import WALNotFoundError
 from .._locations import local_path
 from .._options import flag
 from .local import LocalBackend
-from .opening import create_if_missing, open_log
+from .opening import Opened, create_if_missing, open_log
 from .options import Options
 from .records import EntryT, NewEntryT, NewStateT, RecordRegistry, Snapshot, StateT, snapshot_index
 from .runs import EntryList
@@ -97,7 +100,7 @@ def read_wal(
         metadata: The metadata of a new log. An existing log keeps its own.
         lazy: Return the entries as a sequence that reads them from disk on demand. Use it while the log is open.
         options: ``sync=True``, ``packed=False``, ``segment_bytes=64_000_000``, ``max_record_bytes=10_000_000``,
-            ``save_marks=True``, ``observer``, and ``fs``. See ``wal.Options``.
+            ``save_marks=True``, ``lock_timeout_s=0``, ``observer``, and ``fs``. See ``wal.Options``.
 
     Raises:
         WALNotFoundError: There is no log.
@@ -106,20 +109,32 @@ def read_wal(
         SnapshotNotFoundError: The log lacks this snapshot, or some of the entries after it.
         RecordDecodeError: The registered classes cannot decode a record.
         CorruptionError: The log is damaged beyond a torn write. Nothing has changed.
+
+    Warns:
+        RuntimeWarning: No snapshot was given, but the entries start after one, because earlier ones were purged.
     """
-    directory, start = local_path(path), snapshot_index(snapshot) if snapshot else 0
+    directory, start = local_path(path), 0 if snapshot is None else snapshot_index(snapshot)
     settings, marshaller = configure(registry, options)
     entries = None if flag("lazy", lazy, default=False) else EntryList(after=start)
-    created = None
-    if flag("create", create, default=False) and not start:
-        created = create_if_missing(directory, metadata, settings, marshaller)
+    may_create = flag("create", create, default=False) and not start
+
+    def begin() -> Opened:
+        created = create_if_missing(directory, metadata, settings, marshaller) if may_create else None
+        return created or open_log(directory, snapshot, settings, marshaller, entries)
+
     try:
-        opened = created or open_log(directory, snapshot, settings, marshaller, entries)
+        opened = wait_for_owner(begin, settings.lock_timeout_s)
     except WALNotFoundError as error:
         if error.path == directory and not start:
             error.reason += ". To create a log, pass create=True"
         raise
     try:
+        is_partial = snapshot is None and opened.covered >= max(opened.state.first_entry, 1)  # not just truncated
+        if is_partial and list_segments(settings.fs, directory)[0].sequence > 0:
+            warn_caller(
+                f"{directory}: the entries start after snapshot {opened.covered}, because the earlier ones were"
+                " purged. Load that snapshot and pass it to read_wal, or use open_storage, which does both"
+            )
         backend = LocalBackend(opened)
         log: WAL[Any, Any] = WAL(backend)
         if entries is None:
