@@ -12,6 +12,7 @@ from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._engine.saves import retry_if_purged
 from .._errors import TornWriteError
 from .._locations import local_path
+from .._options import default_range
 from .._times import Duration
 from .entries import EntryReader
 from .follower import Follower
@@ -114,12 +115,13 @@ class WALReader(Generic[EntryT, StateT]):
         """Return one entry. See ``entries`` for the errors."""
         return self.entries(index, index + 1)[0]
 
-    def entries(self, lo: int, hi: int, max_size: int | None = None) -> list[EntryT]:
+    def entries(self, lo: int | None = None, hi: int | None = None, max_size: int | None = None) -> list[EntryT]:
         """
-        Read the entries from ``lo`` up to, but not including, ``hi``. See ``WAL.entries`` for arguments and errors.
+        Read the entries from ``lo`` up to, but not including, ``hi``; by default, all. See ``WAL.entries``.
 
         The first call scans the log to index it; later calls scan only what was written since. Thread-safe.
         """
+        lo, hi = default_range(lo, hi, lambda: self.first_index, lambda: self.last_index)
         return self._entries.entries(lo, hi, max_size)
 
     def __repr__(self) -> str:
