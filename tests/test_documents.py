@@ -80,9 +80,7 @@ def test_the_readme_passes_strict_type_checking(tmp_path):
     pytest.importorskip("mypy")
     blocks = re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text("utf-8"), re.DOTALL)
     program = tmp_path / "readme.py"
-    program.write_text(
-        "\n".join([*blocks, "import typing", "typing.assert_type(store, wal.WAL[Put | Delete, wal.CommitState])"])
-    )
+    program.write_text("\n".join([*blocks, "import typing", "typing.assert_type(log, wal.WAL[Put, wal.CommitState])"]))
     done = subprocess.run([sys.executable, "-m", "mypy", "--strict", program], cwd=ROOT, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
 
