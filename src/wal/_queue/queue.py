@@ -14,7 +14,7 @@ from typing import Any, Generic, Self, TypeVar, overload
 
 from .._codec.bulk import encode_run
 from .._codec.classes import check_not_a_class
-from .._codec.codec import Codec, check_codec
+from .._codec.codec import Codec, Serializer, check_codec
 from .._codec.json import JSON
 from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._disk.ownership import Uncopyable
@@ -81,7 +81,7 @@ class Queue(Uncopyable, Generic[V]):
     def __init__(
         self,
         path: str | os.PathLike[str] | Store,
-        codec: Codec[V],
+        codec: Codec[V] | Serializer[V],
         *,
         attempts: int = ...,
         retry_delay_s: Duration = ...,
@@ -91,14 +91,14 @@ class Queue(Uncopyable, Generic[V]):
     def __init__(
         self,
         path: str | os.PathLike[str] | Store,
-        codec: Codec[Any] | None = None,
+        codec: Codec[Any] | Serializer[Any] | None = None,
         *,
         attempts: int = 10,
         retry_delay_s: Duration = 1.0,
         observer: Observer | None = None,
         fs: FileSystem = OPERATING_SYSTEM,
     ) -> None:
-        check_codec(codec)
+        codec = check_codec(codec)
         policy = RetryPolicy.from_options(attempts, retry_delay_s)
         location, segment_bytes = locate(path), self._segment_bytes
         if isinstance(location, Path):
