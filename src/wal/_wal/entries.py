@@ -107,13 +107,16 @@ class EntryReader(Generic[EntryT]):
         """The index of the first entry, or of the next one if there is none."""
         with self._lock:
             index = self._catch_up()
-            while index.first_index <= index.last_index:
-                try:
-                    self._open(index.find(index.first_index).path).close()
-                    break
-                except WALNotFoundError as error:
-                    index.forget(error.path)
+            self._forget_purged(index)
             return index.first_index
+
+    def _forget_purged(self, index: EntryIndex) -> None:
+        while index.first_index <= index.last_index:
+            try:
+                self._open(index.find(index.first_index).path).close()
+                return
+            except WALNotFoundError as error:
+                index.forget(error.path)
 
     @property
     def last_index(self) -> int:
@@ -248,6 +251,7 @@ class EntryReader(Generic[EntryT]):
     def _scan(self) -> EntryIndex:
         known, self._replay = self._replay, None  # if this is interrupted, the next call starts over
         replay = known or self._start_replay()
+        segment = replay.reader.name
         for stretch in self._writer.stretches.after(*replay.place) if self._writer else ():
             replay.skip(stretch)
         written = self._limit() if self._limit else None
@@ -258,6 +262,9 @@ class EntryReader(Generic[EntryT]):
             raise CorruptionError(replay.reader.path, replay.place[1], "this save was damaged after it was written")
         if known is None and not written:
             replay.reader.check_end()
+        if replay.reader.name != segment:  # nobody reports a purge, so look for one whenever the index grows
+            replay.reader.forget_earlier_segments()
+            self._forget_purged(replay.index)
         self._replay = replay
         return replay.index
 

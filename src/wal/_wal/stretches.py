@@ -10,8 +10,12 @@ hints: whatever lies between them is scanned.
 from __future__ import annotations
 
 from bisect import bisect_right
+from pathlib import Path
 from typing import NamedTuple
 
+from .._disk.files import FileSystem
+from .._engine.calls import raise_interrupt
+from .._engine.directory import list_segments
 from .._segment.decoder import Position
 from .state import LogState
 
@@ -54,6 +58,14 @@ class Stretches:
                 self._found = self._found[MAX_STRETCHES // 4 :]
             entries = range(before.last_entry + 1, after.last_entry + 1)
             self._found.append(Stretch(sequence, start, end, entries, after.last_snapshot))
+
+    def forget_purged(self, fs: FileSystem, path: Path) -> None:
+        """Drop the stretches in segments that no longer exist. If the directory cannot be listed, they stay."""
+        try:
+            for oldest in list_segments(fs, path)[:1]:
+                self._found = self.after(oldest.sequence, 0)
+        except OSError as error:
+            raise_interrupt(error)
 
     def after(self, sequence: int, offset: int) -> list[Stretch]:
         """Return the stretches that end after a place in the log."""
