@@ -13,7 +13,7 @@ from .._errors import IndexOrderError, SnapshotNotFoundError
 from .._wal.backend import Backend
 from .._wal.records import EntryT, Snapshot, StateT
 from .._wal.snapshot_streams import PartWriter
-from .._wal.snapshots import SnapshotData, marker_of
+from .._wal.snapshots import SnapshotData, has_same_content, marker_of
 from .._wal.state import LogState
 from .._wal.truncation import Bounds
 from .._wal.wal import WAL
@@ -36,6 +36,8 @@ class BaseStorage(WAL[EntryT, StateT]):
         """
         Save a snapshot, from which the storage will be recovered. It is durable on return, even with ``sync=False``.
 
+        Saving the newest snapshot again, unchanged, does nothing. A storage without entries accepts one at index 0.
+
         Args:
             snapshot: The snapshot, or just the marker of one that you store elsewhere. That is recovered as a snapshot
                 with empty data.
@@ -51,11 +53,13 @@ class BaseStorage(WAL[EntryT, StateT]):
         """
         self._commits.call(self._commits.check_open)
         marker = marker_of(self.registry, snapshot, marker)
+        data = snapshot if isinstance(snapshot, SnapshotData) else SnapshotData(marker.index)
         with self._snapshot_lock:
-            self._check_snapshot(marker, state, self._streamed)
-            data = snapshot if isinstance(snapshot, SnapshotData) else SnapshotData(marker.index)
-            self._save_snapshot(data, marker, state)
-            self._covered = marker.index
+            self._catch_up()
+            if not self._is_saved(data, marker, state):
+                self._check_snapshot(marker, state, self._streamed)
+                self._save_snapshot(data, marker, state)
+                self._covered = marker.index
 
     @contextmanager
     def write_snapshot(
@@ -68,7 +72,7 @@ class BaseStorage(WAL[EntryT, StateT]):
         truncations and ``release`` continue meanwhile. The file cannot seek.
 
         See ``save_snap`` for the other arguments and for the errors, which are raised both before the block and after
-        it: a newer snapshot may have been saved meanwhile.
+        it: a newer snapshot may have been saved meanwhile. The index of the newest snapshot is always refused.
 
         Args:
             index: The index of the last entry that the snapshot covers.
@@ -77,6 +81,7 @@ class BaseStorage(WAL[EntryT, StateT]):
         marker = marker_of(self.registry, SnapshotData(index, b"", metadata), marker)
         with ExitStack() as writing:
             with self._snapshot_lock:
+                self._catch_up()
                 self._check_snapshot(marker, state, self._streamed)
                 writing.callback(self._streamed.discard, index)
                 self._streamed.add(index)
@@ -86,6 +91,23 @@ class BaseStorage(WAL[EntryT, StateT]):
                 self._check_snapshot(marker, state, set())
                 writing.close()
                 self._covered = index
+
+    def _catch_up(self) -> None:
+        """Take note of a snapshot whose call was interrupted after it had submitted the marker."""
+        if (newest := self._commits.submitted_state.last_snapshot) > self._covered:
+            self.sync()
+            if self._read_snapshot(newest) is not None:
+                self._covered = newest
+
+    def _is_saved(self, snapshot: SnapshotData, marker: Snapshot, state: StateT | None) -> bool:
+        """Return whether this is the newest snapshot, with its marker and the current state, and its copy is intact."""
+        marshaller, saved = self._marshaller, self._commits.state
+        if (marker.index, marshaller.marshal_snapshot(marker)[1]) != (saved.last_snapshot, saved.marker):
+            return False
+        if state is not None and marshaller.marshal_state(state) != marshaller.marshal_state(self.state):
+            return False
+        stored = self._read_snapshot(marker.index)
+        return stored is not None and has_same_content(stored, snapshot)
 
     def _check_snapshot(self, marker: Snapshot, state: StateT | None, streamed: set[int]) -> None:
         """Validate a snapshot. It must be newer than those being written, so that no two share a file or a number."""
@@ -97,13 +119,19 @@ class BaseStorage(WAL[EntryT, StateT]):
         if index <= (newest := max(streamed.copy(), default=-1)):
             reason = f"snapshot {newest} is being written; a new one must cover more entries"
             raise IndexOrderError(index, newest + 1, reason)
-        if not index or self._has_snapshot_from(index):
+        if not index and commits.submitted_state.last_index:
+            raise IndexOrderError(0, self._covered + 1, "only a storage without entries accepts a snapshot at index 0")
+        if self._has_snapshot_from(index):
             reason = f"the storage has snapshot {self._covered}; a new one must cover more entries"
             raise IndexOrderError(index, self._covered + 1, reason)
 
     def _has_snapshot_from(self, index: int) -> bool:
         """Return whether an intact snapshot has this index or a greater one."""
-        return index <= self._covered
+        return index < self._covered or (index == self._covered and self._read_snapshot(index) is not None)
+
+    @abstractmethod
+    def _read_snapshot(self, index: int) -> SnapshotData | None:
+        """Verify the newest snapshot, and return it lazily. Return ``None`` if it is damaged or missing."""
 
     @abstractmethod
     def _save_snapshot(self, snapshot: SnapshotData, marker: Snapshot, state: StateT | None) -> None:
@@ -128,4 +156,5 @@ class BaseStorage(WAL[EntryT, StateT]):
 
         self._commits.call(self._commits.check_open)
         with self._snapshot_lock:
+            self._catch_up()
             super()._truncate(checked, index)

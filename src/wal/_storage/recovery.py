@@ -45,7 +45,7 @@ def recover(
         markers = {marker.index: marker for marker in replay.valid_snapshots()}
         snapshot: SnapshotData | None = None
         if start is None:
-            if 0 in markers:
+            if 0 in markers and not (skipped and 0 in snapshotter.indexes()):  # no entries make up for snapshot 0
                 break
             raise skipped[0] if skipped else _missing_snapshot(replay.reader.directory, max(markers, default=0))
         try:

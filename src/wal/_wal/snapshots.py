@@ -113,6 +113,15 @@ def unloaded_snapshot(index: int, open: Callable[[], PartReader], metadata: byte
     return snapshot
 
 
+def has_same_content(one: SnapshotData, other: SnapshotData) -> bool:
+    """Compare the data and the metadata of two snapshots, without loading a lazy one."""
+    with one.open() as first, other.open() as second:
+        while chunk := first.read(CHUNK_BYTES):
+            if chunk != second.read(CHUNK_BYTES):
+                return False
+        return not second.read(1) and bytes(one.metadata) == bytes(other.metadata)
+
+
 def marker_of(registry: RecordRegistry[Any], snapshot: Snapshot | SnapshotData, marker: Snapshot | None) -> Snapshot:
     """Return the marker for the arguments of ``save_snap``. By default, it is built from the snapshot's index."""
     codec = registry.snapshot_codec
@@ -171,7 +180,7 @@ class Snapshotter:
         return self._file(snapshot.index)
 
     @contextmanager
-    def _write(self, index: int, metadata: bytes, expected_bytes: int = _STREAM_BYTES) -> Iterator[PartWriter]:
+    def _write(self, index: int, metadata: bytes, size: int | None = None) -> Iterator[PartWriter]:
         """Yield a file for the data of a snapshot, which is durable after the block. An exception leaves nothing."""
         fs, path, started = self._fs, self._file(index), time.perf_counter()
         temporary, process = path.with_name(f"{path.name}.tmp"), os.getpid()
@@ -181,7 +190,7 @@ class Snapshotter:
             fs.unlink(temporary)
         try:
             with File(fs, temporary, CREATE) as file:
-                with _encode(file, index, bytes(metadata), expected_bytes) as writer:
+                with _encode(file, index, bytes(metadata), _STREAM_BYTES if size is None else size) as writer:
                     yield writer
                 size, written = file.size() if self._observer else 0, time.perf_counter()
                 fs.fsync(file.fd)

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any
 
 from ..._deprecation import legacy
@@ -21,9 +21,9 @@ from ..base import BaseStorage
 from ..recovered import Recovered
 from ..retention import Retention
 from .backend import RemoteBackend, RemoteMarshaller
-from .format import KIND
+from .format import KIND, Marker
 from .recovery import Recovery
-from .snapshots import StoredSnapshots
+from .snapshots import PART_BITS, StoredSnapshots
 
 
 @legacy
@@ -50,6 +50,13 @@ class RemoteStorage(BaseStorage[EntryT, StateT]):
         observer: Observer | None,
     ) -> None:
         super().__init__(RemoteBackend(values, snapshots, marshaller, recovery, observer), retention, recovery.covered)
+        self._values, self._snapshots = values, snapshots
+
+    def _read_snapshot(self, index: int) -> SnapshotData | None:
+        if (newest := Marker.of(self._values.look())).number and newest.last_entry == index:
+            with suppress(CorruptionError, FileNotFoundError):
+                return self._snapshots._read_at(newest.number << PART_BITS, lazy=True, index=index)
+        return None
 
     def _save_snapshot(self, snapshot: SnapshotData, marker: Snapshot, state: StateT | None) -> None:
         commit = self._prepare_marker(marker, state)
