@@ -128,7 +128,7 @@ def test_a_signal_handler_can_close_a_state_machine(path: Path, monkeypatch: pyt
         with machine._snapshot_lock:
             machine._save_snapshot()
 
-    signal = SignalDuringSync(monkeypatch, machine._log, save_snapshot, machine.close)
+    signal = SignalDuringSync(monkeypatch, machine._core.events._log, save_snapshot, machine.close)
     assert comes_to_its_end(partial(machine.update, b"one"))
     signal.other.join()
     with pytest.raises(wal.WALClosedError):

@@ -118,9 +118,9 @@ def test_a_time_limit_during_a_snapshot_ends_the_update(path: Path, monkeypatch:
     try:
         with wal.StateMachine(path, count, 0, snapshot_every=1) as counter:
             if step == "save":
-                monkeypatch.setattr(counter._snapshotter, "save", interrupted)
+                monkeypatch.setattr(counter._core.events._snapshots, "save", interrupted)
             else:
-                monkeypatch.setattr(counter._state_codec, "_encode", interrupted)
+                monkeypatch.setattr(counter._core._codec, "_encode", interrupted)
             with pytest.raises(TimeLimit):
                 counter.update(b"1")
             assert counter.state == 1

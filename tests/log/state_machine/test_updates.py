@@ -64,7 +64,7 @@ def test_a_change_that_apply_made_before_it_raised_does_not_last(backend) -> Non
 
 def test_refusing_events_does_not_read_the_log_again(backend, monkeypatch: pytest.MonkeyPatch) -> None:
     with wal.StateMachine(backend(), deposit, Bank(), codec=EVENTS) as bank:
-        monkeypatch.setattr(bank, "_load", None)
+        monkeypatch.setattr(bank._core, "rebuild", None)
         for number in range(1, 4):
             with pytest.raises(ValueError, match="no money"):
                 bank.update(Deposit("alice", -100))

@@ -1,73 +1,55 @@
 # SPDX-License-Identifier: Apache-2.0
-"""
-``StateMachine``: updates and snapshots.
-
-Only events are logged, and the state is what ``apply`` makes of them. These rules keep memory and log consistent:
-
-1.  An event is applied and submitted under one lock, so both have the same order. Updates wait for the disk outside
-    that lock, and share syncs. ``apply`` gets the event as it will come back from the log.
-2.  If a signal handler raises in the middle of ``apply``, the state is reloaded before its next use.
-3.  ``apply`` must not mutate the state and then reject the event, but that cannot be detected cheaply. So after a
-    rejection, the next snapshot is rebuilt from the log and compared with memory.
-4.  A snapshot must decode to the same state, since the events before it may be removed. The default codec verifies
-    that. Verifying blocks updates, so a large snapshot is rebuilt from the log and verified there.
-5.  Two snapshots are kept, with all events after the older one. Damage to the newer one loses nothing.
-"""
+"""``StateMachine``: opens the log of a ``Core``, and lets any number of threads use it."""
 
 from __future__ import annotations
 
-import logging
 import os
-from collections.abc import Callable
-from contextlib import suppress
-from itertools import islice
-from operator import eq
-from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, overload
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, ExitStack
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Generic, Self, TypedDict, TypeVar, Unpack, overload
 
-from ..._codec.codec import Codec, check_codec
+from ..._codec.codec import Codec, Serializer, check_codec
 from ..._disk.files import OPERATING_SYSTEM, FileSystem
 from ..._disk.ownership import Uncopyable
 from ..._disk.threads import Lock, RLock
-from ..._engine.calls import Calls, causes, find_interrupt, raise_interrupt
+from ..._engine.calls import Calls
+from ..._engine.locks import wait_for_owner
 from ..._engine.observer import Observer, log_afterwards
-from ..._errors import (
-    FencedError,
-    RecordTypeError,
-    WALClosedError,
-    WALError,
-    WALFailedError,
-)
+from ..._errors import IndexOrderError, RecordDecodeError, RecordTypeError, WALClosedError, WALError
 from ..._options import flag
 from ..._segment.batch import STATE_MACHINE
-from ..._wal.snapshots import SnapshotData
-from ..backends import Location, select
-from ..log import Log, Pending
-from ..log_reader import LogReader
-from .codec import StateCodec
+from ..._storage.open_storage import _resolve, open_storage
+from ..._storage.retention import Retention
+from ..._times import Duration, timeout
+from ..._wal.records import LogEntry, RecordRegistry, resolve_registry
+from ..backends import select
+from ..log import Log
+from .core import Core
+from .events import Events, Start
+from .records import RecordEvents
 from .reducer import Reducer
+from .values import ValueEvents, peek_values
 
 if TYPE_CHECKING:
     from ..._remote.store import Store
 
 S = TypeVar("S")
 E = TypeVar("E")
+R = TypeVar("R", bound=LogEntry)
 
-SNAPSHOTS = 2
-"""How many snapshots are kept."""
 
-QUICK_BYTES = 1_000_000
-"""
-Up to this length, a snapshot is decoded and compared with the state while updates wait. Longer ones are made from the
-disk, and updates need not wait for the comparison.
-"""
+class MachineOptions(TypedDict, Generic[S], total=False):
+    """The options that do not depend on the kind of events."""
 
-CHECKED = 1, 10, 100, 1000
-"""
-After these events, the state is compared, too. So if it can have no snapshot, people learn that before the first one is
-due, which may be long after the program was tested.
-"""
-
-_logger = logging.getLogger("wal")
+    state_codec: Codec[S] | Serializer[S] | None
+    version: int
+    snapshot_every: int
+    keep_events: bool
+    lock_timeout_s: Duration | None
+    observer: Observer | None
+    fs: FileSystem
 
 
 class StateMachine(Uncopyable, Generic[S, E]):
@@ -85,8 +67,9 @@ class StateMachine(Uncopyable, Generic[S, E]):
             bank.update(Deposit("alice", 5))
             print(bank.state.balances["alice"])
 
-    It is thread-safe. One process at a time can open it; others can read its events with ``wal.open(path, "r")`` or a
-    consumer. It can also adopt a log that ``wal.open`` created, whose values become the first events.
+    With ``registry=``, the events are entries in an ordinary storage, which ``read_wal`` and ``open_storage`` can open
+    too. Otherwise they are values, which others can read with ``wal.open(path, "r")`` or a consumer. Either kind adopts
+    an existing log. It is thread-safe, and one process at a time can open it.
 
     If a signal handler raises during an update, the event may or may not be logged, and the state matches the log. If
     that interrupts the write or the sync, the log stops and must be reopened. To time out an update safely, run it in
@@ -97,14 +80,19 @@ class StateMachine(Uncopyable, Generic[S, E]):
         apply: Called with the state and an event. It mutates the state or returns a new one. To reject an event, it
             raises before changing anything. It must be deterministic and free of side effects, because events are
             replayed on opening, and for some snapshots.
-        initial: The state before the first event: a dataclass, a msgspec Struct, or a built-in such as a ``dict``. It
-            is copied.
+        initial: The state before the first event: a dataclass, an attrs class, a pydantic model, a msgspec Struct, or
+            a built-in such as a ``dict``. It is copied.
+        registry: The record classes, if the events are entries. If the log has a hard state, each update saves it again
+            with ``committed`` advanced.
         codec: Converts events to bytes and back. By default, events are ``bytes``. It does not apply to snapshots.
         state_codec: Converts the state to bytes and back, for other classes or to encrypt snapshots. The default is
             MessagePack, which needs ``msgspec``.
+        version: Stored with each snapshot. Snapshots of another version are ignored, and the state is rebuilt from the
+            events. Change it when the state's class or the meaning of ``apply`` changes.
         snapshot_every: The number of events between snapshots.
         keep_events: With ``False``, events are removed once two snapshots cover them and all consumers have committed
             them.
+        lock_timeout_s: How long to wait for the previous owner of a directory to close it.
         observer: Receives commits, failures and other events, for metrics.
         fs: The file system. Directories only.
 
@@ -113,7 +101,12 @@ class StateMachine(Uncopyable, Generic[S, E]):
         FencedError: Another process opened it in its store at the same time.
         StoreUnavailableError, StoreRefusedError: The store is unreachable, or refused the request.
         CorruptionError: The log is damaged, or all snapshots are and old events have been removed.
-        RecordTypeError: The state cannot be stored, or its class does not match the snapshot.
+        RecordTypeError: The state cannot be stored; its class does not match the snapshot; or the snapshots have
+            another version, and old events have been removed.
+        IndexOrderError: The hard state leaves entries uncommitted.
+
+    Warns:
+        RuntimeWarning: The snapshot has this version, but other fields than the state's class.
     """
 
     @overload
@@ -124,11 +117,7 @@ class StateMachine(Uncopyable, Generic[S, E]):
         initial: S,
         *,
         codec: None = None,
-        state_codec: Codec[S] | None = ...,
-        snapshot_every: int = ...,
-        keep_events: bool = ...,
-        observer: Observer | None = ...,
-        fs: FileSystem = ...,
+        **options: Unpack[MachineOptions[S]],
     ) -> None: ...
     @overload
     def __init__(
@@ -137,12 +126,18 @@ class StateMachine(Uncopyable, Generic[S, E]):
         apply: Callable[[S, E], S | None],
         initial: S,
         *,
-        codec: Codec[E],
-        state_codec: Codec[S] | None = ...,
-        snapshot_every: int = ...,
-        keep_events: bool = ...,
-        observer: Observer | None = ...,
-        fs: FileSystem = ...,
+        codec: Codec[E] | Serializer[E],
+        **options: Unpack[MachineOptions[S]],
+    ) -> None: ...
+    @overload
+    def __init__(
+        self: StateMachine[S, R],
+        path: str | os.PathLike[str] | Store,
+        apply: Callable[[S, R], S | None],
+        initial: S,
+        *,
+        registry: RecordRegistry[R, Any],
+        **options: Unpack[MachineOptions[S]],
     ) -> None: ...
     def __init__(
         self,
@@ -150,98 +145,93 @@ class StateMachine(Uncopyable, Generic[S, E]):
         apply: Callable[[S, Any], S | None],
         initial: S,
         *,
-        codec: Codec[Any] | None = None,
-        state_codec: Codec[S] | None = None,
+        registry: RecordRegistry[Any, Any] | None = None,
+        codec: Codec[Any] | Serializer[Any] | None = None,
+        state_codec: Codec[S] | Serializer[S] | None = None,
+        version: int = 0,
         snapshot_every: int = 10_000,
         keep_events: bool = True,
+        lock_timeout_s: Duration | None = 0,
         observer: Observer | None = None,
         fs: FileSystem = OPERATING_SYSTEM,
     ) -> None:
-        check_codec(codec)
-        check_codec(state_codec)
+        if registry is not None and codec is not None:
+            raise TypeError("pass registry= for entries, or codec= for other events, but not both")
+        if isinstance(codec, RecordRegistry):
+            raise TypeError("a RecordRegistry is not a codec. Pass it as registry=")
+        codec, state_codec = check_codec(codec), check_codec(state_codec)
         if not hasattr(snapshot_every, "__float__"):
             raise TypeError(f"snapshot_every must be a number of events, not {snapshot_every!r:.80}")
         if not snapshot_every >= 1:
             raise ValueError(f"snapshot_every must be at least 1, not {snapshot_every}")
-        self._reducer = Reducer(apply, initial, codec, state_codec)
-        self._codec = codec
-        self._state_codec = self._reducer.state_codec
-        self._snapshot_every = snapshot_every
-        self._keep_events = flag("keep_events", keep_events, default=True)
-        self._lock = Lock()  # guards the state
-        self._snapshot_lock = RLock()
-        self._pending: Pending | None = None
-        self._is_unknown = False
-        """Whether the state in memory may lack events, or have others than the log."""
-        self._is_doubtful = False
-        """Whether ``apply`` has raised since the last snapshot."""
-        self._is_closed = False
-        self._state: S
-        location = select(path, fs)
-        if location.takes_over:
-            self._rehearse(location)
-        self._log: Log[bytes] = Log(path, None, observer=observer, owned=True, metadata=STATE_MACHINE, fs=fs)
-        self.path = self._log.path
-        self._calls = Calls(self.path)
-        try:
-            self._snapshotter = self._log._location.open_snapshots(self._log._source, observer)
-            self._snapshotter.remove_temporary_files()
-            self._load()
-        except BaseException:
-            self._log.close()
-            raise
+        reducer = Reducer(apply, initial, state_codec, version)
+        keep_events = flag("keep_events", keep_events, default=True)
+        wait_s = timeout("lock_timeout_s", 0 if lock_timeout_s is None else lock_timeout_s)
+        with ExitStack() as undo:
+            events: Events
+            if registry is None:
+                if (location := select(path, fs)).takes_over:
+                    _rehearse(reducer, peek_values(location, codec))
+                open_log = partial(Log, path, None, observer=observer, owned=True, metadata=STATE_MACHINE, fs=fs)
+                events = ValueEvents(undo.enter_context(wait_for_owner(open_log, wait_s)), codec, keep_events)
+            else:
+                registry, resolved, kind = resolve_registry(registry), _resolve(path), RecordEvents
+                if not isinstance(resolved, Path):
+                    from .remote_records import RemoteRecordEvents, peek_records
 
-    # ----------------------------------------------------------------------------------------------- updates
+                    _rehearse(reducer, peek_records(resolved, registry))
+                    kind = RemoteRecordEvents
+                storage, recovered = open_storage(
+                    resolved,
+                    registry=registry,
+                    retention=None if keep_events else Retention(1),  # the core releases the older of its two
+                    lazy=kind is RecordEvents,  # in a store, that would fetch each entry twice
+                    lock_timeout_s=lock_timeout_s,
+                    observer=observer,
+                    fs=None if fs is OPERATING_SYSTEM else fs,
+                )
+                events = kind(undo.enter_context(storage), recovered)
+            self._core = Core(events, reducer, snapshot_every)
+            self.path = events.path
+            self._calls = Calls(self.path)
+            self._lock = Lock()  # guards the state
+            self._snapshot_lock = RLock()
+            self._is_closed = False
+            undo.pop_all()
 
     def update(self, event: E) -> int:
         """
         Apply and log an event, and return its index. The event is durable on return.
 
+        An entry must have the index ``wal.NEXT``. ``apply`` gets a numbered copy, as replay will.
+
         Raises:
             WALClosedError: The state machine is closed.
             WALFailedError: A write or a sync failed, and the log has stopped. Close it and reopen it.
             FencedError: Another process has opened it at the same URL.
-            Exception: Whatever ``apply`` or the codec raised. The event was not logged.
+            Exception: Whatever ``apply`` or validating the event raised. The event was not logged.
         """
         index: int = self._calls.call(log_afterwards, self._update, event)
         return index
 
     def _update(self, event: E) -> int:
-        data: Any = event if self._codec is None else self._codec.encode(event)
+        core = self._core
+        encoded = core.events.encode(event)
         with self._lock:
-            pending = self._apply_and_submit(data)
-        index = pending.wait()[0]
-        if self._applied >= self._next_snapshot and self._snapshot_lock.acquire(blocking=False):
+            self._check_open()
+            if core.is_unknown:
+                core.restore(core.rebuild())
+            index, pending = core.submit(encoded)
+        pending.wait()
+        if core.is_snapshot_due and self._snapshot_lock.acquire(blocking=False):
             try:
-                if self._applied >= self._next_snapshot:  # otherwise another thread has just done it
+                if core.is_snapshot_due:  # otherwise another thread has just done it
                     self._save_snapshot()
+            except Exception as error:  # the event is durable anyway
+                core.report_no_snapshot(error)
             finally:
                 self._snapshot_lock.release()
         return index
-
-    def _apply_and_submit(self, data: Any) -> Pending:
-        if self._is_closed:
-            raise WALClosedError(f"{self.path} is closed")
-        if self._is_unknown:
-            self._reload()
-        event = self._reducer.decode_event(data)
-        self._is_unknown = True
-        try:
-            state = self._reducer.apply(self._state, event)
-        except Exception as error:
-            self._is_doubtful = True
-            self._is_unknown = _is_interrupt(error)
-            raise
-        self._state = self._reducer.next_state(self._state, state)
-        self._pending = self._log.submit((data,))
-        self._applied += 1
-        self._is_unknown = False
-        if self._applied in CHECKED and self._applied < self._next_snapshot:
-            try:
-                self._encode()
-            except Exception as error:
-                self._report_no_snapshot(error)
-        return self._pending
 
     @property
     def state(self) -> S:
@@ -255,102 +245,48 @@ class StateMachine(Uncopyable, Generic[S, E]):
         return state
 
     def _read_state(self) -> S:
+        core = self._core
         with self._lock:
-            if self._is_unknown:
-                self._reload()
-            state, pending = self._state, self._pending
+            if core.is_unknown:
+                core.restore(core.rebuild())
+            state, pending = core.state, core.pending
         if pending:
             pending.wait()
         return state
 
-    # ---------------------------------------------------------------------------------------------- recovery
+    def snapshot(self) -> None:
+        """
+        Save a snapshot now, unless there has been no event since the last one. It is durable on return.
 
-    def _rehearse(self, location: Location) -> None:
-        """Replay without taking over the log, so that a broken deployment does not fence a working one."""
-        source = location.open_source()
-        with LogReader[bytes](source.path, None, source) as log:
-            try:
-                self._reducer.replay(log, location.open_snapshots(source, None), log.last_index)
-            except RecordTypeError:
-                raise
-            except WALError:
-                pass  # the current owner may be changing the log, and opening it reports any real problem
+        Raises:
+            RecordTypeError: The state cannot be stored.
+            OSError: The snapshot could not be written. The log is intact.
+            WALClosedError, WALFailedError, FencedError: As for ``update``.
+        """
+        self._calls.call(log_afterwards, self._snapshot_now)
 
-    def _load(self) -> None:
-        """Read the state from the disk."""
-        self._applied = self._log.last_index
-        self._state, snapshot = self._reducer.replay(self._log, self._snapshotter, self._applied)
-        self._next_snapshot = snapshot + self._snapshot_every
-        self._pending = None
-        self._is_unknown = self._is_doubtful = False
-
-    def _reload(self) -> None:
-        with suppress(WALClosedError):  # then everything is on the disk
-            self._log.submit(()).wait()
-        self._load()
-
-    # --------------------------------------------------------------------------------------------- snapshots
+    def _snapshot_now(self) -> None:
+        with self._snapshot_lock:
+            self._check_open()
+            self._save_snapshot()
 
     def _save_snapshot(self) -> None:
-        """Save a snapshot, and remove what it replaces. A failure is logged, since the event is durable anyway."""
-        snapshots = self._snapshotter
-        try:
-            with self._lock:
-                index, data, pending, is_doubtful = self._encode_state()
-            if pending:
-                pending.wait()  # otherwise the snapshot could have events that the log has not
-            if is_doubtful:
-                data = self._encode_from_disk(index, data)
-            snapshots.save(SnapshotData(index, data))
-            kept = list(islice(filter(snapshots.is_intact, snapshots.indexes()), SNAPSHOTS))
-            if len(kept) == SNAPSHOTS:
-                snapshots.remove_before(kept[-1])
-                if not self._keep_events:
-                    self._log._trim_consumed(kept[-1] + 1)
-        except (WALClosedError, WALFailedError, FencedError):
-            pass  # the next update raises it
-        except Exception as error:
-            self._is_doubtful = True  # the comparison may not have taken place
-            self._report_no_snapshot(error)
+        core = self._core
+        with self._lock:
+            if core.is_unknown:
+                core.restore(core.rebuild())
+            capture = core.capture()
+        if capture:
+            core.store(capture, self._reload)
 
-    def _report_no_snapshot(self, error: Exception) -> None:
-        """Log why there is no snapshot. If a signal handler has raised the exception, raise that again instead."""
-        raise_interrupt(error)
-        extra = {"wal_event": "snapshot_failed", "wal_path": str(self.path), "wal_error": repr(error)}
-        message = "%s: cannot save a snapshot, so opening will replay all events since the last one: %s"
-        _logger.error(message, self.path, error, extra=extra)
+    def _reload(self) -> None:
+        with self._lock:
+            self._core.is_unknown = True  # in case this fails
+            self._core.restore(self._core.rebuild())
 
-    def _encode_state(self) -> tuple[int, bytes, Pending | None, bool]:
-        if self._is_unknown:
-            self._reload()
-        is_doubtful, self._is_doubtful = self._is_doubtful, False
-        self._next_snapshot = self._applied + self._snapshot_every
-        data = self._encode()
-        is_doubtful |= isinstance(self._state_codec, StateCodec) and len(data) > QUICK_BYTES
-        return self._applied, data, self._pending, is_doubtful
-
-    def _encode(self) -> bytes:
-        """Return the state as bytes. Raise an exception if it would come back changed, unless it is long."""
-        codec = self._state_codec
-        return codec.encode(self._state, QUICK_BYTES) if isinstance(codec, StateCodec) else codec.encode(self._state)
-
-    def _encode_from_disk(self, index: int, data: bytes) -> bytes:
-        """Return the state after an event, encoded. If it is not what was in memory, forget that."""
-        state, _ = self._reducer.replay(self._log, self._snapshotter, index)
-        codec = self._state_codec
-        correct = codec.encode(state, expected=data) if isinstance(codec, StateCodec) else codec.encode(state)
-        is_same = codec.same if isinstance(codec, StateCodec) else eq
-        if correct != data and not is_same(state, codec.decode(data)):
-            with self._lock:
-                self._reload()
-            extra = {"wal_event": "state_reloaded", "wal_path": str(self.path)}
-            message = (
-                "%s: apply has changed the state and then raised an exception. The state was reloaded from the log"
-            )
-            _logger.error(message, self.path, extra=extra)
-        return correct
-
-    # ------------------------------------------------------------------------------------------------- close
+    def _check_open(self) -> None:
+        if self._is_closed:
+            raise WALClosedError(f"{self.path} is closed")
 
     def close(self) -> None:
         """
@@ -364,7 +300,7 @@ class StateMachine(Uncopyable, Generic[S, E]):
     def _close(self) -> None:
         self._is_closed = True
         with self._snapshot_lock:
-            self._log.close()
+            self._core.events.close()
 
     def __enter__(self) -> Self:
         return self
@@ -373,7 +309,12 @@ class StateMachine(Uncopyable, Generic[S, E]):
         self.close()
 
 
-def _is_interrupt(error: BaseException) -> bool:
-    """Return whether an exception may have ended ``apply`` anywhere, and not where it refuses an event."""
-    is_cut_off = any(isinstance(cause, (MemoryError, RecursionError)) for cause in causes(error))
-    return is_cut_off or find_interrupt(error) is not None
+def _rehearse(reducer: Reducer[Any], peek: AbstractContextManager[tuple[Path, Iterator[Start]]]) -> None:
+    """Replay without taking over a log in a store, so that a broken deployment does not fence a working one."""
+    try:
+        with peek as (path, starts):
+            reducer.replay(path, starts)
+    except (RecordTypeError, RecordDecodeError, IndexOrderError):
+        raise
+    except WALError:
+        pass  # the current owner may be changing the log, and opening it reports any real problem

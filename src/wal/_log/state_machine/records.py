@@ -1,0 +1,121 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Events that are entries: an ordinary storage, as from ``open_storage``."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from ..._engine.commit import PendingSave
+from ..._errors import IndexOrderError, RecordTypeError, SnapshotNotFoundError
+from ..._segment.entries import batch_record
+from ..._segment.format import RecordType
+from ..._storage.base import BaseStorage
+from ..._storage.file_storage import FileStorage
+from ..._storage.recovered import Recovered
+from ..._wal.lazy import LazyEntries
+from ..._wal.numbering import NEXT, is_next
+from ..._wal.records import RecordRegistry
+from ..._wal.saving import Draft
+from ..._wal.snapshots import SnapshotData, marker_of
+from ..._wal.state import LogState
+from .events import Start
+
+
+class RecordEvents:
+    """Implements ``Events`` for a directory. The storage must keep one snapshot, or everything with ``keep_events``."""
+
+    def __init__(self, storage: BaseStorage[Any, Any], recovered: Recovered[Any, Any, Any]) -> None:
+        self.path, self.commits, self.close = storage.path, storage._commits, storage.close
+        self._storage, self._marshaller, self._registry = storage, storage._marshaller, storage.registry
+        self._recovered = [recovered]  # for the first replay only
+        self._hard_state = None
+        if check_hard_state(self.path, self._registry, self.commits.state):
+            self._hard_state = self._marshaller.state_copier.copy(recovered.state, NEXT)
+
+    @property
+    def last_index(self) -> int:
+        index: int = self.commits.state.last_index
+        return index
+
+    def encode(self, event: Any) -> Any:
+        codec = self._registry.entry_codec
+        if not isinstance(event, codec.classes):
+            raise RecordTypeError(f"{event!r:.80} is not of the registered class {codec.name}")
+        if not is_next(event, "index"):
+            raise IndexOrderError(event.index, NEXT, f"the index of an update must be wal.NEXT, not {event.index!r}")
+        return event
+
+    def prepare(self, encoded: Any, index: int) -> tuple[Any, Draft]:
+        draft = Draft(None, None, None, *self._marshaller.marshal_save(self._hard_state, [encoded], index - 1))
+        [(type, data)] = draft.records
+        assert isinstance(data, bytes)
+        data = batch_record(data, index) if type == RecordType.BATCH else data
+        return self._registry.entry_codec.unmarshal(data), draft
+
+    def submit(self, prepared: Draft) -> PendingSave:
+        return self._storage._saver.submit(prepared)
+
+    def starts(self, last: int) -> Iterator[Start]:
+        if self._recovered:
+            yield from recovered_start(self._recovered.pop(), last)
+        yield from self._find_starts(last)
+
+    def _find_starts(self, last: int) -> Iterator[Start]:
+        storage = self._storage
+        assert isinstance(storage, FileStorage)
+        for index in filter(storage._can_fall_back_to, storage.snapshotter.indexes()):
+            entries = LazyEntries(storage.entries, range(index + 1, last + 1))
+            yield storage.snapshotter.read(index), enumerate(entries, index + 1)
+        if storage.first_index > 1:
+            raise first_entries_missing(self.path)
+        yield None, enumerate(LazyEntries(storage.entries, range(1, last + 1)), 1)
+
+    def has_snapshot(self, index: int) -> bool:
+        return self._storage._has_snapshot_from(index)
+
+    def save_snapshot(self, snapshot: SnapshotData) -> None:
+        try:
+            marker = marker_of(self._registry, snapshot, None)
+        except RecordTypeError:  # the class has other fields without defaults
+            marker = self._marshaller.entry_copier.copy(self._registry.snapshot_codec.empty(), snapshot.index)
+        self._storage.save_snap(snapshot, marker=marker)
+
+    def release(self, index: int) -> None:
+        self._storage.release(SnapshotData(index))
+        if self._storage._retention is None:
+            self._remove_snapshots_before(index)
+
+    def _remove_snapshots_before(self, index: int) -> None:
+        assert isinstance(self._storage, FileStorage)
+        if self._storage.snapshotter.is_intact(index):
+            self._storage.snapshotter.remove_before(index)
+
+
+def check_hard_state(path: Path, registry: RecordRegistry[Any, Any], log: LogState) -> bool:
+    """Return whether a log has a hard state. Raise if updates could not simply advance its ``committed``."""
+    codec = registry.state_codec
+    if log.state_data is None or codec.is_initial(log.state_data):
+        return False
+    if (committed := getattr(codec.unmarshal(log.state_data), "committed", 0)) < log.last_index:
+        reason = (
+            f"{path}: entries {committed + 1} to {log.last_index} are not committed, and a state machine would apply"
+            f" them. Open it with wal.open_storage, and save a {codec.name} with committed={log.last_index}, or call"
+            f" truncate_after({committed})"
+        )
+        raise IndexOrderError(committed, log.last_index, reason)
+    return True
+
+
+def recovered_start(recovered: Recovered[Any, Any, Any], last: int) -> Iterator[Start]:
+    """Yield what recovery has found, unless entries are missing between the snapshot and the first one."""
+    covered = recovered.snapshot.index if recovered.snapshot else 0
+    if covered + len(recovered.entries) == last:
+        yield recovered.snapshot, enumerate(recovered.entries, covered + 1)
+
+
+def first_entries_missing(path: Path) -> SnapshotNotFoundError:
+    """Return the error for a storage that cannot be replayed from the beginning."""
+    reason = f"{path}: the first entries were removed, and there is no intact snapshot of the state after them"
+    return SnapshotNotFoundError(0, reason)

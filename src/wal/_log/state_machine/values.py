@@ -1,0 +1,103 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Events that are values: a log as from ``wal.open``, with snapshots beside it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from ..._codec.codec import Codec
+from ..._codec.json import decode_run
+from ..._engine.commit import PendingSave
+from ..._errors import CorruptionError, SnapshotNotFoundError, add_context
+from ..._wal.snapshots import SnapshotData, Snapshotter
+from ..backends import Location
+from ..log import Log
+from ..log_reader import LogReader
+from .events import VERSION, Start
+
+
+class ValueEvents:
+    """Implements ``Events``."""
+
+    def __init__(self, log: Log[bytes], codec: Codec[Any] | None, keep_events: bool) -> None:
+        self.path, self.commits, self.close = log.path, log._commits, log.close
+        self._log, self._codec, self._keep_events = log, codec, keep_events
+        self._snapshots = log._location.open_snapshots(log._source, log._observer)
+        self._snapshots.remove_temporary_files()
+
+    @property
+    def last_index(self) -> int:
+        return self._log.last_index
+
+    def encode(self, event: Any) -> bytes:
+        return self._log._encoder.encode(event if self._codec is None else self._codec.encode(event))
+
+    def prepare(self, encoded: bytes, index: int) -> tuple[Any, bytes]:
+        return encoded if self._codec is None else self._codec.decode(encoded), encoded
+
+    def submit(self, prepared: bytes) -> PendingSave:
+        return self._log._submit([prepared])._save
+
+    def starts(self, last: int) -> Iterator[Start]:
+        return _find_starts(self._log, self._snapshots, self._codec, last)
+
+    def has_snapshot(self, index: int) -> bool:
+        return self._snapshots.is_intact(index)
+
+    def save_snapshot(self, snapshot: SnapshotData) -> None:
+        self._snapshots.save(snapshot)
+
+    def release(self, index: int) -> None:
+        if self._snapshots.is_intact(index):
+            self._snapshots.remove_before(index)
+            if not self._keep_events:
+                self._log._trim_consumed(index + 1)
+
+
+@contextmanager
+def peek_values(location: Location, codec: Codec[Any] | None) -> Iterator[tuple[Path, Iterator[Start]]]:
+    """Like ``Events.starts``, without taking over the log."""
+    source = location.open_source()
+    with LogReader[bytes](source.path, None, source) as log:
+        yield log.path, _find_starts(log, location.open_snapshots(source, None), codec, log.last_index)
+
+
+def _find_starts(log: LogReader[bytes], snapshots: Snapshotter, codec: Codec[Any] | None, last: int) -> Iterator[Start]:
+    first, index = log.first_index, 1 << 64
+    while index:
+        try:
+            snapshot = snapshots.load(range(index))
+        except CorruptionError:
+            snapshot = None
+        index = snapshot.index if snapshot else 0
+        if index > last:
+            reason = f"there is a snapshot of the state after event {index}, but the log ends at event {last}"
+            raise CorruptionError(log.path, 0, reason)
+        if index + 1 < first:
+            reason = f"events before {first} were removed, and there is no intact snapshot of the state after them"
+            if not snapshots.skipped:
+                raise SnapshotNotFoundError(first - 1, f"{log.path}: {reason}")
+            damage = snapshots.skipped[0]
+            raise CorruptionError(damage.path, damage.offset, f"{damage.reason}; {reason}") from damage
+        if snapshot and not snapshot.metadata:  # releases up to 0.3 stored no version
+            snapshot = replace(snapshot, metadata=VERSION + b"0")
+        yield snapshot, _read(log, codec, index + 1, last + 1)
+
+
+def _read(log: LogReader[bytes], codec: Codec[Any] | None, start: int, stop: int) -> Iterator[tuple[int, Any]]:
+    for first, data in log._batches(start, stop):
+        found = [*enumerate(data, first)]
+        if decoded := decode_run(codec, found):
+            yield from decoded
+            continue
+        for index, value in found:
+            try:
+                event = value if codec is None else codec.decode(value)
+            except Exception as error:
+                add_context(error, f"This happened while replaying event {index} of {log.path}")
+                raise
+            yield index, event
