@@ -27,6 +27,7 @@ from ._aio.consumer import Consumer, consumer
 from ._aio.follower import AsyncFollower
 from ._aio.log import Log, open
 from ._aio.queue import Queue
+from ._aio.state_machine import StateMachine
 from ._aio.storage import AsyncSnapshotFile, AsyncStorage, open_storage
 from ._aio.wal import AsyncOpenedLog, AsyncPendingSave, AsyncWAL, follow, read_wal
 from ._deprecation import legacy_name
@@ -43,6 +44,7 @@ __all__ = [
     "LogReader",
     "Opening",
     "Queue",
+    "StateMachine",
     "consumer",
     "follow",
     "open",

@@ -166,6 +166,11 @@ class Worker(Uncopyable):
             self._thread.stop()
         return self._closing
 
+    def finish(self) -> None:
+        """Like ``close``, for another thread."""
+        self.start_closing()
+        self._thread.join()
+
     def __del__(self) -> None:
         if hasattr(self, "_thread"):
             self._thread.stop()

@@ -1,0 +1,238 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+``StateMachine`` for asyncio.
+
+The state changes only in the event loop, which takes the place of the blocking machine's lock. One thread completes the
+saves. Another stores snapshots and reads the log, so that updates need not wait for it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Callable, Coroutine, Generator
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Self, Unpack, overload
+
+from .._codec.codec import Codec, Serializer
+from .._engine.calls import Calls
+from .._engine.commit import PendingSave
+from .._log.state_machine import machine as blocking
+from .._log.state_machine.core import Core
+from .._log.state_machine.machine import E, MachineOptions, R, S
+from .._wal.records import RecordRegistry
+from .awaitable import Closable
+from .batcher import Batcher
+from .groups import wait_for
+from .worker import Worker
+
+if TYPE_CHECKING:
+    from .._remote.store import Store
+
+
+class _Opened(NamedTuple):
+    core: Core[Any]
+    calls: Calls
+    saves: Batcher[tuple[int, PendingSave]]
+    writer: Worker
+    helper: Worker
+
+
+class StateMachine(Closable, Generic[S, E]):
+    """
+    An in-memory object that persists across crashes and restarts, for asyncio::
+
+        async with wal.aio.StateMachine("hall", apply, Hall(), registry=REGISTRY) as hall:
+            booking = await hall.update(Book(wal.NEXT, "A8"))
+
+    You can also open it with ``await``, and close it yourself. The arguments are those of ``wal.StateMachine``.
+
+    ``apply`` runs in the event loop for updates, so the state does not change between two awaits. Replay runs in a
+    thread, on a state of its own.
+    """
+
+    @overload
+    def __init__(
+        self: StateMachine[S, bytes],
+        path: str | os.PathLike[str] | Store,
+        apply: Callable[[S, bytes], S | None],
+        initial: S,
+        *,
+        codec: None = None,
+        **options: Unpack[MachineOptions[S]],
+    ) -> None: ...
+    @overload
+    def __init__(
+        self,
+        path: str | os.PathLike[str] | Store,
+        apply: Callable[[S, E], S | None],
+        initial: S,
+        *,
+        codec: Codec[E] | Serializer[E],
+        **options: Unpack[MachineOptions[S]],
+    ) -> None: ...
+    @overload
+    def __init__(
+        self: StateMachine[S, R],
+        path: str | os.PathLike[str] | Store,
+        apply: Callable[[S, R], S | None],
+        initial: S,
+        *,
+        registry: RecordRegistry[R, Any],
+        **options: Unpack[MachineOptions[S]],
+    ) -> None: ...
+    def __init__(self, path: str | os.PathLike[str] | Store, apply: Any, initial: S, **options: Any) -> None:
+        self._path, self._new_machine = path, partial(blocking.StateMachine, path, apply, initial, **options)
+        self._opened: _Opened | None = None
+        self._reloading: asyncio.Future[Any] | None = None
+        self._snapshots = 0  # that are being stored
+
+    def __await__(self) -> Generator[Any, Any, Self]:
+        return self.__aenter__().__await__()
+
+    async def __aenter__(self) -> Self:
+        if self._opened is None or self._opened.writer.is_closed:
+            writer, helper = Worker(self._path), Worker(self._path)
+
+            def close(machine: blocking.StateMachine[Any, Any]) -> None:
+                helper.finish()
+                machine.close()
+
+            try:
+                machine = await writer.open(self._new_machine, close)
+            except BaseException:
+                helper.finish()
+                raise
+            self._opened = _Opened(machine._core, machine._calls, Batcher(writer, _complete), writer, helper)
+        return self
+
+    def _get(self) -> _Opened:
+        if self._opened is None:
+            raise RuntimeError(f"{self._path} is not open yet: use `async with wal.aio.StateMachine(...) as machine`")
+        return self._opened
+
+    @property
+    def path(self) -> Path:
+        """The directory, or the name in a store."""
+        return self._get().core.events.path
+
+    @property
+    def state(self) -> S:
+        """
+        The state after the last update, without any I/O. This is the live object: do not mutate it.
+
+        It may include updates that are still being synced. To reveal only what is durable, read it, and then await
+        ``sync``.
+
+        Raises:
+            WALFailedError, FencedError: The log has stopped, so the state may have events that the log has not.
+        """
+        core = self._get().core
+        if core.events.commits.failure is not None:
+            core.events.commits.check_open()
+        state: S = core.state
+        return state
+
+    def update(self, event: E) -> Coroutine[Any, Any, int]:
+        """
+        Apply and log an event. Awaiting the result returns its index once it is durable.
+
+        Events are applied in call order, whenever they are awaited. Cancelling a task ends its wait, not its update.
+        See ``wal.StateMachine.update`` for the errors, which are raised by ``await``.
+        """
+        _, calls, saves, _, _ = self._get()
+        if self._reloading is None:
+            return saves.save(partial(calls.call, self._submit), event)
+        outcome = self._reloading.get_loop().create_future()
+        self._reloading.add_done_callback(partial(self._update_later, event, outcome))
+        return _await(outcome)
+
+    def _submit(self, event: E) -> tuple[int, PendingSave]:
+        core = self._get().core
+        if core.is_unknown:  # reloading has failed
+            self._reload()
+            core.events.commits.check_open()
+            raise RuntimeError(f"{self.path}: the state could not be reloaded from the log. Close it and reopen it")
+        try:
+            submitted = core.submit(core.events.encode(event))
+        finally:
+            if core.is_unknown:
+                self._reload()
+        if core.is_snapshot_due and not self._snapshots:
+            try:
+                self._start_snapshot().add_done_callback(self._report)
+            except Exception as error:
+                core.report_no_snapshot(error)
+        return submitted
+
+    def _update_later(self, event: E, outcome: asyncio.Future[Any], _: object) -> None:
+        update = asyncio.ensure_future(self.update(event))
+        if not outcome.cancelled():
+            outcome.set_result(update)
+
+    def _reload(self) -> None:
+        """Replace the state with one from the log. Updates that come meanwhile follow, in their order."""
+        core, _, _, writer, helper = self._get()
+
+        def restore(rebuilt: asyncio.Future[Any]) -> None:
+            self._reloading = None
+            if rebuilt.exception() is None:
+                core.restore(rebuilt.result())
+
+        if self._reloading is None and not writer.is_closed:
+            core.is_unknown = True
+            self._reloading = helper.start(core.rebuild)
+            self._reloading.add_done_callback(restore)
+
+    async def _settle(self) -> None:
+        while self._reloading is not None:
+            await asyncio.wait([self._reloading])
+
+    async def sync(self) -> None:
+        """Wait until all updates so far are durable. See ``wal.StateMachine.update`` for the errors."""
+        core, _, saves, _, _ = self._get()
+        await self._settle()
+        saves.check()
+        if core.pending is not None and (not core.pending.done or core.events.commits.failure is not None):
+            await saves.add((0, core.pending))
+
+    async def snapshot(self) -> None:
+        """Save a snapshot now, unless there has been no event since the last one. See ``wal.StateMachine.snapshot``."""
+        await self._settle()
+        self._get().writer.check()
+        await asyncio.shield(self._start_snapshot())
+
+    def _start_snapshot(self) -> asyncio.Future[None]:
+        core, _, _, _, helper = self._get()
+        capture, reload = core.capture(), partial(asyncio.get_running_loop().call_soon_threadsafe, self._reload)
+        storing = helper.start(lambda: core.store(capture, reload) if capture else None)
+        self._snapshots += 1
+        storing.add_done_callback(self._end_snapshot)
+        return storing
+
+    def _end_snapshot(self, _: object) -> None:
+        self._snapshots -= 1
+
+    def _report(self, storing: asyncio.Future[None]) -> None:
+        if error := storing.exception():
+            self._get().core.report_no_snapshot(error)
+
+    async def close(self) -> None:
+        """Complete pending updates and snapshots, and close the log, even if cancelled. Idempotent."""
+        if self._opened is not None:
+            try:
+                await self._settle()
+            finally:
+                self._opened.saves.flush()
+                self._opened.writer.start_closing()
+            await self._opened.writer.close()
+
+
+def _complete(updates: list[tuple[int, PendingSave]]) -> list[int | Exception]:
+    errors = wait_for([pending for _, pending in updates])
+    return [index if error is None else error for (index, _), error in zip(updates, errors, strict=True)]
+
+
+async def _await(started: asyncio.Future[asyncio.Future[int]]) -> int:
+    return await (await started)
