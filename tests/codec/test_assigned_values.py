@@ -1,4 +1,4 @@
-"""Values that were assigned past a class's converters and validators are still saved and read, with a warning."""
+"""Values that were assigned past a class's converters and validators come back as they were saved."""
 
 import attrs
 import pydantic
@@ -26,5 +26,5 @@ def test_a_value_that_a_converter_would_change_is_saved():
 
     user = User("ada")
     user.name = "Ada"
-    with pytest.warns(RuntimeWarning, match=r"User\.name would be read back as 'ada'"):
-        assert wal.JSON(User).encode(user) == b'{"User":{"name":"Ada"}}'
+    assert wal.JSON(User).encode(user) == b'{"User":{"name":"Ada"}}'
+    assert wal.JSON(User).decode(b'{"User":{"name":"Ada"}}') == user

@@ -354,10 +354,8 @@ def test_a_default_that_does_not_validate_has_a_way_out(annotation, default, rem
     assert read(cls, wal.JSON(cls).encode(cls())) == cls()
 
 
-def test_a_value_that_bypassed_its_converter_is_the_only_warning():
+def test_a_value_that_bypassed_its_converter_comes_back():
     patch = define("pydantic", "Patch", {"name": str | None}, name=None)
     value = define("attrs", "A", {"patch": patch, "key": str}, key=attrs.field(converter=str.lower))(patch(), "a")
     object.__setattr__(value, "key", "A")
-    with pytest.warns(RuntimeWarning, match="bypassed its converter") as caught:
-        wal.JSON(type(value)).encode(value)
-    assert len(caught) == 1
+    assert read(type(value), wal.JSON(type(value)).encode(value)) == value

@@ -1,13 +1,16 @@
 """pydantic models in ``wal.JSON``."""
 
+from contextvars import copy_context
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import Any
+from enum import Enum, auto
+from typing import Annotated, Any, Literal
 
 import pytest
-from pydantic import BaseModel, Field, RootModel, SecretStr, computed_field
+from pydantic import BaseModel, Field, RootModel, SecretStr, computed_field, create_model
 
 import wal
+from wal._codec.drift import checks_all
 
 
 @dataclass(eq=False)
@@ -71,3 +74,73 @@ def test_a_model_that_would_be_read_back_changed_is_refused(name, value):
     setattr(model, name, value)
     with pytest.raises(wal.RecordTypeError, match="cannot be stored"):
         wal.JSON(Loose).encode(model)
+
+
+def comes_back_or_is_refused(value, field):
+    codec = wal.JSON(type(value))
+    for encode in codec.encode, lambda value: codec.encode_many([value] * 3)[0]:
+        try:
+            data = encode(value)
+        except wal.RecordTypeError as error:
+            assert field in str(error).partition("cannot be stored")[2]
+        else:
+            assert codec.decode(data) == value
+
+
+def test_a_key_that_pydantic_cannot_read_again_is_refused():
+    size = Enum("Size", {"SMALL": auto()})
+    cls = create_model("Restock", counts=(dict[size, int], ...))
+    assert wal.JSON(cls).encode(cls(counts={})) == b'{"Restock":{"counts":{}}}'
+    comes_back_or_is_refused(cls(counts={size.SMALL: 5}), "counts")
+
+
+@pytest.mark.parametrize("default", [0, ...])
+@pytest.mark.parametrize(
+    ("alias", "key"), [("alias", "amount"), ("validation_alias", "amount"), ("serialization_alias", "cents")]
+)
+def test_a_field_with_an_alias_comes_back_or_is_refused(alias, key, default):
+    cls = create_model("Deposit", cents=(int, Field(default, **{alias: "amount"})))
+    comes_back_or_is_refused(cls(**{key: 500}), "cents")
+
+
+class Card(BaseModel):
+    kind: Literal["card"] = "card"
+    digits: str = ""
+
+
+class Cash(BaseModel):
+    kind: Literal["cash"] = "cash"
+
+
+@pytest.fixture
+def paid():
+    """A new class, about which there was no warning yet, and a function that returns a value with a card."""
+    card = create_model("Card", __base__=Card)
+    cls = create_model("Paid", method=(Annotated[card | Cash, Field(discriminator="kind")], ...))
+    return wal.JSON(cls), lambda key: b'{"Paid":{"method":{"kind":"card","%b":"1"}}}' % key
+
+
+@pytest.mark.parametrize("position", [0, -1])
+def test_without_a_probe_the_oldest_and_the_newest_value_are_checked(paid, position):
+    codec, stored = paid
+    datas = [stored(b"digits")] * 5
+    datas[position] = stored(b"number")
+    with pytest.warns(RuntimeWarning, match="Card was stored with number"):
+        codec.decode_many(datas)
+
+
+def test_a_thorough_check_finds_a_renamed_field_in_the_middle(paid):
+    codec, stored = paid
+    datas = [stored(b"digits"), stored(b"number"), stored(b"digits")]
+    codec.decode_many(datas)
+    context = copy_context()
+    context.run(checks_all.set, True)
+    with pytest.warns(RuntimeWarning, match="Card was stored with number"):
+        context.run(codec.decode_many, datas)
+
+
+def test_a_warning_that_is_an_error_is_raised_again_for_its_value(paid):
+    codec, stored = paid
+    for decode in lambda data: codec.decode_many([data]), codec.decode, codec.decode:
+        with pytest.raises(RuntimeWarning, match="Card was stored with number"):
+            decode(stored(b"number"))

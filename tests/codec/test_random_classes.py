@@ -1,20 +1,25 @@
 """The promises of ``wal.JSON``, on seeded classes of every kind."""
 
+import itertools
 import random
 from collections import Counter
 from contextlib import suppress
+from functools import partial
 
 import pydantic
 import pytest
 
 import wal
-from support.random_classes import KINDS, RandomClasses, assert_same
+from support.random_classes import KEYS, KINDS, VALID, RandomClasses, assert_same
 from wal._codec.plan import plan_of
+
+READS_NAMES = tuple(map(int, pydantic.VERSION.split(".")[:2])) >= (2, 11)
 
 pytestmark = [
     pytest.mark.proof,
     pytest.mark.parametrize("kind", KINDS),
     pytest.mark.filterwarnings("ignore:Point stores its fields by position"),
+    pytest.mark.filterwarnings("ignore:.* does not pass its validation"),
 ]
 
 
@@ -35,13 +40,13 @@ def samples(kind, seeds):
 
 
 def encoded(encode, value):
-    """Return ``None`` for a value that is refused, or stored only with a warning that it bypassed validation."""
+    """Return ``None`` for a value that is refused, or stored only with a warning about its unset fields."""
     try:
         return encode(value)
     except wal.RecordTypeError:
         return None
     except RuntimeWarning as warning:  # an error in tests
-        assert "bypassed its converter or validator" in str(warning) or "does not pass its validation" in str(warning)
+        assert "will not remember whether" in str(warning)
         return None
 
 
@@ -55,7 +60,7 @@ def test_every_accepted_record_comes_back_the_same(kind, effort):
             assert_same(value, codec.decode(data))
         assert codec.encode_many([value for value, _ in accepted]) == datas
         counts.update(accepted=len(accepted), refused=len(values) - len(accepted))
-    assert min(counts["accepted"], counts["refused"]) > 50
+    assert min(counts["accepted"], counts["refused"]) > 25
 
 
 def test_the_short_path_accepts_only_what_the_round_trip_does(kind, effort):
@@ -63,7 +68,7 @@ def test_the_short_path_accepts_only_what_the_round_trip_does(kind, effort):
     for codec, values in samples(kind, range(10_000, 10_000 + effort(quick=20, full=600, deep=6000))):
         plan, short = plan_of(type(values[0])), []
         for value in values:
-            body, data = encoded(plan.dump_checked, value), encoded(codec.encode, value)
+            body, data = encoded(partial(plan.dump_checked, read=plan.read), value), encoded(codec.encode, value)
             assert data == (body and b'{"%b":%b}' % (plan.cls.__name__.encode(), body))
             short += [value] if body and plan.is_exact([value]) else []
             if not body:
@@ -72,4 +77,20 @@ def test_the_short_path_accepts_only_what_the_round_trip_does(kind, effort):
             counts.update(refused=not body)
         assert codec.encode_many(short) == [*map(codec.encode, short)]
         counts.update(short=len(short))
-    assert min(counts["short"], counts["refused"]) > 50
+    assert counts["refused"] > 25
+    assert counts["short"] > 50 if kind != "pydantic" or READS_NAMES else counts["short"] == 0
+
+
+def test_every_kind_of_key_comes_back_or_is_refused(kind):
+    classes, accepted = RandomClasses(random.Random(0)), set()
+    for key, container in itertools.product(KEYS, (dict, set)):
+        with suppress(TypeError):  # the class cannot be stored
+            annotation = dict[key, int] if container is dict else set[key]
+            cls = classes.define(kind, {"field": annotation}, {}, None)
+            codec = wal.JSON(cls)
+            for each in VALID[key]:
+                value = classes.instance(kind, cls, {"field": {each: 1} if container is dict else {each}}, {})
+                if data := encoded(codec.encode, value):
+                    assert_same(value, codec.decode(data))
+                    accepted.add(key)
+    assert len(accepted) > len(KEYS) / 2

@@ -2,21 +2,21 @@
 
 import dataclasses
 import itertools
-import operator
 import types
 from collections import Counter, OrderedDict, defaultdict, deque, namedtuple
 from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
-from enum import Enum, Flag, IntEnum, StrEnum
+from enum import Enum, Flag, IntEnum, IntFlag, StrEnum, auto
 from functools import reduce
 from pathlib import Path
-from typing import Annotated, Any, Literal, NamedTuple, NewType
+from typing import Annotated, Any, Generic, Literal, NamedTuple, NewType, TypeVar, Union, get_origin
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
 import attrs
 import msgspec
 import pydantic
+from typing_extensions import TypeAliasType
 
 KINDS = "dataclass", "attrs", "msgspec", "pydantic", "pydantic dataclass"
 
@@ -24,7 +24,21 @@ Color = Enum("Color", {"RED": "red", "BLUE": "blue"})
 Size = IntEnum("Size", {"SMALL": 1, "LARGE": 2})
 Name = StrEnum("Name", {"ADA": "ada"})
 Mode = Flag("Mode", {"READ": 1, "WRITE": 2})
+ENUMS = [
+    *(Color, Size, Name, Mode),
+    Enum("Auto", {"ONE": auto(), "TWO": auto()}),
+    Enum("Digits", {"ONE": "1", "NULL": "null", "EMPTY": ""}),
+    Enum("Aliased", {"ONE": -1, "UNO": -1, "LARGE": 2**40}),
+    Enum("MixedStr", {"ONE": "one"}, type=str),
+    Enum("MixedInt", {"ZERO": 0, "ONE": 1}, type=int),
+    Enum("Ratio", {"HALF": 0.5}),
+    Enum("Truth", {"YES": True}),
+    Enum("Pair", {"ORIGIN": (0, 0)}),
+    Enum("Various", {"NONE": None, "ONE": 1, "TEXT": "1"}),
+    IntFlag("Bits", {"LOW": 1, "HIGH": 2}),
+]
 UserId = NewType("UserId", int)
+T, U = TypeVar("T"), TypeVar("U")
 BERLIN = ZoneInfo("Europe/Berlin")
 
 
@@ -58,13 +72,16 @@ VALID = {
         datetime(2025, 10, 26, 2, 30, fold=1, tzinfo=BERLIN),
         datetime(2025, 1, 1, 0, 0, 0, 1, timezone(-timedelta(hours=23, minutes=59))),
     ],
-    Color: [*Color],
-    Size: [*Size],
-    Name: [*Name],
+    **{each: [*each] for each in ENUMS},
     Mode: [Mode.READ, Mode.READ | Mode.WRITE],
     Literal["a", "b"]: ["a", "b"],
     Literal[1, 2]: [1, 2],
+    Literal["1", 1, None]: ["1", 1, None],
     UserId: [7],
+    msgspec.Raw: [msgspec.Raw(text) for text in (b"1.50", b'{"a": [1,\n2]}', b" 1", b"null", b'1,"f0":2', b"")],
+    list: [[], [1, "a"]],
+    tuple: [(), (1, [2])],
+    Annotated[str, "a note"]: ["a"],
     Path: [Path("a/b")],
     Point: [Point(1, 0.5)],
     Any: [None, 1, "a", 0.5, [1, {"a": [True]}], {}],
@@ -72,7 +89,8 @@ VALID = {
     Annotated[int, msgspec.Meta(ge=0), pydantic.Field(ge=0)]: [0, 5],
     Annotated[str, pydantic.AfterValidator(str.upper)]: ["A"],
 }
-KEYS = str, int, UUID, date, Color, Size, float, datetime
+KEYS = str, int, UUID, date, float, datetime, bool, Decimal, UserId, Literal[1, 2], *ENUMS
+JSON_SCALARS = str, int, float, bool, Any
 ODD = [
     *itertools.chain.from_iterable(VALID.values()),
     *(float("nan"), float("inf"), 2**53 + 1, 10**4400, -(10**4299), "\ud800", Text("a"), bytearray(b"a"), 1j, -1),
@@ -96,6 +114,7 @@ class RandomClasses:
 
     def __init__(self, rng):
         self.rng, self.oddness, self._numbers = rng, 0.0, itertools.count()
+        self.is_plain = rng.random() < 0.3  # only JSON's own types, which alone take the short path of a model
 
     def value(self, type):
         return self.rng.choice(ODD) if self.rng.random() < self.oddness else type.make()
@@ -104,14 +123,25 @@ class RandomClasses:
         return Type(annotation, lambda: self.rng.choice(VALID[annotation]))
 
     def type(self, depth, kind):
-        rng, form = self.rng, self.rng.randrange(14) if depth else 13
-        if form > 7:
+        rng, form = self.rng, self.rng.randrange(16) if depth else 15
+        if self.is_plain and form not in (0, 3, 5):
+            return self.scalar(rng.choice(JSON_SCALARS))
+        if form > 9:
             return self.scalar(rng.choice([*VALID]))
+        if form == 9:
+            inner = self.type(depth - 1, kind)
+            return Type(TypeAliasType("Alias", inner.annotation), inner.make)
+        if form == 8:
+            return self.generic(kind, self.type(depth - 1, kind), self.type(0, kind))
         if form == 7:
             return self.record(kind if rng.random() < 0.5 else rng.choice(KINDS), depth - 1)
         if form == 6 and kind in ("msgspec", "pydantic"):
             return self.union([self.record(kind, depth - 1, tag=tag) for tag in "xy"])
-        one, other, key = self.type(depth - 1, kind), self.type(depth - 1, kind), self.scalar(rng.choice(KEYS))
+        one, other, key = (
+            self.type(depth - 1, kind),
+            self.type(depth - 1, kind),
+            self.scalar(str if self.is_plain else rng.choice(KEYS)),
+        )
 
         def some(type):
             return [self.value(type) for _ in range(rng.randrange(3))]
@@ -128,12 +158,33 @@ class RandomClasses:
             case 4:
                 cls = rng.choice([set, frozenset])
                 return Type(cls[key.annotation], lambda: cls(some(key)))
-        return self.union([one, other] if rng.random() < 0.6 else [one, Type(None, lambda: None)])
+        return self.union([one, *rng.sample([other, self.type(0, kind), Type(None, lambda: None)], rng.randint(1, 2))])
+
+    def generic(self, kind, one, other):
+        """Return a generic class with arguments, or a subclass that binds, passes on or reuses its variable."""
+        base = self.define(kind, {"item": T}, {}, None, (Generic[T],))
+        fields, (parents, own) = (
+            {"item": one},
+            self.rng.choice(
+                [
+                    ((), None),
+                    ((base[one.annotation],), None),
+                    ((base[U], Generic[U]), U),
+                    ((base[one.annotation], Generic[T]), T),
+                ]
+            ),
+        )
+        cls = self.define(kind, {"own": own} if own else {}, {}, None, parents) if parents else base
+        argument = other if own is T else one
+        fields |= {"own": argument} if own else {}
+        annotation = cls[argument.annotation] if own or not parents else cls
+        cls = annotation if kind == "pydantic" else cls
+        return Type(annotation, lambda: self.instance(kind, cls, {k: self.value(v) for k, v in fields.items()}, {}))
 
     def union(self, members):
         if any("Meta(" in repr(each.annotation) for each in members):
             return members[0]  # msgspec 0.23 crashes on a union of a constrained int and a tuple
-        annotation = reduce(operator.or_, (each.annotation for each in members))
+        annotation = Union[tuple(each.annotation for each in members)]  # noqa: UP007
         return Type(annotation, lambda: self.rng.choice(members).make())
 
     def record(self, kind, depth, tag=None):
@@ -145,26 +196,30 @@ class RandomClasses:
             fields["kind"] = Type(Literal[tag], lambda: tag)
         defaults = {name: fields[name].make() for name in fields if rng.random() < 0.3}
         defaults = {name: value for name, value in defaults.items() if type(value) in (int, str, float, bool)}
-        cls = self._define(kind, {name: each.annotation for name, each in fields.items()}, defaults, tag)
+        cls = self.define(kind, {name: each.annotation for name, each in fields.items()}, defaults, tag)
 
         def make():
             values = {name: self.value(each) for name, each in fields.items()}
             given = {name: value for name, value in values.items() if name not in defaults or rng.random() < 0.7}
-            if kind == "pydantic":
-                instance = cls.model_construct(**given)
-            elif kind == "msgspec":
-                instance = cls(**given)
-            else:  # without validation
-                instance = object.__new__(cls)
-                for name, value in (defaults | given).items():
-                    object.__setattr__(instance, name, value)
-            if hasattr(instance, "__dict__") and rng.random() < self.oddness:
-                vars(instance)["stray"] = 1
-            return instance
+            return self.instance(kind, cls, given, defaults)
 
         return Type(cls, make)
 
-    def _define(self, kind, annotations, defaults, tag):
+    def instance(self, kind, cls, given, defaults):
+        """Return an instance, without any validation."""
+        if kind == "pydantic":
+            instance = cls.model_construct(**given)
+        elif kind == "msgspec":
+            instance = cls(**given)
+        else:
+            instance = object.__new__(cls)
+            for name, value in (defaults | given).items():
+                object.__setattr__(instance, name, value)
+        if hasattr(instance, "__dict__") and self.rng.random() < self.oddness:
+            vars(instance)["stray"] = 1
+        return instance
+
+    def define(self, kind, annotations, defaults, tag, parents=()):
         rng, bases, options = self.rng, (), {}
         body = {"__annotations__": annotations, "__module__": __name__, **defaults}
         if kind == "msgspec":
@@ -175,15 +230,28 @@ class RandomClasses:
             settings += [{"alias_generator": str.upper}, {"use_enum_values": True}, {"ser_json_timedelta": "float"}]
             bases, options = (pydantic.BaseModel,), rng.choice(settings)
         elif kind == "attrs" and annotations and rng.random() < 0.3 and (name := next(iter(annotations))) not in body:
-            body[name] = rng.choice([attrs.field(converter=lambda v: v), attrs.field(validator=refuse_ones)])
+            body[name] = rng.choice(
+                [*(attrs.field(converter=each) for each in CONVERTERS), attrs.field(validator=refuse_ones)]
+            )
         elif kind == "dataclass" and annotations and rng.random() < 0.1:
             body["__post_init__"] = lambda self: refuse_ones(self, None, getattr(self, next(iter(annotations))))
+        if kind.startswith("pydantic") and annotations and rng.random() < 0.2:
+            name, alias = next(iter(annotations)), rng.choice(["alias", "validation_alias", "serialization_alias"])
+            default = {"default": body[name]} if name in body else {}
+            body[name] = pydantic.Field(**default, **{alias: rng.choice(["other", "f1"])})
+        if parents:
+            bases = parents if get_origin(parents[0]) is not Generic else (*bases, *parents)
         cls = types.new_class(f"Class{next(self._numbers)}", bases, options, lambda namespace: namespace.update(body))
         decorators = {"dataclass": dataclasses.dataclass, "attrs": attrs.define}
         decorators["pydantic dataclass"] = pydantic.dataclasses.dataclass
         if kind in decorators:
-            return decorators[kind](cls, kw_only=True, slots=rng.random() < 0.4, frozen=rng.random() < 0.4)
+            return decorators[kind](
+                cls, kw_only=True, slots=rng.random() < 0.4, frozen=not parents and rng.random() < 0.4
+            )
         return cls
+
+
+CONVERTERS = lambda value: value, lambda value: value * 2, str, tuple, Path
 
 
 def refuse_ones(instance, attribute, value):
@@ -201,7 +269,8 @@ def assert_same(value, back):
         assert value.model_fields_set == back.model_fields_set
         assert_same(sorted(vars(value).items()), sorted(vars(back).items()))
     elif type(value).__module__ == __name__ and type(value).__name__.startswith("Class"):
-        for name in {*type(value).__annotations__, *getattr(value, "__dict__", ())}:
+        names = (name for base in type(value).__mro__ for name in vars(base).get("__annotations__", ()))
+        for name in {*names, *getattr(value, "__dict__", ())}:
             assert_same(getattr(value, name), getattr(back, name))
     elif isinstance(value, dict):
         assert_same([*value.items()], [*back.items()])
@@ -214,7 +283,9 @@ def assert_same(value, back):
             assert_same(item, next(each for each in back if each == item))
     elif isinstance(value, datetime) and value.tzinfo:
         assert value.isoformat() == back.isoformat()
-    elif isinstance(value, time) and value.tzinfo:
-        assert value == back
+    elif (isinstance(value, time) and value.tzinfo) or (isinstance(value, Decimal) and not value):
+        assert value == back  # as a key, -0 loses its sign
+    elif isinstance(value, msgspec.Raw):
+        assert bytes(value) == bytes(back)
     else:
-        assert repr(value) == repr(back)
+        assert repr(value) == repr(back), (value, back)

@@ -3,9 +3,8 @@
 Decoding what a library's decoder would get wrong, by walking the parsed JSON first.
 
 msgspec takes attrs classes and pydantic dataclasses for plain dataclasses, so it ignores their converters, validators
-and aliases. Those are built here, and msgspec accepts the instances. Converters and validators have already run once
-on a stored value. So their result is taken only if another run would leave it alone, and never if it is another number:
-``ms // 1000`` would soon reach 0, and stay there.
+and aliases. That is right for a stored value that fits its field's type: they have run on it already. Instances are
+built here if a value is missing or does not fit, or if only a converter can rebuild a type that JSON lacks.
 """
 
 from __future__ import annotations
@@ -14,44 +13,22 @@ import json
 from collections.abc import Callable
 from contextlib import suppress
 from functools import lru_cache
-from itertools import chain, repeat
-from numbers import Number
-from typing import Any, TypedDict
+from inspect import isabstract
+from typing import Any, TypedDict, Union, get_type_hints
 
-from .classes import import_msgspec, is_model, is_pydantic
-from .comparison import same
-from .drift import may_drift, warn_about_record
-from .exactness import is_plain_schema
+from .classes import JSON_TYPES, import_msgspec, is_model, is_pydantic
+from .comparison import find_difference, same
 from .messages import warn_once
-from .serializers import decode_other
-from .shapes import Field, Shape
+from .serializers import decode_other, reads_names
+from .shapes import Field, Shape, shape_of
 
 _REJECTIONS = TypeError, ValueError, AttributeError, ArithmeticError, LookupError, AssertionError
-
-_Converter = Callable[[Any, Any], Any]
-"""Takes a value and the instance that it is for."""
-
-
-def needs_building(shape: Shape) -> bool:
-    """Return whether msgspec would decode a class differently from its own library."""
-    cls = shape.origin
-    if attributes := getattr(cls, "__attrs_attrs__", None):
-        has_own_code = any(each.converter or getattr(each.default, "takes_self", False) for each in attributes)
-        return has_own_code or _caches_hash(cls)
-    if not is_pydantic(cls) or is_model(cls):
-        return False
-    has_declarations = any(hasattr(each.default, "validation_alias") for each in cls.__dataclass_fields__.values())
-    return has_declarations or not (cls.__pydantic_complete__ and is_plain_schema(cls.__pydantic_core_schema__))
-
-
-@lru_cache(maxsize=1024)
-def _caches_hash(cls: type) -> bool:
-    return "_attrs_cached_hash" in getattr(getattr(cls.__hash__, "__code__", None), "co_names", ())
+_CACHED_HASH = "_attrs_cached_hash"
 
 
 class Adapter:
     """
-    Prepares parsed JSON for its decoder, and warns if it has drifted from its class.
+    Prepares parsed JSON for its decoder.
 
     Args:
         root: The class.
@@ -59,21 +36,25 @@ class Adapter:
         lower: Converts a value to parsed JSON.
 
     Attributes:
-        is_needed: Whether even the records of today's class must be adapted.
+        built: The classes that msgspec may decode differently from their own library.
+        is_needed: Whether even a complete record of today's class must be adapted.
     """
 
     def __init__(self, root: Shape, convert: Callable[[Any, Any], Any], lower: Callable[[Any], Any]) -> None:
-        self._convert, self._lower = convert, lower
+        self._root, self._convert, self._lower = root, convert, lower
         shapes = root.walk()
-        self._built = set() if is_model(root.origin) else set(filter(needs_building, shapes))
+        self.built = set() if is_model(root.origin) else set(filter(_has_own_code, shapes))
+        self.required = _foreign if is_model(root.origin) else required
         # A model's own __init__ validates again, and there pydantic knows only the aliases.
         has_init = any(getattr(each.origin, "__pydantic_custom_init__", False) for each in shapes)
         self._uses_aliases = has_init and any(field.aliases for each in shapes for field in each.fields)
-        self._models = {each for each in shapes if is_model(each.origin)}
-        self.builds = bool(self._built)
-        self.is_needed = self.builds or self._uses_aliases
-        self._root = root
-        self._decode_fields = _fields_decoder(root) if self._built == {root} and not self._uses_aliases else None
+        self.is_needed = self._uses_aliases or any(map(_is_always_built, self.built))
+        self._decode_fields = None
+        is_flat = not any(each in self.built or _foreign(each) for part in root.parts for each in part.walk())
+        if is_flat and root in self.built and not (self._uses_aliases or is_pydantic(root.origin)):
+            with suppress(TypeError, NameError, NotImplementedError):  # a type that only the converter understands
+                fields = TypedDict("fields", {each.name: each.shape.annotation for each in root.fields})  # type: ignore[misc]
+                self._decode_fields = import_msgspec().json.Decoder(fields, dec_hook=decode_other).decode
 
     def build_directly(self, body: bytes) -> Any:
         """Return the value of a record that needs no walk, or else ``None``."""
@@ -83,156 +64,187 @@ class Adapter:
             return None
         return _assemble(self._root, values, {}) if values else None
 
-    def finish(self, shape: Shape, adapted: Any) -> Any:
-        """Return the value for what ``adapt`` has returned, outside any pydantic model."""
-        is_done = type(adapted) is shape.origin and not shape.args and (shape in self._built or not shape.fields)
+    def adapt(self, stored: Any) -> Any:
+        """Return parsed JSON as its decoder needs it. What does not fit its shape is left for the decoder to report."""
+        return self._root.rewrite(stored, self._adapt_object)
+
+    def build(self, stored: Any) -> Any:
+        """Return the value for parsed JSON, unless the class is a pydantic model."""
+        return self._finish(self._root, self.adapt(stored))
+
+    def _finish(self, shape: Shape, adapted: Any) -> Any:
+        is_done = type(adapted) is shape.origin and not shape.args and (shape in self.built or not shape.fields)
         return adapted if is_done else self._convert(adapted, shape.annotation)
 
-    def adapt(self, shape: Shape, stored: Any, in_model: bool, warns: bool) -> Any:
-        """Return parsed JSON as its decoder needs it. What does not fit its shape is left for the decoder to report."""
-        if self.builds and shape.origin.__module__ == "msgspec" and shape.origin.__name__ == "Raw":
+    def _adapt_object(self, shape: Shape, stored: Any, in_model: bool) -> Any:
+        if shape.is_raw and self.built:
             return shape.origin(json.dumps(stored, separators=(",", ":"), ensure_ascii=False))
-        if type(stored) not in (dict, list):
-            return stored
-        in_model = in_model or shape in self._models
-        if shape.is_choice:
-            return self.adapt(min(shape.args, key=lambda each: _misfit(each, stored)), stored, in_model, warns)
-        if type(stored) is list:
-            shapes = [each.shape for each in shape.fields] or shape.args
-            if shape.args and shape.is_variadic:
-                shapes = shapes[:1] * len(stored)
-            elif getattr(getattr(shape.origin, "__struct_config__", None), "tag_field", None):
-                shapes = [Shape(Any, Any), *shapes]
-            return [*map(self.adapt, chain(shapes, repeat(Shape(Any, Any))), stored, repeat(in_model), repeat(warns))]
-        if len(shape.args) == 2:
-            return {key: self.adapt(shape.args[1], item, in_model, warns) for key, item in stored.items()}
-        if warns:
-            warn_about_record(shape, stored)
         for field in shape.fields:
-            key = field.key if field.key in stored else next(filter(stored.__contains__, field.aliases), None)
-            if key is not None:
-                stored[key] = self.adapt(field.shape, stored[key], in_model, warns)
-                if field.aliases and (new_key := self._key_to_decode(field, key, in_model)) != key:
-                    stored[new_key] = stored.pop(key)
-            elif field.is_foreign:
+            if (key := field.key_in(stored)) is None and field.is_foreign:
                 if field.default is None:
                     raise ValueError(f"{shape.origin.__name__} is missing required field `{field.name}`")
                 stored[field.key] = self._lower(field.default())
-        return self._build(shape, stored) if shape in self._built and not in_model else stored
+            elif key is not None and field.aliases and (new_key := self._key_to_decode(field, key, in_model)) != key:
+                stored[new_key] = stored.pop(key)
+        return self._build(shape, stored) if shape in self.built and not in_model else stored
 
     def _key_to_decode(self, field: Field, key: str, in_model: bool) -> str:
-        alias = getattr(field.declaration, "validation_alias", None)
-        choices = getattr(alias, "choices", [alias])
-        if field.is_foreign or (not in_model and key in choices):
+        if field.is_foreign or (not in_model and key in field.choices):
             return field.key
-        return choices[0] if self._uses_aliases and in_model and isinstance(choices[0], str) else key
+        return field.choices[0] if self._uses_aliases and in_model and isinstance(field.choices[0], str) else key
 
     def _build(self, shape: Shape, stored: dict[str, Any]) -> Any:
         values, unfit = {}, {}
         for field in shape.fields:
             if field.key in stored:
                 try:
-                    values[field.name] = self.finish(field.shape, stored[field.key])
+                    values[field.name] = self._finish(field.shape, stored[field.key])
                 except (TypeError, import_msgspec().ValidationError) as error:
-                    if not is_pydantic(shape.origin) and not field.declaration.converter:
+                    if not is_pydantic(shape.origin) and not _converter(field):
                         raise ValueError(f"{error} - in `{shape.origin.__name__}.{field.name}`") from error
                     unfit[field.name] = stored[field.key]
             else:  # an AliasPath
                 unfit |= {key: stored[key] for key in field.aliases if key in stored}
-        if not hasattr(shape.origin, "__attrs_attrs__") and (instance := _validate(shape, values, unfit)) is not None:
-            return instance
-        return _assemble(shape, values, unfit)
+        return (_validate if is_pydantic(shape.origin) else _assemble)(shape, values, unfit)
 
 
-def _fields_decoder(root: Shape) -> Callable[[bytes], dict[str, Any]] | None:
-    """Return a decoder for all the fields of an attrs class, unless one of them needs adapting itself."""
-    if hasattr(root.origin, "__attrs_attrs__") and not any(root in p.walk() or may_drift(p) for p in root.parts):
-        with suppress(TypeError, NameError, NotImplementedError):  # a type that only the converter understands
-            fields = TypedDict("fields", {each.name: each.shape.annotation for each in root.fields})  # type: ignore[misc]
-            return import_msgspec().json.Decoder(fields, dec_hook=decode_other).decode  # type: ignore[no-any-return]
-    return None
+def required(shape: Shape) -> list[Field]:
+    """Return the fields for which msgspec would not fill in the default that their own library does."""
+    if is_pydantic(cls := shape.origin) and not is_model(cls):
+        plain = [
+            name for name, each in cls.__dataclass_fields__.items() if not hasattr(each.default, "validation_alias")
+        ]
+        return [
+            f
+            for f in shape.fields
+            if f.name not in plain or f.aliases or f.is_foreign or (f.default and _converters(shape, f))
+        ]
+    return [f for f in shape.fields if f.is_foreign or (f.default and _converter(f))]
 
 
-def _misfit(shape: Shape, stored: Any) -> float:
-    """Return how badly parsed JSON fits a member of a union."""
-    if shape.is_choice:
-        return min(_misfit(each, stored) for each in shape.args)
-    if not shape.fields:
-        is_mapping = len(shape.args) == 2 and shape.is_variadic
-        return 0.5 if shape.args and is_mapping == (type(stored) is dict) else 1e3
-    if shape.is_positional != (type(stored) is list):
-        return 1e4
-    if shape.is_positional:
-        return getattr(getattr(shape.origin, "__struct_config__", None), "tag", None) not in stored[:1]
-    if any(key in stored and stored[key] not in values for key, values in shape.tags().items()):
-        return 1e4
-    return len(stored.keys() ^ {*shape.tags(), *(each.key for each in shape.fields)})
+def _foreign(shape: Shape) -> list[Field]:
+    return [each for each in shape.fields if each.is_foreign]
+
+
+def _has_own_code(shape: Shape) -> bool:
+    if hasattr(cls := shape.origin, "__attrs_attrs__") or (is_pydantic(cls) and not is_model(cls)):
+        is_declared = any(
+            _converters(shape, f) or (is_pydantic(cls) and any(s.metadata for s in f.shape.walk()))
+            for f in shape.fields
+        )
+        return (
+            is_declared or bool(required(shape) or getattr(cls, "__pydantic_config__", None)) or _is_always_built(shape)
+        )
+    return False
+
+
+def _is_always_built(shape: Shape) -> bool:
+    """Return whether a class's own code makes something of a stored value that the field's type does not."""
+    if is_pydantic(cls := shape.origin):  # a model validator may set other attributes
+        config = getattr(cls, "__pydantic_config__", {})
+        is_needed = cls.__pydantic_decorators__.model_validators or config.get("use_enum_values")
+    else:
+        is_needed = _caches_hash(cls) or any(getattr(f.declaration.default, "takes_self", False) for f in shape.fields)
+    return bool(is_needed) or any(_rebuilds(f.shape, each) for f in shape.fields for each in _converters(shape, f))
+
+
+def _rebuilds(shape: Shape, convert: Any) -> bool:
+    """Return whether a converter declares another type than its field, or the field leaves the type open."""
+    made, declared = set(), {each.origin for each in shape.walk()} - {Union}
+    with suppress(TypeError, NameError, KeyError):
+        result = convert if isinstance(convert, type) else get_type_hints(convert)["return"]
+        made = {each.origin for each in shape_of(result, []).walk()} - {Union, Any, object}
+    is_bare = any(each.origin in (list, dict, tuple, set, frozenset) and not each.args for each in shape.walk())
+    is_open = is_bare or any(each in (Any, object) or isabstract(each) for each in declared)
+    return (is_open and not isinstance(convert, type)) or not (
+        made <= declared or made | declared <= {*JSON_TYPES, Any}
+    )
+
+
+def _converters(shape: Shape, field: Field) -> list[Any]:
+    """Return the converter of an attrs field, or the validators of a pydantic one."""
+    if not is_pydantic(shape.origin):
+        return [convert] if (convert := _converter(field)) else []
+    validators = shape.origin.__pydantic_decorators__.field_validators.values()
+    own = [each for each in validators if {field.name, "*"} & {*each.info.fields}]
+    return [each.func for each in (*field.declaration.metadata, *own) if hasattr(each, "func")]
+
+
+def _converter(field: Field) -> Any:
+    return getattr(field.declaration, "converter", None)
+
+
+def _caches_hash(cls: type) -> bool:
+    """attrs has no flag for that in all its versions, but the hash of an empty instance misses the cache first."""
+    try:
+        hash(object.__new__(cls))
+    except Exception as error:
+        return isinstance(error, AttributeError) and error.name == _CACHED_HASH
+    return False
 
 
 def _validate(shape: Shape, values: dict[str, Any], unfit: dict[str, Any]) -> Any:
-    """Have pydantic build one of its dataclasses. Return ``None`` if its validators cannot take their own results."""
+    """Have pydantic build one of its dataclasses, and put back the stored values that its validators have changed."""
+    from pydantic import BaseModel
     from pydantic_core import ArgsKwargs, ValidationError
 
-    cls, later = shape.origin, {each.name for each in shape.fields if not each.is_argument}
-
-    def build(arguments: dict[str, Any]) -> Any:
-        instance, keywords = object.__new__(cls), {name: arguments[name] for name in arguments.keys() - later}
-        for name in later & values.keys():  # __post_init__ may need it, or compute it
-            object.__setattr__(instance, name, values[name])
-        cls.__pydantic_validator__.validate_python(ArgsKwargs((), keywords), self_instance=instance, by_name=True)
-        return instance
-
+    cls, instance = shape.origin, object.__new__(shape.origin)
+    later = {f.name: values[f.name] for f in shape.fields if not f.is_argument and f.name in values}
+    by_name, keywords = reads_names(BaseModel), {k: v for k, v in (values | unfit).items() if k not in later}
+    for field in () if by_name else shape.fields:
+        if field.name in keywords and isinstance(field.choices[0], str):
+            keywords[field.choices[0]] = keywords.pop(field.name)
+    for name, value in later.items():  # __post_init__ may need it, or compute it
+        object.__setattr__(instance, name, value)
     try:
-        instance = build(values | unfit)
-    except (TypeError, AttributeError, ValidationError) as error:
+        options = {"by_name": True} if by_name else {}
+        cls.__pydantic_validator__.validate_python(ArgsKwargs((), keywords), self_instance=instance, **options)
+    except (TypeError, AttributeError, ValidationError) as error:  # validators need not take their own results
         if unfit:
             raise
+        instance = _assemble(shape, values, {})
         if isinstance(error, ValidationError):  # assignments are not validated, so such a record can exist
-            if any(each["type"] == "missing" for each in error.errors()):
-                raise
             names = ", ".join(str(each["loc"][0]) for each in error.errors() if each["loc"]) or "its fields"
             warn_once(cls, "invalid", f" does not pass its validation of {names}, and is read back as it was saved")
-        return None
-    if not hasattr(cls, "__post_init__"):
-        for name in later & values.keys():
-            object.__setattr__(instance, name, values[name])
-    if unfit or all(same(value, getattr(instance, name)) for name, value in values.items()):
         return instance
-    if any(_is_other_number(value, getattr(instance, name)) for name, value in values.items()):
-        return None
-    with suppress(*_REJECTIONS):
-        if same(instance, build({each.name: getattr(instance, each.name) for each in shape.fields})):
-            return instance
-    return None
+    results = {each.name: getattr(instance, each.name) for each in shape.fields if hasattr(instance, each.name)}
+    kept = {name: _keep(value, results[name]) for name, value in values.items()} | later
+    return instance if all(same(kept[name], results[name]) for name in kept) else _assemble(shape, results | kept, {})
 
 
 def _assemble(shape: Shape, values: dict[str, Any], unfit: dict[str, Any]) -> Any:
     """Do what the generated ``__init__`` does. The class may have another one, and some fields are no arguments."""
-    instance, (fields, validated, post_init) = object.__new__(shape.origin), _steps(shape)
+    instance, (fields, validated, caches_hash, post_init) = object.__new__(shape.origin), _steps(shape)
     if hook := getattr(instance, "__attrs_pre_init__", None):
         hook()
     for field, convert in fields:
-        if (name := field.name) in values:
-            value = _convert_again(convert, values[name], instance) if convert else values[name]
-        else:
-            value = unfit[name] if name in unfit else _default(field, instance)
-            value = convert(value, instance) if convert else value
+        is_stored = (name := field.name) in values
+        value = values[name] if is_stored else unfit[name] if name in unfit else _default(field, instance)
+        if convert:
+            try:
+                result = (
+                    convert(value, instance, field.declaration) if hasattr(convert, "takes_field") else convert(value)
+                )
+                value = _keep(value, result) if is_stored else result
+            except _REJECTIONS:  # a converter need not take its own results
+                if not is_stored:
+                    raise
         object.__setattr__(instance, name, value)
     for each in validated:
         each.validator(instance, each, getattr(instance, each.name))
-    if _caches_hash(shape.origin):
-        object.__setattr__(instance, "_attrs_cached_hash", None)
+    if caches_hash:
+        object.__setattr__(instance, _CACHED_HASH, None)
     if hook := getattr(instance, post_init, None):
         hook()
     return instance
 
 
 @lru_cache(maxsize=1024)
-def _steps(shape: Shape) -> tuple[list[tuple[Field, _Converter | None]], list[Any], str]:
-    """Return each field with its converter, the declarations that have validators, and the name of the last hook."""
+def _steps(shape: Shape) -> tuple[list[tuple[Field, Any]], list[Any], bool, str]:
+    """Return the fields with their converters, those with validators, whether it caches its hash, and the last hook."""
     validated = [each.declaration for each in shape.fields if getattr(each.declaration, "validator", None)]
-    post_init = "__attrs_post_init__" if hasattr(shape.origin, "__attrs_attrs__") else "__post_init__"
-    return [(each, _converter(each.declaration)) for each in shape.fields], validated, post_init
+    post_init = "__post_init__" if is_pydantic(shape.origin) else "__attrs_post_init__"
+    return [(each, _converter(each)) for each in shape.fields], validated, _caches_hash(shape.origin), post_init
 
 
 def _default(field: Field, instance: Any) -> Any:
@@ -241,23 +253,10 @@ def _default(field: Field, instance: Any) -> Any:
     return field.default(instance) if getattr(field.declaration.default, "takes_self", False) else field.default()
 
 
-def _convert_again(convert: _Converter, value: Any, instance: Any) -> Any:
-    try:
-        converted = convert(value, instance)
-        if converted is value or (type(converted) is type(value) is str and converted == value):
-            return value
-        is_stable = not _is_other_number(value, converted) and same(converted, convert(converted, instance))
-        return converted if is_stable else value
-    except _REJECTIONS:  # the converter does not take its own results
-        return value
-
-
-def _is_other_number(value: Any, result: Any) -> bool:
-    return isinstance(value, Number) and isinstance(result, Number) and value != result
-
-
-def _converter(attribute: Any) -> _Converter | None:
-    converter: Any = getattr(attribute, "converter", None)
-    if hasattr(converter, "takes_field"):
-        return lambda value, instance: converter(value, instance, attribute)
-    return (lambda value, instance: converter(value)) if converter else None
+def _keep(stored: Any, result: Any) -> Any:
+    """Return a stored value, unless a converter's result has rebuilt a type that JSON lacks."""
+    if found := find_difference(stored, result):
+        kinds = [{type(each), *map(type, each if isinstance(each, dict) else ())} for each in found[1:]]
+        has_other_keys = type(found.back) is dict and kinds[0] != kinds[1] and found.value and found.back
+        return result if has_other_keys or not kinds[0] ^ kinds[1] <= JSON_TYPES else stored
+    return stored

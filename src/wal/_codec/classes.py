@@ -11,6 +11,8 @@ from typing import Any
 
 from .._errors import RecordTypeError
 
+JSON_TYPES: frozenset[type] = frozenset((str, int, float, bool, type(None), list, dict))
+
 
 @lru_cache
 def import_msgspec(user: str = "wal.JSON") -> Any:
@@ -64,9 +66,9 @@ def check_class(cls: type) -> None:
     try:
         info = inspect.type_info(cls)
     except (TypeError, NameError, NotImplementedError) as error:
-        advice = "Make it a pydantic model, or serialize it yourself"
-        if "union" in str(error).lower():
-            advice = f"Make the members of the union msgspec Structs with tag=True, or {cls.__name__} a pydantic model"
+        advice = (
+            f"Serialize it yourself, make any union's members Structs with tag=True, or {cls.__name__} a pydantic model"
+        )
         raise RecordTypeError(f"{cls.__name__} cannot be stored: {str(error).rstrip('.')}. {advice}") from error
     if isinstance(info, inspect.CustomType):
         advice = "Use a dict" if issubclass(cls, dict) else "Make it a dataclass or a msgspec Struct"

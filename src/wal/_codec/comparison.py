@@ -9,7 +9,7 @@ JSON has one kind of list and no NaN: a tuple in a field of type ``Any`` is deco
 from __future__ import annotations
 
 from collections import defaultdict, deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from datetime import datetime, time
 from functools import cached_property, lru_cache
 from inspect import ismemberdescriptor
@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 from .classes import field_names, is_model, parts
 from .messages import LOST, Difference, warn_once
 
-_SIMPLE = frozenset((str, int, float, bool, bytes, type(None)))
+SIMPLE = frozenset((str, int, float, bool, bytes, type(None)))
 """Types whose instances are the same if they are equal."""
 
 _BOOKKEEPING = {"__orig_class__", "_attrs_cached_hash"}
@@ -34,7 +34,8 @@ class _Fields(NamedTuple):
 
 
 @lru_cache(maxsize=1024)
-def _fields(cls: type) -> _Fields | None:
+def fields_of(cls: type) -> _Fields | None:
+    """Return what is compared of a class's instances, or ``None`` if it has no fields."""
     if (found := field_names(cls)) is None:
         return None
     names = [*found, "__pydantic_extra__", "__pydantic_private__"] if is_model(cls) else found
@@ -63,12 +64,14 @@ def find_difference(value: Any, back: Any) -> Difference | None:
     An ``int`` may become a ``float``, which is common in Python programs, and a frozen clock's date a real one.
     """
     kind: type = type(back)
+    if kind in SIMPLE and type(value) is kind and value == back:
+        return None
     if type(value) is not kind:
         if kind is float and type(value) is int and value == back:
             return None
         if real_class(type(value)) is not real_class(kind):
             return Difference("", value, back)
-    if fields := _fields(kind):
+    if fields := fields_of(kind):
         if found := _compare_items(fields.get(value), fields.get(back)):
             return found[1].below(f".{fields.names[found[0]]}")
         return _compare_attributes(value, back, fields)
@@ -104,7 +107,7 @@ def real_class(cls: type) -> type:
 
 def _compare_items(values: Sequence[Any], back: Sequence[Any]) -> tuple[int, Difference] | None:
     types = [*map(type, back)]
-    if not (_SIMPLE.issuperset(types) and types == [*map(type, values)] and values == back):
+    if not (SIMPLE.issuperset(types) and types == [*map(type, values)] and values == back):
         for number, found in enumerate(map(find_difference, values, back)):
             if found:
                 return number, found
@@ -130,30 +133,3 @@ def _lost_setting(value: Any, back: Any) -> str | None:
     if isinstance(value, defaultdict) and (one := value.default_factory) is not (other := back.default_factory):
         return None if one and other and same(one(), other()) else "default_factory"
     return "maxlen" if isinstance(value, deque) and value.maxlen != back.maxlen else None
-
-
-def find_shared(value: Any, seen: set[int]) -> Any:
-    """Return a mutable object that a value references twice, or ``None``. It would be restored as two."""
-    items: Iterable[Any]
-    kind: type = type(value)
-    if fields := _fields(kind):
-        items = fields.get(value)
-    elif isinstance(value, dict):
-        items = value.values()
-    elif isinstance(value, (list, tuple, set)):
-        items = value
-    elif isinstance(value, bytearray):
-        items = ()
-    else:
-        return None
-    settings = getattr(kind, "__dataclass_params__", None) or getattr(kind, "__struct_config__", None)
-    is_frozen = getattr(settings, "frozen", False) or kind.__setattr__.__name__ == "_frozen_setattrs"  # attrs
-    if not isinstance(value, tuple) and not is_frozen:
-        if id(value) in seen:
-            return value
-        seen.add(id(value))
-    if not _SIMPLE.issuperset(map(type, items)):
-        for item in items:
-            if (found := find_shared(item, seen)) is not None:
-                return found
-    return None

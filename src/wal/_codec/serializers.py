@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import copy
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from datetime import date
 from functools import lru_cache, partial
 from inspect import signature
@@ -17,28 +17,20 @@ from .comparison import real_class
 
 @lru_cache(maxsize=1024)
 def model_functions(cls: Any) -> tuple[Callable[[Any], bytes], Callable[[bytes], Any]]:
-    by_name = _reads_names(cls)
+    by_name = reads_names(cls)
 
     def encode(model: Any) -> bytes:
         data: bytes = cls.__pydantic_serializer__.to_json(model, by_alias=not by_name, round_trip=True, warnings=False)
         return data
 
     decode = cls.model_validate_json
-    if cls.__pydantic_complete__ and decode.__module__.startswith("pydantic."):  # skip a call, and an argument
+    if cls.__pydantic_complete__ and decode.__module__.startswith("pydantic."):  # skip a call
         decode = cls.__pydantic_validator__.validate_json
-        if "validation_alias" not in repr(cls.__pydantic_core_schema__):
-            return encode, decode
     return encode, partial(decode, by_name=True) if by_name else decode
 
 
-def encode_models(cls: Any, models: Sequence[Any]) -> list[bytes]:
-    """Encode models of one class, without a Python call for each."""
-    to_json, by_alias = cls.__pydantic_serializer__.to_json, not _reads_names(cls)
-    return [to_json(model, by_alias=by_alias, round_trip=True, warnings=False) for model in models]
-
-
 @lru_cache(maxsize=1024)
-def _reads_names(cls: Any) -> bool:
+def reads_names(cls: Any) -> bool:
     """A field's aliases for input and output can differ, so store its name. pydantic 2.10 reads aliases only."""
     return "by_name" in signature(cls.model_validate_json).parameters
 
@@ -56,7 +48,7 @@ def _encode_other(value: Any) -> Any:
         return str(value)
     if isinstance(value, date) and (real := real_class(kind)) is not kind:
         return real.fromisoformat(value.isoformat())  # type: ignore[attr-defined]
-    if isinstance(value, int) and repr(value) == "wal.NEXT":
+    if isinstance(value, int) and value == 2**64 - 1:
         raise TypeError("wal.NEXT works only as an entry's index, and as a hard state's committed")
     raise TypeError(f"JSON does not support {kind.__name__}. Store a str or a dataclass, or use a pydantic model")
 
@@ -75,11 +67,6 @@ def decode_other(cls: Any, value: Any) -> Any:
 
 def convert(stored: Any, annotation: Any) -> Any:
     return import_msgspec().convert(stored, annotation, str_keys=True, dec_hook=decode_other)
-
-
-def encode_with_private(value: Any) -> bytes:
-    data: bytes = encoder().encode(expose_fields(value))
-    return data
 
 
 def expose_fields(value: Any) -> Any:

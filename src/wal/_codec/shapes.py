@@ -7,7 +7,9 @@ import dataclasses
 import typing
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import cached_property
 from inspect import get_annotations
+from itertools import chain, repeat
 from types import NoneType, UnionType
 from typing import Annotated, Any, Literal, TypeVar, Union, get_args, get_origin, get_type_hints
 
@@ -46,6 +48,16 @@ class Field:
         """Whether the constructor takes it."""
         return getattr(self.declaration, "init", True) is not False
 
+    @property
+    def choices(self) -> list[Any]:
+        """The aliases as pydantic has them: names, paths, or just ``None``."""
+        alias = getattr(self.declaration, "validation_alias", None)
+        return getattr(alias, "choices", [alias])
+
+    def key_in(self, stored: dict[str, Any]) -> str | None:
+        """Return the key under which a stored object has this field."""
+        return self.key if self.key in stored else next(filter(stored.__contains__, self.aliases), None)
+
 
 @dataclass(eq=False)
 class Shape:
@@ -58,7 +70,7 @@ class Shape:
         args: The members of a union, or the item types of a container.
         fields: The fields of a class, named tuple or typed dict.
         literals: The values of a ``Literal``.
-        is_constrained: Whether its ``Annotated`` metadata affects decoding.
+        metadata: What ``Annotated`` adds to it.
     """
 
     annotation: Any
@@ -67,7 +79,7 @@ class Shape:
     fields: list[Field] = field(default_factory=list)
     literals: tuple[Any, ...] = ()
     is_variadic: bool = True
-    is_constrained: bool = False
+    metadata: tuple[Any, ...] = ()
 
     @property
     def is_positional(self) -> bool:
@@ -81,12 +93,18 @@ class Shape:
         return bool(self.args) and (self.origin is Union or is_model(self.origin))
 
     @property
+    def is_raw(self) -> bool:
+        """Whether it is ``msgspec.Raw``."""
+        return bool(self.origin.__name__ == "Raw" and self.origin.__module__ == "msgspec")
+
+    @property
     def parts(self) -> list[Shape]:
         """The shapes that it directly contains."""
         return [*self.args, *(each.shape for each in self.fields)]
 
+    @cached_property
     def tags(self) -> dict[str, tuple[Any, ...]]:
-        """Return the keys that tell a class from the other members of a union, with their values."""
+        """The keys that tell a class from the other members of a union, with their values."""
         config = getattr(self.origin, "__struct_config__", None)
         if config and config.tag_field:
             return {config.tag_field: (config.tag,)}
@@ -99,6 +117,49 @@ class Shape:
             found += dict.fromkeys(each for each in shape.parts if each not in found)
         return found
 
+    def rewrite(self, stored: Any, visit: Callable[[Shape, Any, bool], Any], in_model: bool = False) -> Any:
+        """
+        Replace each object in parsed JSON, innermost first, with what ``visit`` returns.
+
+        ``visit`` gets its shape, the object, and whether pydantic decodes it.
+        """
+        if type(stored) not in (dict, list) or self.is_raw:
+            return visit(self, stored, in_model) if self.is_raw else stored
+        in_model = in_model or is_model(self.origin)
+        if self.is_choice:
+            return min(self.args, key=lambda each: each._misfit(stored)).rewrite(stored, visit, in_model)
+        if type(stored) is list:
+            shapes = [each.shape for each in self.fields] or self.args
+            if self.args and self.is_variadic:
+                shapes = shapes[:1] * len(stored)
+            elif getattr(getattr(self.origin, "__struct_config__", None), "tag_field", None):
+                shapes = [ANY, *shapes]
+            return [*map(Shape.rewrite, chain(shapes, repeat(ANY)), stored, repeat(visit), repeat(in_model))]
+        if len(self.args) == 2:
+            return {key: self.args[1].rewrite(item, visit, in_model) for key, item in stored.items()}
+        for each in self.fields:
+            if (key := each.key_in(stored)) is not None:
+                stored[key] = each.shape.rewrite(stored[key], visit, in_model)
+        return visit(self, stored, in_model)
+
+    def _misfit(self, stored: Any) -> float:
+        """Return how badly parsed JSON fits this member of a union."""
+        if self.is_choice:
+            return min(each._misfit(stored) for each in self.args)
+        if not self.fields:
+            is_mapping = len(self.args) == 2 and self.is_variadic
+            return 0.5 if self.args and is_mapping == (type(stored) is dict) else 1e3
+        if self.is_positional != (type(stored) is list):
+            return 1e4
+        if self.is_positional:
+            return getattr(getattr(self.origin, "__struct_config__", None), "tag", None) not in stored[:1]
+        if any(key in stored and stored[key] not in values for key, values in self.tags.items()):
+            return 1e4
+        return len(stored.keys() ^ {*self.tags, *(each.key for each in self.fields)})
+
+
+ANY = Shape(Any, Any)
+
 
 def shape_of(annotation: Any, known: list[Shape]) -> Shape:
     """Return the shape of a type. ``known`` collects the classes, which may refer to themselves."""
@@ -106,7 +167,7 @@ def shape_of(annotation: Any, known: list[Shape]) -> Shape:
     if is_alias := type(annotation).__name__ in ("TypeAliasType", "NewType"):
         origin, args = Union, (getattr(annotation, "__supertype__", None) or annotation.__value__,)
     elif origin in (Annotated, typing.Final, typing.Required, typing.NotRequired) and args:
-        return Shape(annotation, Union, [shape_of(args[0], known)], is_constrained=any(map(_is_constraint, args[1:])))
+        return Shape(annotation, Union, [shape_of(args[0], known)], metadata=args[1:])
     elif origin is Literal:
         return Shape(annotation, Literal, literals=args)
     elif not isinstance(origin, type) and origin not in (Union, None):
@@ -128,10 +189,6 @@ def shape_of(annotation: Any, known: list[Shape]) -> Shape:
         except (NameError, TypeError):  # pydantic can resolve names that we cannot
             shape.origin = object
     return shape
-
-
-def _is_constraint(metadata: object) -> bool:
-    return type(metadata).__name__ == "Meta" or hasattr(metadata, "__get_pydantic_core_schema__")
 
 
 def _is_typed_container(cls: type) -> bool:
@@ -187,8 +244,7 @@ def _bind_hints(cls: Any, args: tuple[Any, ...], hints: dict[str, Any]) -> dict[
 def _read_declaration(field: Field, declaration: Any) -> None:
     """Take the default and the aliases from the declaration of any library."""
     if alias := getattr(declaration, "validation_alias", None):
-        for choice in getattr(alias, "choices", [alias]):
-            field.aliases.append(getattr(choice, "path", [choice])[0])
+        field.aliases += (getattr(choice, "path", [choice])[0] for choice in getattr(alias, "choices", [alias]))
     elif field.is_foreign and getattr(declaration, "name", None):
         field.aliases.append(declaration.name)
     default = getattr(declaration, "_default", getattr(declaration, "default", dataclasses.MISSING))

@@ -9,9 +9,11 @@ A record stores all its fields, so that a later default cannot change it, and th
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Sequence
+import re
+from ast import literal_eval
+from collections.abc import Callable, Iterator, Sequence
 from functools import lru_cache
-from operator import attrgetter
+from operator import attrgetter, itemgetter
 from typing import Any
 
 from .classes import field_names, parts
@@ -19,6 +21,7 @@ from .classes import field_names, parts
 KEY = "__unset__"
 MARK = b'"__unset__"'
 
+_STEP = re.compile(r"""\.([^.[]+)|\[#(\d+)\]|\[(-?\d+|'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*")\]""")
 _SCALARS = (str, int, float, bool, type(None))
 _fields_set = attrgetter("__pydantic_fields_set__")
 
@@ -46,36 +49,62 @@ def _ending(*paths: str) -> bytes:
 
 def split_unset(body: bytes) -> tuple[bytes, frozenset[str]]:
     """Undo ``add_unset``."""
-    start, _, ending = body.rpartition(b"," + MARK + b":")
-    if start and ending.endswith(b"]}"):
-        try:
-            return start + b"}", _parse_paths(ending[:-1])
-        except ValueError:
-            pass  # it is a key of something nested
+    start, _, ending = body.rpartition(b',"__unset__":')
+    if start and (paths := _parse_ending(ending)) is not None:
+        return start + b"}", paths
     fields = json.loads(body)
     if not isinstance(fields, dict) or not isinstance(paths := fields.pop(KEY, None), list):
         return body, frozenset()
     return json.dumps(fields).encode(), frozenset(paths)
 
 
-@lru_cache(maxsize=256)
-def _parse_paths(data: bytes) -> frozenset[str]:
-    return frozenset(json.loads(data))
+@lru_cache(maxsize=1024)
+def _parse_ending(ending: bytes) -> frozenset[str] | None:
+    try:
+        return frozenset(json.loads(ending[:-1])) if ending.endswith(b"]}") else None
+    except ValueError:  # the key is that of something nested
+        return None
 
 
-def restore_unset(value: Any, paths: frozenset[str], is_nested: bool) -> None:
-    """Mark fields of a decoded value as unset. One that was renamed is found by its alias."""
-    for path, model in _models(value, "") if is_nested else [("", value)]:
-        for key, name in _keys(model.__class__).items():
-            if path + key in paths:
-                _fields_set(model).discard(name)
+def steps_of(path: str) -> list[tuple[str, str, str]]:
+    """Split a path into steps, each of which is an attribute, the number of a dict's item, or a key as Python code."""
+    return _STEP.findall(path if path.startswith("[") else f".{path}")
+
+
+def restore_unset(value: Any, paths: frozenset[str]) -> None:
+    """Mark fields of a decoded value as unset."""
+    for getters, keys in _by_model(paths):
+        model = value
+        try:
+            for get in getters:
+                model = get(model)
+            model.__pydantic_fields_set__.difference_update(_names(model.__class__, keys))
+        except (AttributeError, LookupError, TypeError):  # the class has changed
+            pass
 
 
 @lru_cache(maxsize=1024)
-def _keys(cls: Any) -> dict[str, str]:
+def _by_model(paths: frozenset[str]) -> list[tuple[list[Callable[[Any], Any]], frozenset[str]]]:
+    keys: dict[str, set[str]] = {}
+    for path in paths:
+        model, _, key = path.rpartition(".")
+        keys.setdefault(model, set()).add(key)
+    return [([_getter(*step) for step in steps_of(model)], frozenset(each)) for model, each in keys.items()]
+
+
+@lru_cache(maxsize=1024)
+def _getter(name: str, number: str, key: str) -> Callable[[Any], Any]:
+    if number:
+        return lambda value: [*value.values()][int(number)]
+    return attrgetter(name) if name else itemgetter(literal_eval(key))
+
+
+@lru_cache(maxsize=1024)
+def _names(cls: Any, keys: frozenset[str]) -> set[str]:
+    """Return the fields for some stored keys. One that was renamed is found by its alias."""
     aliases = ((each.validation_alias, name) for name, each in cls.model_fields.items())
-    keys = {key: name for alias, name in aliases for key in getattr(alias, "choices", [alias]) if isinstance(key, str)}
-    return keys | {name: name for name in cls.model_fields}
+    names = {key: name for alias, name in aliases for key in getattr(alias, "choices", [alias]) if isinstance(key, str)}
+    return {key if key in cls.model_fields else names.get(key, "") for key in keys}
 
 
 def copy_unset(value: Any, back: Any) -> None:

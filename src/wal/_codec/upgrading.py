@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import json
 import math
-import re
 from ast import literal_eval
 from collections import deque
 from collections.abc import Iterator
@@ -19,7 +18,7 @@ from .messages import LOST, Difference
 from .plan import Plan
 from .shapes import shape_of
 from .stored_names import Upgrade
-from .unset import copy_unset, restore_unset
+from .unset import copy_unset, restore_unset, steps_of
 
 
 @dataclass
@@ -30,14 +29,14 @@ class _Tracer:
     value: Any
 
 
-def decode_upgraded(plan: Plan, upgrade: Upgrade, body: bytes, new: Any, paths: frozenset[str]) -> Any:
-    """Decode ``new``, which is what ``upgrade`` has made of ``body``, whose unset fields are at ``paths``."""
-    value, unset = plan.read(plan.dump_any(new)), set()
+def decode_upgraded(plan: Plan, upgrade: Upgrade, body: bytes, new: Any, data: bytes, paths: frozenset[str]) -> Any:
+    """Decode ``new``, which ``upgrade`` has made of ``body`` and its unset ``paths``. ``data`` is its JSON."""
+    value, unset = plan.read(data), set()
     if paths and plan.has_models:
         old = json.loads(body)
         found = {path: each for path in paths if (each := _locate(old, path))}
         unset = _follow_unset(upgrade, body, new, dict(found.values()))
-        restore_unset(value, paths.difference(found), is_nested=True)  # those must have stayed where they were
+        restore_unset(value, paths.difference(found))  # those must have stayed where they were
     if difference := _reconcile(new, value, "", unset):
         raise TypeError(f"{difference.explain(value)}. Return an instance of {plan.cls.__name__} instead")
     return value
@@ -47,7 +46,7 @@ def _locate(stored: Any, path: str) -> tuple[str, Any] | None:
     """Return the place in parsed JSON for the path of an attribute, and what it holds. A renamed key hides it."""
     place = ""
     with suppress(LookupError, TypeError, ValueError, SyntaxError):
-        for name, number, literal in re.findall(r"\.(\w+)|\[#(\d+)\]|\[(.+?)\](?=[.\[])", f".{path}"):
+        for name, number, literal in steps_of(path):
             if name != "root" or name in stored:  # a RootModel is stored as its root
                 key = name or ([*stored][int(number)] if number else literal_eval(literal))
                 stored, place = stored[str(key) if isinstance(stored, dict) else key], f"{place}.{key}"

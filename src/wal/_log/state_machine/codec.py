@@ -3,13 +3,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from math import inf
-from typing import Generic, TypeVar
+from typing import Any, Generic, TypeVar
 
 from ..._codec.adapting import Adapter
 from ..._codec.classes import check_class, import_msgspec
-from ..._codec.comparison import find_difference, find_shared, same
+from ..._codec.comparison import SIMPLE, fields_of, find_difference, same
 from ..._codec.shapes import shape_of
 from ..._engine.calls import raise_interrupt
 from ..._errors import RecordTypeError
@@ -34,10 +34,8 @@ class StateCodec(Generic[S]):
         self.same = same
         shape = shape_of(type(initial), [])
         adapter = Adapter(shape, msgspec.convert, lambda default: default)
-        if adapter.builds or any(field.is_foreign for each in shape.walk() for field in each.fields):
-            self.decode = lambda data: adapter.finish(
-                shape, adapter.adapt(shape, msgpack.decode(data), in_model=False, warns=False)
-            )
+        if adapter.built or any(field.is_foreign for each in shape.walk() for field in each.fields):
+            self.decode = lambda data: adapter.build(msgpack.decode(data))
 
     def encode(self, state: S, /, max_checked: float = inf, expected: bytes = b"") -> bytes:
         """
@@ -54,7 +52,7 @@ class StateCodec(Generic[S]):
             if len(data) > max_checked:
                 return data
             difference = find_difference(state, self.decode(data))
-            shared = find_shared(state, set())
+            shared = _find_shared(state, set())
         except Exception as error:
             raise_interrupt(error)
             raise RecordTypeError(f"the state cannot be stored: {error}") from error
@@ -64,3 +62,30 @@ class StateCodec(Generic[S]):
         if difference:
             raise RecordTypeError(f"the state cannot be stored: {difference.explain(state)}")
         return data
+
+
+def _find_shared(value: Any, seen: set[int]) -> Any:
+    """Return a mutable object that a value references twice, or ``None``. It would be restored as two."""
+    items: Iterable[Any]
+    kind: type = type(value)
+    if fields := fields_of(kind):
+        items = fields.get(value)
+    elif isinstance(value, dict):
+        items = value.values()
+    elif isinstance(value, (list, tuple, set)):
+        items = value
+    elif isinstance(value, bytearray):
+        items = ()
+    else:
+        return None
+    settings = getattr(kind, "__dataclass_params__", None) or getattr(kind, "__struct_config__", None)
+    is_frozen = getattr(settings, "frozen", False) or kind.__setattr__.__name__ == "_frozen_setattrs"  # attrs
+    if not (isinstance(value, tuple) or is_frozen or getattr(kind, "model_config", {}).get("frozen")):
+        if id(value) in seen:
+            return value
+        seen.add(id(value))
+    if not SIMPLE.issuperset(map(type, items)):
+        for item in items:
+            if (found := _find_shared(item, seen)) is not None:
+                return found
+    return None
