@@ -43,7 +43,7 @@ class RaftState(wal.JSONRecord, wal.HardState):
 class WALJournal(Journal):
     def __init__(self, path: str) -> None:
         registry = wal.RecordRegistry(entry=Command, state=RaftState)
-        self.log, _, self.state, entries = wal.read_wal(path, registry=registry, create=True)
+        self.log, _, self.state, entries = wal.read_wal(path, registry=registry, create=True, replace=True)
         self.items = [(entry.data, entry.index, entry.term) for entry in entries]
 
     def add(self, command: bytes, idx: int, term: int) -> None:

@@ -37,6 +37,8 @@ def pytest_configure(config: pytest.Config) -> None:
     """Seed property tests, except in the long runs. They have no deadline: a busy machine is not a bug."""
     settings.register_profile("wal", deadline=None, derandomize=config.getoption("--effort") == "quick")
     settings.load_profile("wal")
+    # Many tests replace entries as programs did before ``replace=``. wal/test_replace.py tests this warning.
+    config.addinivalue_line("filterwarnings", "ignore:this save replaces entry :RuntimeWarning")
 
 
 def pytest_itemcollected(item):

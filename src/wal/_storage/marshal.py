@@ -18,7 +18,13 @@ class StorageMarshaller(Marshaller):
     """Also rejects the saves that a storage would not recover."""
 
     def advance(
-        self, before: LogState, records: Records, indexes: range, state_data: bytes | None, appends: bool = False
+        self,
+        before: LogState,
+        records: Records,
+        indexes: range,
+        state_data: bytes | None,
+        appends: bool = False,
+        committed: int | None = None,
     ) -> LogState:
         after, covered = super().advance(before, records, indexes, state_data, appends), before.last_snapshot
         if indexes and indexes.start <= covered:
@@ -27,7 +33,7 @@ class StorageMarshaller(Marshaller):
                 f" Continue with index {before.last_index + 1}"
             )
             raise IndexOrderError(indexes.start, before.last_index + 1, reason)
-        if covered and state_data is not None:
+        if covered and state_data is not None and (committed is None or committed < covered):
             self._check_committed(after, covered, is_new_state=True)
         return after
 
@@ -48,4 +54,4 @@ class StorageMarshaller(Marshaller):
             if not is_new_state:
                 reason += ". Save such a state with save_state before the snapshot"
             found, expected = (committed, covered) if is_new_state else (covered, committed)
-            raise IndexOrderError(found, expected, reason)
+            raise IndexOrderError(found, expected, self.lacks_committed(state) or reason)

@@ -62,7 +62,7 @@ def create_log(path: Path, metadata: bytes, settings: Settings, marshaller: Mars
     """Create a log, durably. If this raises, nothing has changed. See ``WAL.create``."""
     metadata = marshaller.check_bytes("metadata", metadata)
     empty = marshaller.registry.snapshot_codec.empty()
-    if empty.index != 0:
+    if snapshot_index(empty) != 0:
         raise RecordTypeError(f"the empty snapshot marker must have index 0, but it is {empty!r:.80}")
     marker = marshaller.marshal_snapshot(empty)
     marshaller.packed = settings.packed

@@ -28,6 +28,12 @@ class Options(TypedDict, total=False):
     """The largest record to accept: 10 MB by default, and at most 256 MB. Go readers accept up to 10 MiB."""
     save_marks: bool | None
     """``False`` writes exactly etcd's bytes, and gives up atomic saves. Ignored for a log that Go cannot read."""
+    replace: bool | None
+    """
+    What a save does with an explicit index that is taken. ``False`` raises ``IndexOrderError``. ``True`` replaces all
+    entries from there on, as in Raft. By default it replaces them, and warns unless a hard state leaves them
+    uncommitted.
+    """
     lock_timeout_s: Duration | None
     """How long to wait for the previous writer to close the directory: 0 by default, and ``math.inf`` for no limit."""
     observer: Observer | None
@@ -49,6 +55,7 @@ class Settings:
         self.segment_bytes = _size("segment_bytes", options.get("segment_bytes"), SEGMENT_BYTES, MIN_SEGMENT_BYTES)
         self.max_record_bytes = _size("max_record_bytes", options.get("max_record_bytes"), MAX_RECORD_BYTES, 1)
         self.save_marks = flag("save_marks", options.get("save_marks"), default=True)
+        self.replace = None if (replace := options.get("replace")) is None else flag("replace", replace, default=False)
         wait = options.get("lock_timeout_s")
         self.lock_timeout_s = timeout("lock_timeout_s", 0 if wait is None else wait)
         self.observer = options.get("observer")

@@ -19,7 +19,7 @@ from .opening import Opened, create_if_missing, open_log
 from .options import Options
 from .records import EntryT, NewEntryT, NewStateT, RecordRegistry, Snapshot, StateT, snapshot_index
 from .runs import EntryList
-from .wal import WAL, configure
+from .wal import WAL, configure, saver_of
 
 
 @legacy
@@ -100,7 +100,7 @@ def read_wal(
         metadata: The metadata of a new log. An existing log keeps its own.
         lazy: Return the entries as a sequence that reads them from disk on demand. Use it while the log is open.
         options: ``sync=True``, ``packed=False``, ``segment_bytes=64_000_000``, ``max_record_bytes=10_000_000``,
-            ``save_marks=True``, ``lock_timeout_s=0``, ``observer``, and ``fs``. See ``wal.Options``.
+            ``save_marks=True``, ``replace``, ``lock_timeout_s=0``, ``observer``, and ``fs``. See ``wal.Options``.
 
     Raises:
         WALNotFoundError: There is no log.
@@ -137,6 +137,7 @@ def read_wal(
             )
         backend = LocalBackend(opened)
         log: WAL[Any, Any] = WAL(backend)
+        saver_of(log).replace = settings.replace
         if entries is None:
             return LazyOpenedLog(log, log.metadata, log.state, backend.lazy_entries(opened.covered))
         return OpenedLog(log, log.metadata, log.state, entries.after(opened.covered))

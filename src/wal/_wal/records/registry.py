@@ -4,14 +4,15 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property, partial
-from inspect import isclass
+from inspect import getattr_static, isclass
 from operator import methodcaller
 from types import UnionType
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, Union, get_args, get_origin, overload
 
 from ..._codec.classes import field_names
+from ..._codec.messages import redefinition
 from ..._deprecation import legacy
 from ..._errors import RecordTypeError
 from ..._segment.format import RecordType
@@ -33,6 +34,8 @@ _BASES: dict[int, type[Any]] = {
 INITIAL = b"\n"
 """Follows a JSON hard state that was the empty one when it was saved. A later version may have other defaults."""
 
+SAVE_ADVICE = "the hard state comes first, and the entries in a list, as in save(state, [entry]) or save(None, [entry])"
+
 _JSON_RECORD = re.compile(rb'\{"([^"]+)":[{\[]')
 
 
@@ -49,7 +52,7 @@ class RecordCodec:
     """
 
     def __init__(self, base: type, declared: Any) -> None:
-        self.declared = declared
+        self.declared, self._base = declared, base
         self.classes: tuple[Any, ...] = _members(declared)
         self._key = "committed" if base is HardState else "index"
         self.noun = "an entry" if base is LogEntry else "a hard state" if base is HardState else "a snapshot marker"
@@ -71,7 +74,27 @@ class RecordCodec:
             json_codec(*self.classes)
             for cls in self.classes:
                 if self._key not in (field_names(cls) or ()) and not hasattr(cls, self._key):
-                    raise RecordTypeError(f"{cls.__name__} needs a field or a property named {self._key}")
+                    raise RecordTypeError(missing_key(cls, self._key))
+
+    def check(self, record: object) -> None:
+        """Reject an object that cannot be saved as a record of this type."""
+        if not isinstance(record, self.classes):
+            raise RecordTypeError(f"{record!r:.80} is not of the registered class {self.name}: {self._advise(record)}")
+        if self._key == "index" and not has_key(record, "index"):
+            raise RecordTypeError(missing_key(type(record), "index"))
+
+    def _advise(self, record: object) -> str:
+        name = type(record).__name__
+        if isinstance(record, self._base):
+            if advice := redefinition(record, self.classes):
+                return advice
+            if self._base is LogEntry and self.checks_round_trip and is_plain_json(type(record)):
+                return f"add it to the union, as in RecordRegistry(entry={self.name} | {name})"
+        elif self._base is not Snapshot and isinstance(record, (LogEntry, HardState, list, tuple, Iterator)):
+            return SAVE_ADVICE
+        elif self.declared is Entry and isinstance(record, (bytes, bytearray, memoryview)):
+            return "wrap it, as in wal.Entry(wal.NEXT, data)"
+        return "pass your classes in a RecordRegistry"
 
     @cached_property
     def marshal(self) -> Callable[[Any], bytes]:
@@ -235,6 +258,17 @@ class RecordRegistry(Generic[EntryT, StateT]):
         return f"RecordRegistry(entry={entry}, state={state}, snapshot={snapshot})"
 
 
+def has_key(record: object, key: str) -> bool:
+    """Return whether a record has an ``index`` or a ``committed`` other than the 0 that ``HardState`` provides."""
+    return hasattr(record, key) and getattr_static(record, key, None) is not vars(HardState)["committed"]
+
+
+def missing_key(cls: type, key: str) -> str:
+    """Return the advice for a class without ``index`` or ``committed``. The Go module has getters instead."""
+    advice = f"{cls.__name__} needs a field or a property named {key}"
+    return f"{advice}. The log does not call get_{key}()" if hasattr(cls, f"get_{key}") else advice
+
+
 def resolve_registry(registry: RecordRegistry[Any, Any] | None) -> RecordRegistry[Any, Any]:
     """Validate a ``registry=`` argument, and apply its default."""
     if registry is None:
@@ -289,6 +323,8 @@ def snapshot_index(snapshot: Any) -> int:
     if isinstance(snapshot, RecordRegistry):
         raise TypeError("expected a snapshot, not a RecordRegistry. Pass the registry by keyword: registry=...")
     index: int | None = getattr(snapshot, "index", None)
+    if index is None and isinstance(snapshot, Snapshot):
+        raise RecordTypeError(missing_key(type(snapshot), "index"))
     if index is None or callable(index):  # str, bytes and list have an index() method
         raise TypeError(f"expected a snapshot such as wal.SnapshotMarker(index), not {snapshot!r:.80}")
     return index
