@@ -134,7 +134,7 @@ def test_a_signal_handler_can_close_a_storage_that_saves_a_snapshot(path: Path) 
 
     def stop(_: int, __: FrameType | None) -> None:
         with pytest.raises(wal.IndexOrderError):
-            storage.save_snap(snapshot(3))
+            storage.save_snap(snapshot(2))
         storage.close()
 
     storage, _ = open_storage(path, Signalled())

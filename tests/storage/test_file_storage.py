@@ -215,7 +215,7 @@ def test_an_older_snapshot_replaces_a_damaged_one(
         assert untouched(path)[damaged.name] == before
         storage.save_snap(snapshot(15))
         with pytest.raises(wal.IndexOrderError):
-            storage.save_snap(SnapshotData(15, b"another state"))
+            storage.save_snap(wal.SnapshotData(15, b"another state"))
 
     assert reopened(path).snapshot == snapshot(15)
 

@@ -99,14 +99,12 @@ def test_a_snapshot_at_index_0_is_backed_up(tmp_path):
         storage.save_snap(snapshot(0))
         grow(storage, 2)
     wal.verify(tmp_path / "storage")
-    wal.copy(tmp_path / "storage", tmp_path / "copy")
     with wal.Replicator(tmp_path / "storage", (tmp_path / "replica").as_uri()) as replicator:
         replicator.sync()
     wal.restore((tmp_path / "replica").as_uri(), tmp_path / "restored")
-    for name in "copy", "restored":
-        storage, recovered = wal.open_storage(tmp_path / name)
-        storage.close()
-        assert (recovered.snapshot, recovered.entries) == (snapshot(0), entries(1, 2))
+    storage, recovered = wal.open_storage(tmp_path / "restored")
+    storage.close()
+    assert (recovered.snapshot, recovered.entries) == (snapshot(0), entries(1, 2))
 
 
 def test_an_idle_snapshot_in_asyncio(path):

@@ -6,6 +6,7 @@ import threading
 from collections.abc import Callable, Iterable
 from typing import Any
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -121,6 +122,24 @@ def test_a_snapshot_from_another_node_replaces_everything() -> None:
         assert contents(memory) == (SnapshotData(index, b"new"), index + 1, entries(expected))
 
 
+def test_the_same_snapshot_again_does_nothing() -> None:
+    memory = storage(3, 6)
+    before = contents(memory)
+    assert memory.create_snapshot(3, b"state") == memory.snapshot
+    memory.apply_snapshot(SnapshotData(3, b"state"))
+    assert raises(lambda: memory.apply_snapshot(SnapshotData(3, b"state"), entries([4]))) is wal.IndexOrderError
+    assert contents(memory) == before
+
+
+def test_a_storage_without_entries_accepts_a_snapshot_at_index_0() -> None:
+    created, recovered = storage(0, 0), storage(0, 0)
+    recovered.apply_snapshot(created.create_snapshot(0, b"seed"), entries([1]))
+    assert contents(recovered) == (SnapshotData(0, b"seed"), 1, entries([1]))
+    for memory in created, storage(0, 1):
+        with pytest.raises(wal.IndexOrderError):
+            memory.create_snapshot(0, b"another")
+
+
 def test_entries_stay_until_they_are_compacted() -> None:
     memory = storage(3, 6)
     created = memory.create_snapshot(5, b"new", b"members")
@@ -158,14 +177,14 @@ def test_it_behaves_like_a_dictionary(steps: list[tuple[str, int, int]]) -> None
             assert raises(lambda new=new: memory.append(new)) is error  # type: ignore[misc]
         elif name == "apply":
             if index <= newest:
-                error = wal.IndexOrderError
+                error = wal.IndexOrderError if index < newest else None
             else:
                 compacted = last = newest = index
                 model = {}
             assert raises(lambda index=index: memory.apply_snapshot(SnapshotData(index))) is error  # type: ignore[misc]
         elif name == "create":
             if index <= newest:
-                error = wal.IndexOrderError
+                error = wal.IndexOrderError if index < newest else None
             elif index < compacted:
                 error = wal.CompactedError
             elif index > last:

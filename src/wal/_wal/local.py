@@ -72,20 +72,21 @@ class LocalBackend:
         self._mark(opened.state)
         writer = Writer(self._limit, self._version, self._stretches)
         reader = partial(EntryReader, settings.fs, self.path, registry=self.marshaller.registry, writer=writer)
-        self._recovered = reader(opened.start.index if opened.start else None, replay=opened.replay)
-        self._entries = reader() if opened.start else self._recovered  # lookups also reach behind the snapshot
+        start = None if opened.start is None else opened.start.index
+        self._recovered = reader(start, replay=opened.replay)
+        self._entries = self._recovered if start is None else reader()  # lookups also reach behind the snapshot
         self._covered, self._new_reader = opened.covered, reader
         self._live = LiveNumbers(settings.fs, self.path, segment, self._encoder.offset, opened.state.last_index)
-        if self.repaired and settings.observer:
+        if self.repaired and settings.observer is not None:
             notify(settings.observer.repaired, self.repaired)
 
     # ---------------------------------------------------------------- writing, by one thread at a time
 
     def _write(
-        self, records: Records, size: int, after: LogState, group: list[PendingSave] | None = None
+        self, records: Records, size: int, after: LogState, sync: bool = False, group: list[PendingSave] | None = None
     ) -> tuple[LogState, Report]:
         """Write and sync one save, or a whole ``group``. Return the state, and what to call when the saves are done."""
-        saves, sync, rotation = [records] if records else [], self.sync, None
+        saves, sync, rotation = [records] if records else [], sync or self.sync, None
         if group:
             saves = [save.records for save in group if save.records]
             sync = sync or any(save.sync for save in group)
@@ -102,7 +103,7 @@ class LocalBackend:
             ):
                 rotation = self._rotate_to_next_index()
             encoder = self._encoder
-            started, offset = time.perf_counter() if observer else 0.0, encoder.offset
+            started, offset = time.perf_counter() if observer is not None else 0.0, encoder.offset
             if size > PIECE_BYTES and len(unwritten) == 1:
                 encoder.write_in_pieces(unwritten[0], self._max_zeros)
             else:
@@ -127,7 +128,7 @@ class LocalBackend:
         return after, partial(self._report, rotation, commit)
 
     def _write_group(self, group: list[PendingSave]) -> Report:
-        return self._write([], sum([save.size for save in group]), group[-1].state, group)[1]
+        return self._write([], sum([save.size for save in group]), group[-1].state, False, group)[1]
 
     def _ends_segment(self, after: LogState) -> bool:
         """
@@ -166,7 +167,7 @@ class LocalBackend:
         seal(old)
         self._mark(self.commits.state)
         name = SegmentName(self._directory.newest[0].sequence + 1, first_index)
-        head: list[Payload] = [(RecordType.STATE, state.state_data)] if state.state_data else []
+        head: list[Payload] = [(RecordType.STATE, state.state_data)] if state.state_data is not None else []
         extra = extensions(state, packed=self.packed)
         marked = self.settings.save_marks or bool(extra)
         self._encoder = self._directory.start_segment(
@@ -183,7 +184,7 @@ class LocalBackend:
 
     def _report(self, rotation: Rotation | None, commit: Commit) -> None:
         observer = self.settings.observer
-        if observer and rotation:
+        if observer is not None and rotation:
             notify(observer.rotated, rotation)
         report_commit(self.path, observer, commit)
 
@@ -241,6 +242,7 @@ class LocalBackend:
 
     def release(self, index: int) -> None:
         self.commits.between_groups(partial(self._directory.unlock_before, index))
+        self._stretches.forget_purged(self.settings.fs, self.path)
 
     def reclaim(self, first_index: int) -> None:
         fs, removed = self.settings.fs, []
@@ -255,7 +257,7 @@ class LocalBackend:
             if is_from_handler(error):
                 raise
             self._warn("not_reclaimed", "truncated, but old segments could not be removed", error)
-        if removed and self.settings.observer:
+        if removed and self.settings.observer is not None:
             notify(self.settings.observer.purged, removed)
 
     def close(self) -> None:

@@ -192,7 +192,7 @@ class Snapshotter:
             with File(fs, temporary, CREATE) as file:
                 with _encode(file, index, bytes(metadata), _STREAM_BYTES if size is None else size) as writer:
                     yield writer
-                size, written = file.size() if self._observer else 0, time.perf_counter()
+                size, written = file.size() if self._observer is not None else 0, time.perf_counter()
                 fs.fsync(file.fd)
                 sync_s = time.perf_counter() - written
             fs.rename(temporary, path)
@@ -202,7 +202,7 @@ class Snapshotter:
                     fs.unlink(temporary)
             raise
         sync_directory(fs, self.path)
-        if self._observer:
+        if self._observer is not None:
             event = SnapshotSave(path, size, sync_s, time.perf_counter() - started)
             notify(self._observer.saved_snapshot, event)
 

@@ -102,7 +102,7 @@ class LocalLogBackend:
             return
         events = self._writer.events.copy()
         self._writer.events.clear()
-        if self._observer:
+        if self._observer is not None:
             for event in events:
                 notify(self._observer.rotated if isinstance(event, Rotation) else self._observer.repaired, event)
         has_rotated = any(isinstance(event, Rotation) for event in events)
@@ -171,7 +171,7 @@ class LocalLogBackend:
         """Remove segments before an index that is computed under the lock. Return whether more may be left."""
         with retention_lock(self._path, fs=self._fs):  # rule 13
             removed = trim(self._fs, self._path, first_needed(), MAX_REMOVED)
-        if removed and self._observer:
+        if removed and self._observer is not None:
             notify(self._observer.purged, removed)
         return len(removed) == MAX_REMOVED
 

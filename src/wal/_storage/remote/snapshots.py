@@ -101,6 +101,9 @@ class StoredSnapshots(Snapshotter):
     def read(self, index: int) -> SnapshotData:
         return self._read_at(index << PART_BITS)
 
+    def _read_lazily(self, index: int) -> SnapshotData:
+        return self._read_at(index << PART_BITS, lazy=True)
+
     def _read_at(self, number: int, *, lazy: bool = False, index: int | None = None) -> SnapshotData:
         """Verify a snapshot, and return it under an index. With ``lazy``, data of several parts stays in the store."""
         path, end = self.path / str(number), self._requests.read(number)
@@ -142,14 +145,14 @@ class StoredSnapshots(Snapshotter):
         """See ``Snapshotter``. What this object has written or read counts as intact."""
         if index not in self._intact:
             with suppress(CorruptionError, FileNotFoundError):
-                self._read_at(index << PART_BITS, lazy=True)
+                self._read_lazily(index)
         return index in self._intact
 
     def verify(self) -> None:
         """Read all snapshots, and raise the first damage."""
         for index in self.indexes():
             try:
-                self.read(index)
+                self._read_lazily(index)
             except (FileNotFoundError, CorruptionError):
                 if index in self.indexes():  # otherwise the owner has just removed it
                     raise
