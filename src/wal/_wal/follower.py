@@ -74,7 +74,7 @@ class BaseFollower(Uncopyable, ABC):
 
     def poll(self) -> list[LogRecord]:
         """Return some of the next records without waiting, or an empty list if there are none now."""
-        if self._failure:  # reading may be past records that were never returned
+        if self._failure is not None:  # reading may be past records that were never returned
             raise self._failure
         records: list[LogRecord] = []
         try:

@@ -58,7 +58,7 @@ class WALReader(Generic[EntryT, StateT]):
         self.path = local_path(path)
         self.tail: TornWriteError | None = None
         self._fs = fs
-        self._start = snapshot_index(snapshot) if snapshot else None
+        self._start = None if snapshot is None else snapshot_index(snapshot)
         self._registry = registry
         self._entries = EntryReader(fs, self.path, self._start, registry)
         segments_from(fs, self.path, self._start)
