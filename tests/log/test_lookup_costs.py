@@ -6,6 +6,7 @@ import time
 import pytest
 
 import wal
+from support.damage import overwrite
 from support.unsynced import UNSYNCED, Unsynced
 from wal._log.local.cursor import LocalValues
 from wal._log.local.shared_writer import SharedWriter
@@ -101,3 +102,57 @@ def test_index_at_does_not_reread_a_large_save_at_each_step(path, gap):
         fs = Counting()
         assert LocalValues(fs, path).index_at(moment) == index
         assert fs.bytes_read < 3 * 8_000_000
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_indexing_agrees_with_a_list_while_the_log_grows_and_is_trimmed(path, seed):
+    rng, expected, first = random.Random(seed), [], 1
+    with wal.Log(path, None, fs=UNSYNCED, segment_bytes=100_000) as log, wal.open(path, "r") as reader:
+        for _ in range(200):
+            batch = [rng.randbytes(rng.choice([0, 100, 100, 900])) for _ in range(rng.choice([1, 1, 1, 5, 60]))]
+            log.extend(batch)
+            expected += batch
+            if rng.random() < 0.05:
+                first = log.trim(rng.randint(first, len(expected)))
+            for each in log, reader:
+                index = rng.randint(first, len(expected))
+                assert each[index] == each[index - len(expected) - 1] == expected[index - 1]
+                with pytest.raises(wal.CompactedError if first > 1 else wal.UnavailableError):
+                    each[first - 1]
+                with pytest.raises(wal.UnavailableError):
+                    each[len(expected) + 1]
+
+
+def test_a_warm_lookup_reads_one_span_and_still_notices_damage(path):
+    fill(path, (b"value %100d" % index for index in range(1, 1001)))
+    fs = Counting()
+    with wal.Log(path, None, fs=fs) as log:
+        assert len(log[:]) == 1000
+        fs.bytes_read = 0
+        assert log[500] == b"value %100d" % 500
+        assert fs.bytes_read < 17_000
+        [segment] = path.glob("*.wal")
+        overwrite(segment, segment.read_bytes().index(log[500]), b"V")
+        with pytest.raises(wal.CorruptionError):
+            log[500]
+
+
+def test_a_lookup_does_not_return_a_value_that_is_written_but_not_synced(path):
+    seen = []
+
+    class Peeking(Unsynced):
+        reader = None
+
+        def fdatasync(self, fd):
+            if self.reader:
+                with pytest.raises(wal.UnavailableError):
+                    self.reader[2]
+                seen.append(self.reader[1])
+
+    fs = Peeking()
+    with wal.Log(path, None, fs=fs) as log, wal.open(path, "r") as reader:
+        log.append(b"one")
+        fs.reader = reader
+        log.append(b"two")
+        fs.reader = None
+        assert (set(seen), reader[2]) == ({b"one"}, b"two")

@@ -18,7 +18,7 @@ from operator import countOf
 from typing import NamedTuple
 
 from .protobuf import data_field, read_varint, varint
-from .values import LENGTH_BYTES, count_values, pack_lengths, split_values, unpack_values
+from .values import LENGTH_BYTES, count_values, pack_lengths, split_values, unpack_value, unpack_values
 
 LOG, QUEUE, STATE_MACHINE = b"wal.Log/1", b"wal.Queue/1", b"wal.StateMachine/1"
 """The metadata of logs of batches."""
@@ -72,17 +72,24 @@ def _entry_starts(high: int) -> list[bytes]:
 
 def unpack(data: bytes) -> Batch:
     """Return the batch in an entry that ``pack`` has made."""
-    entry, at = read_varint(data, 1)
-    _, at = read_varint(data, at + len(_TYPE) + 1)
+    at = _find_head(data)
     first, time_ns = _HEAD.unpack_from(data, at)
-    return Batch(entry, first, time_ns, unpack_values(data, at + _HEAD.size))
+    return Batch(read_varint(data, 1)[0], first, time_ns, unpack_values(data, at + _HEAD.size))
+
+
+def unpack_one(data: bytes, index: int) -> bytes:
+    """Return one value of a batch, or raise ``IndexError``."""
+    at = _find_head(data)
+    return unpack_value(data, at + _HEAD.size, index - _HEAD.unpack_from(data, at)[0])
+
+
+def _find_head(data: bytes) -> int:
+    return read_varint(data, read_varint(data, 1)[1] + len(_TYPE) + 1)[1]
 
 
 def read_header(data: bytes) -> tuple[int, int, int]:
     """Return the index of the first value in a batch, its time, and the number of its values."""
-    _, at = read_varint(data, 1)
-    _, at = read_varint(data, at + len(_TYPE) + 1)
-    first, time_ns, count, _ = _UNIFORM_HEAD.unpack_from(data, at)
+    first, time_ns, count, _ = _UNIFORM_HEAD.unpack_from(data, _find_head(data))
     return first, time_ns, count
 
 
@@ -104,11 +111,7 @@ def unpack_run(batches: list[bytes]) -> list[bytes]:
 def is_batch(data: bytes) -> bool:
     """Return whether ``unpack`` can read this entry, which may also be one of a program that uses ``WAL``."""
     try:
-        _, at = read_varint(data, 1)
-        if not data.startswith(_TYPE, at):
-            return False
-        _, at = read_varint(data, at + len(_TYPE) + 1)
-        return count_values(data, at + _HEAD.size) > 0
+        return data.startswith(_TYPE, read_varint(data, 1)[1]) and count_values(data, _find_head(data) + _HEAD.size) > 0
     except (IndexError, ValueError):
         return False
 

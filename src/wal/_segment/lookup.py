@@ -1,41 +1,58 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Reading one entry without decoding the frames around it."""
+"""
+Reading one entry or value without decoding the frames around it.
+
+The frames that start between ``start`` and ``end`` must hold consecutive indexes, from ``first`` on. Only the frame
+with the wanted one is verified, against the CRC in the frame before it. ``None`` means that the index is not there or
+that something is wrong, which takes the decoder to explain.
+"""
 
 from __future__ import annotations
 
 from bisect import bisect_right
+from contextlib import suppress
 from struct import Struct, error
 
+from .batch import MAX_HEADER_BYTES, read_header, unpack_one
 from .checksum import extend
 from .decoder import FRAME_START_BYTES, LONGEST_CHUNK, Position, Read, parse_frame
-from .entries import BATCH_HEADER, batch_record
+from .entries import batch_record
 from .format import RecordType
 
 _ENTRY, _BATCH = RecordType.ENTRY.value, RecordType.BATCH.value
-_HEADER_BYTES = FRAME_START_BYTES + BATCH_HEADER.size
+_HEADER_BYTES = FRAME_START_BYTES + MAX_HEADER_BYTES
 _size_and_type = Struct("<I5xB").unpack_from
 
 
 def read_entry(read: Read, start: Position, end: int, first: int, index: int) -> bytes | None:
-    """
-    Return a marshalled entry, or ``None`` if something is wrong, which takes the decoder to explain.
-
-    The frames that start between ``start`` and ``end`` must hold consecutive entries, from ``first`` on. Only the one
-    with the entry is verified, against the CRC in the frame before it. The caller must check the entry's index.
-    """
+    """Return a marshalled entry of a ``WAL``. The caller must check its index."""
     chunk = read(start.offset, end - start.offset + _HEADER_BYTES)
-    try:
-        is_packed = _size_and_type(chunk)[1] == _BATCH
-        previous, at = _find_batch(chunk, end - start.offset, index) if is_packed else _find_entry(chunk, index - first)
-        frame, before = parse_frame(chunk, at), parse_frame(chunk, previous) if at else start
-        # Its size may be damaged, so make sure that a long frame exists before allocating memory for it.
-        if frame and frame.end > len(chunk) and (frame.end < LONGEST_CHUNK or read(start.offset + frame.end - 1, 1)):
-            frame = parse_frame(read(start.offset + at, frame.end - at), 0)
-        if frame and before and extend(before.crc or 0, frame.data) == frame.crc:
-            return batch_record(frame.data, index) if is_packed else frame.data
-    except (error, IndexError, ValueError):
-        pass
+    with suppress(error, IndexError, ValueError):
+        if chunk[9] != _BATCH:
+            return _verify(read, start, chunk, *_find_entry(chunk, index - first))
+        place = _find_batch(chunk, end - start.offset, _BATCH, first, index)
+        return batch_record(_verify(read, start, chunk, *place), index)
     return None
+
+
+def read_value(read: Read, start: Position, end: int, first: int, index: int) -> bytes | None:
+    """Return a value of ``wal.open``."""
+    chunk = read(start.offset, end - start.offset + _HEADER_BYTES)
+    with suppress(error, IndexError, ValueError):
+        place = _find_batch(chunk, end - start.offset, _ENTRY, first, index)
+        return unpack_one(_verify(read, start, chunk, *place), index)
+    return None
+
+
+def _verify(read: Read, start: Position, chunk: bytes, previous: int, at: int) -> bytes:
+    """Return the data of the frame at ``chunk[at:]``, or raise ``ValueError``."""
+    frame, before = parse_frame(chunk, at), parse_frame(chunk, previous) if at else start
+    # Its size may be damaged, so make sure that a long frame exists before allocating memory for it.
+    if frame and frame.end > len(chunk) and (frame.end < LONGEST_CHUNK or read(start.offset + frame.end - 1, 1)):
+        frame = parse_frame(read(start.offset + at, frame.end - at), 0)
+    if not (frame and before and extend(before.crc or 0, frame.data) == frame.crc):
+        raise ValueError("the frame is damaged")
+    return frame.data
 
 
 def _find_entry(chunk: bytes, skipped: int) -> tuple[int, int]:
@@ -47,19 +64,23 @@ def _find_entry(chunk: bytes, skipped: int) -> tuple[int, int]:
     return previous, at
 
 
-def _find_batch(chunk: bytes, end: int, index: int) -> tuple[int, int]:
-    """The same for the batch that holds an entry."""
+def _find_batch(chunk: bytes, end: int, type: int, first: int, index: int) -> tuple[int, int]:
+    """The same for the batch that holds an index, in a record of this type."""
+
+    def first_index(place: tuple[int, int]) -> int:
+        frame = parse_frame(chunk[place[1] : place[1] + _HEADER_BYTES], 0)
+        data = frame.data if frame else b""
+        return int.from_bytes(data[:8], "little") if type == _BATCH else read_header(data)[0]
+
     places = []
     previous = at = 0
-    while at < end:
-        size, type = _size_and_type(chunk, at)
-        if type == _BATCH:
+    while at < end and first <= index:  # each batch has at least one index
+        size, found = _size_and_type(chunk, at)
+        if found == type:
             places.append((previous, at))
+            first += 1
         previous = at
         at += size + 15 & -8
-    return places[bisect_right(places, index, 1, key=lambda place: _first_index(chunk, place[1])) - 1]
-
-
-def _first_index(chunk: bytes, at: int) -> int:
-    frame = parse_frame(chunk[at : at + _HEADER_BYTES], 0)
-    return int.from_bytes(frame.data[:8], "little") if frame else 0
+    if first_index(places[-1]) <= index:
+        return places[-1]
+    return places[bisect_right(places, index, 1, len(places) - 1, key=first_index) - 1]

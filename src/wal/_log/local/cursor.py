@@ -89,6 +89,11 @@ class LocalValues:
         """Return a cursor that starts at a value."""
         return Cursor(self.path, next_index, values=self, fs=self._fs)
 
+    def find_value(self, index: int) -> bytes | None:
+        with suppress(FileNotFoundError, CorruptionError):
+            return self.locator().read(index, lambda: self.last_index)
+        return None
+
     def index_at(self, time_ns: int) -> int:
         """Return the first index appended at or after a time, or ``last_index + 1``. Assumes ascending timestamps."""
         while True:
@@ -184,6 +189,7 @@ class Cursor(ValueCursor):
             self._blocks = self._reader = None  # a writer has opened the log, so this may not be durable yet
         else:
             self._add_values(reader.name, block)
+            reader.forget_earlier_segments()
         return True
 
     def _add_values(self, name: SegmentName, block: Block) -> None:

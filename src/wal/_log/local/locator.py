@@ -9,6 +9,7 @@ starts at the nearest checkpoint that an earlier read has left, or, for a recent
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
+from collections.abc import Callable
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
@@ -20,9 +21,10 @@ from ..._engine.kinds import value_before
 from ..._engine.tail import Tail
 from ..._errors import CompactedError
 from ..._segment.batch import read_header
-from ..._segment.decoder import Block, Decoder, Position, find_frames
+from ..._segment.decoder import START, Block, Decoder, Position, find_frames
 from ..._segment.format import ALIGNMENT, RecordType
 from ..._segment.index import CHECKPOINT_BYTES, SegmentIndex
+from ..._segment.lookup import read_value
 
 MAX_INDEXED_SEGMENTS = 1024
 """Bounds the checkpoints at about 32 MB, which cover 16 GB of a log."""
@@ -94,15 +96,32 @@ class Locator:
         if index > first:
             names = names[bisect_right(names, index, 1, key=self.start_of) - 1 :]
         name = names[0]
-        known, start = self.start_of(name), None
-        with suppress(LookupError):
-            checkpoint, _ = self._indexes[name].find(index)
-            known, start = checkpoint.first_index, Position(checkpoint.offset, checkpoint.crc)
+        known, start, _ = self._checkpoint(name, index)
         if tail and name == tail[:2]:
             gap = tail.end - (start.offset if start else 0)
             estimate = gap * (tail.value + 1 - index) // (tail.value + 1 - known)
             start = self._search_back(name, index, tail, estimate, gap) or start
         return list(names), start
+
+    def _checkpoint(self, name: SegmentName, index: int) -> tuple[int, Position | None, bool]:
+        """Return the nearest index and position at or before a value, and whether a later checkpoint is known."""
+        checkpoints = self._indexes.get(name)
+        if not checkpoints or index < checkpoints[0].first_index:
+            return self.start_of(name), None, bool(checkpoints)
+        (first, _, offset, crc), following = checkpoints.find(index)
+        return first, Position(offset, crc), following is not None
+
+    def read(self, index: int, last_index: Callable[[], int]) -> bytes | None:
+        """Return a durable value if it is intact and near a checkpoint."""
+        names = self._names
+        name = names[bisect_right(names, index, 1, key=self.start_of) - 1]
+        first, start, is_followed = self._checkpoint(name, index)
+        # Only durable saves leave checkpoints, and a segment is synced before the next one starts.
+        if not is_followed and name == names[-1] and index > last_index():
+            return None
+        start = start or START
+        with File(self._fs, self._path / str(name), READ) as file:
+            return read_value(file.read, start, start.offset + CHECKPOINT_BYTES, first, index)
 
     def remember(self, name: SegmentName, block: Block) -> None:
         """Add checkpoints for a block that was read, if it continues the indexed part of its segment."""

@@ -24,6 +24,9 @@ class RemoteSource(StoredValues):
         self.name = self.objects.name
         self.interval_s = self.poll_s
 
+    def find_value(self, index: int) -> bytes | None:
+        return None
+
     def watch(self) -> Watch:
         return Watch(None)
 
