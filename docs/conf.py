@@ -47,7 +47,7 @@ PLACEHOLDERS = {"V": "Value", "S": "State", "E": "Event", "EntriesT": "Sequence[
 def has_public_constructor(cls: type) -> bool:
     """Whether users instantiate or unpack the class."""
     has_fields = is_dataclass(cls) and not any(field.name.startswith("_") for field in fields(cls))
-    is_listed = cls in (wal.MemoryStorage, wal.Snapshotter)
+    is_listed = cls in (wal.MemoryStorage, wal.Snapshotter, wal.aio.StateMachine)
     return is_listed or has_fields or "Args:" in (cls.__doc__ or "") or issubclass(cls, tuple) or is_typeddict(cls)
 
 
@@ -72,7 +72,7 @@ class Simplifier(ast.NodeTransformer):
         if name == "Unpack":
             return node.slice
         is_ours = name in wal.__all__ or name in wal.aio.__all__
-        if name == "os.PathLike" or (is_ours and all(map(self.is_open, arguments))):
+        if name in ("os.PathLike", "Serializer") or (is_ours and all(map(self.is_open, arguments))):
             return node.value
         return self.generic_visit(node)
 

@@ -20,8 +20,12 @@ from sphinx.util.nodes import make_refnode
 SCOPE = re.compile(r"<!-- api:(.*?)-->")
 MENTION = re.compile(r"(?:@|await )?(?P<name>[A-Za-z_][\w.]*)(?:\(.*\))?")
 
-# These are also variables, options or other modules, so they are linked only with a prefix or as a call.
-COMMON_WORDS = {"data", "entries", "entry", "etcd", "index", "inspect", "metadata", "open", "snapshot", "state", "sync"}
+# These are also variables, options, extras or other modules, so they are linked only with a prefix or as a call.
+COMMON_WORDS = {"data", "entries", "entry", "index", "inspect", "metadata", "open", "snapshot", "state", "sync"}
+COMMON_WORDS |= {"etcd", "prometheus", "stores", "testing"}
+
+# The members of these variables belong to the same class on every page.
+VARIABLES = {"recovered": "Recovered", "recovered.snapshot": "SnapshotData", "registry": "RecordRegistry"}
 
 
 def candidates(text: str, classes: list[str]) -> Iterator[str]:
@@ -33,11 +37,14 @@ def candidates(text: str, classes: list[str]) -> Iterator[str]:
     prefix, _, member = name.rpartition(".")
     if name.startswith("wal."):
         yield name
+    elif prefix in VARIABLES:
+        yield f"wal.{VARIABLES[prefix]}.{member}"
     elif prefix not in sys.stdlib_module_names:
         if not prefix or prefix.islower():
             yield from (f"wal.{cls}.{member}" for cls in classes)
         yield f"wal.{name}"
-        yield f"wal.aio.{name}"
+        if name.startswith("Async"):
+            yield f"wal.aio.{name}"
 
 
 def is_linkable(node: nodes.Element) -> bool:
