@@ -162,7 +162,7 @@ def test_salvage_of_a_wal_without_its_first_segment_opens(memory, packed, has_ma
     segments(memory / "log")[0].unlink()
     code, output = run("salvage", "log", "new")
     assert (code, "lost   1 to 4" in output, "saved  5 to 9" in output) == (Exit.OK, not has_marker, True)
-    log, _, _, found = wal.read_wal("new")
+    log, _, _, found = wal.read_wal("new", wal.SnapshotMarker(4) if has_marker else None)
     log.close()
     assert found == entries(5, 9)
 

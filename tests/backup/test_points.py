@@ -116,21 +116,6 @@ def test_damage_to_an_old_point_does_not_hold_up_new_ones(memory, clock, monkeyp
     assert values(memory / "new")[11] == b"new"
 
 
-def test_the_blobs_of_an_interrupted_upload_are_deleted(memory):
-    def cut_off(has_written):
-        if sum(series == "blobs" for series, _ in objects) == 3:
-            raise wal.StoreUnavailableError("cut off")
-
-    objects = {}
-    with open_log(memory / "log") as log:
-        for _ in range(6):
-            log.append(bytes(SMALL))
-    with pytest.raises(wal.StoreUnavailableError):
-        writer_of(log.path, HookedStore(objects, cut_off)).copy()
-    writer_of(log.path, HookedStore(objects))
-    assert "blobs" not in {series for series, _ in objects}
-
-
 def test_retention_cannot_pass_a_consumer_after_a_restore(memory):
     store, keep = MemoryStore(), wal.Keep(consumed=True)
     with wal.Log(memory / "log", None, keep=keep, segment_bytes=SMALL) as log:
@@ -206,16 +191,16 @@ def test_a_wal_is_restored_to_a_time_although_the_clock_was_wrong_for_a_while(me
 
 
 @pytest.mark.parametrize("how", ["snapshot", "reset"])
-def test_an_index_that_the_log_has_skipped_is_refused(memory, how):
+def test_a_restore_to_a_skipped_index_ends_before_the_skip(memory, how, caplog):
     store = MemoryStore()
     with wal.open_storage(memory / "log")[0] as storage, replicator(storage.path, store):
         storage.save(CommitState(1), [Entry(index) for index in (1, 2, 3)])
         storage.truncate_after(2)
         storage.save_snap(SnapshotData(100), CommitState(100)) if how == "snapshot" else storage.reset(101)
     for index in 4, 50, 99:
-        with pytest.raises(wal.UnavailableError, match="never its last"):
-            wal.restore(store, memory / "new", to_index=index)
-    assert not (memory / "new").exists()
+        wal.restore(store, memory / str(index), to_index=index)
+        assert recovered(memory / str(index)) == (None, 2)
+    assert caplog.text.count("ends before that, at 2") == 3
     for index in 3, 100:
         wal.restore(store, memory / str(index), to_index=index)
         assert recovered(memory / str(index))[1] == index

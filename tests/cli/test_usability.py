@@ -12,6 +12,7 @@ import wal
 from support.commands import Terminal, run
 from wal.__main__ import main
 from wal._cli.exits import Exit
+from wal._times import format_time
 
 
 @pytest.fixture(autouse=True)
@@ -36,8 +37,9 @@ def replica(memory, monkeypatch):
 
 def test_printed_times_and_indexes_can_be_passed_back(replica):
     printed = json.loads(run("dump", "log", "--from", "2,000", "--to", "2,000", "--json")[1])["time"]
-    assert run("restore", replica, "a", "--to-time", printed) == (0, "Restored a up to index 2,000\n")
-    assert run("restore", replica, "b", "--to-index", "1,500") == (0, "Restored b up to index 1,500\n")
+    for name, limit, index in ("a", ["--to-time", printed], "2,000"), ("b", ["--to-index", "1,500"], "1,500"):
+        output = f"Restored {name} up to index {index}\nIts last value was appended at {format_time(1_700_000_001)}\n"
+        assert run("restore", replica, name, *limit) == (0, output)
     appended = json.loads(run("ls", "log", "--json")[1])["appended_s"]
     assert "3,000" in run("restore", replica, "c", "--to-time", appended)[1]
     assert "3,000" in run("restore", replica, "d", "--to-time", "20231227")[1]

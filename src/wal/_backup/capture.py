@@ -20,9 +20,9 @@ from typing import NamedTuple
 from .._disk.files import OPERATING_SYSTEM, READ, File, FileSystem
 from .._engine.directory import SegmentName
 from .._engine.findings import Use, segments_after
-from .._engine.kinds import is_shared, value_before
+from .._engine.kinds import is_shared, read_head, value_before
 from .._engine.saves import SaveReader, retry_if_purged
-from .._engine.tail import CONSUMERS, LIVE, PublishedEnd, read_tail
+from .._engine.tail import CONSUMERS, FAILED, LIVE, TAIL, PublishedEnd, is_from_this_boot, read_tail
 from .._errors import CorruptionError
 from .._log.local.position import position_files
 from .._segment.batch import MAX_HEADER_BYTES, read_header
@@ -64,6 +64,8 @@ class Image(NamedTuple):
         sizes: The verified length of each segment from the one where reading started.
         snapshots: A fingerprint of each snapshot file, by name. They are not verified.
         positions: The content of each consumer's file, by its path in the log.
+        markers: The snapshot markers in what was verified for this image.
+        floor: The last index that a truncation or a restart in that part has dropped, or 0.
     """
 
     end: End
@@ -72,6 +74,8 @@ class Image(NamedTuple):
     sizes: dict[str, int]
     snapshots: dict[str, str]
     positions: dict[str, bytes]
+    markers: list[bytes]
+    floor: int
 
 
 def snapshot_name(index: int) -> str:
@@ -82,6 +86,22 @@ def snapshot_name(index: int) -> str:
 def snapshot_index(name: str) -> int:
     """The reverse of ``snapshot_name``."""
     return int(name[:16], 16)
+
+
+def fingerprint_of(snapshot: File) -> str:
+    """Return the start of a snapshot file, which has its checksum and its length."""
+    return snapshot.read(0, 16).hex()
+
+
+def check_whole(reader: SaveReader, fs: FileSystem = OPERATING_SYSTEM) -> None:
+    """
+    Raise if a log that was read to its end has lost saves.
+
+    Without syncs, a power cut may cost acknowledged saves. But if there was none since they were written, it is damage.
+    """
+    tail = read_tail(reader.directory / (TAIL if reader.limit else LIVE), fs)
+    is_current = tail and not tail.flags & FAILED and is_from_this_boot(tail)
+    reader.check_end(Use.COPY, is_current=bool(is_current))
 
 
 def read_durable(
@@ -97,7 +117,7 @@ class Capture:
     Takes images of a log. Not thread-safe.
 
     Attributes:
-        path: The directory of the segments.
+        fs, path: The file system, and the directory of the segments.
         snapshots: The snapshot files.
         first_segment: The oldest segment when this object was made.
         has_values: Whether it is a log of values.
@@ -108,7 +128,7 @@ class Capture:
     """
 
     def __init__(self, fs: FileSystem, path: Path) -> None:
-        self._fs = fs
+        self.fs = fs
         self.path, snapshots = find_backup_layout(path, fs)
         self.snapshots = Snapshotter(snapshots, fs=fs)
         self.first_segment = segments_after(fs, self.path, None)[0]
@@ -116,6 +136,8 @@ class Capture:
         self.first_entry = 0
         self._end = End()
         self._sizes: dict[str, int] = {}
+        self._markers: list[bytes] = []
+        self._floor = 0
         self._held: dict[str, File] = {}
         self._damaged: dict[str, str] = {}  # the fingerprints of snapshots that need not be read again
 
@@ -132,6 +154,7 @@ class Capture:
         """
         if known is not None:
             self._end, self._sizes = known, {known.segment: known.size}
+            self._markers, self._floor = [], 0
         while True:
             with ExitStack() as stack:
                 if image := retry_if_purged(lambda: self._attempt(stack)):
@@ -140,25 +163,25 @@ class Capture:
 
     def _attempt(self, stack: ExitStack) -> Image | None:
         stack.close()
-        fs, self._held = self._fs, {}
+        fs, self._held = self.fs, {}
         names, positions = segments_after(fs, self.path, None), self._read_positions()
         live = None if self.has_values else read_tail(self.path / LIVE, fs)
         snapshots = {}
         for number, name in enumerate(map(snapshot_name, self.snapshots.indexes())):
             with suppress(FileNotFoundError):
                 if number < MAX_OPEN:
-                    self._held[name] = stack.enter_context(self._open(name))
+                    self._held[name] = stack.enter_context(self.open_own(name))
                 with self.open(name) as file:
-                    snapshots[name] = file.read(0, 16).hex()  # its checksum and its length
+                    snapshots[name] = fingerprint_of(file)
         held_snapshots = list(self._held.values())
         for name in map(str, names[-MAX_OPEN:]):
-            self._held[name] = stack.enter_context(self._open(name))
+            self._held[name] = stack.enter_context(self.open_own(name))
         reader = self._read_on(names)
         if set(map(snapshot_name, self.snapshots.indexes())) - snapshots.keys():
             return None
         if not all(fs.is_at(file.fd, file.path) for file in held_snapshots[:1]):
             return None  # it was replaced under the same name
-        reader.check_end(Use.COPY)
+        check_whole(reader, fs)
         end, index = self._end, max(reader.name.first_index - 1, 0)
         if self.has_values:
             index = self._last_value(end)
@@ -167,25 +190,30 @@ class Capture:
         elif live and (live.sequence, live.end) <= (reader.name.sequence, end.size):
             index = live.value
         segments = sorted(name for name in {*map(str, names), *map(str, reader.names)} if name <= end.segment)
-        return Image(end, index, segments, self._sizes, snapshots, positions)
+        return Image(end, index, segments, self._sizes, snapshots, positions, self._markers, self._floor)
 
     def _read_on(self, names: list[SegmentName]) -> SaveReader:
         """Verify the saves that follow the known end."""
         end = self._end
         start = Position(end.size, end.crc) if end.segment >= str(names[0]) else None
-        reader = read_durable(self.path, [name for name in names if str(name) >= end.segment], start, self._fs)
+        reader = read_durable(self.path, [name for name in names if str(name) >= end.segment], start, self.fs)
         for block in reader.blocks():
+            if RecordType.SNAPSHOT in block.types:
+                self._markers += (frame.data for frame in block.frames() if frame.type is RecordType.SNAPSHOT)
+                if not block.offsets[0] and read_head(self.fs, self.path, reader.name).marker is not None:
+                    self._floor = max(self._floor, reader.name.first_index)
             self._end = End(str(reader.name), block.offsets[-1], block.offsets[-2], block.crcs[-1])
             self._sizes[self._end.segment] = self._end.size
             if (number := block.types.rfind(RecordType.TRUNCATE)) >= 0:
                 with suppress(ValueError):  # whatever replays that record reports it
                     self.first_entry = decode_truncation(block.data[number])[0].first_index
+                    self._floor = max(self._floor, self.first_entry - 1)
         return reader
 
     def _read_positions(self) -> dict[str, bytes]:
         positions = {}
-        for path in position_files(self.path, fs=self._fs).values():
-            with suppress(FileNotFoundError), File(self._fs, path, READ) as file:
+        for path in position_files(self.path, fs=self.fs).values():
+            with suppress(FileNotFoundError), File(self.fs, path, READ) as file:
                 positions[f"{CONSUMERS}/{path.name}"] = file.read(0, file.size())
         return positions
 
@@ -194,11 +222,11 @@ class Capture:
         if record and record.type is RecordType.ENTRY:
             first, _, count = read_header(record.data)
             return first + count - 1
-        return value_before(self._fs, self.path, SegmentName.parse(end.segment))
+        return value_before(self.fs, self.path, SegmentName.parse(end.segment))
 
     def last_record(self, end: End) -> Frame | None:
         """Return the start of the record before an end, or ``None`` if the log does not have that end."""
-        with suppress(FileNotFoundError), self._open(end.segment) as file:
+        with suppress(FileNotFoundError), self.open_own(end.segment) as file:
             found = parse_frame(file.read(end.last, FRAME_START_BYTES + MAX_HEADER_BYTES), 0, end.last)
             if found and (found.end, found.crc) == (end.size, end.crc):
                 return found
@@ -207,23 +235,25 @@ class Capture:
     @contextmanager
     def open(self, name: str) -> Iterator[File]:
         """Open a segment or a snapshot of the image. If the log has deleted it, it may raise ``FileNotFoundError``."""
-        with nullcontext(self._held[name]) if name in self._held else self._open(name) as file:
+        with nullcontext(self._held[name]) if name in self._held else self.open_own(name) as file:
             yield file
 
-    def _open(self, name: str) -> File:
-        return File(self._fs, (self.snapshots.path if name.endswith(".snap") else self.path) / name, READ)
+    def open_own(self, name: str) -> File:
+        """Open the file that has this name now, for use after the block of ``take``."""
+        return File(self.fs, (self.snapshots.path if name.endswith(".snap") else self.path) / name, READ)
 
-    def is_intact(self, name: str, fingerprint: str) -> bool:
-        """Verify a snapshot of the image. A backup leaves out a damaged one, since recovery would skip it."""
-        if self._damaged.get(name) == fingerprint:
-            return False
+    def is_intact(self, snapshot: File) -> bool:
+        """Verify a snapshot, in any thread. A backup leaves out a damaged one, since recovery would skip it."""
         try:
-            with self.open(name) as file:
-                check_snapshot(file, snapshot_index(name))
+            check_snapshot(snapshot, snapshot_index(snapshot.path.name))
         except CorruptionError:
-            self._damaged[name] = fingerprint
+            self._damaged[snapshot.path.name] = fingerprint_of(snapshot)
             return False
         return True
+
+    def is_damaged(self, name: str, image: Image) -> bool:
+        """Return whether ``is_intact`` has rejected a snapshot of an image before."""
+        return self._damaged.get(name) == image.snapshots[name]
 
 
 def read_chunks(file: File, start: int, stop: int, length: int) -> Iterator[bytes]:

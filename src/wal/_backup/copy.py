@@ -78,13 +78,15 @@ def _copy_image(capture: Capture, image: Image, target: Path, copied: set[str], 
             write_file(target / name, meter.count(read_chunks(file, 0, size, _CHUNK_BYTES)))
         if name < image.end.segment:
             copied.add(name)
-    intact = [name for name, fingerprint in image.snapshots.items() if capture.is_intact(name, fingerprint)]
-    if len(intact) < len(image.snapshots):
-        LogStart.read(capture.path).check(capture.snapshots, intact=list(map(snapshot_index, intact)))
-    for name in intact:
+    intact = []
+    for name in image.snapshots:
         with capture.open(name) as file:
-            meter.total += file.size()
-            write_file(target / name, meter.count(read_chunks(file, 0, file.size(), _CHUNK_BYTES)))
+            if capture.is_intact(file):
+                intact.append(snapshot_index(name))
+                meter.total += file.size()
+                write_file(target / name, meter.count(read_chunks(file, 0, file.size(), _CHUNK_BYTES)))
+    if len(intact) < len(image.snapshots):
+        LogStart.read(capture.path).check(capture.snapshots, intact=intact)
     for name, data in image.positions.items():
         make_directories(_FS, target / CONSUMERS)
         write_file(target / name, [data])

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -25,6 +26,8 @@ from .record_indexes import RecordIndexes
 
 _FS = OPERATING_SYSTEM
 _SAMPLED_SEGMENTS = 4
+
+ENTRIES = RecordType.ENTRY, RecordType.BATCH
 
 
 class Limit(NamedTuple):
@@ -48,6 +51,22 @@ class Limit(NamedTuple):
         return self.index is None and self.time is None
 
 
+class Reached(NamedTuple):
+    """
+    Where a restore has ended.
+
+    Attributes:
+        index: The last index, or with ``is_exact`` false a lower bound, because the record classes are unknown.
+        time: When the last value was appended, or the time of the restore point that the last save comes from.
+        splits_save: Whether it has only some entries of the last save.
+    """
+
+    index: int  # type: ignore[assignment]
+    is_exact: bool
+    time: float
+    splits_save: bool
+
+
 class Cut:
     """
     Reads segments in a directory up to a limit, and verifies them.
@@ -62,7 +81,6 @@ class Cut:
         indexes: Decodes the indexes of a ``WAL``.
         segment, end: Where the last wanted save ends. ``segment`` is empty if the log starts beyond the limit.
         rest: What is wanted of the next save.
-        last_index: The last index of the log as far as it was read.
         markers: Where each included snapshot marker first occurs, by its index; ``None`` if its class is unknown.
     """
 
@@ -72,8 +90,10 @@ class Cut:
         self.indexes = RecordIndexes(limit.registry if limit.index is not None else None)
         self.segment, self.end, self._marked = "", Position(0, 0), True
         self.rest: list[Payload] = []
-        self._is_late_at_end = self._has_read = self._has_passed = False
-        self.last_index = 0
+        self._is_late_at_end = self._has_read = self._has_passed = self._is_skipped = False
+        self._last_index, self._time = 0, 0.0
+        self._last_entry: Frame | None = None  # decoded only on demand; then ``_last_index`` is that of later markers
+        self._within = self.segment, self.end, self._marked  # the last place that is within the limit
         self.markers: dict[int | None, tuple[str, int]] = {}
 
     @property
@@ -90,7 +110,7 @@ class Cut:
             is_late: Says whether the save of a ``WAL`` that ends at an offset of the current segment is too new.
 
         Raises:
-            UnavailableError: The log ends before the index, or has skipped it.
+            UnavailableError: The log ends before the index.
             RecordTypeError: The indexes cannot be decoded.
         """
         crc = None
@@ -98,7 +118,7 @@ class Cut:
             parsed = SegmentName.parse(name)
             if crc is None or self.has_values:  # a salvaged log skips values between segments
                 before = value_before(_FS, self._directory, parsed) if self.has_values else parsed.first_index - 1
-                if before > self.last_index and not self._take(range(before, before + 1)):
+                if before > self._last_index and not self._take(range(before, before + 1)):
                     self._has_passed = True
                     break
             with File(_FS, self._directory / name, READ) as file:
@@ -114,10 +134,26 @@ class Cut:
             if crc is not None and self._is_at_index and not self._is_late_at_end:
                 self.segment, self.end, self._marked = name, decoder.end, decoder.marked
         if (index := self._limit.index) is not None and not self.segment and self._has_read:
-            reason = f"the log went from index {self.last_index} past {index}, which was never its last"
-            reason = reason if self._has_passed else f"the replica ends with index {self.last_index}"
-            raise UnavailableError(index, f"{self._source}: {reason}")
+            if not self._has_passed:
+                raise UnavailableError(index, f"{self._source}: the replica ends with index {self._last_index}")
+            self.segment, self.end, self._marked = self._within
+            self._is_skipped = True
         self.markers = {index: at for index, at in self.markers.items() if at <= (self.segment, self.end.offset)}
+
+    def reached(self, time: float, at_least: int = 0) -> Reached:
+        """Describe the cut, given the time of the upload that it falls in, and a lower bound of its index."""
+        index, splits_save = self._index(), any(type in ENTRIES for type, _ in self.rest)
+        return Reached(at_least if index is None else index, index is not None, self._time or time, splits_save)
+
+    def _index(self) -> int | None:
+        """Return the last index before the cut, or ``None`` if that takes a record class."""
+        if self._last_entry is None:
+            return self._last_index if self._is_skipped or self._limit.index is None else self._limit.index
+        with suppress(RecordTypeError):
+            indexes = RecordIndexes(self._limit.registry) if self._limit.registry else self.indexes
+            if found := indexes.entries(self._last_entry.type, self._last_entry.data):
+                return max(found[-1], self._last_index)
+        return None
 
     def _after_sampling(self, segments: Iterator[str]) -> Iterator[str]:
         """Learn the kind of the log and of its entries, and then yield all segments. The first may have no entries."""
@@ -134,7 +170,7 @@ class Cut:
 
     @property
     def _is_at_index(self) -> bool:
-        return self._limit.index in (None, self.last_index)
+        return self._limit.index in (None, self._last_index)
 
     def _read(self, name: str, decoder: Decoder, is_late: Callable[[int], bool]) -> bool:
         """Read a segment, and return whether the limit is behind for good."""
@@ -142,9 +178,7 @@ class Cut:
         for save in decoder:
             is_head = not save[0].offset
             if self._is_late(save) if self.has_values else is_late(save[-1].end):
-                self._is_late_at_end = is_late_here = (
-                    True  # a later save may be in time, since clocks are sometimes wrong
-                )
+                self._is_late_at_end = is_late_here = True  # a later save may be in time, if a clock was wrong
             elif (rest := self._take_save(name, save)) is not None:
                 self._has_passed = True
                 if rest and not is_head and self._is_at_index:
@@ -152,13 +186,11 @@ class Cut:
                 return True
             else:
                 self._has_read = True
-                if self._is_at_index and not (is_head and self._is_late_at_end):  # a head has no time of its own
-                    self.segment, self.end, self._marked, self._is_late_at_end = (
-                        name,
-                        decoder.end,
-                        decoder.marked,
-                        False,
-                    )
+                if not (is_head and self._is_late_at_end):  # a head has no time of its own
+                    self._within = name, decoder.end, decoder.marked
+                    if self._is_at_index:
+                        self.segment, self.end, self._marked = self._within
+                        self._is_late_at_end = False
             before = decoder.end
         return is_late_here and self.segment != name
 
@@ -192,8 +224,10 @@ class Cut:
 
     def _take_values(self, frame: Frame) -> bytes | None:
         if frame.type is RecordType.ENTRY:
-            first, _, count = read_header(frame.data)
-            if (taken := self._take(range(first, first + count))) < count:
+            first, time_ns, count = read_header(frame.data)
+            taken = self._take(range(first, first + count))
+            self._time = time_ns / 1e9 if taken else self._time
+            if taken < count:
                 batch = unpack(frame.data)
                 return pack(batch.entry, batch.first, batch.time_ns, batch.values[:taken]) if taken else None
         return frame.data
@@ -203,16 +237,20 @@ class Cut:
             (_, last), marker = decode_truncation(frame.data)
             if not self._take(range(last, last + 1)):
                 return None
+            self._last_entry = None
             self.markers.setdefault(self.indexes.marker(marker), (name, frame.end))
         elif frame.type is RecordType.SNAPSHOT:
             is_first = not SegmentName.parse(name).sequence and not self.markers
             index = 0 if is_first else self.indexes.marker(frame.data)
             if index is None and self._limit.index is not None:
                 raise _unknown_class("snapshot markers")
-            if index is not None and index > self.last_index and not self._take(range(index, index + 1)):
+            if index is not None and index > self._last_index and not self._take(range(index, index + 1)):
                 return None
             self.markers.setdefault(index, (name, frame.end))
-        elif frame.type in (RecordType.ENTRY, RecordType.BATCH) and self._limit.index is not None:
+        elif frame.type in ENTRIES and self._limit.index is None:
+            if frame.data or frame.type is RecordType.ENTRY:  # an empty batch only marks the log as packed
+                self._last_entry, self._last_index = frame, 0
+        elif frame.type in ENTRIES:
             indexes = self.indexes.entries(frame.type, frame.data)
             if indexes is None:
                 raise _unknown_class("entries")
@@ -229,7 +267,7 @@ class Cut:
         limit = self._limit.index
         taken = indexes if limit is None else range(indexes.start, min(indexes.stop, limit + 1))
         if taken:
-            self.last_index = taken[-1]
+            self._last_index = taken[-1]
         return len(taken)
 
 

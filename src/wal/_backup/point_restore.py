@@ -27,8 +27,8 @@ from .._segment.batch import QUEUE
 from .._wal.coverage import Coverage
 from .capture import snapshot_index
 from .check import check_opens
-from .cut import Cut, Limit, out_of_reach
-from .points import Manifest, Point, Points, StoredFile, unpack_text
+from .cut import Cut, Limit, Reached, out_of_reach
+from .points import UNFINISHED, Manifest, Point, Points, StoredFile, unpack_text
 from .progress import ByteProgress
 from .staging import clear_directory, write_file
 
@@ -55,13 +55,14 @@ class PointRestore:
         """Read the files of the newest point without writing them, and return their number."""
         manifest = self._manifest(self._points.newest)
         self._meter.total = manifest.size()
-        for file in manifest.files.values():
+        files = [file for name, file in manifest.files.items() if name != UNFINISHED]
+        for file in files:
             for _ in self._read(file):
                 pass
         self._meter.finish()
-        return len(manifest.files)
+        return len(files)
 
-    def restore(self, limit: Limit) -> None:
+    def restore(self, limit: Limit) -> Reached:
         """Write the files, and sync them."""
         points, last = self._points, self._points.newest
         at_time = last if limit.time is None else points.at_time(limit.time)
@@ -73,7 +74,7 @@ class PointRestore:
         if start and limit.index is not None:
             index, number = limit.index, start.number
             start = points.around(lambda point: point.number <= number and point.reach < index)[0]
-        start = last if limit.is_latest else start or points.at(last.oldest)
+        start = last if limit.is_latest else start or points.around(lambda point: False)[1] or last
         while True:
             self._meter.total = self._meter.done + self._manifest(start).size()
             cut = Cut(self._directory, points.path, limit)
@@ -90,6 +91,7 @@ class PointRestore:
         is_between = not before or before.end[:2] != self.cut_at or bool(cut.rest)
         self._finish(cut, limit, before, after if is_between else None)
         self._meter.finish()
+        return cut.reached(((after if is_between else None) or before or last).time, before.last_index if before else 0)
 
     def _around(self, cut: tuple[str, int], at_time: Point | None, last: Point) -> tuple[Point | None, Point | None]:
         """Return the last point within the limits, and the first one after it that has everything up to the cut."""

@@ -26,7 +26,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from .._errors import CorruptionError, WALExistsError
-from .._remote.objects import LogObject
+from .._remote.objects import LogObject, LogObjects
 from .._remote.requests import RepeatedRequests
 from .._remote.store import Store
 from .._remote.values import Extent, StoredValues
@@ -44,7 +44,13 @@ RESTORED_FROM = "the replica that this log was restored from"
 BLOB_BITS = 24
 """A blob has the number of the point that it was uploaded for, and a counter in these bits."""
 
+UNFINISHED = "uploads/unfinished"
+"""Not a file of the log. It names, with length 0, the blobs of snapshots on their way, so that expiry keeps them."""
+
 _PREFETCH = 4
+
+_MAX_DAMAGED = 64
+"""How many damaged objects in a row a reader passes over."""
 
 Blob = tuple[int, int, int]
 """Its number, its length and its CRC-32C."""
@@ -126,6 +132,10 @@ class Manifest:
         """Return how many bytes the segments and the snapshots have."""
         return len(self.tail) + sum(blob[1] for file in self.files.values() for blob in file.blobs)
 
+    def unfinished(self) -> set[int]:
+        """Return the numbers of the blobs in ``UNFINISHED``."""
+        return {blob[0] for blob in self.files.get(UNFINISHED, StoredFile([])).blobs}
+
     def blobs(self) -> Iterator[Blob]:
         """Yield all blobs that the point needs."""
         yield from self.overflow
@@ -143,13 +153,25 @@ def unpack_text(text: str) -> bytes:
     return zlib.decompress(b64decode(text))
 
 
+def last_intact(objects: LogObjects, number: int, low: int = 1) -> LogObject | None:
+    """Return the last object from ``low`` to ``number`` that is neither damaged nor missing."""
+    for each in range(number, low - 1, -1):
+        try:
+            return objects.read(each)
+        except CorruptionError:
+            if number - each >= _MAX_DAMAGED:
+                raise
+    return None
+
+
 class Points:
     """
     Reads the restore points of a replica, and changes nothing.
 
     Args:
         store: The store.
-        log, last: Its fenced log and the last object there, if this process owns it.
+        log: Its fenced log, if this process owns it.
+        last: The object to take for the last one.
 
     Attributes:
         path: Names the replica in errors.
@@ -163,7 +185,7 @@ class Points:
     """
 
     def __init__(self, store: Store, log: StoredValues | None = None, last: LogObject | None = None) -> None:
-        self.log = log or StoredValues(store)
+        self.log, self._is_owner = log or StoredValues(store), log is not None
         self.blobs = RepeatedRequests(store.series("blobs"), store.timeout_s)
         self.path = self.log.objects.path.parent
         last = last or self.log.objects.read_last()
@@ -178,24 +200,38 @@ class Points:
         return self.newest if number >= self.newest.number else Point.of(Extent.of(self.log.objects.read(number)))
 
     def around(self, is_before: Callable[[Point], bool], start: int = 0) -> tuple[Point | None, Point | None]:
-        """Return the last retained point from ``start`` on that passes a test, and the first that fails. Bisects."""
+        """
+        Return the last retained point from ``start`` on that passes a test, and the first that fails.
+
+        This bisects. A reader passes over damaged points, since it may need none of them.
+        """
         low, high = max(start, self.newest.oldest), self.newest.number
         before, after, middle = None, None, high  # most callers want a recent one
         while low <= high:
-            point = self.at(middle)
-            if is_before(point):
+            point = self.at(middle) if self._is_owner or middle >= self.newest.number else self._intact(middle, low)
+            if point is None:
+                low = middle + 1
+            elif is_before(point):
                 before, low = point, middle + 1
             else:
                 after, high = point, point.number - 1
             middle = (low + high) // 2
         return before, after
 
+    def _intact(self, number: int, low: int) -> Point | None:
+        found = last_intact(self.log.objects, number, low)
+        return Point.of(Extent.of(found)) if found else None
+
     def at_time(self, time: float) -> Point | None:
         """Return the newest point that is not after a time, even if the clock was set back since."""
         last = self.newest
         while last.era_time > time and last.era > self.newest.oldest:
             last = self.at(last.era - 1)
-        return self.around(lambda point: point.number <= last.number and point.time <= time, last.era)[0]
+        before, after = self.around(lambda point: point.number <= last.number and point.time <= time, last.era)
+        if after and not after.has_values:  # a damaged point in between may be the one
+            for number in range(before.number + 1 if before else max(last.era, self.newest.oldest), after.number):
+                self.log.objects.read(number)
+        return before
 
     def manifest(self, point: Point) -> Manifest:
         """Read the files of a point. Raise ``CorruptionError`` if an object is damaged or missing."""

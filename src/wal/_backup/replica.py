@@ -15,11 +15,12 @@ from .._engine.findings import LostSnapshotError
 from .._engine.inspection import Progress
 from .._engine.removal import keep_uncopied
 from .._errors import CompactedError, CorruptionError, UnavailableError, WALNotFoundError
+from .._remote.objects import LogObject
 from .._remote.requests import RepeatedRequests
 from .._remote.store import Store
-from .cut import Limit, out_of_reach
+from .cut import Limit, Reached, out_of_reach
 from .point_restore import PointRestore
-from .points import RESTORED_FROM, Point, Points
+from .points import RESTORED_FROM, Points
 from .staging import clear_directory
 
 
@@ -45,16 +46,16 @@ def is_empty(store: Store) -> bool:
 
 class Replica:
     """
-    Reads a replica as it is now, without changing it.
+    Reads a replica as it is now, without changing it. With ``last``, as it was after that object.
 
     Raises:
         WALNotFoundError: Nothing has been replicated yet.
         WALExistsError: The store holds something else.
     """
 
-    def __init__(self, store: Store, progress: Progress | None = None) -> None:
+    def __init__(self, store: Store, progress: Progress | None = None, last: LogObject | None = None) -> None:
         self._progress = progress
-        self.points = points = Points(store)
+        self.points = points = Points(store, last=last)
         if not points.newest.number and not points.old:
             raise WALNotFoundError(points.path, "nothing has been replicated yet")
         self.old = old_replicas().OldReplica(store, points.old if points.newest.number else 0) if points.old else None
@@ -72,36 +73,49 @@ class Replica:
             oldest, index = oldest._replace(time=old.oldest_s), old.oldest_index or index
         return Extremes(oldest.time, index, newest.time, newest.last_index, self.points.manifest(newest).size())
 
+    def newest_s(self) -> float:
+        """Return the time of the newest upload."""
+        return self.points.newest.time if self.points.newest.number else self.extremes().newest_s
+
     def verify(self) -> int:
         """Read and verify all that the latest restore needs, and return the number of files."""
         if self.old and not self.points.newest.number:
             return int(self.old.verify(self._progress))
         self.points.log.objects.read(1)  # never deleted: it marks the store as being in use
-        with self._racing_retention(self.points.newest, 0):
+        with self._racing_retention(self.points.newest.number, 0):
             return PointRestore(self.points, Path(), self._progress).verify()
 
-    def restore(self, directory: Path, limit: Limit) -> None:
+    def restore(self, directory: Path, limit: Limit) -> Reached:
         """Write the files of the log to an empty directory, and sync them. See ``wal.restore`` for the errors."""
         newest, new = self.points.newest, PointRestore(self.points, directory, self._progress)
 
-        def from_points() -> None:
-            with self._racing_retention(newest if limit.is_latest else self.points.at(newest.oldest), limit.index or 0):
-                new.restore(limit)
+        def from_points() -> Reached:
+            with self._racing_retention(newest.number if limit.is_latest else newest.oldest, limit.index or 0):
+                return new.restore(limit)
 
-        def from_old() -> None:
+        def from_later_points() -> Reached:
+            """The first point lacks what the log had removed by then, which the old format may still have."""
+            reached = from_points()
+            if self.old and new.cut_at and new.cut_at <= self.old.end()[:2]:
+                raise out_of_reach(self.points.path, limit)
+            return reached
+
+        def from_old() -> Reached:
             assert self.old
             if new.cut_at and new.cut_at > self.old.end()[:2]:
                 raise out_of_reach(self.points.path, limit)  # it lacks values that are within the limit
-            self.old.restore(directory, limit, self._progress)
+            return Reached(*self.old.restore(directory, limit, self._progress))
 
-        ways: list[Callable[[], None]] = [from_points] if newest.number else []
+        ways: list[Callable[[], Reached]] = [from_points] if newest.number else []
         if self.old and not (ways and limit.is_latest):
-            is_early = bool(ways) and limit.index is not None and limit.index < self.points.at(newest.oldest).reach
-            ways.insert(0 if is_early else 1, from_old)
+            first = self.points.at(newest.oldest)
+            ways.insert(0 if ways and limit.index is not None and limit.index < first.reach else 1, from_old)
+            if ways[0] is from_points and limit.time is not None and limit.time < first.time and first.has_values:
+                ways = [from_later_points, from_old, from_points]
         errors: list[Exception] = []
         for way in ways:
             try:
-                way()
+                reached = way()
                 break
             except LostSnapshotError:
                 errors.append(out_of_reach(self.points.path, limit))
@@ -113,14 +127,15 @@ class Replica:
         if limit.is_latest:  # this log can continue its replica, so it must not remove what follows
             last = newest.end.segment or self.old.end().segment  # type: ignore[union-attr]
             keep_uncopied(OPERATING_SYSTEM, directory, SegmentName.parse(last), RESTORED_FROM)
+        return reached
 
     @contextmanager
-    def _racing_retention(self, point: Point, index: int) -> Iterator[None]:
+    def _racing_retention(self, point: int, index: int) -> Iterator[None]:
         """What retention deletes while it is read is not damage."""
         try:
             yield
         except CorruptionError as error:
-            if not self.points.has_expired(point.number):
+            if not self.points.has_expired(point):
                 raise
             reason = f"{self.points.path}: the restore point expired while it was read. Try again, or raise keep_s"
             raise CompactedError(index, reason) from error

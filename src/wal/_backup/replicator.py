@@ -4,20 +4,29 @@
 from __future__ import annotations
 
 import logging
+import math
 import os
 import threading
+import time
+from collections.abc import Callable
+from concurrent.futures import Future
 from contextlib import suppress
-from typing import Self
+from typing import Any, Self
 
 from .._disk.files import OPERATING_SYSTEM
 from .._disk.ownership import Uncopyable
 from .._disk.threads import Lock
 from .._engine.calls import Calls
 from .._engine.inspection import Progress
-from .._errors import FencedError, StoreUnavailableError, WALClosedError, WALExistsError
+from .._engine.owned_file import OwnedFile
+from .._engine.removal import OVERDUE_S, Copied, file_of_copy
+from .._engine.tail import LIVE, TAIL, read_tail
+from .._errors import FencedError, StoreUnavailableError, WALClosedError, WALExistsError, WALLockedError
 from .._locations import local_path
-from .._remote.store import Series, Store, former_identity_of, identity_of
+from .._remote.requests import impatient
+from .._remote.store import Store, identity_of
 from .._remote.urls import open_store
+from .._storage.layout import find_layout
 from .._times import Duration, optional_seconds, timeout
 from .replica_writer import ReplicaWriter
 
@@ -26,23 +35,13 @@ MAX_BACKOFF_S = 60.0
 START_S = 3.0
 """How long the constructor waits for the store."""
 
+BEHIND_S = 5.0
+"""A replicator warns when it is behind by this long, and by three intervals."""
+
 _PERMANENT = FencedError, WALExistsError
 """The replica belongs to another replicator or another log, so retrying cannot help."""
 
 _logger = logging.getLogger("wal")
-
-
-class _StartupStore(Store):
-    """A store with a short timeout. After an error, the replicator reopens the replica with the full timeout."""
-
-    def __init__(self, store: Store) -> None:
-        self.name, self.place = store.name, identity_of(store)
-        self._former_identity = former_identity_of(store)
-        self.timeout_s = min(store.timeout_s, START_S)
-        self._store = store
-
-    def series(self, name: str) -> Series:
-        return self._store.series(name)
 
 
 class Replicator(Uncopyable):
@@ -58,7 +57,7 @@ class Replicator(Uncopyable):
     delete its ``copied-*`` file from the log directory.
 
     A replica has one writer: a new ``Replicator`` fences the previous one. Other errors, such as an outage of the
-    store, are logged and retried with exponential backoff.
+    store, are logged and retried with exponential backoff. A replicator that falls behind logs a warning.
 
     Args:
         path: The log directory.
@@ -98,19 +97,71 @@ class Replicator(Uncopyable):
         self._failure: BaseException | None = None
         self._owner = ""
         self._writer: ReplicaWriter | None = None
-        with suppress(StoreUnavailableError):  # an outage must not keep the application from starting
-            self._writer = self._open(_StartupStore(self._store))
+        self._segments = find_layout(self.path).segments
+        self._copied = Copied("", identity_of(self._store), 0, 0, time.time())
+        self._held: OwnedFile | None = None
+        with (
+            suppress(StoreUnavailableError),
+            impatient(START_S),
+        ):  # the application must start during an outage
+            self._writer = self._open()
+        self._hold()
         self._thread = threading.Thread(target=self._run, name="wal-replicator", daemon=True)
-        self._thread.start()
+        self._threads = [threading.Thread(target=self._watch, name="wal-replicator", daemon=True)]
+        for thread in self._threads[0], self._thread:
+            thread.start()
 
-    def _open(self, store: Store) -> ReplicaWriter:
-        writer = ReplicaWriter(OPERATING_SYSTEM, self.path, store, self._keep_s, self._owner, retains=self._retains)
-        self._owner = writer.owner
+    def _open(self) -> ReplicaWriter:
+        options: dict[str, Any] = {"retains": self._retains, "spawn": self._spawn, "interval_s": self._interval_s or 0}
+        writer = ReplicaWriter(OPERATING_SYSTEM, self.path, self._store, self._keep_s, self._owner, **options)
+        self._owner, self._copied = writer.owner, writer.copied
         return writer
+
+    def _hold(self) -> None:
+        """Lock the ``copied-*`` file, to show that this replicator is running. Its predecessor may still have it."""
+        with suppress(OSError, WALLockedError):
+            if self._retains and not self._held:
+                self._held = OwnedFile(OPERATING_SYSTEM, file_of_copy(self._segments, self._copied.store), "")
+
+    def _spawn(self, work: Callable[[], Any]) -> Future[Any]:
+        """Run a function in a thread that ``close`` waits for. An executor's would keep the process from exiting."""
+        future: Future[Any] = Future()
+
+        def run() -> None:
+            try:
+                future.set_result(work())
+            except BaseException as error:
+                future.set_exception(error)
+
+        thread = threading.Thread(target=run, name="wal-replicator", daemon=True)
+        try:
+            thread.start()
+        except RuntimeError:  # in a function of ``atexit``, no thread can be started any more
+            run()
+        self._threads = [each for each in (*self._threads, thread) if each.is_alive()]
+        return future
+
+    @property
+    def position(self) -> int:
+        """The last index that the replica is known to have, or 0."""
+        return self._copied.last_index
+
+    @property
+    def lag(self) -> int:
+        """The number of values or entries after ``position``."""
+        return self._lag()[0]
+
+    @property
+    def lag_s(self) -> float:
+        """How many seconds ago the replica last had every save, or 0 if it has them now."""
+        return self._lag()[1]
+
+    def _lag(self) -> tuple[int, float]:
+        return self._copied.lag(read_tail(self._segments / TAIL) or read_tail(self._segments / LIVE))
 
     def sync(self) -> None:
         """
-        Wait until the store has a restore point with everything that is durable now.
+        Wait until the store has a restore point with everything that is durable now, including snapshots.
 
         Raises:
             FencedError: Another replicator took over. This one has stopped.
@@ -121,37 +172,75 @@ class Replicator(Uncopyable):
         self._calls.call(self._sync)
 
     def _sync(self) -> None:
+        for _ in range(2):  # an upload that is running already may lack the newest snapshot
+            writer = self._copy()
+            if not (upload := writer.snapshots.running):
+                return
+            if (error := upload.done.exception()) is not None:  # this waits without the lock, so that points go on
+                with self._lock:
+                    self._writer = None if self._writer is writer else self._writer
+                raise error
+        self._copy()
+
+    def _copy(self) -> ReplicaWriter:
+        """Add a point, which may leave a large snapshot for a later one."""
         with self._lock:
-            if self._failure:
+            if self._failure is not None:
                 raise self._failure
             if self._is_closed:
                 raise WALClosedError(f"the replicator of {self.path} is closed")
             writer, self._writer = self._writer, None  # after an error, only the store knows what it has
             try:
-                writer = writer or self._open(self._store)
+                writer = writer or self._open()
                 writer.copy(self._progress)
-            except _PERMANENT as error:
-                self._failure = error
+            except BaseException as error:
+                if writer:
+                    writer.uploads.failure = StoreUnavailableError(f"the upload was abandoned after {error!r}")
+                if isinstance(error, _PERMANENT):
+                    self._failure = error
                 raise
-            self._writer = writer
+            self._writer, self._copied = writer, writer.copied
+            self._hold()
+            return writer
+
+    def _watch(self) -> None:
+        """Warn of lag. The thread that uploads cannot, while it waits for the store or for its turn to run."""
+        limit_s = math.inf if self._interval_s is None else max(BEHIND_S, 3 * self._interval_s)
+        pause_s = check_s = min(limit_s / 5, OVERDUE_S)
+        while not self._closing.wait(pause_s):
+            pause_s = check_s
+            with suppress(OSError):
+                count, seconds = self._lag()
+                if seconds > limit_s:
+                    pause_s, extra = OVERDUE_S, {"wal_event": "replica_behind", "wal_path": str(self.path)}
+                    message = "%s: replica %s is %.0f s and %d values behind"
+                    _logger.warning(message, self.path, self._store.name, seconds, count, extra=extra)
 
     def _run(self) -> None:
         try:
             self._replicate_until_closed()
         except BaseException as error:  # whatever ends the thread must reach sync, wait and close
             self._failure = error
+            self._closing.set()
+            if self._held:
+                self._held.close()
             with suppress(Exception):  # a logging handler may be the cause
                 _logger.error("%s: replication stopped: %s", self.path, error, extra=self._log_fields(error))
 
     def _replicate_until_closed(self) -> None:
         pause_s: float | None = 0.0
+        is_current = False
         while not self._closing.wait(pause_s):
             try:
-                self.sync()
-                pause_s = self._interval_s
+                self._calls.call(self._copy)
+                if not is_current:
+                    extra = {"wal_event": "replicating", "wal_path": str(self.path)}
+                    _logger.info("%s: replicated up to index %d", self.path, self.position, extra=extra)
+                pause_s, is_current = self._interval_s, True
             except _PERMANENT:
                 raise
             except Exception as error:
+                is_current = False
                 pause_s = min(2 * pause_s if pause_s else self._interval_s or 1.0, MAX_BACKOFF_S)
                 message = "%s: replication failed, retrying in %g s: %s"
                 _logger.warning(message, self.path, pause_s, error, extra=self._log_fields(error))
@@ -163,7 +252,7 @@ class Replicator(Uncopyable):
         """Block until the replicator is closed, or raise the error that stops it."""
         while self._thread.is_alive():
             self._thread.join(0.5)  # not every platform runs signal handlers during a wait
-        if self._failure:
+        if self._failure is not None:
             raise self._failure
 
     def close(self) -> None:
@@ -183,8 +272,17 @@ class Replicator(Uncopyable):
         self._thread.join()
         try:
             self._sync()
+            with self._lock:
+                if self._writer:
+                    self._writer.expiry.tidy(to_the_end=True)
         finally:
             self._is_closed = True
+            if self._writer:
+                self._writer.uploads.failure = WALClosedError(f"the replicator of {self.path} is closed")
+            for thread in self._threads:
+                thread.join()
+            if self._held:
+                self._held.close()
             self._store.close()
 
     def __enter__(self) -> Self:

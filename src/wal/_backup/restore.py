@@ -3,20 +3,28 @@
 
 from __future__ import annotations
 
+import logging
 import os
 from contextlib import closing
+from pathlib import Path
 from typing import Any
 
 from .._deprecation import legacy
 from .._engine.inspection import Progress
+from .._errors import CompactedError, CorruptionError, UnavailableError
 from .._locations import local_path
+from .._remote.objects import LogObjects
 from .._remote.store import Store
 from .._remote.urls import open_store
-from .._times import Time
+from .._remote.values import Extent
+from .._times import Time, format_time
 from .._wal.records import RecordRegistry
-from .cut import Limit
+from .cut import Limit, Reached
+from .points import BLOB_BITS, last_intact
 from .replica import Replica
-from .staging import new_directory
+from .staging import clear_directory, new_directory
+
+_logger = logging.getLogger("wal")
 
 
 @legacy
@@ -32,13 +40,14 @@ def restore(
     """
     Restore a log, with its snapshots and consumer positions, from the replica that a ``Replicator`` wrote.
 
-    On return, the log is complete, verified and durable. On error, nothing is left at ``path``.
+    On return, the log is complete, verified and durable. On error, nothing is left at ``path``. A warning is logged if
+    the replica ends before ``to_time``, or if ``to_index`` is not the end of a save.
 
     Args:
         store: The URL of the replica, or a store from ``wal.stores``.
         path: A directory that is empty or does not exist. It may be a mount point.
         to_index: Restore the log as it was when this value or entry was its last. Later overwrites and truncations of
-            a ``WAL`` are undone.
+            a ``WAL`` are undone. If the log has skipped this index, the restore ends before that.
         to_time: Restore the log as of this time: a ``datetime``, a ``date`` (its start), ISO 8601 text or a Unix
             timestamp. Values carry the time of their append; a ``WAL`` gets the last restore point by then.
         registry: The record classes of a ``WAL``, with which the result is replayed before it is published.
@@ -48,10 +57,53 @@ def restore(
     Raises:
         WALExistsError: ``path`` is not empty, or the store holds something other than a replica.
         WALNotFoundError: The store is empty, or the first upload has not finished.
-        CorruptionError: An object of the replica is damaged or missing.
+        CorruptionError: An object that this restore needs is damaged or missing.
         CompactedError: The replica does not reach back that far, or lacks the snapshot that the log needs.
         UnavailableError: The replica ends before ``to_index``.
     """
-    limit, target = Limit.of(to_index, to_time, registry), local_path(path)
+    restore_to(store, path, Limit.of(to_index, to_time, registry), progress)
+
+
+def restore_to(store: str | Store, path: str | os.PathLike[str], limit: Limit, progress: Progress | None) -> Reached:
+    """Restore a log, and return where it ends."""
+    target = local_path(path)
     with closing(open_store(store)) as source, new_directory(target) as staging:
-        Replica(source, progress).restore(staging, limit)
+        reached, newest_s = _restore_before_damage(source, staging, limit, progress)
+
+    def warn(problem: str) -> None:
+        _logger.warning("%s: %s", target, problem, extra={"wal_event": "restored_short", "wal_path": str(target)})
+
+    if limit.time is not None and limit.time > newest_s and limit.index is None:
+        warn(f"the newest restore point is from {format_time(newest_s)}. Whatever the log has saved since is missing")
+    if reached.splits_save:
+        warn(f"index {reached.index:,} is inside an atomic save. The restored log has only the first part of that save")
+    if limit.index is not None and reached.index != limit.index:
+        warn(f"the log has skipped index {limit.index:,}, so the restore ends before that, at {reached.index:,}")
+    return reached
+
+
+def _restore_before_damage(
+    store: Store, directory: Path, limit: Limit, progress: Progress | None
+) -> tuple[Reached, float]:
+    """Restore from the points before any damage, if they suffice. Also return the time of the newest of them."""
+    objects, last, oldest = LogObjects(store), None, 0
+    damage: CorruptionError | None = None
+    while True:
+        try:
+            replica = Replica(store, progress, last)
+            oldest = max(oldest, (points := replica.points).newest.oldest)  # an earlier point knows of less expiry
+            points.newest = points.newest._replace(oldest=oldest)
+            if damage and limit.index is None and (limit.time or 0) >= replica.newest_s():
+                raise damage
+            return replica.restore(directory, limit), replica.newest_s()
+        except (CompactedError, UnavailableError) as error:
+            raise damage or error from None
+        except CorruptionError as error:
+            series, name = error.path.parent.name, error.path.name
+            if limit.is_latest or error is damage or series not in ("log", "blobs") or not name.isdecimal():
+                raise
+            number = int(name) >> (BLOB_BITS if series == "blobs" else 0)
+            damage, last = error, last_intact(objects, min(number, last.number if last else number) - 1, oldest or 1)
+            if last is None or not Extent.of(last).note:  # nothing was replicated before
+                raise
+            clear_directory(directory)

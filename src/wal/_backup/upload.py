@@ -14,7 +14,7 @@ from itertools import chain
 from pathlib import Path
 
 from .._disk.files import OPERATING_SYSTEM
-from .._engine.findings import Use, segments_after
+from .._engine.findings import segments_after
 from .._engine.inspection import Progress, SegmentProgress
 from .._engine.kinds import read_metadata, value_before
 from .._engine.saves import SaveReader, retry_if_purged
@@ -31,7 +31,7 @@ from .._storage.layout import find_layout
 from .._storage.log_start import LogStart
 from .._storage.remote.snapshots import StoredSnapshots
 from .._wal.snapshots import Snapshotter
-from .capture import read_durable
+from .capture import check_whole, read_durable
 from .copy import NeedsReplicaError
 from .indexed import write_indexed
 
@@ -146,5 +146,5 @@ def _verified_saves(reader: SaveReader, progress: Progress | None) -> Iterator[l
     for save in reader:
         meter.advance(reader.path, save[-1].end)
         yield save
-    reader.check_end(Use.COPY)
+    check_whole(reader)
     meter.finish()

@@ -63,7 +63,7 @@ def _wal(
 
     \b
     If something is wrong, start with:
-      wal ls             check disks, writers, consumer lag and failed jobs
+      wal ls             check disks, writers, consumers, replicas and failed jobs
       wal verify PATH    check a log and its snapshots for damage
 
     Only repair, jobs --retry and jobs --discard modify the contents of a log.

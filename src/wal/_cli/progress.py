@@ -1,11 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The progress bar of long commands."""
+"""What long commands show while they run: a progress bar, and what the library logs."""
 
 from __future__ import annotations
 
+import logging
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+
+from .output import complain
 
 
 @contextmanager
@@ -21,3 +24,23 @@ def progress_bar(label: str, *, enabled: bool = True) -> Iterator[Callable[[int,
     with Progress(console=console, transient=True, redirect_stdout=False) as bar:
         task = bar.add_task(label, total=None)
         yield lambda done, total: bar.update(task, completed=done, total=total)
+
+
+class _StderrHandler(logging.Handler):
+    def emit(self, record: logging.LogRecord) -> None:
+        with suppress(OSError):  # a closed terminal must not stop the command
+            complain(record.getMessage())
+
+
+@contextmanager
+def logged_to_stderr() -> Iterator[None]:
+    """Within the block, show what the library logs."""
+    logger, handler = logging.getLogger("wal"), _StderrHandler()
+    level = logger.level
+    logger.addHandler(handler)
+    logger.setLevel(logging.INFO)
+    try:
+        yield
+    finally:
+        logger.setLevel(level)
+        logger.removeHandler(handler)

@@ -27,7 +27,7 @@ from typing import NamedTuple
 
 from .._backup.capture import End
 from .._backup.check import check_opens
-from .._backup.cut import Cut, Limit, out_of_reach
+from .._backup.cut import Cut, Limit, Reached, out_of_reach
 from .._backup.points import OLD_KIND
 from .._backup.staging import write_file
 from .._engine.directory import SegmentName
@@ -117,13 +117,13 @@ class _Snapshots(StoredSnapshots):
     def indexes(self) -> list[int]:
         return sorted({number >> PART_BITS for number in self._requests.numbers() if not number % _SLOT}, reverse=True)
 
-    def read(self, index: int) -> SnapshotData:
+    def _read_lazily(self, index: int) -> SnapshotData:
         with suppress(FileNotFoundError):
             return self._read_at(index << PART_BITS, lazy=True)
         return self._read_at((index << PART_BITS) + _SLOT, lazy=True)
 
     def download(self, index: int, directory: Path) -> None:
-        snapshot = self.read(index)
+        snapshot = self._read_lazily(index)
         with snapshot.open() as source, Snapshotter(directory)._write(index, snapshot.metadata) as target:
             shutil.copyfileobj(source, target)
 
@@ -244,21 +244,20 @@ class OldReplica:
         start.check(self.snapshots)
         return count + len(self.snapshots.indexes())
 
-    def restore(self, directory: Path, limit: Limit, progress: Progress | None) -> None:
+    def restore(self, directory: Path, limit: Limit, progress: Progress | None) -> Reached:
         """Write the files of the log to a directory, up to a limit."""
         cut, included = Cut(directory, self.path, limit), list[CopiedSegment]()
-        uploads: list[tuple[int, float]] = []  # the length of the current segment after each, and its time
+        uploads: list[tuple[str, int, float]] = []  # where each ends, and its time
 
         def includes(segment: CopiedSegment) -> bool:
             is_in_time = limit.time is None or segment.started <= limit.time
             return is_in_time and (limit.index is None or segment.first_index <= limit.index)
 
         def records(pieces: Iterator[Piece]) -> Iterator[bytes]:
-            uploads.clear()
             for piece in pieces:
                 if not piece.offset and (not included or includes(piece.segment)):
                     included.append(piece.segment)
-                uploads.append((piece.offset + len(piece.records), piece.time))
+                uploads.append((piece.segment.name, piece.offset + len(piece.records), piece.time))
                 yield piece.records
 
         def download() -> Iterator[str]:
@@ -266,9 +265,10 @@ class OldReplica:
                 write_file(directory / name, records(pieces))
                 yield name
 
-        cut.find(
-            download(), lambda end: limit.time is not None and uploads[bisect_left(uploads, (end,))][1] > limit.time
-        )
+        def time_of(segment: str, end: int) -> float:
+            return uploads[bisect_left(uploads, (segment, end))][2]
+
+        cut.find(download(), lambda end: limit.time is not None and time_of(uploads[-1][0], end) > limit.time)
         first = included[0]
         is_whole = not SegmentName.parse(first.name).sequence
         # A queue may have had unfinished jobs in any segment that it still kept.
@@ -293,6 +293,7 @@ class OldReplica:
         check_opens(directory, limit.registry or cut.indexes.stand_ins(), needs_file=bool(available))
         for index in set(usable) - set(marked) if limit.is_latest else ():  # a log does not open with these
             self.snapshots.download(index, directory)
+        return cut.reached(time_of(cut.segment, cut.end.offset))
 
     def _read_newest(self) -> Iterator[Piece]:
         with suppress(CompactedError):  # they were just merged, so they are at the end of the others now

@@ -36,7 +36,7 @@ from .._disk import processes
 from .._disk.files import OPERATING_SYSTEM, READ, File, FileSystem, is_from_handler, sync_directory
 from .._errors import CorruptionError, SnapshotNotFoundError, TornWriteError, WALError, WALNotFoundError
 from .._segment.decoder import Decoder, Position
-from .._segment.ending import classify, was_closed
+from .._segment.ending import classify, ends_with_footer, was_closed
 from .._segment.format import ALIGNMENT
 from .directory import SegmentName, exists, first_needed, list_segments
 from .kinds import is_shared, value_before
@@ -208,6 +208,25 @@ def judge_gap(path: Path, before: SegmentName, after: SegmentName) -> Corruption
     return CorruptionError(path, 0, f"the segments between {before} and {after} are missing")
 
 
+def _judge_skipped(fs: FileSystem, path: Path, names: list[SegmentName]) -> CorruptionError | None:
+    """
+    Return a finding if the log ended in a segment that recovery may skip. An older copy was put over the log.
+
+    A segment loses its zeros and its footer before it gets a successor, and these show it without reading the records.
+    """
+    live = _read_live(fs, path) if names else None
+    for name in names:
+        with suppress(FileNotFoundError), File(fs, path / str(name), READ) as file:
+            is_open = live and live[:2] == name and file.read(live.end, ALIGNMENT) == bytes(ALIGNMENT)
+            if is_open or ends_with_footer(file.read, file.size()):
+                reason = (
+                    "the log ended in this segment, but later ones exist. If a backup was copied over the log, put it"
+                    " in an empty directory instead"
+                )
+                return CorruptionError(file.path, 0, reason)
+    return None
+
+
 def segments_after(fs: FileSystem, path: Path, start: int | SegmentName | None) -> list[SegmentName]:
     """
     Return the segments that hold everything after an entry, or those from a segment on. ``None`` stands for all.
@@ -232,6 +251,7 @@ def segments_after(fs: FileSystem, path: Path, start: int | SegmentName | None) 
             if (position := first_needed(names, start)) is None:
                 reason = f"{path}: entries after {start} were purged. Open the log at a snapshot from valid_snapshots()"
                 raise SnapshotNotFoundError(start, reason)
+            raise_fatal([_judge_skipped(fs, path, names[:-1][: position + 1])], Use.OPEN)
             names = names[position:]
         gap = next(filter(None, (judge_gap(path, *pair) for pair in pairwise(names))), None)
         if not gap:

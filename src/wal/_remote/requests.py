@@ -13,9 +13,12 @@ carried out at any later time:
 from __future__ import annotations
 
 import logging
+import math
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from contextvars import ContextVar
 from itertools import islice
 from typing import TypeVar
 
@@ -29,6 +32,17 @@ MAX_DISCARDED = 1000  # one page of a listing
 
 _T = TypeVar("_T")
 _logger = logging.getLogger("wal")
+_longest_s = ContextVar("longest_s", default=math.inf)
+
+
+@contextmanager
+def impatient(seconds: float) -> Iterator[None]:
+    """Within the block, this thread retries no request for longer than this."""
+    token = _longest_s.set(seconds)
+    try:
+        yield
+    finally:
+        _longest_s.reset(token)
 
 
 def _check_wanted() -> None:
@@ -42,7 +56,7 @@ class Backoff:
 
     def __init__(self, timeout_s: float) -> None:
         _check_wanted()
-        self._deadline = monotonic() + timeout_s
+        self._deadline = monotonic() + min(timeout_s, _longest_s.get())
         self._pause_s = FIRST_PAUSE_S
 
     def pause(self, error: StoreUnavailableError) -> None:

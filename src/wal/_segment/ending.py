@@ -34,6 +34,7 @@ The footer
 from __future__ import annotations
 
 import struct
+from collections.abc import Callable
 from pathlib import Path
 
 from .._errors import CorruptionError, TornWriteError
@@ -70,6 +71,12 @@ def _parse_footer(data: bytes, offset: int) -> Position | None:
         if footer(end, crc) == (data, offset):
             return Position(end, crc)
     return None
+
+
+def ends_with_footer(read: Callable[[int, int], bytes], size: int) -> bool:
+    """Return whether the last bytes of a file are a footer."""
+    at = size - _FOOTER_BYTES
+    return not at % PAGE_BYTES and _parse_footer(read(at, _FOOTER_BYTES), at) is not None
 
 
 def classify(segment: Decoder, path: Path, *, is_last: bool) -> CorruptionError | None:

@@ -15,7 +15,7 @@ from ..arguments import SearchPaths
 from ..exits import Exit
 from ..monitoring.findings import findings
 from ..monitoring.monitor import Monitor
-from ..monitoring.status import LogStatus
+from ..monitoring.status import LogStatus, ReplicaStatus
 from ..output import complain, say, write_output
 
 if TYPE_CHECKING:
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 GAUGES: dict[str, tuple[str, Callable[[LogStatus], float]]] = {
     "wal_last_index": ("Index of the last value.", lambda log: log.last_index or 0),
-    "wal_size_bytes": ("Length of the log.", lambda log: log.bytes),
+    "wal_size_bytes": ("Length of the log and its snapshots.", lambda log: log.bytes),
     "wal_disk_free_bytes": ("Free space on its disk.", lambda log: log.free_bytes),
     "wal_last_append_timestamp_seconds": ("When a value was last appended.", lambda log: log.appended_s),
     "wal_writers": (
@@ -31,6 +31,13 @@ GAUGES: dict[str, tuple[str, Callable[[LogStatus], float]]] = {
         lambda log: max(len(log.processes), int(log.is_open)),
     ),
     "wal_problems": ("Problems that wal ls shows.", lambda log: len(findings(log))),
+}
+
+REPLICA_GAUGES: dict[str, tuple[str, Callable[[ReplicaStatus], float]]] = {
+    "wal_replica_last_index": ("Last index that a replica has.", lambda replica: replica.last_index),
+    "wal_replica_lag": ("Values still to replicate.", lambda replica: replica.lag),
+    "wal_replica_lag_seconds": ("Time since a replica last had every save.", lambda replica: replica.lag_s),
+    "wal_replica_running": ("Whether a replica has a replicator.", lambda replica: replica.is_running),
 }
 
 
@@ -84,6 +91,11 @@ class Collector:
             for path, log in logs:
                 gauge.add_metric([path], value(log))
             metrics.append(gauge)
+        for name, (text, figure) in REPLICA_GAUGES.items():
+            metrics.append(gauge := GaugeMetricFamily(name, text, labels=["log", "replica"]))
+            for path, log in logs:
+                for replica in log.replicas:
+                    gauge.add_metric([path, replica.store], figure(replica))
         syncs = HistogramMetricFamily("wal_fsync_duration_seconds", "Duration of syncs.", labels=["log"])
         lag = GaugeMetricFamily("wal_consumer_lag", "Values still to read.", labels=["log", "consumer"])
         jobs = GaugeMetricFamily("wal_jobs", "Jobs of a queue.", labels=["log", "state"])

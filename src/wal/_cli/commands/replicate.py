@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import logging
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from typing import Annotated
 
 import wal
@@ -12,11 +12,12 @@ import wal
 from ..._times import parse_duration
 from ..arguments import LogPath, ReplicaUrl, option
 from ..exits import Exit
-from ..output import complain
-from ..progress import progress_bar
+from ..progress import logged_to_stderr, progress_bar
 from ..signals import deferred_termination
 
 _MIN_INTERVAL_S = 0.01
+
+_logger = logging.getLogger("wal")
 
 
 def _interval(text: str) -> float:
@@ -51,18 +52,15 @@ def replicate(
     Example:
       wal replicate events s3://bucket/events
     """
-    logger, handler = logging.getLogger("wal"), _StderrHandler(logging.WARNING)
-    with progress_bar("Replicating") as progress, ExitStack() as stack:
-        logger.addHandler(handler)
-        stack.callback(logger.removeHandler, handler)
+
+    def close() -> None:
+        replicator.close()
+        _logger.info("%s: stopped, and replicated up to index %d", path, replicator.position)
+
+    with progress_bar("Replicating") as progress, logged_to_stderr(), ExitStack() as stack:
+        _logger.info("%s: replicating every %g s. Press Ctrl-C to upload what is left and stop", path, interval_s)
         with deferred_termination():
             replicator = wal.Replicator(path, store, interval_s=interval_s, keep_s=keep_s, progress=progress)
-            stack.callback(replicator.close)
+            stack.callback(close)
         replicator.wait()
     return Exit.OK
-
-
-class _StderrHandler(logging.Handler):
-    def emit(self, record: logging.LogRecord) -> None:
-        with suppress(OSError):  # a closed terminal must not stop replication
-            complain(record.getMessage())

@@ -10,19 +10,20 @@ import typer
 
 import wal
 
+from ..._backup.cut import Limit
 from ..._backup.replica import is_empty
+from ..._backup.restore import restore_to
 from ..._backup.staging import is_unfinished
 from ..._deprecation import LegacyFormatError
 from ..._engine.kinds import is_shared
-from ..._log.local.cursor import last_index
 from ..._options import integer
 from ..._remote.urls import open_store
 from ..._storage.layout import find_layout
-from ..._times import timestamp
+from ..._times import format_time, timestamp
 from ..arguments import NewPath, RegistryOption, ReplicaUrl, index_number, option
 from ..exits import Exit
 from ..output import say
-from ..progress import progress_bar
+from ..progress import logged_to_stderr, progress_bar
 from ..snapshots import explain_external_snapshots
 
 
@@ -53,7 +54,8 @@ def restore(
     """
     Restore a log from a replica made by wal replicate.
 
-    Every record is verified. If the command fails, it leaves no log behind.
+    Every record is verified. If the command fails, it leaves no log behind. It prints the index and the time that it
+    has reached.
 
     \b
     Examples:
@@ -67,13 +69,21 @@ def restore(
     if if_replica_exists and not is_unfinished(path) and _is_empty(store):
         say(f"{store} holds no replica yet; nothing to restore")
         return Exit.OK
-    with progress_bar("Restoring") as progress:
-        wal.restore(store, path, to_index=index, to_time=time, registry=registry, progress=progress)
-    if is_shared(path):
-        last = last_index(path)
-        say(f"Restored {path} up to index {last:,}" if last else f"Restored {path}, which was empty at that point")
-    else:
+    try:
+        with progress_bar("Restoring") as progress, logged_to_stderr():
+            reached = restore_to(store, path, Limit.of(index, time, registry), progress)
+    except LegacyFormatError:  # an archive, which has no times
+        with progress_bar("Importing") as progress:
+            wal.restore(store, path, to_index=index, to_time=time, registry=registry, progress=progress)
         say(f"Restored {path}")
+    else:
+        end = f" up to index {reached.index:,}" if reached.index else ", which was empty at that point"
+        say(f"Restored {path}{end if reached.is_exact else f' up to index {reached.index:,} or later'}")
+        if not is_shared(path):
+            say(f"Its last save comes from the restore point of {format_time(reached.time)}")
+        elif reached.index:
+            say(f"Its last value was appended at {format_time(reached.time)}")
+    if not is_shared(path):
         explain_external_snapshots(path, is_checked=bool(registry))
     return Exit.OK
 

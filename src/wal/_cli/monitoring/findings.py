@@ -9,6 +9,7 @@ from enum import IntEnum
 from typing import NamedTuple
 
 from ..._disk.shell import shell_quote
+from ..._engine.removal import replica_advice
 from ..exits import describe, next_step
 from ..units import duration, plural, size
 from .processes import process_names
@@ -41,7 +42,7 @@ class Finding(NamedTuple):
 
 def findings(log: LogStatus) -> list[Finding]:
     """Return the problems of a log, the worst first."""
-    return sorted([*_of_disk(log), *_of_processes(log), *_of_consumers(log), *_of_queue(log)])
+    return sorted([*_of_disk(log), *_of_processes(log), *_of_consumers(log), *_of_replicas(log), *_of_queue(log)])
 
 
 def _of_disk(log: LogStatus) -> Iterator[Finding]:
@@ -55,7 +56,7 @@ def _of_disk(log: LogStatus) -> Iterator[Finding]:
             f"Check that the disk works and has free space, then restart {writer}.",
         )
     minutes = log.free_bytes / log.bytes_per_s / 60 if log.bytes_per_s > 0 else 60
-    is_low = log.free_bytes < min(LOW_SPACE_BYTES, log.disk_bytes / 10)
+    is_low = _is_low(log)
     if is_low or minutes < 60:
         state = "is almost full" if is_low else f"will be full in {plural(round(minutes), 'minute')}"
         yield Finding(
@@ -119,6 +120,25 @@ def _of_consumers(log: LogStatus) -> Iterator[Finding]:
                 removal = f"wal.remove_consumer({str(log.path)!r}, {consumer.name!r})"
                 advice = f"Restart it, or remove it if it is obsolete: {removal}"
                 yield Finding(Severity.BEHIND, f"{problem}, and it is not running.", advice)
+
+
+def _of_replicas(log: LogStatus) -> Iterator[Finding]:
+    is_full = log.full or _is_low(log)
+    for replica in log.replicas:
+        is_holding = replica.kept_bytes and (is_full or not replica.is_running)
+        if replica.is_overdue or is_holding or (is_full and replica.lag and not replica.is_running):
+            problem = f"Replica {replica.store} is {plural(replica.lag, 'value')} and {duration(replica.lag_s)} behind"
+            problem += "." if replica.is_running else ", and its replicator is not running."
+            if is_full:
+                problem += " The log is out of space, and deletes nothing that the replica lacks."
+            elif replica.kept_bytes:
+                problem += f" The log cannot delete {size(replica.kept_bytes)} until that is replicated."
+            advice = replica_advice(replica.file, replica.is_running)
+            yield Finding(Severity.FULL if is_full else Severity.BEHIND, problem, advice)
+
+
+def _is_low(log: LogStatus) -> bool:
+    return log.free_bytes < min(LOW_SPACE_BYTES, log.disk_bytes / 10)
 
 
 def _of_queue(log: LogStatus) -> Iterator[Finding]:

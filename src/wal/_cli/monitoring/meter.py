@@ -23,16 +23,18 @@ from ..._engine.findings import find_closed_end
 from ..._engine.kinds import read_metadata
 from ..._engine.live import read_live
 from ..._engine.locks import has_writer
-from ..._engine.tail import CONSUMERS, FAILED, FULL, OWNED, Tail, published
+from ..._engine.removal import Copied, read_copies
+from ..._engine.tail import CONSUMERS, FAILED, FULL, LIVE, OWNED, TAIL, Tail, published, read_tail
 from ..._errors import CompactedError, CorruptionError, WALError, WALNotFoundError
 from ..._log.local.cursor import LocalValues, last_index
 from ..._log.local.locator import Locator
 from ..._log.local.position import committed_positions, position_files
 from ..._segment.batch import QUEUE
 from ..._storage.diagnosis import check_quickly
+from ..._storage.layout import find_backup_layout
 from .job_meter import JobMeter
 from .processes import OpenFiles, describe_processes
-from .status import ConsumerStatus, LogStatus, QueueStatus
+from .status import ConsumerStatus, LogStatus, QueueStatus, ReplicaStatus
 
 _FS = OPERATING_SYSTEM
 
@@ -61,6 +63,7 @@ class Meter:
         self.path = path
         self._looks: deque[_Look] = deque(maxlen=looks)
         self._sealed: dict[SegmentName, int] = {}  # the sizes of segments that no longer change
+        self._sizes: dict[SegmentName, int] = {}  # of all segments, at the last look
         self._locks: dict[str, int] | None = None
         self._read_at: tuple[float, int] | None = None
         self._end: tuple[int | None, CorruptionError | None] = None, None
@@ -77,6 +80,7 @@ class Meter:
         known = self._sealed | ({SegmentName(*tail[:2]): tail.end} if tail else {})
         sizes = {name: known.get(name) or segment_size(_FS, self.path, name) for name in names}
         self._sealed = {name: sizes[name] for name in names[:-2] if not (tail and name >= tail[:2])}
+        self._sizes = sizes
         self._looks.append(_Look(time.time(), tail, sum(sizes.values()), locking_pid(self.path, locks)))
 
     def status(self, files: OpenFiles) -> LogStatus:
@@ -113,7 +117,7 @@ class Meter:
             path=self.path,
             last_index=index,
             values_per_s=max(tail.value - old.tail.value, 0) / seconds if tail and old.tail else 0.0,
-            bytes=new.bytes,
+            bytes=new.bytes + _snapshot_bytes(self.path),
             bytes_per_s=(new.bytes - old.bytes) / seconds,
             free_bytes=free_bytes,
             appended_s=tail.time_ns / 1e9 if tail else _modified_s(self.path),
@@ -129,7 +133,15 @@ class Meter:
             queue=queue,
             is_open=is_open,
             disk_bytes=disk_bytes,
+            replicas=[self._replica(file, copied, tail) for file, copied in read_copies(_FS, self.path).items()],
         )
+
+    def _replica(self, file: Path, copied: Copied, tail: Tail | None) -> ReplicaStatus:
+        lag, lag_s = copied.lag(tail or read_tail(self.path / TAIL) or read_tail(self.path / LIVE))
+        kept = sum(size for name, size in list(self._sizes.items())[:-1] if str(name) >= copied.segment)
+        is_running = is_held(_FS, file)
+        is_overdue = bool(lag_s) and copied.is_overdue(is_running=is_running)
+        return ReplicaStatus(copied.store, file, copied.last_index, lag, lag_s, kept, is_running, is_overdue)
 
     def _removed_before_read(self, name: str, position: int) -> int:
         """Read what a consumer needs next, and return how many values were removed before it has read them."""
@@ -156,6 +168,14 @@ class Meter:
             except (CompactedError, WALNotFoundError):  # these jobs were removed before they were read
                 self._jobs = None
         return None
+
+
+def _snapshot_bytes(path: Path) -> int:
+    size = 0
+    for file in find_backup_layout(path).snapshots.glob("*.snap"):
+        with suppress(FileNotFoundError):  # it has just been released
+            size += file.stat().st_size
+    return size
 
 
 def _counts(tail: Tail) -> list[int]:

@@ -33,6 +33,32 @@ class ConsumerStatus:
 
 
 @dataclass(frozen=True, slots=True)
+class ReplicaStatus:
+    """
+    How a replica is doing, according to the log.
+
+    Attributes:
+        store: Where it is.
+        file: Its ``copied-*`` file.
+        last_index: The last index that it is known to have.
+        lag: How many values follow that.
+        lag_s: How many seconds ago it last had every save, or 0 if it has them now.
+        kept_bytes: The length of the full segments that the log cannot delete before they are replicated.
+        is_running: Whether it has a replicator.
+        is_overdue: Whether it has been behind for too long.
+    """
+
+    store: str
+    file: Path
+    last_index: int
+    lag: int
+    lag_s: float
+    kept_bytes: int
+    is_running: bool
+    is_overdue: bool
+
+
+@dataclass(frozen=True, slots=True)
 class QueueStatus:
     """
     How a queue is doing.
@@ -69,7 +95,7 @@ class LogStatus:
         path: Its directory.
         last_index: The index of the last value, or ``None`` if no writer has published it.
         values_per_s: How many values are appended per second.
-        bytes: Its length.
+        bytes: The length of its segments and snapshots.
         bytes_per_s: How fast that grows.
         free_bytes: How much space the disk has left.
         appended_s: When the last value was appended, in seconds since 1970.
@@ -85,6 +111,7 @@ class LogStatus:
         queue: Its jobs, if it is a queue.
         is_open: Whether it has a writer, visible or not.
         disk_bytes: The capacity of the disk.
+        replicas: Its replicas.
     """
 
     path: Path
@@ -106,3 +133,4 @@ class LogStatus:
     queue: QueueStatus | None
     is_open: bool
     disk_bytes: int
+    replicas: list[ReplicaStatus]

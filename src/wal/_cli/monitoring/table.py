@@ -62,6 +62,10 @@ def _log(status: LogStatus, width: int) -> list[str]:
         text = f"{consumer.lag:,} behind, committed {_age(consumer.committed_s)} ago"
         text += f", running in {process_names(consumer.processes)}" if consumer.is_running else ", not running"
         rows += wrap(f"  consumer {consumer.name}: ", text, width)
+    for replica in status.replicas:
+        lag = f"{replica.lag:,} and {duration(replica.lag_s)} behind" if replica.lag_s else "up to date"
+        text = f"index {replica.last_index:,}, {lag}, {'running' if replica.is_running else 'not running'}"
+        rows += wrap("  replica ", f"{replica.store}: {text}", width)
     if queue := status.queue:
         text = f"{queue.waiting:,} waiting, {queue.in_progress:,} in progress, {queue.failed:,} failed"
         text += f", taken by {process_names(queue.processes)}" if queue.has_worker else ""

@@ -10,6 +10,7 @@ from ..._disk.files import READ_WRITE, File
 from ..._engine.creation import create_temporary, install, seal, write_head
 from ..._engine.directory import SegmentName, check_not_moved, list_unfinished
 from ..._engine.observer import Rotation
+from ..._engine.removal import warn_of_replicas
 from ..._engine.repair import RepairReport
 from ..._engine.sizing import fit_segment_bytes
 from ..._engine.tail import (
@@ -146,6 +147,8 @@ class ActiveSegment:
         check_not_moved(self.path, self.directory)
         for unfinished in list_unfinished(self.fs, self.path):
             self.fs.unlink(self.path / unfinished)  # a writer has died here, or could not write it
+        if self._file:
+            warn_of_replicas(self.fs, self.path, self._file.path.name, is_kept=False)
         file = create_temporary(self.fs, self.path, str(name), self._file)
         try:
             return write_head(file, crc, self._metadata, [last], zeros=len(ZEROS))  # few, to fit on a full disk

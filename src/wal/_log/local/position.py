@@ -132,8 +132,7 @@ def position_files(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> dict[str
 
 def limit_position(file: bytes, last: int) -> bytes:
     """Return the content of a position file for a log that was cut back to index ``last``."""
-    copies = [Bookmark.decode(file[offset : offset + BOOKMARK_BYTES]) for offset in (0, _SECTOR_BYTES)]
-    if all(copy.position <= last for copy in copies if copy):
+    if all(copy.position <= last for copy in intact_copies(file)):
         return file
     return Bookmark(0, last, 0).encode().ljust(_SECTOR_BYTES, b"\0") + Bookmark(1, last, 0).encode()
 
@@ -145,6 +144,10 @@ def _read_all(fs: FileSystem, path: Path) -> Iterator[tuple[str, list[Bookmark]]
 
 
 def _read_copies(file: File) -> list[Bookmark]:
-    """Return the intact copies."""
-    copies = (Bookmark.decode(file.read(offset, BOOKMARK_BYTES)) for offset in (0, _SECTOR_BYTES))
+    return intact_copies(file.read(0, _SECTOR_BYTES + BOOKMARK_BYTES))
+
+
+def intact_copies(file: bytes) -> list[Bookmark]:
+    """Return the intact copies in the content of a position file."""
+    copies = (Bookmark.decode(file[offset : offset + BOOKMARK_BYTES]) for offset in (0, _SECTOR_BYTES))
     return [copy for copy in copies if copy]

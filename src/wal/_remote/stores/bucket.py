@@ -37,6 +37,9 @@ REQUESTS = 32
 FEW, MUCH_BYTES = 4, 4 << 20
 """If as many bytes were read at the same time, read only a few objects, or they may not arrive before the timeout."""
 
+LARGE_BYTES, LARGE_TIMEOUTS = 1 << 19, 4
+"""A server is silent during an upload. So one of more than this many bytes gets this many timeouts."""
+
 PREDECESSOR_CHECK_S = 1.0
 """How often to read the object before the one that is created, in seconds."""
 
@@ -142,8 +145,8 @@ class ObjectSeries(Series):
 
     max_bytes = 16 << 20
 
-    def __init__(self, bucket: Any, name: str, prefix: str, poll_s: float) -> None:
-        self._bucket = bucket
+    def __init__(self, bucket: Any, patient: Any, name: str, prefix: str, poll_s: float) -> None:
+        self._bucket, self._patient = bucket, patient
         self._name = name
         self._prefix = prefix
         self.poll_s = poll_s
@@ -154,12 +157,13 @@ class ObjectSeries(Series):
 
     def create(self, number: int, data: bytes, after: bytes = b"") -> bool:
         if after and monotonic() >= self._next_check:
-            if not (self.read(number - 1) or b"").startswith(after):
+            if not self._starts_with(number - 1, after):
                 return False
             self._next_check = monotonic() + PREDECESSOR_CHECK_S
         with _request(self._name):
             try:
-                obstore.put(self._bucket, self._path(number), data, mode="create", use_multipart=False)
+                bucket = self._patient if len(data) > LARGE_BYTES else self._bucket
+                obstore.put(bucket, self._path(number), data, mode="create", use_multipart=False)
             except obstore.exceptions.AlreadyExistsError as error:
                 # obstore raises this for every 409, but most of them report a transient conflict.
                 failure = _Failure.of(error)
@@ -167,6 +171,15 @@ class ObjectSeries(Series):
                     raise
                 return False
             return True
+
+    def _starts_with(self, number: int, prefix: bytes) -> bool:
+        with _request(self._name):
+            try:
+                return bytes(obstore.get_range(self._bucket, self._path(number), start=0, end=len(prefix))) == prefix
+            except (obstore.exceptions.BaseError, FileNotFoundError) as error:
+                if _Failure.of(error).code == "TimedOut":
+                    raise
+        return (self.read(number) or b"").startswith(prefix)  # not every server supports ranges
 
     def read(self, number: int) -> bytes | None:
         with _request(self._name):
@@ -228,7 +241,8 @@ class ObjectStore(Store):
 
     Args:
         url: The bucket and a prefix, such as ``s3://bucket/orders``.
-        request_timeout_s: The timeout of a single attempt.
+        request_timeout_s: How long the server may be silent before an attempt fails. An upload of more than 512 KiB
+            gets four times as long.
         timeout_s: How long to retry a failing request.
         poll_s: How often followers poll for new objects. Each poll is one request.
         options: Passed to ``obstore.store.from_url``, such as ``config``, ``credential_provider`` and
@@ -251,18 +265,24 @@ class ObjectStore(Store):
         self._poll_s = seconds("poll_s", poll_s)
         # An endpoint with http:// works as with the provider's own tools. All others have https:// anyway.
         request_timeout_s = seconds("request_timeout_s", request_timeout_s, positive=True)
-        defaults = {"timeout": f"{request_timeout_s}s", "allow_http": True}
-        client_options = {**defaults, **options.pop("client_options", {})}
+        client_options = options.pop("client_options", {})
         # Requests are repeated in one place, which must know of each one that was not answered.
         options["retry_config"] = {"max_retries": 0}
-        with _translated_errors(self.name):
-            self._bucket: Any = obstore.store.from_url(url, client_options=client_options, **options)
+
+        def connect(silence_s: float) -> Any:
+            timeouts = {"read_timeout": f"{silence_s}s", "timeout": f"{100 * silence_s}s"}
+            defaults = {"allow_http": True} | ({} if "timeout" in client_options else timeouts)
+            with _translated_errors(self.name):
+                return obstore.store.from_url(url, client_options=defaults | client_options, **options)
+
+        self._bucket = connect(request_timeout_s)
+        self._patient = self._bucket if url.startswith("memory:") else connect(LARGE_TIMEOUTS * request_timeout_s)
         endpoint = getattr(self._bucket, "config", {}).get("endpoint") or os.environ.get("AWS_ENDPOINT_URL", "")
         self._former_identity = f"{url.rstrip('/')} {endpoint}".strip()
         self.place = " ".join([self.name, *filter(None, _host_and_account(self._bucket))])
 
     def series(self, name: str) -> ObjectSeries:
-        return ObjectSeries(self._bucket, self.name, name, self._poll_s)
+        return ObjectSeries(self._bucket, self._patient, self.name, name, self._poll_s)
 
 
 def _host_and_account(bucket: Any) -> list[str]:

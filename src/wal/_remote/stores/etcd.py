@@ -18,6 +18,7 @@ from importlib import import_module
 from typing import Any
 
 from ..._deprecation import LegacyFormatError
+from ..._disk.clock import monotonic
 from ..._errors import StoreRefusedError, StoreUnavailableError
 from ..._segment.protobuf import read_varint, varint
 from ..._times import Duration, seconds
@@ -36,6 +37,9 @@ PAGE_KEYS, PAGE_OBJECTS = 10_000, 40
 
 FEW, MUCH_BYTES = 4, 1 << 20
 """After an answer with as many bytes, ask only for a few objects, or the next one may not arrive before the timeout."""
+
+SLOW_BYTES = 1 << 18
+"""A request gets one more timeout for every so many bytes."""
 
 MAX_DELETES = 100
 """etcd accepts 128 operations in a transaction."""
@@ -171,7 +175,7 @@ class EtcdStore(Store):
         user: The user name. It may be set before authentication is enabled. Expired tokens are renewed.
         password: The user's password.
         max_request_bytes: The members' ``--max-request-bytes``.
-        request_timeout_s: The timeout of a single attempt.
+        request_timeout_s: The timeout of a single attempt. It grows with the size of a request, and after a timeout.
         timeout_s: How long to retry a failing request.
         poll_s: How often followers poll for new objects.
     """
@@ -210,6 +214,7 @@ class EtcdStore(Store):
         self._request_timeout_s = seconds("request_timeout_s", request_timeout_s, positive=True)
         self._connections = [Connections(partial(self._connect, endpoint)) for endpoint in endpoints]
         self._member = 0
+        self._patience = 1  # doubles with each timeout, since the size of an answer is not known in advance
         self._token: str | None = None  # None: not logged in. Empty: the cluster needs no token
 
     def series(self, name: str) -> EtcdSeries:
@@ -254,7 +259,10 @@ class EtcdStore(Store):
     def _send(self, channel: Any, method: str, request: bytes, token: str = "") -> bytes:
         # A member without a leader must fail at once instead of waiting for one.
         metadata = [("hasleader", "true"), *([("token", token)] if token else [])]
-        answer: bytes = channel.unary_unary(method)(request, timeout=self._request_timeout_s, metadata=metadata)
+        started, timeout_s = monotonic(), self._request_timeout_s * (self._patience + len(request) / SLOW_BYTES)
+        answer: bytes = channel.unary_unary(method)(request, timeout=timeout_s, metadata=metadata)
+        if monotonic() - started < self._request_timeout_s:
+            self._patience = 1
         return answer
 
     def _translate(self, error: Any, member: int) -> StoreUnavailableError | StoreRefusedError:
@@ -265,6 +273,8 @@ class EtcdStore(Store):
         is_transient = "not supported for learner" in details or (self._login and _is_old_token(error))
         if (code in _REFUSALS and not is_transient) or "message larger than max" in details:
             return StoreRefusedError(reason)
+        if code == "DEADLINE_EXCEEDED":
+            self._patience = min(2 * self._patience, 8)
         if self._member == member:
             self._member = (member + 1) % len(self._endpoints)
         return StoreUnavailableError(reason)
