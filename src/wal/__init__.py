@@ -21,9 +21,8 @@ The value API, which assigns indexes and allows several writing processes:
     open, JSON                       an append-only log of bytes or objects
     consumer                         a named reader with a durable position
     Queue                            a job queue with retries
-    StateMachine                     an in-memory object that persists across restarts
 
-``wal.aio`` has both for asyncio.
+``StateMachine`` is an in-memory object that persists across restarts, on either API. ``wal.aio`` has the asyncio forms.
 """
 
 from __future__ import annotations
