@@ -10,17 +10,17 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Callable, Coroutine, Generator
+from collections.abc import Awaitable, Callable, Coroutine, Generator
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Self, Unpack, overload
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Self, Unpack
 
 from .._codec.codec import Codec, Serializer
 from .._engine.calls import Calls
 from .._engine.commit import PendingSave
 from .._log.state_machine import machine as blocking
 from .._log.state_machine.core import Core
-from .._log.state_machine.machine import E, MachineOptions, R, S
+from .._log.state_machine.machine import E, MachineOptions, S
 from .._wal.records import RecordRegistry
 from .awaitable import Closable
 from .batcher import Batcher
@@ -52,41 +52,22 @@ class StateMachine(Closable, Generic[S, E]):
     thread, on a state of its own.
     """
 
-    @overload
-    def __init__(
-        self: StateMachine[S, bytes],
-        path: str | os.PathLike[str] | Store,
-        apply: Callable[[S, bytes], S | None],
-        initial: S,
-        *,
-        codec: None = None,
-        **options: Unpack[MachineOptions[S]],
-    ) -> None: ...
-    @overload
     def __init__(
         self,
         path: str | os.PathLike[str] | Store,
         apply: Callable[[S, E], S | None],
         initial: S,
         *,
-        codec: Codec[E] | Serializer[E],
+        registry: RecordRegistry[Any, Any] | None = None,
+        codec: Codec[E] | Serializer[E] | None = None,
         **options: Unpack[MachineOptions[S]],
-    ) -> None: ...
-    @overload
-    def __init__(
-        self: StateMachine[S, R],
-        path: str | os.PathLike[str] | Store,
-        apply: Callable[[S, R], S | None],
-        initial: S,
-        *,
-        registry: RecordRegistry[R, Any],
-        **options: Unpack[MachineOptions[S]],
-    ) -> None: ...
-    def __init__(self, path: str | os.PathLike[str] | Store, apply: Any, initial: S, **options: Any) -> None:
-        self._path, self._new_machine = path, partial(blocking.StateMachine, path, apply, initial, **options)
+    ) -> None:
+        new: Callable[..., blocking.StateMachine[S, E]] = blocking.StateMachine
+        self._new_machine = partial(new, path, apply, initial, registry=registry, codec=codec, **options)
+        self._path = path
         self._opened: _Opened | None = None
         self._reloading: asyncio.Future[Any] | None = None
-        self._snapshots = 0  # that are being stored
+        self._storing: asyncio.Future[None] | None = None
 
     def __await__(self) -> Generator[Any, Any, Self]:
         return self.__aenter__().__await__()
@@ -143,7 +124,8 @@ class StateMachine(Closable, Generic[S, E]):
         """
         _, calls, saves, _, _ = self._get()
         if self._reloading is None:
-            return saves.save(partial(calls.call, self._submit), event)
+            update = saves.save(partial(calls.call, self._submit), event)
+            return update if self._reloading is None else self._then_settle(update)
         outcome = self._reloading.get_loop().create_future()
         self._reloading.add_done_callback(partial(self._update_later, event, outcome))
         return _await(outcome)
@@ -159,7 +141,7 @@ class StateMachine(Closable, Generic[S, E]):
         finally:
             if core.is_unknown:
                 self._reload()
-        if core.is_snapshot_due and not self._snapshots:
+        if core.is_snapshot_due and (self._storing is None or self._storing.done()):
             try:
                 self._start_snapshot().add_done_callback(self._report)
             except Exception as error:
@@ -189,6 +171,12 @@ class StateMachine(Closable, Generic[S, E]):
         while self._reloading is not None:
             await asyncio.wait([self._reloading])
 
+    async def _then_settle(self, call: Awaitable[Any]) -> Any:
+        try:
+            return await call
+        finally:
+            await self._settle()
+
     async def sync(self) -> None:
         """Wait until all updates so far are durable. See ``wal.StateMachine.update`` for the errors."""
         core, _, saves, _, _ = self._get()
@@ -201,21 +189,16 @@ class StateMachine(Closable, Generic[S, E]):
         """Save a snapshot now, unless there has been no event since the last one. See ``wal.StateMachine.snapshot``."""
         await self._settle()
         self._get().writer.check()
-        await asyncio.shield(self._start_snapshot())
+        await self._then_settle(asyncio.shield(self._start_snapshot()))
 
     def _start_snapshot(self) -> asyncio.Future[None]:
         core, _, _, _, helper = self._get()
         capture, reload = core.capture(), partial(asyncio.get_running_loop().call_soon_threadsafe, self._reload)
-        storing = helper.start(lambda: core.store(capture, reload) if capture else None)
-        self._snapshots += 1
-        storing.add_done_callback(self._end_snapshot)
-        return storing
-
-    def _end_snapshot(self, _: object) -> None:
-        self._snapshots -= 1
+        self._storing = helper.start(lambda: core.store(capture, reload) if capture else None)
+        return self._storing
 
     def _report(self, storing: asyncio.Future[None]) -> None:
-        if error := storing.exception():
+        if (error := storing.exception()) is not None:
             self._get().core.report_no_snapshot(error)
 
     async def close(self) -> None:

@@ -198,7 +198,7 @@ def _result_of(job: Job[_T]) -> asyncio.Future[_T]:
 def _resolve(future: asyncio.Future[_T], job: Job[_T]) -> None:
     if future.done():
         return  # it was cancelled
-    if error := job.exception():
+    if (error := job.exception()) is not None:
         future.set_exception(error)
     else:
         future.set_result(job.result())
