@@ -52,3 +52,49 @@ def tally(state: dict[str, int], event: bytes) -> None:
     """Count how often each event was applied."""
     name = event.decode()
     state[name] = state.get(name, 0) + 1
+
+
+@dataclass
+class Payment(wal.JSONRecord, wal.LogEntry):
+    index: int
+    account: str
+    cents: int
+
+
+@dataclass
+class Progress(wal.JSONRecord, wal.HardState):
+    committed: int = 0
+    teller: str = ""
+
+
+@dataclass
+class Checkpoint(wal.JSONRecord, wal.Snapshot):
+    index: int = 0
+    unit: str = "cents"
+
+
+REGISTRY = wal.RecordRegistry(entry=Payment, state=Progress, snapshot=Checkpoint)
+
+
+@dataclass
+class Books:
+    balances: dict[str, int] = field(default_factory=dict)
+    indexes: list[int] = field(default_factory=list)
+
+
+def pay(books: Books, entry: Payment) -> None:
+    """Also note each index, which shows an entry that is applied twice, out of order, or without its number."""
+    balance = books.balances.get(entry.account, 0) + entry.cents
+    if balance < 0:
+        raise ValueError("no money")
+    books.balances[entry.account] = balance
+    books.indexes.append(entry.index)
+
+
+def payment(cents: int = 1) -> Payment:
+    return Payment(wal.NEXT, "ada", cents)
+
+
+def books_after(count: int) -> Books:
+    """Return the state after this many times ``payment()``."""
+    return Books({"ada": count} if count else {}, [*range(1, count + 1)])

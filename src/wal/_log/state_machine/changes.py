@@ -28,7 +28,7 @@ def changed_fields(stored: bytes, current: bytes, state: Any) -> list[str]:
 
 def _compare(old: Any, new: Any, value: Any) -> Iterator[str]:
     cls: type = type(value)
-    if isinstance(old, dict) and isinstance(new, dict):
+    if isinstance(old, dict) and isinstance(new, dict) and old != new:
         if field_names(cls) is None:  # its keys are data
             items = value.values() if isinstance(value, dict) else [None] * len(new)
         else:

@@ -4,15 +4,20 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from dataclasses import is_dataclass
+from functools import partial
 from math import inf
 from typing import Any, Generic, TypeVar
 
 from ..._codec.adapting import Adapter
-from ..._codec.classes import check_class, import_msgspec
+from ..._codec.classes import check_class, import_msgspec, is_model
 from ..._codec.comparison import SIMPLE, fields_of, find_difference, same
+from ..._codec.serializers import expose_fields, model_functions
 from ..._codec.shapes import shape_of
+from ..._codec.unset import MARK, add_unset, restore_unset, split_unset
 from ..._engine.calls import raise_interrupt
 from ..._errors import RecordTypeError
+from .changes import changed_fields
 
 S = TypeVar("S")
 
@@ -26,16 +31,34 @@ class StateCodec(Generic[S]):
         if isinstance(initial, type):
             raise TypeError(f"the initial state is the class {initial.__name__}. Write {initial.__name__}()")
         try:
-            check_class(type(initial))
+            if not is_model(type(initial)):
+                check_class(type(initial))
         except RecordTypeError as error:
             raise RecordTypeError(f"{error}, or pass state_codec=") from error
-        self._encode: Callable[[S], bytes] = msgpack.Encoder().encode
-        self.decode: Callable[[bytes], S] = msgpack.Decoder(type(initial)).decode
+        self._encode: Callable[[S], bytes] = msgpack.Encoder(enc_hook=_lower_model).encode
+        self.decode: Callable[[bytes], S] = msgpack.Decoder(type(initial), dec_hook=_build_model).decode
         self.same = same
         shape = shape_of(type(initial), [])
-        adapter = Adapter(shape, msgspec.convert, lambda default: default)
-        if adapter.built or any(field.is_foreign for each in shape.walk() for field in each.fields):
+        fields = [(each.origin, field) for each in shape.walk() for field in each.fields]
+        # msgspec leaves the default of a missing field on its dataclass, and would then omit that field.
+        self._may_lack_defaults = any(is_dataclass(cls) and hasattr(cls, field.name) for cls, field in fields)
+        if any(hasattr(cls, "__attrs_attrs__") and field.name.startswith("_") for cls, field in fields):
+            encode = self._encode
+            self._encode = lambda state: encode(expose_fields(state))
+        adapter = Adapter(shape, partial(msgspec.convert, dec_hook=_build_model), lambda default: default)
+        if adapter.built or any(field.is_foreign for _, field in fields):
             self.decode = lambda data: adapter.build(msgpack.decode(data))
+
+    def load(self, data: bytes) -> tuple[S, list[str]]:
+        """Decode a snapshot that an earlier class may have written. Also return the fields that differ."""
+        state = self.decode(data)
+        try:
+            current = self._encode(expose_fields(state) if self._may_lack_defaults else state)
+            changes = changed_fields(data, current, state)
+            return self.decode(current) if changes and self._may_lack_defaults else state, changes
+        except Exception as error:  # the next snapshot reports it
+            raise_interrupt(error)
+            return state, []
 
     def encode(self, state: S, /, max_checked: float = inf, expected: bytes = b"") -> bytes:
         """
@@ -62,6 +85,23 @@ class StateCodec(Generic[S]):
         if difference:
             raise RecordTypeError(f"the state cannot be stored: {difference.explain(state)}")
         return data
+
+
+def _lower_model(value: Any) -> Any:
+    """Return a pydantic model as its parsed JSON, which only pydantic can read back."""
+    if not is_model(cls := value.__class__):
+        raise TypeError(f"Encoding objects of type {cls.__name__} is unsupported")
+    return import_msgspec().json.decode(add_unset(model_functions(cls)[0](value), value, True))
+
+
+def _build_model(cls: Any, stored: Any) -> Any:
+    if not is_model(cls):
+        return stored  # msgspec checks its type
+    body, unset = import_msgspec().json.encode(stored), frozenset[str]()
+    if MARK in body:
+        body, unset = split_unset(body)
+    restore_unset(model := model_functions(cls)[1](body), unset)
+    return model
 
 
 def _find_shared(value: Any, seen: set[int]) -> Any:

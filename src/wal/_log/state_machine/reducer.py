@@ -13,7 +13,6 @@ from ..._codec.messages import warn_caller
 from ..._engine.calls import raise_interrupt
 from ..._errors import RecordTypeError, SnapshotNotFoundError, add_context
 from ..._options import integer
-from .changes import changed_fields
 from .codec import StateCodec
 from .events import VERSION, Start
 
@@ -54,16 +53,14 @@ class Reducer(Generic[S]):
         snapshot, events = self._choose(path, starts)
         start, data = (snapshot.index, snapshot.data) if snapshot else (0, self._initial)
         subject = f"{path}: the snapshot of the state after event {start}"
+        codec = self.state_codec
         try:
-            state = self.state_codec.decode(data)
+            state, changes = codec.load(data) if isinstance(codec, StateCodec) else (codec.decode(data), [])
         except Exception as error:
             raise_interrupt(error)
             raise RecordTypeError(f"{subject} does not fit its class: {error!r}. {_REBUILD}") from error
-        codec = self.state_codec
-        if warns and snapshot and isinstance(codec, StateCodec):
-            changes = changed_fields(data, codec.encode(state, 0, data), state)
-            if changes:
-                warn_caller(f"{subject} was saved with other fields: {', '.join(changes)}. {_REBUILD}")
+        if warns and snapshot and changes:
+            warn_caller(f"{subject} was saved with other fields: {', '.join(changes)}. {_REBUILD}")
         expected, is_complete = start + 1, True
         for index, event in events:
             if index != expected:
