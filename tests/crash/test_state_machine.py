@@ -1,0 +1,66 @@
+"""Every crash of a simulated disk, at every moment of the life of a state machine on records."""
+
+from __future__ import annotations
+
+import logging
+from contextlib import suppress
+from functools import partial
+from random import Random
+
+import pytest
+
+import wal
+from crash.crashes import PATH, Watch
+from support.machines import REGISTRY, Books, Payment, Progress, pay
+from wal.testing import SimulatedDisk
+
+pytestmark = pytest.mark.proof
+
+
+def check(entries: list[Payment], options: dict, disk: SimulatedDisk, first: int, last: int) -> None:
+    """The log has every acknowledged entry, and the state is a replay of exactly those that it has."""
+    open_books = partial(wal.StateMachine, PATH, pay, Books(), registry=REGISTRY, fs=disk, **options)
+    storage, recovered = wal.open_storage(PATH, registry=REGISTRY, fs=disk)
+    with storage:
+        count, start = storage.last_index, storage.first_index
+        assert first <= count <= max(last, 0)
+        assert storage.entries(start, count + 1) == entries[start - 1 : count]
+        assert start == 1 or not options["keep_events"]
+        assert recovered.state in (Progress(), Progress(count, "eve"))
+    expected = Books()
+    for entry in entries[:count]:
+        pay(expected, entry)
+    with open_books() as books:
+        assert books.state == expected
+        pay(expected, Payment(books.update(Payment(wal.NEXT, "cy", 1)), "cy", 1))
+        books.snapshot()
+    with open_books() as books:
+        assert books.state == expected
+
+
+@pytest.mark.parametrize(("keep_events", "has_hard_state"), [(True, False), (False, True)])
+def test_after_any_crash_the_state_is_a_replay_of_the_entries(keep_events, has_hard_state, effort, count, caplog):
+    caplog.set_level(logging.CRITICAL, logger="wal")  # hundreds of repairs
+    for seed in range(effort(quick=1, full=15, deep=150)):
+        random, entries, options = Random(seed), [], {"keep_events": keep_events, "snapshot_every": 2 + seed % 3}
+        subsets = effort(quick=1, full=10, deep=50)
+        with Watch(SimulatedDisk(), partial(check, entries, options), subsets=subsets, seed=seed) as watch:
+            if has_hard_state:
+                with wal.open_storage(PATH, registry=REGISTRY, fs=watch.disk)[0] as storage:
+                    storage.save_state(Progress(0, "eve"))
+            for life in range(2):
+                options["version"] = life if keep_events else 0
+                with wal.StateMachine(PATH, pay, Books(), registry=REGISTRY, fs=watch.disk, **options) as books:
+                    for _ in range(effort(quick=4, full=8, deep=12)):
+                        with suppress(ValueError):
+                            books.update(Payment(wal.NEXT, "nobody", -random.randrange(1, 9)))
+                        account, index = random.choice(["ada", "bob" * 300]), len(entries) + 1
+                        entries.append(Payment(index, account, index))
+                        watch.report("begun", index)
+                        books.update(Payment(wal.NEXT, account, index))
+                        watch.report("done", index)
+                        watch.report("synced", index)
+            watch.look()
+        assert not watch.failure, f"seed {seed}"
+        assert any(name.endswith(".snap") for name in watch.disk.files())
+        count(crashes_of_a_simulated_disk=watch.crashes)
