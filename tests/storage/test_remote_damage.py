@@ -10,6 +10,7 @@ import pytest
 import wal
 from wal import CommitState, Entry, SnapshotData
 from wal._remote.objects import LogObject
+from wal._segment.truncation import Truncation, encode_truncation
 from wal.stores import DirectoryStore, MemoryStore
 
 
@@ -96,3 +97,14 @@ def test_a_log_of_another_kind_is_left_alone() -> None:
     log.create(1, LogObject(1, "owner", "values", "somebody").encode())
     with pytest.raises(wal.WALExistsError, match="values"):
         wal.open_storage(store)
+
+
+@pytest.mark.parametrize("is_decodable", [False, True])
+def test_a_record_of_an_unknown_type_does_not_pass_for_a_truncation(memory: Path, monkeypatch, is_decodable) -> None:
+    with wal.open_storage(DirectoryStore(memory))[0] as storage:
+        storage.save(None, entries(1, 3))
+        storage._backend._create_object([(99, encode_truncation(Truncation(1, 1), b""))], 1)
+    if is_decodable:  # as if the type had been added to the format, but not to recovery
+        monkeypatch.setattr("wal._storage.remote.recovery.decode_record", lambda *_: Truncation(1, 1))
+    with pytest.raises(wal.CorruptionError, match="record type 99 is unknown"):
+        wal.open_storage(DirectoryStore(memory))
