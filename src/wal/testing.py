@@ -21,6 +21,7 @@ directory as ``tmp_path``. Crashes, full disks, and damaged files are not tested
 
 from __future__ import annotations
 
+import warnings
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
@@ -153,7 +154,8 @@ class StorageConformance(ABC):
 
     def test_an_entry_replaces_all_from_its_index_on(self, tmp_path: Path) -> None:
         """An entry with a lower index removes those after it."""
-        with self.opened(tmp_path / "storage") as storage:
+        with self.opened(tmp_path / "storage") as storage, warnings.catch_warnings():
+            warnings.filterwarnings("ignore", "this save replaces entry ")  # unless it was opened with replace=True
             storage.save(None, [Entry(index, b"old") for index in range(1, 6)])
             storage.save(None, [Entry(3, b"new"), Entry(4, b"new")])
 
@@ -206,7 +208,7 @@ class StorageConformance(ABC):
     def test_a_snapshot_does_not_bring_back_replaced_entries(self, tmp_path: Path) -> None:
         """That includes replaced entries after its index."""
         with self.opened(tmp_path / "storage") as storage:
-            storage.save(None, [Entry(index, b"old") for index in range(1, 6)])
+            storage.save(CommitState(1), [Entry(index, b"old") for index in range(1, 6)])
             storage.save(CommitState(4), [Entry(3, b"new"), Entry(4, b"new")])
             storage.save_snap(self.snapshot(4))
 

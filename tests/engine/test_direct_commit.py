@@ -25,7 +25,7 @@ def counter(write):
                 write(save.state)
                 save.indexes = save.state
 
-    def write_one(records, size, state):
+    def write_one(records, size, state, sync):
         write(state)
         return state, None
 
@@ -96,3 +96,11 @@ def test_an_uncontended_append_makes_few_python_calls(path):
             log.append(b"value")
             sys.setprofile(None)
     assert min(counts) <= 11
+
+
+@pytest.mark.parametrize("sync", [False, True])
+def test_an_idle_log_syncs_as_the_commit_asks(path, sync):
+    with wal.WAL.create(path, sync=False) as log:
+        log.save(None, [wal.Entry(1)])
+        log._commits.commit([], 0, sync, lambda state: state)
+        assert log._backend._encoder.synced is sync

@@ -1,6 +1,8 @@
 """A large save is written in pieces: with little memory, and still atomically."""
 
 import random
+import subprocess
+import sys
 import tracemalloc
 
 import pytest
@@ -60,3 +62,45 @@ def test_a_crash_between_pieces_leaves_all_of_a_save_or_nothing(monkeypatch, cap
         assert found == entries[: state.committed]
         outcomes.add(state.committed)
     assert outcomes == {1, 5}
+
+
+OVERSIZED = """
+import itertools, resource, sys
+from dataclasses import dataclass
+import wal
+
+@dataclass
+class Blob(wal.JSONRecord, wal.LogEntry):
+    index: int
+    text: str
+
+TEXT = "x" * 8_000_000
+resource.setrlimit(resource.RLIMIT_AS, (1_200_000_000, 1_200_000_000))
+with wal.WAL.create(sys.argv[1], registry=wal.RecordRegistry(entry=Blob)) as log:
+    for number in lambda index: index, lambda index: wal.NEXT:
+        fresh = (Blob(number(index), TEXT + "y") for index in itertools.count(1))
+        small_at_first = [Blob(number(index), TEXT if index > 300 else "") for index in range(1, 1000)]
+        for entries in fresh, small_at_first, [Blob(number(1), "")] * 10_000_001:
+            try:
+                log.save(None, entries)
+            except wal.EntryTooLargeError:
+                print("refused")
+    print(log.save(None, [Blob(wal.NEXT, TEXT)]))
+"""
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="limits the address space")
+def test_a_save_past_the_limits_is_refused_before_it_fills_the_memory(path):
+    done = subprocess.run([sys.executable, "-c", OVERSIZED, path], capture_output=True, text=True)
+    assert (done.stdout, done.returncode) == ("refused\n" * 6 + "range(1, 2)\n", 0), done.stderr
+
+
+def test_an_iterator_whose_place_is_taken_meanwhile_is_numbered_again(path):
+    def entries():
+        yield wal.Entry(wal.NEXT, b"first")
+        log.save(None, [wal.Entry(wal.NEXT, b"between")])
+        yield wal.Entry(wal.NEXT, b"second")
+
+    with wal.WAL.create(path) as log:
+        assert log.save(wal.CommitState(wal.NEXT), entries()) == range(2, 4)
+        assert ([entry.data for entry in log.entries()], log.state.committed) == ([b"between", b"first", b"second"], 3)

@@ -135,3 +135,24 @@ def test_a_pending_save_keeps_its_log_open(path):
 def test_help_names_every_option():
     for call in wal.read_wal, wal.WAL.create:
         assert [name for name in wal.Options.__annotations__ if f"``{name}" not in inspect.getdoc(call)] == []
+
+
+@pytest.mark.parametrize("lazy", [False, True])
+def test_entries_that_start_after_a_purge_get_a_warning_unless_the_snapshot_is_given(path, lazy):
+    marker = wal.SnapshotMarker(2)
+    with wal.WAL.create(path) as log:
+        for index in 1, 2:
+            log.save(None, [wal.Entry(index)])
+            log.save_snap(wal.SnapshotMarker(index))
+        log.save(None, [wal.Entry(3)])
+    wal.read_wal(path, lazy=lazy).wal.close()
+    assert wal.purge(path, marker)
+    with pytest.raises(RuntimeWarning, match=r"after snapshot 1.*open_storage"):  # which must unlock the log
+        wal.read_wal(path, lazy=lazy)
+    with pytest.warns(RuntimeWarning) as caught:
+        log, _, _, entries = wal.read_wal(path, lazy=lazy)
+    with log:
+        assert (list(entries), caught[0].filename) == ([wal.Entry(2), wal.Entry(3)], __file__)
+    with wal.read_wal(path, marker, lazy=lazy).wal as log:
+        log.truncate_before(3)
+    wal.read_wal(path, lazy=lazy).wal.close()  # now the application has chosen the start

@@ -378,3 +378,31 @@ def test_a_log_starts_no_thread(path: Path) -> None:
         for index in range(1, 5):
             log.save_entry([Entry(index, bytes(SMALL))])
         assert threading.enumerate() == before
+
+
+@pytest.mark.parametrize("kind", ["log", "reader", "store", "memory"])
+def test_entries_default_to_the_whole_log(path, kind):
+    saved = [wal.Entry(index, b"x") for index in range(1, 6)]
+    with wal.open_storage(wal.stores.MemoryStore())[0] if kind == "store" else wal.WAL.create(path) as log:
+        memory = wal.MemoryStorage()
+        source = wal.WALReader(path) if kind == "reader" else memory if kind == "memory" else log
+        assert source.entries() == []
+        log.save(None, saved)
+        memory.append(saved)
+        for each in log, memory:
+            each.truncate_before(3)
+        assert (source.entries(), source.entries(4), source.entries(6)) == (saved[2:], saved[3:], [])
+        assert (source.entries(hi=5), source.entries(max_size=1)) == (saved[2:4], saved[2:3])
+        with pytest.raises(wal.UnavailableError):
+            source.entries(7)
+        with pytest.raises(wal.CompactedError):
+            source.entries(hi=2)
+
+
+def test_entries_default_to_those_that_exist_if_a_snapshot_is_ahead_of_them(path):
+    with wal.WAL.create(path) as log:
+        log.save(None, [wal.Entry(1)])
+        log.save_snap(wal.SnapshotMarker(5))
+        assert log.entries() == wal.WALReader(path).entries()
+        log.save(None, [wal.Entry(wal.NEXT)])
+        assert log.entries() == [wal.Entry(6)]

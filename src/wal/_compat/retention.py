@@ -61,7 +61,7 @@ def release(storage: Any, retention: SegmentRetention, observer: wal.Observer | 
     release_dbs(snapshotter, oldest.index)
     snapshotter.remove_before(oldest.index)
     removed = _purge(storage.path, oldest, keep=retention.segments, archived=archived, **reading)
-    if removed and observer:
+    if removed and observer is not None:
         notify(observer.purged, removed)
 
 

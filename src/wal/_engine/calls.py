@@ -86,7 +86,7 @@ def find_interrupt(error: BaseException) -> BaseException | None:
 
 def raise_interrupt(error: BaseException) -> None:
     """If a signal handler has raised an exception, and that has led to this one, raise that again."""
-    if interrupt := find_interrupt(error):
+    if (interrupt := find_interrupt(error)) is not None:
         raise interrupt
 
 

@@ -79,7 +79,7 @@ class Log(Uncopyable, LogReader[V]):
         fs: FileSystem = OPERATING_SYSTEM,
     ) -> None:
         sync = flag("sync", sync, default=True)
-        if isinstance(observer, type) or (observer and not hasattr(observer, "committed")):
+        if isinstance(observer, type) or (observer is not None and not hasattr(observer, "committed")):
             raise TypeError(f"observer must be an instance of wal.Observer, not {observer!r:.80}")
         self._location = select(path, fs)
         self._backend = backend = self._location.open_backend(
@@ -226,7 +226,7 @@ class Log(Uncopyable, LogReader[V]):
     def _write_group(self, group: list[PendingSave]) -> Report:
         values = group[0].records if len(group) == 1 else [value for save in group for value in save.records]
         expected_index = group[0].indexes.start if group[0].alone else None
-        indexes, report = self._write(values, sum([save.size for save in group]), expected_index, len(group))
+        indexes, report = self._write(values, sum([save.size for save in group]), expected_index, saves=len(group))
         index = indexes.start
         for save in group:
             save.indexes = range(index, index + len(save.records))
@@ -234,7 +234,7 @@ class Log(Uncopyable, LogReader[V]):
         return report
 
     def _write(
-        self, values: list[bytes], size: int, expected_index: int | None, saves: int = 1
+        self, values: list[bytes], size: int, expected_index: int | None, sync: bool = True, saves: int = 1
     ) -> tuple[range, Report]:
         try:
             first, written, write_s, sync_s, has_work = self._backend.commit(values, size, expected_index)

@@ -1,0 +1,111 @@
+"""The errors of first mistakes say what to change."""
+
+from dataclasses import dataclass
+
+import pydantic
+import pytest
+
+import wal
+from wal import NEXT, Entry
+
+
+@dataclass
+class Put(wal.JSONRecord, wal.LogEntry):
+    index: int
+
+
+class Delete(wal.JSONRecord, wal.LogEntry, pydantic.BaseModel):
+    index: int
+
+
+@dataclass
+class Runs(wal.JSONRecord, wal.HardState):
+    runs: int = 0
+
+
+@pytest.fixture
+def storage(path):
+    with wal.open_storage(path, registry=wal.RecordRegistry(entry=Put, state=Runs))[0] as storage:
+        yield storage
+
+
+@pytest.mark.parametrize("index", [1, NEXT])
+def test_swapped_arguments_and_a_bare_entry_are_shown_the_call(storage, index):
+    put = Put(index)
+    swapped = [([put], None), ([put], Runs()), (put, None), (iter([put]), None), (None, [Runs()])]
+    for arguments in [*swapped, (None, put), (None, Delete(index=index)), (None, 5)]:
+        with pytest.raises(TypeError, match=r"save\(None, \[entry\]\)") as caught:
+            storage.save(*arguments)
+        assert "RecordRegistry" not in str(caught.value)
+    assert storage.last_index == 0
+
+
+@pytest.mark.parametrize("index", [1, NEXT])
+def test_a_class_that_the_union_lacks_is_added_to_it(storage, index):
+    with pytest.raises(wal.RecordTypeError, match=r"RecordRegistry\(entry=Put \| Delete\)"):
+        storage.save(None, [Delete(index=index)])
+
+
+def test_bytes_are_wrapped_in_an_entry(path):
+    with wal.WAL.create(path) as log, pytest.raises(wal.RecordTypeError, match=r"wal\.Entry\(wal\.NEXT, data\)"):
+        log.save(None, [b"hello"])
+
+
+@pytest.mark.parametrize("state", [None, Runs(2)])
+def test_a_snapshot_needs_a_state_class_with_committed(storage, state):
+    storage.save(Runs(1), [Put(NEXT)])
+    with pytest.raises(wal.IndexOrderError, match="Runs needs a field or a property named committed"):
+        storage.save_snap(wal.SnapshotData(1), state)
+
+
+class Ported:
+    def __init__(self, number=0):
+        self.number = number
+
+    def marshal(self):
+        return b"%d" % self.number
+
+    @classmethod
+    def unmarshal(cls, data):
+        return cls(int(data))
+
+
+class PortedEntry(Ported, wal.LogEntry):
+    def get_index(self):
+        return self.number
+
+
+class PortedMarker(Ported, wal.Snapshot):
+    def get_index(self):
+        return self.number
+
+
+class PortedState(Ported, wal.HardState):
+    def get_committed(self):
+        return self.number
+
+
+def test_get_index_is_named(tmp_path):
+    advice = r"property named index\. The log does not call get_index\(\)"
+    with wal.WAL.create(tmp_path / "a", registry=wal.RecordRegistry(entry=PortedEntry)) as log:
+        for number in 1, NEXT:
+            with pytest.raises(wal.RecordTypeError, match=advice):
+                log.save(None, [PortedEntry(number)])
+    with pytest.raises(wal.RecordTypeError, match=advice):
+        wal.WAL.create(tmp_path / "b", registry=wal.RecordRegistry(snapshot=PortedMarker))
+
+
+def test_get_committed_gets_a_warning_and_keeps_working(path):
+    with pytest.warns(RuntimeWarning, match=r"property named committed\. The log does not call get_committed\(\)"):
+        log = wal.WAL.create(path, registry=wal.RecordRegistry(state=PortedState))
+    with log:
+        log.save(PortedState(1), [Entry(1)])
+        assert log.state.number == 1
+
+
+def test_a_getter_beside_the_property_is_no_mistake(path):
+    class Both(PortedState):
+        committed = property(PortedState.get_committed)
+
+    with wal.WAL.create(path, registry=wal.RecordRegistry(state=Both)) as log:
+        assert log.save(Both(1), [Entry(1)]) == range(1, 2)
