@@ -4,6 +4,7 @@ import json
 from contextlib import closing
 from dataclasses import dataclass, make_dataclass
 
+import pydantic
 import pytest
 
 import wal
@@ -141,3 +142,20 @@ def test_a_log_of_values_does_not_pass_unchecked(memory):
         with wal.open(location) as log:
             log.append(b"value")
         assert verify(location, "NEW")[0] == Exit.USAGE
+
+
+class Paid(wal.JSONRecord, wal.LogEntry, pydantic.BaseModel):
+    index: int
+
+
+@pytest.mark.filterwarnings("ignore:Pay was stored with cents")
+def test_a_renamed_field_is_found_between_records_that_recovery_would_check(path, monkeypatch):
+    def define(name):
+        return pydantic.create_model("Pay", __base__=Paid, **{name: (int, 0)})
+
+    for index, name in enumerate(["cents", "cents", "amount", "cents", "cents"], 1):
+        cls = define(name)
+        with wal.open_storage(path, registry=wal.RecordRegistry(entry=cls))[0] as storage:
+            storage.save(None, [cls(index=index, **{name: 5})])
+    monkeypatch.setitem(globals(), "PAID", wal.RecordRegistry(entry=define("cents")))
+    assert "Pay was stored with amount" in verify(path, "PAID")[1]

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import warnings
 from contextlib import closing
+from contextvars import copy_context
 from dataclasses import asdict
 from functools import partial
 from pathlib import Path
@@ -15,6 +16,7 @@ import wal
 
 from ..._backup.indexed import add_range, missing_ranges
 from ..._backup.scan import LogScan
+from ..._codec.drift import checks_all
 from ..._disk.files import OPERATING_SYSTEM
 from ..._engine.findings import LostSavesError, Use, is_fatal
 from ..._engine.inspection import list_findings
@@ -102,9 +104,11 @@ def _verify_local(path: Path, registry: RegistryOption, *, as_json: bool) -> Exi
 
 def _try_recovery(location: str, registry: wal.RecordRegistry[Any]) -> dict[str, Any]:
     """Return fields for the report: how many entries recovery returns, or why it fails."""
+    context = copy_context()
+    context.run(checks_all.set, True)
     try:
         with warnings.catch_warnings(record=True, action="always", category=RuntimeWarning) as caught:
-            count = len(_recover(location, registry))
+            count = len(context.run(_recover, location, registry))
         return {"recovered_entries": count, "warnings": [warning.message for warning in caught]}
     except wal.WALExistsError:
         raise ArgumentsError(f"--registry applies to a WAL or a storage, and {location} is neither") from None
