@@ -1,81 +1,47 @@
 """
-A key-value store that survives ``kill -9``, built on its own three record classes.
+A key-value store that survives ``kill -9``, built on a record class and ``wal.StateMachine``.
 
 Run this file to test it: a child process writes until it is killed, several times over, and each recovery must return
 every write that was acknowledged.
 """
 
-import json
 import random
 import subprocess
 import sys
 import tempfile
 import time
-from contextlib import closing
 from dataclasses import dataclass
 from itertools import count
 from pathlib import Path
 
 import wal
 
-SNAPSHOT_INTERVAL = 500  # entries
-
 
 @dataclass
 class Put(wal.JSONRecord, wal.LogEntry):
-    """An entry: one change."""
+    """An entry: sets several keys in one atomic transaction."""
 
     index: int
-    key: str
-    value: str
+    values: dict[str, str]
 
 
 @dataclass
-class Progress(wal.JSONRecord, wal.HardState):
-    """The hard state: saved atomically with the entries. Recovery returns the last one."""
+class Store:
+    """The state, which snapshots save."""
 
-    committed: int = 0
-    transactions: int = 0
-
-
-@dataclass
-class Checkpoint(wal.JSONRecord, wal.Snapshot):
-    """A snapshot marker: replay can start after this index."""
-
-    index: int = 0
+    values: dict[str, str]
+    transactions: int
 
 
-REGISTRY = wal.RecordRegistry(entry=Put, state=Progress, snapshot=Checkpoint)
+def apply(store: Store, put: Put) -> None:
+    store.values.update(put.values)
+    store.transactions = put.index
 
 
-class KeyValueStore:
-    """A dictionary whose changes are logged before they are applied."""
-
-    def __init__(self, path: Path) -> None:
-        """Load the newest snapshot, and replay the entries after it."""
-        self.storage, recovered = wal.open_storage(path, registry=REGISTRY)
-        self.progress = recovered.state
-        self.checkpoint: Checkpoint = recovered.marker or Checkpoint()
-        self.values: dict[str, str] = json.loads(recovered.snapshot.data) if recovered.snapshot else {}
-        self.values.update((entry.key, entry.value) for entry in recovered.entries)
-
-    def put(self, values: dict[str, str]) -> None:
-        """Set several keys in one atomic, durable transaction. For many threads, see ledger.py."""
-        entries = [Put(wal.NEXT, key, value) for key, value in values.items()]
-        self.storage.save(Progress(wal.NEXT, self.progress.transactions + 1), entries)
-        self.progress = self.storage.state
-        self.values.update(values)
-        if self.progress.committed - self.checkpoint.index >= SNAPSHOT_INTERVAL:
-            self.compact()
-
-    def compact(self) -> None:
-        """Save a snapshot, and then delete what it makes obsolete."""
-        self.checkpoint = Checkpoint(self.progress.committed)
-        self.storage.save_snap(wal.SnapshotData(self.checkpoint.index, json.dumps(self.values).encode()))
-        self.storage.release(self.checkpoint)
-
-    def close(self) -> None:
-        self.storage.close()
+def open_store(path: Path) -> wal.StateMachine[Store, Put]:
+    """Load the newest snapshot, and replay the entries after it. Old entries are deleted."""
+    registry = wal.RecordRegistry(entry=Put)
+    return wal.StateMachine(path, apply, Store({}, 0), registry=registry, snapshot_every=50, keep_events=False)
 
 
 # ------------------------------------------------------------------------------------------------ the test
@@ -88,9 +54,9 @@ def transaction(number: int) -> dict[str, str]:
 
 def write_until_killed(path: Path) -> None:
     """Write forever, and acknowledge each transaction on standard output."""
-    store = KeyValueStore(path)
-    for number in count(store.progress.transactions + 1):
-        store.put(transaction(number))
+    store = open_store(path)
+    for number in count(store.state.transactions + 1):
+        store.update(Put(wal.NEXT, transaction(number)))
         print(number, flush=True)
 
 
@@ -108,14 +74,11 @@ def main(kills: int = 5) -> None:
     with tempfile.TemporaryDirectory() as directory:
         for _ in range(kills):
             acknowledged = write_and_kill(Path(directory))
-            with closing(KeyValueStore(Path(directory))) as store:
-                found, covered = store.progress.transactions, store.checkpoint.index
-                print(
-                    f"kill -9 after {acknowledged:4} acknowledged transactions: recovered {found:4},"
-                    f" from snapshot {covered} and {store.storage.last_index - covered} entries"
-                )
+            with open_store(Path(directory)) as store:
+                found = store.state.transactions
+                print(f"kill -9 after {acknowledged:4} acknowledged transactions: recovered {found:4}")
                 expected = {key: value for number in range(found) for key, value in transaction(number + 1).items()}
-                if not acknowledged <= found <= acknowledged + 1 or store.values != expected:
+                if not acknowledged <= found <= acknowledged + 1 or store.state.values != expected:
                     sys.exit("FAILED: the store differs from what it acknowledged")
     print("Every acknowledged transaction survived, and none was applied in part.")
 

@@ -1,8 +1,14 @@
 """
-A ledger that many threads can use at once, as the threads of a web server would.
+A ledger for many threads, with replay, locking and snapshots written by hand. Run this file with a directory to try it.
 
-One lock puts validating, logging and applying into the same order. Threads wait for the disk outside it, so they share
-a sync. Snapshots bound the disk space and the time to start. Run this file with a directory to try it.
+``wal.StateMachine`` does all of this for you. Write it yourself only if you need a hard state that changes with each
+save, as here, or Raft. Then keep these rules:
+
+1.  Validate, submit and apply under one lock. Wait for the disk outside it, so that threads share a sync.
+2.  Apply the entry with the index that it got, as replay will see it, and not with ``wal.NEXT``.
+3.  Take a snapshot at the last applied index. ``last_index`` leaves out saves in progress, which a restart would then
+    apply twice.
+4.  Open the log with ``open_storage``, which returns the snapshot. ``read_wal`` does not.
 """
 
 import json
@@ -10,7 +16,7 @@ import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import wal
 
@@ -43,11 +49,10 @@ class Ledger:
     def __init__(self, path: str, snapshot_every: int = 1000) -> None:
         self.storage, recovered = wal.open_storage(path, registry=REGISTRY)
         self.balances: dict[str, int] = json.loads(recovered.snapshot.data) if recovered.snapshot else {}
+        self._applied = self._covered = recovered.snapshot.index if recovered.snapshot else 0
         for entry in recovered.entries:
             self._apply(entry)
         self.deposited = recovered.state.deposited
-        self._applied = self.storage.last_index
-        self._covered = recovered.snapshot.index if recovered.snapshot else 0
         self._snapshot_every = snapshot_every
         self._lock, self._snapshot_lock = threading.Lock(), threading.Lock()
 
@@ -60,8 +65,8 @@ class Ledger:
                 raise ValueError(f"{entry.source} has insufficient funds")
             deposited = self.deposited + (entry.amount if isinstance(entry, Deposit) else 0)
             pending = self.storage.submit(Totals(wal.NEXT, deposited), [entry])  # if this raises, nothing has changed
-            self._apply(entry)
-            self.deposited, self._applied = deposited, pending.indexes[-1]
+            self._apply(replace(entry, index=pending.indexes[-1]))
+            self.deposited = deposited
         pending.wait()  # if this raises, the balances are ahead of the log: open the ledger again
         self._snapshot_if_due()
         return pending.indexes[-1]
@@ -71,13 +76,14 @@ class Ledger:
             self.balances[entry.source] -= entry.amount
         account = entry.target if isinstance(entry, Transfer) else entry.account
         self.balances[account] = self.balances.get(account, 0) + entry.amount
+        self._applied = entry.index
 
     def _snapshot_if_due(self) -> None:
         if not self._snapshot_lock.acquire(blocking=False):
             return  # another thread is at it
         try:
             if self._applied - self._covered >= self._snapshot_every:
-                with self._lock:  # the balances and their index must match; last_index may lag behind
+                with self._lock:  # the balances and their index must match
                     snapshot = wal.SnapshotData(self._applied, json.dumps(self.balances).encode())
                 self.storage.save_snap(snapshot)  # other threads keep posting meanwhile
                 self.storage.release(snapshot)

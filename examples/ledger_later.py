@@ -1,5 +1,5 @@
 """
-The second version of ``ledger.py``. It opens the first one's directory, and keeps none of its classes.
+The second version of ``ledger.py``: a state machine that opens the first one's directory, with none of its classes.
 
 ``Deposit`` is now ``Credit``. Whole ``amount``s have become ``Decimal``s, ``source`` and ``target`` have become
 ``payer`` and ``payee``, and the hard state has a new name and a new field. No stored byte is rewritten. Before
@@ -8,7 +8,6 @@ deploying, run ``wal verify --registry ledger_later:REGISTRY DIRECTORY``.
 
 import json
 import sys
-from contextlib import closing
 from dataclasses import dataclass
 from decimal import Decimal
 from typing import Any
@@ -41,51 +40,40 @@ class Transfer(wal.JSONRecord, wal.LogEntry):
 @dataclass(frozen=True)
 class Audit(wal.JSONRecord, wal.HardState):
     committed: int = 0
-    credited: Decimal = Decimal(0)
+    credited: Decimal = Decimal(0)  # by the first version: a state machine only advances `committed`
     currency: str = "EUR"  # a new field needs only a default
 
 
 REGISTRY = wal.RecordRegistry(entry=Credit | Transfer, state=Audit)
 
 
-class Ledger:
-    """For brevity, this one serves a single thread and takes snapshots on request."""
+class Snapshots:
+    """Reads the snapshots that the first version wrote by hand, with ints, and writes them with strings."""
 
-    def __init__(self, path: str) -> None:
-        self.storage, recovered = wal.open_storage(path, registry=REGISTRY)
-        # The bytes of a snapshot are the application's own: the first version wrote ints, and this one writes strings.
-        stored: dict[str, int | str] = json.loads(recovered.snapshot.data) if recovered.snapshot else {}
-        self.balances = {account: Decimal(amount) for account, amount in stored.items()}
-        for entry in recovered.entries:
-            self._apply(entry)
-        self.credited = recovered.state.credited
+    def dumps(self, balances: dict[str, Decimal]) -> str:
+        return json.dumps(balances, default=str)
 
-    def post(self, entry: Credit | Transfer) -> None:
-        if entry.amount <= 0:
-            raise ValueError("the amount must be positive")
-        if isinstance(entry, Transfer) and self.balances.get(entry.payer, 0) < entry.amount:
+    def loads(self, data: str) -> dict[str, Decimal]:
+        return {account: Decimal(amount) for account, amount in json.loads(data).items()}
+
+
+def apply(balances: dict[str, Decimal], entry: Credit | Transfer) -> None:
+    if entry.amount <= 0:
+        raise ValueError("the amount must be positive")
+    if isinstance(entry, Transfer):
+        if balances.get(entry.payer, 0) < entry.amount:
             raise ValueError(f"{entry.payer} has insufficient funds")
-        credited = self.credited + (entry.amount if isinstance(entry, Credit) else 0)
-        self.storage.save(Audit(wal.NEXT, credited), [entry])
-        self._apply(entry)
-        self.credited = credited
+        balances[entry.payer] -= entry.amount
+    account = entry.payee if isinstance(entry, Transfer) else entry.account
+    balances[account] = balances.get(account, 0) + entry.amount
 
-    def _apply(self, entry: Credit | Transfer) -> None:
-        if isinstance(entry, Transfer):
-            self.balances[entry.payer] -= entry.amount
-        account = entry.payee if isinstance(entry, Transfer) else entry.account
-        self.balances[account] = self.balances.get(account, 0) + entry.amount
 
-    def snapshot(self) -> None:
-        snapshot = wal.SnapshotData(self.storage.last_index, json.dumps(self.balances, default=str).encode())
-        self.storage.save_snap(snapshot)
-        self.storage.release(snapshot)
-
-    def close(self) -> None:
-        self.storage.close()
+def open_ledger(path: str) -> wal.StateMachine[dict[str, Decimal], Credit | Transfer]:
+    balances: dict[str, Decimal] = {}
+    return wal.StateMachine(path, apply, balances, registry=REGISTRY, state_codec=Snapshots(), keep_events=False)
 
 
 if __name__ == "__main__":
-    with closing(Ledger(sys.argv[1] if len(sys.argv) > 1 else "ledger")) as ledger:
-        ledger.post(Credit(wal.NEXT, "ada", Decimal("0.50")))
-        print({account: str(amount) for account, amount in ledger.balances.items()})
+    with open_ledger(sys.argv[1] if len(sys.argv) > 1 else "ledger") as ledger:
+        ledger.update(Credit(wal.NEXT, "ada", Decimal("0.50")))
+        print({account: str(amount) for account, amount in ledger.state.items()})

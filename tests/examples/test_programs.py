@@ -6,11 +6,12 @@ import re
 import shutil
 import subprocess
 import sys
-from contextlib import closing
 from pathlib import Path
 
 import kvstore
 import pytest
+
+import wal
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
 
@@ -38,11 +39,10 @@ def test_a_program_runs(program: str, messages: str, tmp_path: Path) -> None:
 
 
 def test_the_key_value_store_recovers_from_a_snapshot_after_purging(path):
-    with closing(kvstore.KeyValueStore(path)) as store:
+    with kvstore.open_store(path) as store:
         for number in range(1, 421):
-            store.put(kvstore.transaction(number))
-    with closing(kvstore.KeyValueStore(path)) as recovered:
-        assert recovered.values == store.values
-        assert recovered.progress == kvstore.Progress(committed=4200, transactions=420)
-        assert recovered.checkpoint == kvstore.Checkpoint(4000)
+            store.update(kvstore.Put(wal.NEXT, kvstore.transaction(number)))
+    with kvstore.open_store(path) as recovered:
+        assert recovered.state == kvstore.Store(store.state.values, transactions=420)
+    assert wal.Snapshotter(path).indexes() == [400, 350]
     assert not list(path.glob("0000000000000000-*.wal"))

@@ -1,0 +1,163 @@
+"""``examples/web_hall.py`` behind real servers: killed, upgraded, rolled back, deployed twice, and reloaded."""
+
+import os
+import signal
+import socket
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+import httpx
+import pytest
+
+import wal
+from support.waiting import wait_until
+
+pytestmark = [pytest.mark.slow, pytest.mark.posix("passes a socket to a server, and signals it")]
+
+EXAMPLE = (Path(__file__).parents[2] / "examples" / "web_hall.py").read_text()
+
+
+def edited(*replacements):
+    source = EXAMPLE
+    for old, new in replacements:
+        assert old in source
+        source = source.replace(old, new)
+    return source
+
+
+SECOND_VERSION = edited(
+    ("class Hall(BaseModel):\n    guests:", "class Theater(BaseModel):\n    holders:"),
+    ("hall: Hall", "hall: Theater"),
+    ("Hall()", "Theater()"),
+    (".guests", ".holders"),
+    ("version=1", "version=2"),
+)
+
+SLOW_REQUEST = """
+import asyncio, pathlib
+
+@app.put("/slowly/{seat}")
+async def book_slowly(seat: str) -> dict[str, int]:
+    pathlib.Path("begun").touch()
+    while not os.path.exists("continue"):
+        await asyncio.sleep(0.01)
+    return await book(seat, "slow")
+"""
+
+
+class Server:
+    def __init__(self, process, client):
+        self.process, self.client = process, client
+
+    def book(self, seat, guest="ada"):
+        return self.client.put(f"/seats/{seat}", params={"guest": guest})
+
+    def seats(self):
+        return self.client.get("/seats").raise_for_status().json()
+
+    def stop(self):
+        self.process.terminate()
+        self.process.wait(60)
+
+
+@pytest.fixture
+def serve(tmp_path):
+    """Start a server. Its socket listens already, so a request waits until the server is up."""
+
+    @contextmanager
+    def serve(source=EXAMPLE, *, gunicorn=False, hall="hall"):
+        (tmp_path / "service.py").write_text(source)
+        environment = {**os.environ, "HALL": hall, "HOME": str(tmp_path), "PYTHONDONTWRITEBYTECODE": "1"}
+        environment.pop("XDG_RUNTIME_DIR", None)  # gunicorn's control socket goes there, or else under HOME
+        with socket.create_server(("127.0.0.1", 0)) as listener, open(tmp_path / "errors.txt", "ab") as errors:
+            fd, url = listener.fileno(), f"http://127.0.0.1:{listener.getsockname()[1]}"
+            server = f"gunicorn --worker-class asgi --bind fd://{fd}" if gunicorn else f"uvicorn --fd {fd}"
+            command = [sys.executable, "-m", *server.split(), "service:app"]
+            process = subprocess.Popen(
+                command, cwd=tmp_path, env=environment, stderr=errors, stdout=errors, pass_fds=[fd], process_group=0
+            )
+        try:
+            with httpx.Client(base_url=url, timeout=60, trust_env=False, headers={"Connection": "close"}) as client:
+                yield Server(process, client)
+        finally:
+            with suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+            process.wait()
+
+    return serve
+
+
+def test_a_kill_loses_no_confirmed_booking(serve):
+    confirmed = {}
+
+    def book(number):
+        with suppress(httpx.TransportError):
+            confirmed[f"A{number}"] = server.book(f"A{number}").json()["booking"]
+            if number == 60:
+                server.process.kill()
+
+    often = edited(("version=1", "version=1, snapshot_every=7"))
+    with serve(often) as server, ThreadPoolExecutor(8) as pool:
+        list(pool.map(book, range(300)))
+    assert 50 < len(set(confirmed.values())) == len(confirmed) < 300
+    with serve(often) as server:
+        seats = server.seats()
+        assert confirmed.keys() <= seats.keys()
+        assert server.book("A1").status_code == 409
+        assert server.client.delete("/seats/B1").status_code == 404
+        assert server.client.put("/seats/B1").status_code == 422
+        assert server.book("B1").json() == {"booking": len(seats) + 1}
+
+
+def test_a_second_version_and_a_rollback_keep_all_bookings(serve, tmp_path):
+    expected = {}
+    for number, source in enumerate([EXAMPLE, SECOND_VERSION, EXAMPLE]):
+        with serve(source) as server:
+            assert server.seats() == expected
+            assert server.book(f"A{number}").is_success
+            assert server.book("B").is_success
+            assert server.client.delete("/seats/B").is_success
+            expected[f"A{number}"] = "ada"
+            server.stop()
+        assert wal.Snapshotter(tmp_path / "hall").load().metadata.endswith(b" 2" if number == 1 else b" 1")
+    assert "Warning" not in (tmp_path / "errors.txt").read_text()
+
+
+def test_a_second_deployment_does_not_start_on_the_same_directory(serve, tmp_path):
+    with serve() as first:
+        assert first.book("A1").is_success
+        with serve(edited(("lock_timeout_s=30", "lock_timeout_s=0.1"))) as second:
+            assert second.process.wait(60) != 0
+        assert "WALLockedError" in (tmp_path / "errors.txt").read_text()
+        assert first.book("A2").json() == {"booking": 2}
+
+
+def test_a_second_deployment_takes_over_a_store(serve, tmp_path):
+    url = (tmp_path / "store").as_uri()
+    with serve(hall=url) as first:
+        assert first.book("A1").is_success
+        with serve(SECOND_VERSION, hall=url) as second:
+            assert second.book("A2", "bob").json() == {"booking": 2}
+            assert first.book("A2").status_code == first.client.get("/seats").status_code == 500
+            assert second.seats() == {"A1": "ada", "A2": "bob"}
+
+
+def test_a_graceful_reload_waits_for_a_slow_request(serve, tmp_path):
+    pytest.importorskip("gunicorn")
+    announced = edited(
+        ("    async with hall:", "    pathlib.Path(f'opening-{os.getpid()}').touch()\n    async with hall:")
+    )
+    with serve(announced + SLOW_REQUEST, gunicorn=True) as server, ThreadPoolExecutor(2) as pool:
+        slow = pool.submit(server.client.put, "/slowly/A1")
+        wait_until((tmp_path / "begun").exists)
+        server.process.send_signal(signal.SIGHUP)
+        wait_until(lambda: len([*tmp_path.glob("opening-*")]) == 2)
+        (tmp_path / "continue").touch()
+        assert slow.result().json() == {"booking": 1}
+        assert server.book("A2").json() == {"booking": 2}
+        assert server.seats() == {"A1": "slow", "A2": "ada"}
+        assert len([*tmp_path.glob("opening-*")]) == 2
+        assert "WALLockedError" not in (tmp_path / "errors.txt").read_text()
