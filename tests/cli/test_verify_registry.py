@@ -148,7 +148,7 @@ class Paid(wal.JSONRecord, wal.LogEntry, pydantic.BaseModel):
     index: int
 
 
-@pytest.mark.filterwarnings("ignore:Pay was stored with cents")
+@pytest.mark.filterwarnings("ignore:Pay was stored with")
 def test_a_renamed_field_is_found_between_records_that_recovery_would_check(path, monkeypatch):
     def define(name):
         return pydantic.create_model("Pay", __base__=Paid, **{name: (int, 0)})

@@ -14,12 +14,12 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import lru_cache
 from inspect import isabstract
-from typing import Any, TypedDict, Union, get_type_hints
+from typing import Any, Union, get_type_hints
 
 from .classes import JSON_TYPES, import_msgspec, is_model, is_pydantic
-from .comparison import find_difference, same
+from .comparison import SIMPLE, find_difference, same
 from .messages import warn_once
-from .serializers import decode_other, reads_names
+from .serializers import reads_names
 from .shapes import Field, Shape, shape_of
 
 _REJECTIONS = TypeError, ValueError, AttributeError, ArithmeticError, LookupError, AssertionError
@@ -38,6 +38,7 @@ class Adapter:
     Attributes:
         built: The classes that msgspec may decode differently from their own library.
         is_needed: Whether even a complete record of today's class must be adapted.
+        finishes: Whether ``finish`` can take the place of that.
     """
 
     def __init__(self, root: Shape, convert: Callable[[Any, Any], Any], lower: Callable[[Any], Any]) -> None:
@@ -48,21 +49,21 @@ class Adapter:
         # A model's own __init__ validates again, and there pydantic knows only the aliases.
         has_init = any(getattr(each.origin, "__pydantic_custom_init__", False) for each in shapes)
         self._uses_aliases = has_init and any(field.aliases for each in shapes for field in each.fields)
-        self.is_needed = self._uses_aliases or any(map(_is_always_built, self.built))
-        self._decode_fields = None
-        is_flat = not any(each in self.built or _foreign(each) for part in root.parts for each in part.walk())
-        if is_flat and root in self.built and not (self._uses_aliases or is_pydantic(root.origin)):
-            with suppress(TypeError, NameError, NotImplementedError):  # a type that only the converter understands
-                fields = TypedDict("fields", {each.name: each.shape.annotation for each in root.fields})  # type: ignore[misc]
-                self._decode_fields = import_msgspec().json.Decoder(fields, dec_hook=decode_other).decode
+        always = [each for each in self.built if _is_always_built(each)]
+        self.is_needed = self._uses_aliases or bool(always)
+        is_only_root = always == [root] and not self._uses_aliases and not any(root in each.parts for each in shapes)
+        self.finishes = (
+            is_only_root and not is_pydantic(root.origin) and not hasattr(root.origin, "__attrs_post_init__")
+        )
 
-    def build_directly(self, body: bytes) -> Any:
-        """Return the value of a record that needs no walk, or else ``None``."""
-        try:
-            values = self._decode_fields and self._decode_fields(body)
-        except import_msgspec().DecodeError:  # a field is missing, or needs its converter first
-            return None
-        return _assemble(self._root, values, {}) if values else None
+    def finish(self, instance: Any) -> Any:
+        """Complete an attrs instance that msgspec has decoded."""
+        _, rebuilt, caches_hash = _steps(self._root)
+        for field in rebuilt:
+            object.__setattr__(instance, field.name, _convert_again(field, getattr(instance, field.name), instance))
+        if caches_hash:
+            object.__setattr__(instance, _CACHED_HASH, None)
+        return instance
 
     def adapt(self, stored: Any) -> Any:
         """Return parsed JSON as its decoder needs it. What does not fit its shape is left for the decoder to report."""
@@ -144,8 +145,8 @@ def _is_always_built(shape: Shape) -> bool:
         config = getattr(cls, "__pydantic_config__", {})
         is_needed = cls.__pydantic_decorators__.model_validators or config.get("use_enum_values")
     else:
-        is_needed = _caches_hash(cls) or any(getattr(f.declaration.default, "takes_self", False) for f in shape.fields)
-    return bool(is_needed) or any(_rebuilds(f.shape, each) for f in shape.fields for each in _converters(shape, f))
+        is_needed = any(getattr(f.declaration.default, "takes_self", False) for f in shape.fields)
+    return bool(is_needed or any(_steps(shape)[1:]))
 
 
 def _rebuilds(shape: Shape, convert: Any) -> bool:
@@ -214,37 +215,44 @@ def _validate(shape: Shape, values: dict[str, Any], unfit: dict[str, Any]) -> An
 
 def _assemble(shape: Shape, values: dict[str, Any], unfit: dict[str, Any]) -> Any:
     """Do what the generated ``__init__`` does. The class may have another one, and some fields are no arguments."""
-    instance, (fields, validated, caches_hash, post_init) = object.__new__(shape.origin), _steps(shape)
+    instance, (validated, _, caches_hash) = object.__new__(shape.origin), _steps(shape)
     if hook := getattr(instance, "__attrs_pre_init__", None):
         hook()
-    for field, convert in fields:
-        is_stored = (name := field.name) in values
-        value = values[name] if is_stored else unfit[name] if name in unfit else _default(field, instance)
-        if convert:
-            try:
-                result = (
-                    convert(value, instance, field.declaration) if hasattr(convert, "takes_field") else convert(value)
-                )
-                value = _keep(value, result) if is_stored else result
-            except _REJECTIONS:  # a converter need not take its own results
-                if not is_stored:
-                    raise
+    for field in shape.fields:
+        if (name := field.name) in values:
+            value = _convert_again(field, values[name], instance) if _converter(field) else values[name]
+        else:
+            value = _convert(field, unfit[name] if name in unfit else _default(field, instance), instance)
         object.__setattr__(instance, name, value)
     for each in validated:
         each.validator(instance, each, getattr(instance, each.name))
     if caches_hash:
         object.__setattr__(instance, _CACHED_HASH, None)
-    if hook := getattr(instance, post_init, None):
+    if hook := getattr(instance, "__post_init__" if is_pydantic(shape.origin) else "__attrs_post_init__", None):
         hook()
     return instance
 
 
 @lru_cache(maxsize=1024)
-def _steps(shape: Shape) -> tuple[list[tuple[Field, Any]], list[Any], bool, str]:
-    """Return the fields with their converters, those with validators, whether it caches its hash, and the last hook."""
+def _steps(shape: Shape) -> tuple[list[Any], list[Field], bool]:
+    """Return the declarations with validators, the fields that need their converter, and whether a hash is cached."""
     validated = [each.declaration for each in shape.fields if getattr(each.declaration, "validator", None)]
-    post_init = "__post_init__" if is_pydantic(shape.origin) else "__attrs_post_init__"
-    return [(each, _converter(each)) for each in shape.fields], validated, _caches_hash(shape.origin), post_init
+    rebuilt = [f for f in shape.fields if any(_rebuilds(f.shape, each) for each in _converters(shape, f))]
+    return validated, rebuilt, _caches_hash(shape.origin)
+
+
+def _convert(field: Field, value: Any, instance: Any) -> Any:
+    if hasattr(convert := getattr(field.declaration, "converter", None), "takes_field"):
+        return convert(value, instance, field.declaration)  # type: ignore[misc]
+    return convert(value) if convert else value
+
+
+def _convert_again(field: Field, value: Any, instance: Any) -> Any:
+    try:
+        result = _convert(field, value, instance)
+    except _REJECTIONS:  # a converter need not take its own results
+        return value
+    return value if type(result) is type(value) in SIMPLE else _keep(value, result)
 
 
 def _default(field: Field, instance: Any) -> Any:

@@ -3,7 +3,7 @@
 Noticing that a stored record no longer means what it did, because its class has changed.
 
 Decoders fill in defaults and skip unknown fields without a word. To see that, the JSON must be walked in Python, which
-is slow. So a probe first rules out records that lack no field, if msgspec can build one. Of the others in a run, only
+is slow. So a probe first rules out records that lack no field, where there is a cheap one. Of the others in a run, only
 the oldest and the newest of each class are walked. The check follows decoding, and never changes its result.
 """
 
@@ -24,7 +24,6 @@ from typing import Any, NotRequired, get_origin
 from .._engine.calls import raise_interrupt
 from .comparison import same
 from .messages import leaves, warn_once
-from .probes import make_probe
 from .shapes import Field, Shape
 from .stored_names import stored_names
 from .unset import KEY
@@ -42,13 +41,13 @@ class Drift:
     Warns about stored values.
 
     Args:
-        roots: The shape of each stored name.
+        probe: Says whether some lines lack no ``expected`` field.
         checks: How the values of each class start, and the function that warns about a body.
     """
 
-    def __init__(self, roots: dict[str, Shape], checks: dict[bytes, Callable[[bytes], None]]) -> None:
+    def __init__(self, probe: Callable[[bytes], bool] | None, checks: dict[bytes, Callable[[bytes], None]]) -> None:
         self._checks, self._has_raised = checks, False
-        self._lacks_nothing = make_probe(roots, expected) or (lambda data: False)
+        self._lacks_nothing = probe or (lambda data: False)
         self._layouts: set[tuple[bytes, ...]] = set()
 
     def check(self, start: bytes, body: bytes) -> None:

@@ -49,10 +49,10 @@ def _ending(*paths: str) -> bytes:
 
 def split_unset(body: bytes) -> tuple[bytes, frozenset[str]]:
     """Undo ``add_unset``."""
-    start, _, ending = body.rpartition(b',"__unset__":')
-    if start and (paths := _parse_ending(ending)) is not None:
-        return start + b"}", paths
-    fields = json.loads(body)
+    start, mark, ending = body.rpartition(MARK)
+    if mark and (paths := _parse_ending(ending)) is not None and start[-1] == 44:  # a comma
+        return start[:-1] + b"}", paths
+    fields = json.loads(body) if mark else None
     if not isinstance(fields, dict) or not isinstance(paths := fields.pop(KEY, None), list):
         return body, frozenset()
     return json.dumps(fields).encode(), frozenset(paths)
@@ -61,8 +61,8 @@ def split_unset(body: bytes) -> tuple[bytes, frozenset[str]]:
 @lru_cache(maxsize=1024)
 def _parse_ending(ending: bytes) -> frozenset[str] | None:
     try:
-        return frozenset(json.loads(ending[:-1])) if ending.endswith(b"]}") else None
-    except ValueError:  # the key is that of something nested
+        return frozenset(json.loads(ending[1:-1])) if ending[:2] == b":[" and ending[-1:] == b"}" else None
+    except (ValueError, TypeError):  # the key is that of something nested
         return None
 
 
@@ -78,7 +78,8 @@ def restore_unset(value: Any, paths: frozenset[str]) -> None:
         try:
             for get in getters:
                 model = get(model)
-            model.__pydantic_fields_set__.difference_update(_names(model.__class__, keys))
+            given = model.__pydantic_fields_set__
+            given -= keys if keys <= given else _names(model.__class__, keys)
         except (AttributeError, LookupError, TypeError):  # the class has changed
             pass
 
@@ -92,7 +93,6 @@ def _by_model(paths: frozenset[str]) -> list[tuple[list[Callable[[Any], Any]], f
     return [([_getter(*step) for step in steps_of(model)], frozenset(each)) for model, each in keys.items()]
 
 
-@lru_cache(maxsize=1024)
 def _getter(name: str, number: str, key: str) -> Callable[[Any], Any]:
     if number:
         return lambda value: [*value.values()][int(number)]
