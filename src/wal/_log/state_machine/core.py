@@ -27,8 +27,9 @@ from ..._engine.commit import PendingSave
 from ..._errors import FencedError, WALClosedError, WALFailedError
 from ..._wal.snapshots import SnapshotData
 from .codec import StateCodec
-from .events import Events
+from .records import RecordEvents
 from .reducer import Reducer
+from .values import ValueEvents
 
 S = TypeVar("S")
 
@@ -64,7 +65,7 @@ class Core(Generic[S]):
     state: S
     pending: PendingSave | None
 
-    def __init__(self, events: Events, reducer: Reducer[S], snapshot_every: int) -> None:
+    def __init__(self, events: ValueEvents | RecordEvents, reducer: Reducer[S], snapshot_every: int) -> None:
         self.events, self._reducer, self._snapshot_every = events, reducer, snapshot_every
         self._codec = reducer.state_codec
         self._applied = events.last_index

@@ -27,9 +27,8 @@ from ..._wal.records import LogEntry, RecordRegistry, resolve_registry
 from ..backends import select
 from ..log import Log
 from .core import Core
-from .events import Events, Start
 from .records import RecordEvents
-from .reducer import Reducer
+from .reducer import Reducer, Start
 from .values import ValueEvents, peek_values
 
 if TYPE_CHECKING:
@@ -168,7 +167,7 @@ class StateMachine(Uncopyable, Generic[S, E]):
         keep_events = flag("keep_events", keep_events, default=True)
         wait_s = timeout("lock_timeout_s", 0 if lock_timeout_s is None else lock_timeout_s)
         with ExitStack() as undo:
-            events: Events
+            events: ValueEvents | RecordEvents
             if registry is None:
                 if (location := select(path, fs)).takes_over:
                     _rehearse(reducer, peek_values(location, codec))
@@ -219,9 +218,7 @@ class StateMachine(Uncopyable, Generic[S, E]):
         encoded = core.events.encode(event)
         with self._lock:
             self._check_open()
-            if core.is_unknown:
-                core.restore(core.rebuild())
-            index, pending = core.submit(encoded)
+            index, pending = self._known().submit(encoded)
         pending.wait()
         if core.is_snapshot_due and self._snapshot_lock.acquire(blocking=False):
             try:
@@ -245,11 +242,8 @@ class StateMachine(Uncopyable, Generic[S, E]):
         return state
 
     def _read_state(self) -> S:
-        core = self._core
         with self._lock:
-            if core.is_unknown:
-                core.restore(core.rebuild())
-            state, pending = core.state, core.pending
+            state, pending = self._known().state, self._core.pending
         if pending:
             pending.wait()
         return state
@@ -271,18 +265,21 @@ class StateMachine(Uncopyable, Generic[S, E]):
             self._save_snapshot()
 
     def _save_snapshot(self) -> None:
-        core = self._core
         with self._lock:
-            if core.is_unknown:
-                core.restore(core.rebuild())
-            capture = core.capture()
+            capture = self._known().capture()
         if capture:
-            core.store(capture, self._reload)
+            self._core.store(capture, self._reload)
+
+    def _known(self) -> Core[S]:
+        """Return the core, after reloading its state if that is unknown."""
+        if self._core.is_unknown:
+            self._core.restore(self._core.rebuild())
+        return self._core
 
     def _reload(self) -> None:
         with self._lock:
-            self._core.is_unknown = True  # in case this fails
-            self._core.restore(self._core.rebuild())
+            self._core.is_unknown = True
+            self._known()
 
     def _check_open(self) -> None:
         if self._is_closed:

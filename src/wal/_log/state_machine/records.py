@@ -20,11 +20,11 @@ from ..._wal.records import RecordRegistry
 from ..._wal.saving import Draft
 from ..._wal.snapshots import SnapshotData, marker_of
 from ..._wal.state import LogState
-from .events import Start
+from .reducer import Start
 
 
 class RecordEvents:
-    """Implements ``Events`` for a directory. The storage must keep one snapshot, or everything with ``keep_events``."""
+    """Like ``ValueEvents``, for a storage in a directory. Its retention is one snapshot, or ``None`` to keep events."""
 
     def __init__(self, storage: BaseStorage[Any, Any], recovered: Recovered[Any, Any, Any]) -> None:
         self.path, self.commits, self.close = storage.path, storage._commits, storage.close
@@ -47,7 +47,7 @@ class RecordEvents:
             raise IndexOrderError(event.index, NEXT, f"the index of an update must be wal.NEXT, not {event.index!r}")
         return event
 
-    def prepare(self, encoded: Any, index: int) -> tuple[Any, Draft]:
+    def prepare(self, encoded: Any, index: int) -> tuple[Any, Any]:
         draft = Draft(None, None, None, *self._marshaller.marshal_save(self._hard_state, [encoded], index - 1))
         [(type, data)] = draft.records
         assert isinstance(data, bytes)

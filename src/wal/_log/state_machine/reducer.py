@@ -13,10 +13,16 @@ from ..._codec.messages import warn_caller
 from ..._engine.calls import raise_interrupt
 from ..._errors import RecordTypeError, SnapshotNotFoundError, add_context
 from ..._options import integer
+from ..._wal.snapshots import SnapshotData
 from .codec import StateCodec
-from .events import VERSION, Start
 
 S = TypeVar("S")
+
+Start = tuple[SnapshotData | None, Iterable[tuple[int, Any]]]
+"""A snapshot, or ``None`` for the initial state, and the events after it with their indexes."""
+
+VERSION = b"wal.StateMachine version "
+"""The metadata of a snapshot is this, followed by the version in decimal."""
 
 _REBUILD = "To rebuild the state from the events, pass a new version="
 
@@ -29,7 +35,7 @@ class Reducer(Generic[S]):
     def __init__(
         self, apply: Callable[[S, Any], S | None], initial: S, state_codec: Codec[S] | None, version: int
     ) -> None:
-        if not callable(apply) or iscoroutinefunction(apply):
+        if iscoroutinefunction(apply):
             raise TypeError(f"apply must be an ordinary function of a state and an event, not {apply!r:.80}")
         self.apply = apply
         self.state_codec: Codec[S] = StateCodec(initial) if state_codec is None else state_codec
@@ -81,22 +87,23 @@ class Reducer(Generic[S]):
 
     def _choose(self, path: object, starts: Iterable[Start]) -> Start:
         """Return the newest snapshot of this version, or else the beginning of the log."""
-        starts, other = iter(starts), None
+        others = []
         try:
-            while (snapshot := (start := next(starts))[0]) and snapshot.metadata != self.metadata:
-                other = other or (snapshot, start[1])
-            return start
+            for snapshot, events in starts:
+                if snapshot is None or snapshot.metadata == self.metadata:
+                    return snapshot, events
+                others.append((snapshot, events))
         except SnapshotNotFoundError:
-            if other is None:
+            if not others:
                 raise
-        snapshot = other[0]
+        snapshot, events = others[0]
         if snapshot.metadata.startswith(VERSION):
             found = snapshot.metadata.removeprefix(VERSION).decode()
             problem, advice = f"has version {found}", f"Open it with version={found}"
         elif self._version or isinstance(self.state_codec, StateCodec):
             problem, advice = "was not saved by a state machine", "Pass version=0 and a state_codec= that reads it"
         else:
-            return other
+            return snapshot, events
         raise RecordTypeError(
             f"{path}: the snapshot after event {snapshot.index} {problem}, and the state cannot be rebuilt for version"
             f" {self._version}, because earlier events were removed. {advice}"

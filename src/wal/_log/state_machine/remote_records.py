@@ -18,12 +18,12 @@ from ..._storage.remote.recovery import Recovery
 from ..._storage.remote.snapshots import PART_BITS, StoredSnapshots
 from ..._wal.lazy import LazyEntries
 from ..._wal.records import RecordRegistry
-from .events import Start
 from .records import RecordEvents, check_hard_state, first_entries_missing, recovered_start
+from .reducer import Start
 
 
 class RemoteRecordEvents(RecordEvents):
-    """Implements ``Events`` for a store."""
+    """``RecordEvents`` in a store."""
 
     def _find_starts(self, last: int) -> Iterator[Start]:
         return _find_starts(*self._parts(), self._registry, last)
@@ -42,7 +42,7 @@ class RemoteRecordEvents(RecordEvents):
 
 @contextmanager
 def peek_records(store: Store, registry: RecordRegistry[Any, Any]) -> Iterator[tuple[Path, Iterator[Start]]]:
-    """Like ``Events.starts``, without taking over the storage."""
+    """Like ``starts``, without taking over the storage."""
     with closing(StoredValues(store, [KIND])) as values:
         snapshots = StoredSnapshots(store, values)
         recovery = Recovery(values, values.look(), snapshots, registry)

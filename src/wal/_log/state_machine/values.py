@@ -17,11 +17,11 @@ from ..._wal.snapshots import SnapshotData, Snapshotter
 from ..backends import Location
 from ..log import Log
 from ..log_reader import LogReader
-from .events import VERSION, Start
+from .reducer import VERSION, Start
 
 
 class ValueEvents:
-    """Implements ``Events``."""
+    """An open log with its snapshots, as a ``Core`` needs it. ``RecordEvents`` has the same methods."""
 
     def __init__(self, log: Log[bytes], codec: Codec[Any] | None, keep_events: bool) -> None:
         self.path, self.commits, self.close = log.path, log._commits, log.close
@@ -33,16 +33,24 @@ class ValueEvents:
     def last_index(self) -> int:
         return self._log.last_index
 
-    def encode(self, event: Any) -> bytes:
+    def encode(self, event: Any) -> Any:
+        """Do the part of validating an event that needs no lock."""
         return self._log._encoder.encode(event if self._codec is None else self._codec.encode(event))
 
-    def prepare(self, encoded: bytes, index: int) -> tuple[Any, bytes]:
+    def prepare(self, encoded: bytes, index: int) -> tuple[Any, Any]:
+        """Finish validating an event. Return it as replay will see it, and the argument for ``submit``."""
         return encoded if self._codec is None else self._codec.decode(encoded), encoded
 
     def submit(self, prepared: bytes) -> PendingSave:
         return self._log._submit([prepared])._save
 
     def starts(self, last: int) -> Iterator[Start]:
+        """
+        Yield each way to replay up to event ``last``: from the intact snapshots, newest first, then from the beginning.
+
+        Raises:
+            SnapshotNotFoundError: There is no further way, because events were removed.
+        """
         return _find_starts(self._log, self._snapshots, self._codec, last)
 
     def has_snapshot(self, index: int) -> bool:
@@ -52,6 +60,7 @@ class ValueEvents:
         self._snapshots.save(snapshot)
 
     def release(self, index: int) -> None:
+        """If this snapshot is intact, remove the older ones, and the events before it unless they are to be kept."""
         if self._snapshots.is_intact(index):
             self._snapshots.remove_before(index)
             if not self._keep_events:
@@ -60,7 +69,7 @@ class ValueEvents:
 
 @contextmanager
 def peek_values(location: Location, codec: Codec[Any] | None) -> Iterator[tuple[Path, Iterator[Start]]]:
-    """Like ``Events.starts``, without taking over the log."""
+    """Like ``starts``, without taking over the log."""
     source = location.open_source()
     with LogReader[bytes](source.path, None, source) as log:
         yield log.path, _find_starts(log, location.open_snapshots(source, None), codec, log.last_index)
@@ -83,7 +92,7 @@ def _find_starts(log: LogReader[bytes], snapshots: Snapshotter, codec: Codec[Any
                 raise SnapshotNotFoundError(first - 1, f"{log.path}: {reason}")
             damage = snapshots.skipped[0]
             raise CorruptionError(damage.path, damage.offset, f"{damage.reason}; {reason}") from damage
-        if snapshot and not snapshot.metadata:  # releases up to 0.3 stored no version
+        if snapshot and not snapshot.metadata.startswith(VERSION):  # releases up to 0.3 stored no version
             snapshot = replace(snapshot, metadata=VERSION + b"0")
         yield snapshot, _read(log, codec, index + 1, last + 1)
 
