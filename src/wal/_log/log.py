@@ -98,6 +98,8 @@ class Log(Uncopyable, LogReader[V]):
         self._start_commits()
         call_in_child(self, Log._after_fork)
         backend.after_commit()  # reports a repair, and frees space in case the disk is full
+        if keep.seconds is not None:
+            backend.before_submit(self._commits, 0)  # a store removes expired values here
 
     def _start_commits(self) -> None:
         self._commits = GroupCommit(

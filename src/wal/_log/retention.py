@@ -26,7 +26,8 @@ class Keep:
             exceed it. With ``consumed=True``, a full log raises ``LogFullError`` instead, and a save is limited to 75%
             of this size.
         seconds: Remove values older than this, even if a consumer still needs them. Time that the system clock skips
-            does not count. Accepts a ``timedelta``.
+            does not count. Accepts a ``timedelta``. Appending and opening remove them, at the latest when they are
+            older by an eighth of this time and a second; in a store, by a minute.
         wait_s: How long ``append`` waits for consumers before it raises ``LogFullError``; ``None`` waits forever.
     """
 

@@ -13,7 +13,8 @@ from ..._disk.clock import monotonic
 from ..._disk.files import FileSystem, is_out_of_files
 from ..._disk.forks import call_in_child
 from ..._engine.commit import GroupCommit
-from ..._engine.directory import list_segments, segment_size
+from ..._engine.directory import SegmentName, list_segments, segment_size
+from ..._engine.kinds import value_before
 from ..._engine.locks import LOCK_POLL_S, retention_lock
 from ..._engine.observer import Observer, Rotation, log_afterwards, notify
 from ..._engine.removal import first_uncopied
@@ -25,10 +26,10 @@ from ..retention import Keep
 from .cursor import LocalValues
 from .position import committed_positions, slowest_consumer
 from .shared_writer import SharedWriter
-from .trimming import first_to_keep, trim
+from .trimming import first_to_keep, is_newest_too_old, trim
 
 REMOVAL_S = 1.0
-"""How often an append removes consumed values, in addition to once per rotation."""
+"""How often an append removes consumed or expired values, in addition to once per rotation."""
 
 MAX_REMOVED = 100
 """How many segments to remove per lock. Each costs a sync, and no consumer can register meanwhile."""
@@ -63,6 +64,7 @@ class LocalLogBackend:
         self._is_queue = metadata == QUEUE
         self._observer = observer
         self._next_removal = 0.0  # so that opening applies retention
+        self._end_times: dict[SegmentName, float] = {}
         self._open_writer = open_writer
         self._writer: SharedWriter | None = log_afterwards(open_writer)
         call_in_child(self, LocalLogBackend.abandon)
@@ -80,10 +82,13 @@ class LocalLogBackend:
         writer, deadline = self._writer, math.inf
         if not values and expected_index is None:
             return (writer.last_value if writer else self.source.last_index) + 1, 0, 0.0, 0.0, self._keep.consumed
+        is_due = (self._keep.consumed or self._keep.seconds is not None) and time.monotonic() > self._next_removal
         while True:
             try:
                 if writer is None:
                     writer = self._writer = self._open_writer(timeout_s=math.inf)
+                if is_due:
+                    self._rotate_if_old(writer)
                 first, written, write_s, sync_s = writer.commit(
                     values, size - LENGTH_BYTES * len(values), 0, expected_index
                 )
@@ -94,12 +99,13 @@ class LocalLogBackend:
                     raise
             deadline = min(deadline, monotonic() + DESCRIPTOR_WAIT_S)
             time.sleep(self.retry_s)
-        is_due = self._keep.consumed and time.monotonic() > self._next_removal
         return first, written, write_s, sync_s, is_due or bool(writer.events)
 
     def after_commit(self) -> None:
         if self._writer is None:
             return
+        if not self._next_removal:  # the log has just been opened
+            self._rotate_if_old(self._writer)
         events = self._writer.events.copy()
         self._writer.events.clear()
         if self._observer is not None:
@@ -109,7 +115,14 @@ class LocalLogBackend:
         if self._keep != KEEP_ALL and (has_rotated or time.monotonic() > self._next_removal):
             self._next_removal = time.monotonic() + REMOVAL_S
             with removal_errors_logged(self._path):
-                self._remove(self._first_retained)
+                if self._remove(self._first_retained):
+                    self._next_removal = -math.inf  # the next append removes more
+
+    def _rotate_if_old(self, writer: SharedWriter) -> None:
+        if self._keep.seconds is not None:
+            with removal_errors_logged(self._path):
+                if is_newest_too_old(self._fs, self._path, self._keep.seconds):
+                    writer.rotate()
 
     def error_after(self, failure: BaseException) -> WALError:
         if isinstance(failure, WALFailedError):
@@ -150,8 +163,9 @@ class LocalLogBackend:
 
     def why_full(self) -> str:
         positions = committed_positions(self._path, fs=self._fs)
-        is_consumed = positions and min(positions.values()) >= self.source.last_index
-        if is_consumed and (uncopied := first_uncopied(self._fs, self._path)):
+        names, uncopied = list_segments(self._fs, self._path), first_uncopied(self._fs, self._path)
+        oldest_end = value_before(self._fs, self._path, names[1]) if names[1:] else self.source.last_index
+        if uncopied and uncopied[0] <= str(names[0]) and min(positions.values(), default=-1) >= oldest_end:
             return f"it was not replicated to {uncopied[1]} yet"
         return describe_slowest(positions)
 
@@ -165,7 +179,9 @@ class LocalLogBackend:
         return slowest_consumer(self._path, fs=self._fs) or 0
 
     def _first_retained(self) -> int:
-        return self._first_unconsumed() if self._keep.consumed else first_to_keep(self._fs, self._path, self._keep)
+        if self._keep.consumed:
+            return self._first_unconsumed()
+        return first_to_keep(self._fs, self._path, self._keep, self._end_times)
 
     def _remove(self, first_needed: Callable[[], int]) -> bool:
         """Remove segments before an index that is computed under the lock. Return whether more may be left."""

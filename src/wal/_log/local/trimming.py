@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import math
 import time
+from collections.abc import Iterator
 from itertools import pairwise
 from pathlib import Path
 
@@ -18,6 +19,9 @@ from ..._segment.batch import read_header
 from ..._segment.decoder import Decoder, Position
 from ..._segment.format import RecordType
 from ..retention import Keep
+
+SEGMENT_SPAN = 1 / 8
+"""The part of ``Keep.seconds`` for which a segment takes values, and so by which the first of them can be overdue."""
 
 
 def trim(fs: FileSystem, path: Path, before: int, max_segments: int = 1 << 62) -> list[str]:
@@ -41,8 +45,14 @@ def trim(fs: FileSystem, path: Path, before: int, max_segments: int = 1 << 62) -
     return remove_before(fs, path, oldest) if oldest else []
 
 
-def first_to_keep(fs: FileSystem, path: Path, keep: Keep) -> int:
-    """Return the index before which values can go, by their size or their age."""
+def is_newest_too_old(fs: FileSystem, path: Path, seconds: float) -> bool:
+    """Return whether the newest segment must end, so that its first value need not wait for later ones to expire."""
+    started = next(_save_times(fs, path, list_segments(fs, path)[-1]), None)
+    return started is not None and abs(time.time() - started) > seconds * SEGMENT_SPAN
+
+
+def first_to_keep(fs: FileSystem, path: Path, keep: Keep, end_times: dict[SegmentName, float]) -> int:
+    """Return the index before which values can go, by size or age. ``end_times`` saves reading a segment twice."""
     names, first = list_segments(fs, path), None
     max_bytes = (
         math.inf if keep.bytes is None else keep.bytes - 2 * keep.segment_bytes(keep.bytes)
@@ -59,19 +69,21 @@ def first_to_keep(fs: FileSystem, path: Path, keep: Keep) -> int:
             break
         else:
             # The clock may have been wrong at any time. A time in the future says nothing.
-            times = [_start_time(fs, path, name), _start_time(fs, path, following)]
-            newest = max([newest, *(each for each in times if each <= now)])
+            start, end = (next(_save_times(fs, path, each), math.inf) for each in (name, following))
+            if start < cutoff - keep.seconds * SEGMENT_SPAN and end >= cutoff:
+                end = end_times[name] = end_times.get(name) or max(_save_times(fs, path, name))  # after a pause
+            newest = max([newest, *(each for each in (start, end) if each <= now)])
             if newest >= cutoff:
                 break
-            if times[1] <= now:
+            if end <= now:
                 first = following
+                end_times.pop(name, None)
     return value_before(fs, path, first) + 1 if first else 0
 
 
-def _start_time(fs: FileSystem, path: Path, name: SegmentName) -> float:
-    """Return when the first value in a segment was saved."""
+def _save_times(fs: FileSystem, path: Path, name: SegmentName) -> Iterator[float]:
+    """Yield when each save in a segment was made."""
     with File(fs, path / str(name), READ) as file:
         for save in Decoder(file.read, file.size(), Position(0, None)):
             if save[0].type is RecordType.ENTRY:
-                return read_header(save[0].data)[1] / 1e9
-    return float("inf")
+                yield read_header(save[0].data)[1] / 1e9

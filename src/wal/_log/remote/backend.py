@@ -177,6 +177,6 @@ class RemoteLogBackend:
         excess = newest.written_bytes - LOW_WATERMARK * self._high_watermark
 
         def is_obsolete(extent: Extent) -> bool:
-            return extent.number < newest.number and (extent.time_s < self._cutoff or extent.bytes_before < excess)
+            return extent.time_s < self._cutoff or (extent.number < newest.number and extent.bytes_before < excess)
 
         return self._writer.first_to_keep(is_obsolete)
