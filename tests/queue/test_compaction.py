@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import shutil
 from pathlib import Path
 from typing import Any
@@ -144,3 +145,44 @@ def test_attempts_are_remembered_when_a_job_is_moved(monkeypatch: pytest.MonkeyP
             assert fail(successor, ValueError("last")) == b"poison"
             assert is_empty(successor) and [failed.error for failed in successor.failed()] == ["ValueError: last"]
     queue.close()
+
+
+@pytest.mark.parametrize(("count", "size"), [(10, 50_000), (2500, 200)])
+@pytest.mark.parametrize("straggler", ["none", "retried", "dead-lettered"])
+def test_a_finished_batch_gives_back_its_space(path: Path, monkeypatch, count: int, size: int, straggler: str) -> None:
+    monkeypatch.setattr(wal.Queue, "_segment_bytes", 100_000)
+    with wal.Queue(path, attempts=1 if straggler == "dead-lettered" else 2, retry_delay_s=0) as queue:
+        queue.put(*[bytes(size)] * count)
+        for _ in range(count - 1):
+            take(queue)
+        if straggler != "none":
+            fail(queue, ValueError())
+        if straggler != "dead-lettered":
+            take(queue)
+        assert disk_bytes(path) < 300_000
+        assert (len(queue), len(queue.failed())) == (0, straggler == "dead-lettered")
+
+
+def test_a_finished_batch_gives_back_its_space_in_asyncio(path: Path) -> None:
+    async def main() -> None:
+        async with wal.aio.Queue(path) as queue:
+            await queue.put(*[bytes(1_000_000)] * 6)
+            for _ in range(6):
+                async with queue.take():
+                    pass
+            assert disk_bytes(path) < 1_000_000
+
+    asyncio.run(main())
+
+
+def test_a_queue_that_is_idle_after_every_job_is_not_compacted_each_time(path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(wal.Queue, "_segment_bytes", 100_000)
+    with wal.Queue(path, retry_delay_s=3600) as queue:
+        queue.put(b"waits for its retry")
+        fail(queue, ValueError())
+        trims: list[int] = []
+        monkeypatch.setattr(queue._log, "trim", trims.append)
+        for _ in range(200):
+            queue.put(bytes(1000))
+            take(queue)
+        assert 3 <= len(trims) <= 12

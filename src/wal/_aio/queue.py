@@ -19,6 +19,7 @@ from .._engine.calls import find_interrupt
 from .._engine.observer import Observer
 from .._errors import WALClosedError
 from .._log.internals import AppendSteps
+from .._log.log import Pending
 from .._queue import events
 from .._queue.attempts import Job
 from .._queue.jobs import FailedJob
@@ -309,4 +310,11 @@ def _times_cancelled() -> int:
 
 def _finishing(session: Session, job: Job) -> Append:
     """Return a function that acknowledges a job in the worker thread."""
-    return lambda: session.open_dispatcher().finish(job)
+
+    def finish() -> Pending:
+        dispatcher = session.open_dispatcher()
+        done = dispatcher.finish(job)
+        dispatcher.compactor.run_if_due()
+        return done
+
+    return finish

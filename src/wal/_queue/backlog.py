@@ -44,6 +44,11 @@ class Backlog:
         self._cursor: ValueCursor | None = None
         self._is_positioned = False  # after an interrupted read, the cursor may be ahead of next_index
 
+    @property
+    def unfinished(self) -> int:
+        """How many of ``jobs`` are not dead letters."""
+        return len(self.jobs) - len(self._dead_letters)
+
     def read(self, admit: Callable[[Job], None]) -> bool:
         """Read the next records, and pass each deliverable job to ``admit``. Return whether there were any records."""
         if self._log._is_end(self.next_index):

@@ -8,6 +8,8 @@ log, but only once most of what they pin is garbage. That bounds write amplifica
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from .._disk.threads import Lock, RLock
 from .._log.capacity import removal_errors_logged
 from .._log.log import Log
@@ -23,9 +25,24 @@ COPY_BYTES = 1_000_000
 
 
 class Compactor:
-    """Compacts the log after every half segment of progress. ``lock`` is the dispatcher's. Thread-safe."""
+    """
+    Compacts the log after every half segment of progress. ``lock`` is the dispatcher's. Thread-safe.
 
-    def __init__(self, log: Log[bytes], backlog: Backlog, attempts: Attempts, lock: RLock, segment_bytes: int) -> None:
+    What was unfinished then must not wait for more progress, which may never come. So the log is compacted again when
+    the queue ``is_idle``, and likewise after the retry that it was last trimmed to.
+    """
+
+    def __init__(
+        self,
+        log: Log[bytes],
+        backlog: Backlog,
+        attempts: Attempts,
+        lock: RLock,
+        segment_bytes: int,
+        is_idle: Callable[[], bool],
+    ) -> None:
+        self._is_idle = is_idle
+        self._awaited: int | None = None  # compact when idle, once the job with this index is gone
         self._log = log
         self._backlog = backlog
         self._attempts = attempts
@@ -37,11 +54,19 @@ class Compactor:
     def run_if_due(self) -> None:
         """Compact the log if it is time. A failure is only logged: if it stopped the log, the next write raises."""
         progress = self._backlog.offset + MAX_PINNED_RATIO * self._backlog.released_bytes
-        if progress < self._due_at:
+        if is_due := progress >= self._due_at:
+            self._due_at, self._awaited = progress + self._segment_bytes // 2, 0  # first, so that others continue
+        elif self._awaited is None or self._awaited in self._backlog.jobs:
             return
-        self._due_at = progress + self._segment_bytes // 2  # first, so that other threads continue
-        with removal_errors_logged(self._log.path, "finished jobs"), self._running:
-            self._compact()
+        with removal_errors_logged(self._log.path, "finished jobs"):
+            with self._lock:
+                if self._is_idle():
+                    retries = (job.index for job in self._backlog.jobs.values() if not job.is_dead_letter)
+                    self._awaited = min(retries, default=None)
+                elif not is_due:
+                    return
+            with self._running:
+                self._compact()
 
     def _compact(self) -> None:
         backlog = self._backlog

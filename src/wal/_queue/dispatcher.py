@@ -60,11 +60,14 @@ class Dispatcher:
             self._watch = log._source.watch()
             self._backlog, self._started = recover(log, attempts)
             self._schedule = Schedule(self._backlog)
-            self.compactor = Compactor(log, self._backlog, attempts, self._lock, segment_bytes)
+            self.compactor = Compactor(log, self._backlog, attempts, self._lock, segment_bytes, self._is_idle)
             self._admit_suspects()
         except BaseException:
             attempts.close()
             raise
+
+    def _is_idle(self) -> bool:
+        return not self._is_stopped and self._schedule.is_idle(self._admit)
 
     def _admit_suspects(self) -> None:
         if indexes := {index for index, (_, recorded) in self._started.items() if self._must_run_alone(recorded)}:

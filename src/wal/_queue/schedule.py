@@ -46,6 +46,13 @@ class Schedule:
         """Return all scheduled jobs."""
         return {*self._ready, *(job for _, _, job in self._delayed)}
 
+    def is_idle(self, admit: Callable[[Job], None]) -> bool:
+        """Return whether all jobs in the log are finished, dead-lettered or delayed. See ``pop`` for ``admit``."""
+        while self._backlog.unfinished == len(self._delayed):
+            if not self._backlog.read(admit):
+                return True
+        return False
+
     def due_in_s(self) -> float | None:
         """Return the time until the next retry, or ``None`` if there is none."""
         return max(self._delayed[0][0] - monotonic(), 0.0) if self._delayed else None
