@@ -16,6 +16,7 @@ from .._storage.recovered import Recovered
 from .._storage.retention import DEFAULT_RETENTION, Retention
 from .._wal.options import Options
 from .._wal.records import EntryT, NewEntryT, NewStateT, RecordRegistry, Snapshot, StateT
+from .._wal.snapshots import SnapshotData
 from .wal import AsyncWAL
 from .worker import Worker, refuse_in_loop
 
@@ -32,6 +33,12 @@ class AsyncStorage(AsyncWAL[EntryT, StateT]):
     """
 
     log: BaseStorage[EntryT, StateT]
+
+    async def release(self, snapshot: Snapshot | SnapshotData) -> None:
+        """Delete what precedes a snapshot. See ``FileStorage.release``. Saves continue meanwhile."""
+        self._worker.check()
+        self._saves.flush()
+        await self._worker.start_beside(self.log.release, snapshot)
 
     @property
     def first_index(self) -> int:

@@ -95,6 +95,7 @@ class Worker(Uncopyable):
         self._loop = asyncio.get_running_loop()
         self._release: Callable[[], object] = lambda: None
         self._closing: Job[object] | None = None
+        self._beside: list[WorkerThread] = []
         self.is_closed = False
         self._process = os.getpid()
         self._thread = WorkerThread()
@@ -129,6 +130,16 @@ class Worker(Uncopyable):
             raise WALClosedError(f"{self._name} is closed")
         return _result_of(self._thread.submit(function, *arguments))
 
+    def start_beside(self, function: Callable[..., _T], *arguments: Any) -> asyncio.Future[_T]:
+        """Like ``start``, but in a thread of its own, so that of the later calls only ``close`` waits for it."""
+        thread = WorkerThread()
+        thread.submit(self._thread.submit(int).result)
+        job = thread.submit(function, *arguments)
+        thread.stop()
+        thread.start()
+        self._beside = [*filter(WorkerThread.is_alive, self._beside), thread]
+        return _result_of(job)
+
     def post(self, call: Callable[[], None]) -> None:
         """Like ``start``, for a call that reports its own outcome and never raises."""
         if self._closing is not None:
@@ -162,6 +173,8 @@ class Worker(Uncopyable):
         """The same without waiting for it."""
         if self._closing is None:
             self.is_closed = True
+            for thread in self._beside:
+                self._thread.submit(thread.join)
             self._closing = self._thread.submit(lambda: self._release())  # opening may still be under way
             self._thread.stop()
         return self._closing
