@@ -54,3 +54,18 @@ def test_go_refuses_a_packed_log_even_if_it_is_empty(go, tmp_path):
     wal.WAL.create(tmp_path / "empty", packed=True).close()
     check_refused(go, tmp_path / "full")
     check_refused(go, tmp_path / "empty")
+
+
+def test_go_reads_a_storage_whose_old_hard_states_were_released(go, path):
+    with wal.open_storage(path, registry=wal.etcd.registry(), segment_bytes=4096)[0] as storage:
+        storage.save(HardState(term=1, commit=8), ENTRIES[:8])
+        storage.save_snap(wal.SnapshotData(8, b"state"), marker=SNAPSHOT)
+        for term in range(1, 1001):
+            storage.save_state(HardState(term=term, commit=8))
+        for _ in range(2):
+            storage.release(SNAPSHOT)
+        storage.save(None, ENTRIES[8:10])
+    assert len(list(path.glob("*.wal"))) == 1
+    assert go.valid_snapshots(path) == [SNAPSHOT]
+    found = go.read(path, SNAPSHOT)
+    assert (found.state, found.entries) == (HardState(term=1000, commit=8), ENTRIES[8:10])

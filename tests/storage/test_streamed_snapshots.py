@@ -17,7 +17,7 @@ import wal
 from storage.test_growth import peak_bytes
 from support.damage import flip_bit
 from support.failing_store import FailingStore
-from support.logs import Disk, in_child
+from support.logs import Disk, in_child, open_descriptors
 from support.storages import entries, snapshot_file
 from support.unsynced import UNSYNCED
 from wal import CommitState, SnapshotData, SnapshotMarker
@@ -225,15 +225,22 @@ def test_lazy_recovery_verifies_the_snapshot_and_falls_back(path):
         file.read()
 
 
-def test_an_unloaded_snapshot_that_was_released_is_an_error(location):
+def test_an_unloaded_snapshot_that_was_released_stays_readable_in_a_directory(location):
     with location()[0] as storage:
         stream(storage, 1)
     storage, recovered = location(lazy=True, retention=wal.Retention(1))
     with storage:
         stream(storage, 2)
         storage.release(SnapshotMarker(2))
-        with pytest.raises(wal.SnapshotNotFoundError):
-            len(recovered.snapshot.data)
+        if location.is_remote:
+            with pytest.raises(wal.SnapshotNotFoundError):
+                len(recovered.snapshot.data)
+            return
+        with recovered.snapshot.open() as file:
+            assert file.read() == DATA
+    held = len(open_descriptors())
+    assert (recovered.snapshot.data, len(location.snapshots())) == (DATA, 1)
+    assert len(open_descriptors()) == held - 1
 
 
 @pytest.mark.parametrize("locate", [str, DirectoryStore])

@@ -40,6 +40,7 @@ class LogStart:
         newest: The index of the newest snapshot of a truncated log, or ``None`` if that takes its marker class.
         metadata: The metadata of the log.
         path, fs: Where the segments of a local ``WAL`` are. ``check`` searches them for a marker.
+        removed: The last entry before the first segment, unless that restarts the log. A snapshot of it suffices.
     """
 
     complete_after: int = 0
@@ -48,6 +49,7 @@ class LogStart:
     metadata: bytes | None = None
     path: Path | None = None
     fs: FileSystem = OPERATING_SYSTEM
+    removed: int = 0
 
     @classmethod
     def read(cls, path: Path, fs: FileSystem = OPERATING_SYSTEM) -> LogStart:
@@ -78,6 +80,8 @@ class LogStart:
         """Apply the head of a ``WAL`` segment. Call it for each segment, in order."""
         is_start = self.metadata is None or head.marker is not None  # the first segment, or a restart
         self.complete_after = name.first_index if is_start else min(self.complete_after, name.first_index)
+        if is_start:
+            self.removed = name.first_index - 1 if head.marker is None else 0
         self.metadata, self.first_entry = head.metadata, 0
         if head.truncation:
             with suppress(ValueError):  # whatever reads that record reports it
@@ -112,6 +116,8 @@ class LogStart:
     def _opens_at(self, index: int, newest_file: int) -> bool:
         # Heads alone, as in a replica, miss the last truncation, which may have removed segments.
         complete_after = self.complete_after if self.path or not self.is_truncated else 0
+        if 0 < index == self.removed:
+            complete_after = min(complete_after, index)
         return Coverage(complete_after, self.first_entry, max(self.newest or 0, newest_file)).opens_at(index)
 
     def check(self, snapshots: Snapshotter, intact: Collection[int] = ()) -> None:

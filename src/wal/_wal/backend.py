@@ -58,6 +58,9 @@ class Backend(Protocol):
     def reclaim(self, first_index: int) -> None:
         """Free the space of the entries before ``first_index``, whose truncation is durable."""
 
+    def has_old_states(self, index: int) -> bool:
+        """Return whether a log that ends at this index has written enough hard states since to start afresh."""
+
     def close(self) -> None:
         """See ``WAL.close``."""
 

@@ -13,12 +13,12 @@ from __future__ import annotations
 
 from collections.abc import Generator
 from contextlib import closing, suppress
-from itertools import islice
+from itertools import islice, pairwise
 from pathlib import Path
 from typing import Any, cast
 
 from .._disk.files import FileSystem
-from .._engine.directory import SegmentName, first_needed
+from .._engine.directory import SegmentName, first_needed, list_segments
 from .._engine.findings import segments_after
 from .._engine.kinds import read_head
 from .._engine.saves import SaveReader
@@ -58,10 +58,16 @@ def read_truncation(fs: FileSystem, path: Path, newest: SegmentName) -> tuple[Tr
 
 
 def segments_from(fs: FileSystem, path: Path, start: int | None) -> list[SegmentName]:
-    """Like ``segments_after``, except that entries which were dropped by truncation do not count as missing."""
+    """Like ``segments_after``, except that covered entries, and those dropped by truncation, may be missing."""
     try:
         return segments_after(fs, path, start)
-    except SnapshotNotFoundError:
+    except (SnapshotNotFoundError, CorruptionError) as error:
+        names = list_segments(fs, path)
+        after_gaps = [later for name, later in pairwise(names) if later.sequence != name.sequence + 1]
+        if start and names and (first := max([names[0], *after_gaps])).first_index == start + 1:
+            return segments_after(fs, path, first)
+        if isinstance(error, CorruptionError):
+            raise
         names = segments_after(fs, path, None)
         if first_needed(names, read_first_entry(fs, path, names[-1]) - 1) is None:
             raise
@@ -84,7 +90,8 @@ def start_reading(
         if is_next and _opening_marker(SaveReader(fs, path, names[position:]), classes.snapshot_codec) == start:
             reader = SaveReader(fs, path, names[position:], limit=reader.limit)
             break
-    return reader, Rules(classes, start, reader.name, min(name.first_index for name in names))
+    named = min(name.first_index for name in names)
+    return reader, Rules(classes, start, reader.name, start if start and named == start + 1 else named)
 
 
 def _opening_marker(reader: SaveReader, codec: RecordCodec) -> int | None:

@@ -12,13 +12,14 @@ import os
 import time
 from contextlib import suppress
 from functools import partial
+from itertools import accumulate, takewhile
 from typing import Any
 
 from .._disk.files import is_from_handler
 from .._disk.threads import Lock
 from .._engine.commit import GroupCommit, PendingSave, Report
 from .._engine.creation import seal
-from .._engine.directory import SegmentName, first_needed, list_segments
+from .._engine.directory import SegmentName, first_needed, list_segments, segment_size
 from .._engine.live import LiveNumbers
 from .._engine.observer import SLOW_SYNC_S, Commit, Rotation, notify, report_commit, report_failure
 from .._engine.removal import remove_before
@@ -37,8 +38,11 @@ from .snapshots import SnapshotData, Snapshotter
 from .state import MAX_INDEX, LogState
 from .stretches import Stretches
 
-_KEPT_SEGMENTS = 2
-"""Truncation keeps this many segments. It may have started the newest, while followers are still in the one before."""
+_KEPT_SEGMENTS, _KEPT_SHORT_SEGMENTS = 2, 64
+"""
+What truncation keeps for followers until the log is reopened: two segments, since it may have started the newest. A log
+that is emptied often has short ones, and keeps as many as add up to ``segment_bytes``.
+"""
 
 _logger = logging.getLogger("wal")
 
@@ -79,6 +83,8 @@ class LocalBackend:
         self._live = LiveNumbers(settings.fs, self.path, segment, self._encoder.offset, opened.state.last_index)
         if self.repaired and settings.observer is not None:
             notify(settings.observer.repaired, self.repaired)
+        if opened.state.first_entry:
+            self.reclaim(opened.state.first_entry, spare=False)
 
     # ---------------------------------------------------------------- writing, by one thread at a time
 
@@ -157,7 +163,7 @@ class LocalBackend:
         if type == RecordType.TRUNCATE:
             # An empty log needs no earlier segment. As after a restart, the name says so, and they can be removed.
             is_empty = after.first_entry > after.last_index
-            if not before.first_entry or (is_empty and self._directory.newest[0].first_index > after.last_index):
+            if not before.first_entry or is_empty:
                 return self._rotate(after.last_index if is_empty else after.last_index + 1, after)
         return None
 
@@ -244,11 +250,19 @@ class LocalBackend:
         self.commits.between_groups(partial(self._directory.unlock_before, index))
         self._stretches.forget_purged(self.settings.fs, self.path)
 
-    def reclaim(self, first_index: int) -> None:
+    def has_old_states(self, index: int) -> bool:
+        names = list_segments(self.settings.fs, self.path)
+        return len(names) - (first_needed(names, index) or 0) > _KEPT_SEGMENTS
+
+    def reclaim(self, first_index: int, *, spare: bool = True) -> None:
         fs, removed = self.settings.fs, []
         try:
             names = list_segments(fs, self.path)
-            if (count := min(first_needed(names, first_index - 1) or 0, len(names) - _KEPT_SEGMENTS)) > 0:
+            if (count := first_needed(names, first_index - 1) or 0) and spare:
+                sizes = accumulate(segment_size(fs, self.path, name) for name in names[::-1][:_KEPT_SHORT_SEGMENTS])
+                short = len(list(takewhile(lambda size: size <= self.settings.segment_bytes, sizes)))
+                count = min(count, len(names) - max(short, _KEPT_SEGMENTS))
+            if count > 0:
                 self.release(first_index - 1)
                 removed = remove_before(fs, self.path, names[count])
         except WALClosedError:

@@ -64,7 +64,7 @@ class PartWriter(io.BufferedIOBase):
     def _append(self, data: memoryview) -> None:
         if os.getpid() != self._process:  # the parent would complete the snapshot without this data
             raise WALClosedError("this snapshot belongs to the parent of this process, and only that can write it")
-        if self._failure:  # the application has caught it, but the snapshot lacks some of that write
+        if self._failure is not None:  # the application has caught it, but the snapshot lacks some of that write
             raise self._failure
         try:
             while len(data) > (room := self._part_bytes - len(self._part)):
@@ -88,19 +88,12 @@ class PartReader(io.RawIOBase):
         part_bytes: The size of each part but the last.
         crcs: The running checksum before each part, and after the last.
         window: The bytes to read, counted from the start of the first part.
-        close: Releases what ``read_part`` needs.
     """
 
     def __init__(
-        self,
-        path: Path,
-        read_part: Callable[[int], bytes],
-        part_bytes: int,
-        crcs: list[int],
-        window: range,
-        close: Callable[[], object] = lambda: None,
+        self, path: Path, read_part: Callable[[int], bytes], part_bytes: int, crcs: list[int], window: range
     ) -> None:
-        self._path, self._read_part, self._close = path, read_part, close
+        self._path, self._read_part = path, read_part
         self._part_bytes, self._crcs, self._window = part_bytes, crcs, window
         self._offset = 0
         self._cached = -1, b""
@@ -140,6 +133,5 @@ class PartReader(io.RawIOBase):
         return buffer.getvalue()
 
     def close(self) -> None:
-        self._cached = -1, b""
+        self._cached, self._read_part = (-1, b""), bytes  # lets go of the file
         super().close()
-        self._close()

@@ -21,7 +21,7 @@ import os
 import re
 import time
 from collections.abc import Callable, Container, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from io import BufferedReader, BytesIO
@@ -40,7 +40,7 @@ from .._disk.files import (
     sync_parent,
 )
 from .._engine.observer import Observer, SnapshotSave, notify
-from .._errors import CorruptionError, RecordTypeError, SnapshotNotFoundError
+from .._errors import CorruptionError, RecordTypeError, WALClosedError
 from .._locations import local_path
 from .._segment.checksum import extend
 from .._segment.protobuf import data_field, read_varint, varint
@@ -89,7 +89,8 @@ class SnapshotData(_Unloaded):
         Return ``data`` as a seekable binary file. After ``open_storage(lazy=True)``, it takes bounded memory.
 
         Raises:
-            SnapshotNotFoundError: The data was never read, and ``release`` has deleted the snapshot.
+            SnapshotNotFoundError: The data was never read, and ``release`` has deleted it from its store. In a
+                directory it stays readable, and keeps its disk space, until you read ``data`` or drop this object.
         """
         open = getattr(self, "_open", None)
         return BufferedReader(open()) if open else BytesIO(self.data)
@@ -188,19 +189,22 @@ class Snapshotter:
         sync_parent(fs, self.path)  # the process that created the directory may have been killed before
         with suppress(FileNotFoundError):
             fs.unlink(temporary)
-        try:
-            with File(fs, temporary, CREATE) as file:
+        # Once a storage is closed, its next owner may write another file under the temporary name.
+        with File(fs, temporary, CREATE) as file:
+            try:
                 with _encode(file, index, bytes(metadata), _STREAM_BYTES if size is None else size) as writer:
                     yield writer
                 size, written = file.size() if self._observer is not None else 0, time.perf_counter()
                 fs.fsync(file.fd)
                 sync_s = time.perf_counter() - written
-            fs.rename(temporary, path)
-        except BaseException:
-            if os.getpid() == process:  # a forked child leaves the block too, while its parent is still writing
-                with suppress(OSError):
-                    fs.unlink(temporary)
-            raise
+                if not fs.is_at(file.fd, temporary):
+                    raise WALClosedError(f"{temporary} was removed, as when the storage is closed and opened again")
+                fs.rename(temporary, path)
+            except BaseException:
+                with suppress(OSError):  # a forked child leaves the block too, while its parent is still writing
+                    if os.getpid() == process and fs.is_at(file.fd, temporary):
+                        fs.unlink(temporary)
+                raise
         sync_directory(fs, self.path)
         if self._observer is not None:
             event = SnapshotSave(path, size, sync_s, time.perf_counter() - started)
@@ -237,25 +241,14 @@ class Snapshotter:
 
     def _read(self, index: int, *, lazy: bool) -> SnapshotData:
         """Verify a snapshot, and return it. With ``lazy``, data of more than one chunk stays on disk."""
-        with File(self._fs, self._file(index), READ) as file:
+        with ExitStack() as reading:
+            file = reading.enter_context(File(self._fs, self._file(index), READ))
             layout = check_snapshot(file, index)
             metadata = _read(file, layout.metadata)
             if lazy and len(layout.data) > CHUNK_BYTES:
-                return unloaded_snapshot(index, partial(self._open, index, layout), metadata)
+                reading.pop_all()  # the open file outlasts a ``release``, and closes when nothing refers to it
+                return unloaded_snapshot(index, partial(_open_data, file, layout), metadata)
             return SnapshotData(index, _read(file, layout.data), metadata)
-
-    def _open(self, index: int, layout: _Layout) -> PartReader:
-        try:
-            file = File(self._fs, self._file(index), READ)
-        except FileNotFoundError:
-            raise SnapshotNotFoundError(index, f"{self._file(index)} was deleted before it was read") from None
-        start, data = layout.start, layout.data
-
-        def read_chunk(position: int) -> bytes:
-            return file.read(start + position * CHUNK_BYTES, CHUNK_BYTES)
-
-        window = range(data.start - start, data.stop - start)
-        return PartReader(file.path, read_chunk, CHUNK_BYTES, layout.crcs, window, file.close)
 
     def is_intact(self, index: int) -> bool:
         """Read a snapshot, and return whether it exists and is intact."""
@@ -347,6 +340,15 @@ def _read(file: File, field: range) -> bytes:
     for at in field[::CHUNK_BYTES]:
         buffer.write(file.read(at, min(CHUNK_BYTES, field.stop - at)))
     return buffer.getvalue()
+
+
+def _open_data(file: File, layout: _Layout) -> PartReader:
+    start, data = layout.start, layout.data
+
+    def read_chunk(position: int) -> bytes:
+        return file.read(start + position * CHUNK_BYTES, CHUNK_BYTES)
+
+    return PartReader(file.path, read_chunk, CHUNK_BYTES, layout.crcs, range(data.start - start, data.stop - start))
 
 
 class _Layout(NamedTuple):

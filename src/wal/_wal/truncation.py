@@ -86,13 +86,14 @@ def _try_to_truncate(backend: Backend, bounds: Bounds, index: int) -> LogState:
     rewritten: Records = []
     if first <= last and seen.last_snapshot < last < seen.last_entry:  # rule 2
         rewritten = commits.call(backend.rewrite, last)
+    renews = first == index > last and commits.call(backend.has_old_states, last)  # an empty log is emptied again
     records: Records = []
 
     def advance(before: LogState) -> LogState:
         first, last = bounds(before, old_first, index)
         if before.generation != seen.generation:
             raise _Conflict
-        if (first, last) == (old_first, before.last_entry):
+        if (first, last) == (old_first, before.last_entry) and not renews:
             return before
         after = before._replace(last_entry=last, generation=before.generation + 1)
         if first <= last and before.last_snapshot < last < before.last_entry:

@@ -16,6 +16,8 @@ durable, so it is as good as one of the new owner. A storage numbers its snapsho
 
 from __future__ import annotations
 
+import logging
+import math
 import struct
 from collections.abc import Container, Iterator
 from contextlib import contextmanager, suppress
@@ -23,7 +25,15 @@ from functools import partial
 from io import BytesIO
 from pathlib import Path
 
-from ..._errors import CorruptionError, EntryTooLargeError, SnapshotNotFoundError, WALExistsError
+from ..._errors import (
+    CorruptionError,
+    EntryTooLargeError,
+    SnapshotNotFoundError,
+    StoreRefusedError,
+    StoreUnavailableError,
+    WALClosedError,
+    WALExistsError,
+)
 from ..._remote.requests import RepeatedRequests
 from ..._remote.store import Store
 from ..._remote.values import StoredValues
@@ -36,6 +46,8 @@ PART_BYTES = 8 << 20
 """A part has at most this size. So reading a snapshot takes few requests, and little more memory than its data."""
 
 _END = struct.Struct("<III")
+
+_logger = logging.getLogger("wal")
 
 
 class StoredSnapshots(Snapshotter):
@@ -75,6 +87,8 @@ class StoredSnapshots(Snapshotter):
         with PartWriter(store, size, _first_crc(number, len(metadata))) as writer:
             yield writer
         last = writer.finish(metadata)
+        if writer.stored:
+            self._log.look()  # raises FencedError if there is a new owner, which may have deleted the parts
         self._create(number, last + _END.pack(writer.stored // size, len(metadata), extend(writer.crc, last)))
         self._intact.add(number >> PART_BITS)
 
@@ -173,8 +187,24 @@ class StoredSnapshots(Snapshotter):
         """Delete the snapshots that are older than this index, and what an interrupted ``save`` has left."""
         self._requests.delete([number for number in self._requests.numbers() if number < index << PART_BITS])
 
-    def remove_temporary_files(self) -> None:
-        """Do nothing: ``remove_before`` deletes them."""
+    def remove_temporary_files(self, marked: float = math.inf) -> None:
+        """Delete the incomplete snapshots of earlier owners, and those after the last one that the log has marked."""
+        with deletion_errors_logged(self.path, "opened"):
+            numbers = self._requests.numbers()
+            kept = {n >> PART_BITS for n in numbers if not n % (1 << PART_BITS) and n >> PART_BITS <= marked}
+            if left := [number for number in numbers if number >> PART_BITS not in kept]:
+                self._log.look()  # raises FencedError if the parts may be those of a new owner
+                self._requests.delete(left)
+
+
+@contextmanager
+def deletion_errors_logged(path: Path, action: str) -> Iterator[None]:
+    """Keep a store that cannot delete from failing a call that has done its work."""
+    try:
+        yield
+    except (StoreUnavailableError, StoreRefusedError, WALClosedError) as error:
+        extra = {"wal_event": "not_reclaimed", "wal_path": str(path), "wal_error": repr(error)}
+        _logger.warning("%s: %s, but old objects could not be deleted: %s", path, action, error, extra=extra)
 
 
 def _first_crc(number: int, metadata_bytes: int) -> int:

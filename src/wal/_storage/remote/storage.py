@@ -23,7 +23,7 @@ from ..retention import Retention
 from .backend import RemoteBackend, RemoteMarshaller
 from .format import KIND, Marker
 from .recovery import Recovery
-from .snapshots import PART_BITS, StoredSnapshots
+from .snapshots import PART_BITS, StoredSnapshots, deletion_errors_logged
 
 
 @legacy
@@ -112,6 +112,9 @@ def open_remote_storage(
             values.look()  # raises FencedError if a new owner has deleted what was being read
             raise
         recovered = recovery.recovered()
+        snapshots.remove_temporary_files(marked=Marker.of(values.extent()).number)
+        with deletion_errors_logged(values.objects.path.parent, "opened"):
+            values.delete_trimmed()
     except BaseException:
         store.close()
         raise
