@@ -1,6 +1,7 @@
 """An application and its replicator are killed at random, against real servers. No completed sync is ever lost."""
 
 import hashlib
+import os
 import random
 import shutil
 import subprocess
@@ -11,7 +12,9 @@ import pytest
 
 import wal
 from support.logs import HANG
+from wal._backup import replica_writer
 from wal._backup.replica import Replica
+from wal._backup.uploads import Uploads
 from wal.stores import DirectoryStore, ObjectStore, PostgresStore
 
 
@@ -32,8 +35,24 @@ def entry_at(index):
     return wal.Entry(index, random.Random(index).randbytes(1000))
 
 
-def work(path, *store):
+def slow_down():
+    """Make snapshots and backlogs take many blobs, and snapshots many points. Print a line for each resumed file."""
+
+    def upload(uploads, chunks, numbers, name="", offset=0):
+        paced = (time.sleep(0.02 * name.endswith(".snap")) or chunk for chunk in chunks)
+        left = uploads.left_of([name])
+        blobs = fast(uploads, paced, numbers, name, offset)
+        if any(blob[0] in left for blob in blobs):
+            os.write(1, b"resumed\n")
+        return blobs
+
+    replica_writer.BLOB_BYTES, fast, Uploads.upload = 3000, Uploads.upload, upload
+
+
+def work(path, pace, *store):
     """Append, snapshot and compact until killed. Print the last index after each sync."""
+    if is_slow := pace == "slow":
+        slow_down()
     storage, found = wal.open_storage(path, segment_bytes=8192)
     state = fold(found.snapshot.data if found.snapshot else b"", found.entries)
     replicator = wal.Replicator(path, connect(*store), interval_s=0.01, keep_s=2)
@@ -42,31 +61,37 @@ def work(path, *store):
         storage.save(wal.CommitState(index), [entry := entry_at(index)])
         state = fold(state, [entry])
         if not index % 13:
-            storage.save_snap(snapshot := wal.SnapshotData(index, state))
+            storage.save_snap(snapshot := wal.SnapshotData(index, state, state * 600 * is_slow))
             storage.release(snapshot)
-            storage.truncate_before(index + 1)
+            if not is_slow or not index % 5:  # then the point has to wait
+                storage.truncate_before(index + 1)
         if not index % 20:
             replicator.sync()
-            print(index, flush=True)
+            os.write(1, b"%d\n" % index)
+        time.sleep(0.005 * is_slow)
 
 
 @pytest.mark.proof
+@pytest.mark.parametrize("pace", ["fast", "slow"])
 @pytest.mark.parametrize("kind", ["directory", "s3", "postgres"])
-def test_a_killed_replicator_loses_no_completed_sync(request, memory, kind, effort, count):
+def test_a_killed_replicator_loses_no_completed_sync(request, memory, kind, pace, effort, count):
     server = None if kind == "directory" else request.getfixturevalue(kind)
     address = f"http://127.0.0.1:{server.port}" if kind == "s3" else server.url if server else str(memory / "store")
-    location, chance = (kind, address, "killed"), random.Random(0)
+    location, chance = (kind, address, f"killed-{pace}"), random.Random(0)
     path, restored, states = memory / "log", memory / "restored", [b""]
-    for _ in range(effort(quick=1, full=20, deep=200)):
+    for _ in range(effort(quick=3 if pace == "slow" else 1, full=20, deep=200)):
         program = f"import sys; sys.path[:0] = {sys.path!r}; from {__name__} import work; work(*sys.argv[1:])"
-        with subprocess.Popen([sys.executable, "-c", program, path, *location], stdout=subprocess.PIPE) as child:
+        with subprocess.Popen([sys.executable, "-c", program, path, pace, *location], stdout=subprocess.PIPE) as child:
             try:
-                first = child.stdout.readline()
+                said = [child.stdout.readline().strip()]
+                while said[-1] == b"resumed":
+                    said.append(child.stdout.readline().strip())
                 time.sleep(chance.random() * 0.3)  # not a wait, but where the kill strikes
                 assert child.poll() is None
             finally:
                 child.kill()
-            synced = int((first + child.stdout.read()).split()[-1])
+            said += child.stdout.read().split()
+            synced = max(map(int, filter(bytes.isdigit, said)))
             child.wait(HANG)
         wal.restore(store := connect(*location), restored)
         assert Replica(store).verify()
@@ -81,4 +106,4 @@ def test_a_killed_replicator_loses_no_completed_sync(request, memory, kind, effo
         shutil.rmtree(path if is_failover else restored)
         if is_failover:
             restored.rename(path)
-        count(killed_replicators=1, failovers=int(is_failover))
+        count(killed_replicators=1, failovers=int(is_failover), resumed_files=said.count(b"resumed"))

@@ -2,8 +2,9 @@
 Every restore and every copy gives a state that the log really had.
 
 An application works on a log, also in the middle of captures and uploads. Uploads are cut off, the replicator is
-restarted, the log fails over, and some replicas start in the old format. After each step, a copy of the original is
-opened to learn its state. The store is restored as it was after its writes, to the latest state, a time and an index.
+restarted, the log fails over, and some replicas start in the old format. In half of the trials, snapshot uploads and
+deletions take many points, and what was cut off is resumed. After each step, a copy of the original is opened to learn
+its state. The store is restored as it was after its writes, to the latest state, a time and an index.
 
 A restore is right if it opens with the original call and has a state that the original had, no older than the last
 completed upload. It may fail instead only while no such point is known to exist.
@@ -14,6 +15,7 @@ import random
 import shutil
 import tempfile
 from collections import Counter
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
@@ -22,11 +24,12 @@ import pytest
 import wal
 from support.applications import Events, Jobs, Machine, Plain, Storage
 from support.logs import SMALL
-from support.replicas import HookedStore, upload_in_old_format
+from support.replicas import Deferred, HookedStore, upload_in_old_format
 from wal._backup import replica_writer
 from wal._backup.capture import Capture
 from wal._backup.copy import copy_log
 from wal._backup.replica import Replica
+from wal._backup.uploads import Uploads
 from wal._disk.files import OPERATING_SYSTEM
 
 NEVER = 1 << 30
@@ -45,6 +48,9 @@ class Trial:
         monkeypatch.setattr(replica_writer, "CHAIN_POINTS", rng.choice([2, 5, 256]))
         monkeypatch.setattr(replica_writer, "BLOB_BYTES", rng.choice([1500, 1 << 20, 1 << 20]))
         monkeypatch.setattr(Capture, "_read_on", lambda *arguments: self.while_working(READ_ON, *arguments))
+        self.pace, self.jobs = random.Random(f"pace {seed}"), []
+        self.is_slow = self.pace.random() < 0.5
+        monkeypatch.setattr(Uploads, "upload", lambda *arguments: self.count_reuse(*arguments))
         self.app.open(self.path)
         self.learn()
 
@@ -68,6 +74,27 @@ class Trial:
         result = read(*arguments)
         self.work_sometimes(8)
         return result
+
+    def spawn(self, work):
+        self.jobs.append(Deferred(work))
+        return self.jobs[-1]
+
+    def run_some_jobs(self):
+        """Those of a replicator that was replaced may run late, too."""
+        for job in self.jobs:
+            if self.pace.random() < 0.4:
+                job.run()
+        done = [job for job in self.jobs if job.done()]
+        self.jobs = [job for job in self.jobs if not job.done()]
+        for job in done:
+            with suppress(wal.FencedError):
+                job.result()
+
+    def count_reuse(self, uploads, *arguments):
+        earlier = {number for series, number in self.objects if series == "blobs"}
+        blobs = UPLOAD(uploads, *arguments)
+        self.counts["resumed_blobs"] += sum(blob[0] in earlier for blob in blobs)
+        return blobs
 
     @property
     def floor(self):
@@ -100,13 +127,18 @@ class Trial:
         writer, self.writer = self.writer, None
         try:
             writer = writer or replica_writer.ReplicaWriter(
-                OPERATING_SYSTEM, self.path, self.store, self.keep_s, self.owner
+                OPERATING_SYSTEM, self.path, self.store, self.keep_s, self.owner, spawn=self.spawn
             )
             self.owner = writer.owner
+            if self.is_slow:
+                writer.uploads.blob_bytes = 8  # so that each snapshot is large
             writer.copy()
+            self.counts["points_beside_snapshots"] += bool(writer.snapshots.running)
+            self.run_some_jobs()
             self.writer = writer
         except wal.StoreUnavailableError:
             assert writes_left <= 0
+            self.jobs = [job for job in self.jobs if not job.done()]
         for image in images if self.checks_all else rng.sample(images, min(2, len(images))):
             self.check(image, self.floor, len(self.history))
         if self.writer:
@@ -137,7 +169,9 @@ class Trial:
     def find(self, state, floor, ceiling, index=None, may_precede_points=False):
         had = [at for at, old in enumerate(self.history) if old[:2] == state[:2] and (not old.is_partial or index)]
         assert had, "a state that never was"
-        assert index in (None, state.last), "a state with another last index"
+        if index not in (None, state.last):
+            is_skipped = any(state.last < index < later.last for at in had for later in self.history[at + 1 : at + 2])
+            assert is_skipped, "a state with another last index"
         fits = [at for at in had if floor <= at < ceiling]
         assert fits, f"a state from the wrong time: {had}, and not in {floor}..{ceiling}"
         bounds = zip(self.history[floor].positions, state.positions, self.history[ceiling - 1].positions, strict=True)
@@ -205,15 +239,23 @@ class Trial:
             self.check_past()
         finally:
             self.app.log.close()
+            self.store.hook = refuse
+            for job in self.jobs:
+                job.run()  # which closes its files
 
 
-READ_ON = Capture._read_on
+def refuse(has_written):
+    raise wal.StoreUnavailableError("the trial is over")
+
+
+READ_ON, UPLOAD = Capture._read_on, Uploads.upload
 
 
 @pytest.fixture(autouse=True)
 def _small_and_repeatable(monkeypatch):
     monkeypatch.setattr("wal._log.state_machine.machine.Log", partial(wal.Log, segment_bytes=SMALL))
     monkeypatch.setattr("wal._remote.log.OWNER_CHECK_S", NEVER)  # timed requests would make a seed unrepeatable
+    monkeypatch.setattr("wal._backup.expiry.BUDGET_S", 0)
     monkeypatch.setattr(wal.Queue, "_segment_bytes", SMALL)
 
 

@@ -39,7 +39,8 @@ def test_printed_times_and_indexes_can_be_passed_back(replica):
     printed = json.loads(run("dump", "log", "--from", "2,000", "--to", "2,000", "--json")[1])["time"]
     for name, limit, index in ("a", ["--to-time", printed], "2,000"), ("b", ["--to-index", "1,500"], "1,500"):
         output = f"Restored {name} up to index {index}\nIts last value was appended at {format_time(1_700_000_001)}\n"
-        assert run("restore", replica, name, *limit) == (0, output)
+        code, said = run("restore", replica, name, *limit)
+        assert (code, said.endswith(output), "inside an atomic save" in said) == (0, True, name == "b")
     appended = json.loads(run("ls", "log", "--json")[1])["appended_s"]
     assert "3,000" in run("restore", replica, "c", "--to-time", appended)[1]
     assert "3,000" in run("restore", replica, "d", "--to-time", "20231227")[1]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from concurrent.futures import Future
 from pathlib import Path
 from typing import Any
 
@@ -50,6 +51,25 @@ class Clock:
 
     def time_ns(self) -> int:
         return int(self.time()) * 10**9
+
+
+class Deferred(Future):
+    """Work that a replicator would give to a thread. It runs when a test says so, or when its result is needed."""
+
+    def __init__(self, work):
+        super().__init__()
+        self.work = work
+
+    def run(self):
+        if not self.done():
+            try:
+                self.set_result(self.work())
+            except Exception as error:
+                self.set_exception(error)
+
+    def result(self, timeout=None):
+        self.run()
+        return super().result()
 
 
 class HookedStore(wal.stores.Store):
