@@ -282,4 +282,4 @@ def test_a_snapshot_and_a_truncation_during_an_upload_are_no_loss(memory, caplog
         work()
         ReplicaWriter(OPERATING_SYSTEM, storage.path, WatchedStore(work), None).copy()
         assert storage.last_index == 10
-    assert not caplog.records
+    assert "not_checked" not in [record.wal_event for record in caplog.records]

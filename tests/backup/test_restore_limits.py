@@ -124,15 +124,15 @@ def test_a_damaged_position_does_not_replace_the_replicated_one(memory):
 
 
 def test_a_migration_does_not_shorten_the_restore_to_an_earlier_time(memory, clock):
-    store = HookedStore({})
+    store, times = HookedStore({}), {}
     with open_log(memory / "log") as log:
         for index in range(1, 17):
             log.append(bytes(SMALL // 2))
             upload_in_old_format(log.path, store)
-            moment = clock.time() if index <= 8 else moment  # noqa: F821
+            times[index] = clock.time()
         assert 1 < log.trim(8) <= 8
         replicator(log.path, store).close()
-    wal.restore(store, memory / "new", to_time=moment)
+    wal.restore(store, memory / "new", to_time=times[8])
     assert list(values(memory / "new")) == list(range(1, 9))
 
 

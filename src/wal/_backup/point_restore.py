@@ -118,6 +118,8 @@ class PointRestore:
             is_last = point.end == last.end
             for name in manifest.names(".wal"):
                 if name > done and (is_last or name < open_segment):
+                    if done and SegmentName.parse(name).sequence > SegmentName.parse(done).sequence + 1:
+                        raise out_of_reach(self._points.path, Limit(0))  # only damaged points have what is between
                     tail = [bytes(manifest.tail)] if name == open_segment else []
                     write_file(self._directory / name, chain(self._read(manifest.files[name]), tail))
                     yield (done := name)

@@ -175,6 +175,7 @@ class Points:
 
     Attributes:
         path: Names the replica in errors.
+        damaged: Objects that are known to be damaged. ``around`` passes over the points that depend on them.
         extent: What the log of points had when it was last looked at.
         newest: The newest point then. Its number is 0 if there is none.
         old: The last object of a replica in the old format, or 0 if the store has none.
@@ -191,6 +192,7 @@ class Points:
         last = last or self.log.objects.read_last()
         if last.kind not in (KIND, OLD_KIND):
             raise WALExistsError(self.path, f"there is a {last.kind} here, and not a {OLD_KIND}")
+        self.damaged: set[int] = set()
         self.extent = Extent.of(last)
         self.newest = Point.of(self.extent) if last.kind == KIND else Point()
         self.old = last.number if last.kind == OLD_KIND else max(self.newest.migrated, 0)
@@ -219,8 +221,12 @@ class Points:
         return before, after
 
     def _intact(self, number: int, low: int) -> Point | None:
-        found = last_intact(self.log.objects, number, low)
-        return Point.of(Extent.of(found)) if found else None
+        while found := last_intact(self.log.objects, number, low):
+            point = Point.of(Extent.of(found))
+            if not (needed := [each for each in self.damaged if point.base <= each <= point.number]):
+                return point
+            number = min(needed) - 1
+        return None
 
     def at_time(self, time: float) -> Point | None:
         """Return the newest point that is not after a time, even if the clock was set back since."""

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import logging
+import math
 import os
 from contextlib import closing
 from pathlib import Path
@@ -68,7 +69,7 @@ def restore_to(store: str | Store, path: str | os.PathLike[str], limit: Limit, p
     """Restore a log, and return where it ends."""
     target = local_path(path)
     with closing(open_store(store)) as source, new_directory(target) as staging:
-        reached, newest_s = _restore_before_damage(source, staging, limit, progress)
+        reached, newest_s = _restore_around_damage(source, staging, limit, progress)
 
     def warn(problem: str) -> None:
         _logger.warning("%s: %s", target, problem, extra={"wal_event": "restored_short", "wal_path": str(target)})
@@ -82,28 +83,36 @@ def restore_to(store: str | Store, path: str | os.PathLike[str], limit: Limit, p
     return reached
 
 
-def _restore_before_damage(
+def _restore_around_damage(
     store: Store, directory: Path, limit: Limit, progress: Progress | None
 ) -> tuple[Reached, float]:
-    """Restore from the points before any damage, if they suffice. Also return the time of the newest of them."""
-    objects, last, oldest = LogObjects(store), None, 0
+    """
+    Restore, and also return the time of the newest point. Damage that the limit may not need costs another attempt.
+
+    That passes over the points that depend on a damaged one, or else ignores all points from the damage on.
+    """
+    objects, last, oldest, base = LogObjects(store), None, 0, 0
     damage: CorruptionError | None = None
+    damaged: set[int] = set()
     while True:
         try:
-            replica = Replica(store, progress, last)
-            oldest = max(oldest, (points := replica.points).newest.oldest)  # an earlier point knows of less expiry
-            points.newest = points.newest._replace(oldest=oldest)
-            if damage and limit.index is None and (limit.time or 0) >= replica.newest_s():
+            points = (replica := Replica(store, progress, last)).points
+            oldest, base = max(oldest, points.newest.oldest), points.newest.base  # an earlier one knows of less expiry
+            points.newest, points.damaged = points.newest._replace(oldest=oldest), damaged
+            if damage and last and limit.index is None and (limit.time or 0) > replica.newest_s():
                 raise damage
-            return replica.restore(directory, limit), replica.newest_s()
+            return replica.restore(directory, limit), math.inf if last else replica.newest_s()
         except (CompactedError, UnavailableError) as error:
             raise damage or error from None
         except CorruptionError as error:
             series, name = error.path.parent.name, error.path.name
             if limit.is_latest or error is damage or series not in ("log", "blobs") or not name.isdecimal():
                 raise
-            number = int(name) >> (BLOB_BITS if series == "blobs" else 0)
-            damage, last = error, last_intact(objects, min(number, last.number if last else number) - 1, oldest or 1)
-            if last is None or not Extent.of(last).note:  # nothing was replicated before
-                raise
+            damage, number = error, int(name) >> (BLOB_BITS if series == "blobs" else 0)
+            if series == "log" and number < base and number not in damaged:
+                damaged.add(number)
+            else:
+                last = last_intact(objects, min(number, last.number if last else number) - 1, oldest or 1)
+                if last is None or not Extent.of(last).note:  # nothing was replicated before
+                    raise
             clear_directory(directory)
