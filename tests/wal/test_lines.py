@@ -99,7 +99,9 @@ def test_a_list_is_saved_or_rejected_like_an_iterator_whose_entries_are_copied(t
 
 
 @pytest.mark.parametrize("cls", STAMPED)
-def test_one_object_that_is_repeated_gets_an_index_each_time(path, cls):
+def test_plain_classes_are_not_copied(path, cls, monkeypatch):
+    if cls is not Model:
+        monkeypatch.setattr("wal._wal.numbering._copy_function", None)
     with wal.WAL.create(path, registry=REGISTRY, fs=UNSYNCED) as log:
         assert log.save(None, [cls(text="%", index=wal.NEXT, number=0)] * 12) == range(1, 13)
         assert log.entries(1, 13) == [cls(text="%", index=index, number=0) for index in range(1, 13)]
