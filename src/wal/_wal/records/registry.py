@@ -80,7 +80,7 @@ class RecordCodec:
         """Reject an object that cannot be saved as a record of this type."""
         if not isinstance(record, self.classes):
             raise RecordTypeError(f"{record!r:.80} is not of the registered class {self.name}: {self._advise(record)}")
-        if self._key == "index" and not has_key(record, "index"):
+        if self._key == "index" and not hasattr(record, "index"):
             raise RecordTypeError(missing_key(type(record), "index"))
 
     def _advise(self, record: object) -> str:
