@@ -97,6 +97,7 @@ def test_any_path_works_also_after_chdir(path: Path, monkeypatch: pytest.MonkeyP
 # ------------------------------------------------------------------------------------------------ snapshots
 
 
+@pytest.mark.filterwarnings("ignore:.*the entries start after snapshot")
 def test_reading_starts_at_the_oldest_snapshot_that_is_left(path: Path) -> None:
     """A start-up line without a snapshot keeps working after a purge."""
     entries = create_segments(path, 5)

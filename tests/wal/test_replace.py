@@ -177,3 +177,25 @@ def test_asyncio_follows_the_same_rules(backend, replace, error, call, is_deferr
             assert await log.entries() == (OLD if error else [OLD[0], NEW])
 
     asyncio.run(main())
+
+
+class Commit:
+    committed = 1
+
+
+@dataclass
+class Inherits(Runs, Commit):
+    pass
+
+
+@dataclass
+class Delegates(Runs):
+    def __getattr__(self, name):
+        return getattr(Commit, name)
+
+
+@pytest.mark.parametrize("cls", [Inherits, Delegates])
+def test_committed_need_not_be_a_field(path, cls):
+    with wal.WAL.create(path, registry=wal.RecordRegistry(state=cls)) as log:
+        log.save(cls(1), OLD)
+        assert log.save(None, [NEW]) == range(2, 3)

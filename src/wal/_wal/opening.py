@@ -29,8 +29,6 @@ class Opened(NamedTuple):
     A log that is locked and ready for appending. If building its ``WAL`` fails, close ``directory``.
 
     Attributes:
-        settings: The options.
-        marshaller: Turns records into bytes.
         directory: Its directory, with the locks.
         encoder: Appends to the last segment.
         state: What the log holds.
@@ -108,16 +106,7 @@ def create_if_missing(path: Path, metadata: bytes, settings: Settings, marshalle
 def open_log(
     path: Path, snapshot: Snapshot | None, settings: Settings, marshaller: Marshaller, entries: EntryList | None = None
 ) -> Opened:
-    """
-    Lock and recover a log. On return, everything in it is durable. See ``WAL.open``.
-
-    Args:
-        path: The directory of the log.
-        snapshot: Where to start; by default, as early as possible.
-        settings: The options.
-        marshaller: Turns records into bytes.
-        entries: Collects the entries, if the caller wants them as objects.
-    """
+    """Lock and recover a log, and collect its ``entries`` if given. On return, everything in it is durable."""
     fs, start = settings.fs, None if snapshot is None else snapshot_index(snapshot)
     check_not_shared(fs, path)
     directory = LogDirectory(fs, path)
@@ -143,7 +132,7 @@ def open_log(
             directory,
             Encoder(file, decoder.end.offset, decoder.end.crc or 0, marked=marked),
             replay.log_state,
-            replay.metadata or b"",
+            replay.rules.metadata or b"",
             replay.valid_snapshots(),
             full_at=settings.segment_bytes if decoder.marked or not marked else 0,
             repaired=repaired,

@@ -6,7 +6,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property, partial
-from inspect import getattr_static, isclass
+from inspect import isclass
 from operator import methodcaller
 from types import UnionType
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, Union, get_args, get_origin, overload
@@ -258,9 +258,10 @@ class RecordRegistry(Generic[EntryT, StateT]):
         return f"RecordRegistry(entry={entry}, state={state}, snapshot={snapshot})"
 
 
-def has_key(record: object, key: str) -> bool:
-    """Return whether a record has an ``index`` or a ``committed`` other than the 0 that ``HardState`` provides."""
-    return hasattr(record, key) and getattr_static(record, key, None) is not vars(HardState)["committed"]
+def has_committed(state: object) -> bool:
+    """Return whether a hard state has a ``committed`` of its own, and not just the 0 that ``HardState`` provides."""
+    owners = [getattr(state, "__dict__", ()), *(vars(cls) for cls in type(state).__mro__ if cls is not HardState)]
+    return hasattr(state, "committed") and any("committed" in each or "__getattr__" in each for each in owners)
 
 
 def missing_key(cls: type, key: str) -> str:
