@@ -17,11 +17,15 @@ import wal
 from wal._codec.drift import checks_all
 
 
+def with_attrs(name, field, annotation, **options):
+    return attrs.define(type(name, (), {"__annotations__": {field: annotation}, field: attrs.field(**options)}))
+
+
 @pytest.fixture(params=["attrs", "pydantic dataclass"])
 def define(request):
     def define(annotation, convert):
         if request.param == "attrs":
-            return attrs.make_class("Upload", {"field": attrs.field(type=annotation, converter=convert)})
+            return with_attrs("Upload", "field", annotation, converter=convert)
         annotation = Annotated[annotation, pydantic.AfterValidator(lambda value: convert(value))]
         return pydantic.dataclasses.dataclass(type("Upload", (), {"__annotations__": {"field": annotation}}))
 
@@ -50,7 +54,7 @@ def test_a_converter_does_not_change_a_stored_value_again(define, is_typed, conv
 
 def test_an_attrs_converter_does_not_run_on_a_value_that_fits():
     calls = []
-    cls = attrs.make_class("Upload", {"name": attrs.field(type=str, converter=lambda name: calls.append(name) or name)})
+    cls = with_attrs("Upload", "name", str, converter=lambda name: calls.append(name) or name)
     assert read(cls, b'{"Upload":{"name":"a"}}')[0].name == "a"
     assert calls == []
 
@@ -82,7 +86,7 @@ def test_only_a_record_whose_converter_contradicts_its_annotation_is_marked():
         return Path(name)
 
     def stored(convert):
-        cls = attrs.make_class("A", {"x": attrs.field(type=str, converter=convert)})
+        cls = with_attrs("A", "x", str, converter=convert)
         return wal.JSON(cls).encode(cls("a"))
 
     assert stored(Path) == stored(to_path) == stored(str.lower) == b'{"A":{"x":"a"}}'
@@ -90,7 +94,7 @@ def test_only_a_record_whose_converter_contradicts_its_annotation_is_marked():
 
 
 def test_a_thorough_check_finds_an_unmarked_record_that_needs_its_converter():
-    cls = attrs.make_class("A", {"x": attrs.field(type=str, converter=lambda name: Path(name))})
+    cls = with_attrs("A", "x", str, converter=lambda name: Path(name))
     token = checks_all.set(True)
     try:
         with pytest.warns(RuntimeWarning, match=r"A has a wrong annotation: A\.x would be read back as 'a'"):
@@ -101,7 +105,7 @@ def test_a_thorough_check_finds_an_unmarked_record_that_needs_its_converter():
 
 @pytest.mark.parametrize("is_nested", [False, True])
 def test_the_default_of_a_new_field_is_converted(is_nested):
-    inner = cls = attrs.make_class("A", {"price": attrs.field(type=Decimal, converter=Decimal, default="1.5")})
+    inner = cls = with_attrs("A", "price", Decimal, converter=Decimal, default="1.5")
     if is_nested:
         cls = make_dataclass("A", [("items", list[inner])])
     for back in read(cls, b'{"A":{"items":[{}]}}' if is_nested else b'{"A":{}}'):

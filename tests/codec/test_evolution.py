@@ -19,6 +19,7 @@ import pytest
 from typing_extensions import TypedDict
 
 import wal
+from support.random_classes import READS_NAMES
 
 FACTORIES = {
     "dataclass": lambda function: field(default_factory=function),
@@ -206,7 +207,9 @@ def test_a_declaration_of_any_library_is_never_a_value(kind, library):
     if alias:
         cls = define(kind, "A", {"amount": int}, amount=declare(default=0, **{alias: "cents"}))
         value = read(cls, b'{"A":{"cents":500}}')
-        assert value.amount == read(cls, wal.JSON(cls).encode(value)).amount == 500
+        assert value.amount == 500
+        if READS_NAMES or not kind == library == "pydantic":
+            assert read(cls, wal.JSON(cls).encode(value)).amount == 500
 
 
 def test_the_state_of_a_machine_never_gets_a_declaration(path):

@@ -10,10 +10,8 @@ import pydantic
 import pytest
 
 import wal
-from support.random_classes import KEYS, KINDS, VALID, RandomClasses, assert_same
+from support.random_classes import KEYS, KINDS, READS_NAMES, VALID, RandomClasses, assert_same
 from wal._codec.plan import plan_of
-
-READS_NAMES = tuple(map(int, pydantic.VERSION.split(".")[:2])) >= (2, 11)
 
 pytestmark = [
     pytest.mark.proof,

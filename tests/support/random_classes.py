@@ -18,6 +18,9 @@ import msgspec
 import pydantic
 from typing_extensions import TypeAliasType
 
+READS_NAMES = tuple(map(int, pydantic.VERSION.split(".")[:2])) >= (2, 11)
+"""Whether pydantic reads a field that has an alias by its name."""
+
 KINDS = "dataclass", "attrs", "msgspec", "pydantic", "pydantic dataclass"
 
 Color = Enum("Color", {"RED": "red", "BLUE": "blue"})

@@ -65,7 +65,7 @@ def check_class(cls: type) -> None:
     inspect = import_msgspec().inspect
     try:
         info = inspect.type_info(cls)
-    except (TypeError, NameError, NotImplementedError) as error:
+    except (TypeError, NameError, KeyError, NotImplementedError) as error:
         advice = (
             f"Serialize it yourself, make any union's members Structs with tag=True, or {cls.__name__} a pydantic model"
         )
