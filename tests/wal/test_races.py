@@ -122,6 +122,16 @@ def test_a_save_that_followed_its_own_reading_was_meant_to_append(log, is_refuse
     assert is_refused(1)
 
 
+def test_a_save_after_a_replacement_in_progress_was_meant_to_append(log, is_refused):
+    log.save(None, [Command(1)])
+    other = contextvars.Context()
+    assert log.last_index == other.run(lambda: log.last_index) == 1
+    elsewhere(log.save, None, [Command(2)])
+    elsewhere(log.submit, None, [Command(1)])
+    other.run(log.save, None, [Command(2)])
+    assert is_refused(2)
+
+
 def test_the_entries_after_an_append_do_not_count_as_appended(log, is_refused):
     append(log)
     assert log.last_index == 1

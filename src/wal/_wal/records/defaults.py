@@ -6,7 +6,8 @@ from __future__ import annotations
 import sys
 import typing
 from dataclasses import dataclass
-from typing import Any, Self
+from importlib.util import find_spec
+from typing import TYPE_CHECKING, Self
 
 from ..._errors import RecordTypeError
 from ..._segment.protobuf import data_field, decode_message, read_varint, varint
@@ -14,13 +15,12 @@ from .base import HardState, LogEntry, Snapshot
 
 if sys.version_info >= (3, 13):
     from typing import TypeVar
+elif TYPE_CHECKING or find_spec("typing_extensions"):
+    from typing_extensions import TypeVar
 else:
-    try:
-        from typing_extensions import TypeVar
-    except ImportError:  # then ``WAL[Put]`` needs its second argument
 
-        def TypeVar(name: str, *, default: object, **options: Any) -> Any:  # type: ignore[no-redef]
-            return typing.TypeVar(name, **options)
+    def TypeVar(name, *, default, **options):  # ``WAL[Put]`` then needs its second argument
+        return typing.TypeVar(name, **options)
 
 
 @dataclass(slots=True, unsafe_hash=True)
