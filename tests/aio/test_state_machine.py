@@ -176,6 +176,24 @@ async def test_the_state_is_whole_again_when_an_interrupted_update_raises(backen
 
 
 @in_a_loop
+async def test_a_state_that_cannot_be_reloaded_is_neither_shown_nor_saved(memory):
+    def apply(books, entry):
+        pay(books, entry)
+        if threading.current_thread() is not threading.main_thread():
+            raise MemoryError
+        return "a wrong result" if entry.cents == 100 else None
+
+    async with open_books(memory, apply) as books:
+        await books.update(payment())
+        with pytest.raises(TypeError, match="apply returned"):
+            await books.update(payment(100))
+        for call in partial(books.update, payment()), books.snapshot, lambda: books.state:
+            with pytest.raises(wal.WALFailedError, match="could not be reloaded"):
+                await call()
+    assert stored(memory) == books_after(1)
+
+
+@in_a_loop
 async def test_a_change_before_a_rejection_is_undone_by_the_next_snapshot(backend):
     def careless(books, entry):
         books.indexes.append(0)

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Self, Unpack
 from .._codec.codec import Codec, Serializer
 from .._engine.calls import Calls
 from .._engine.commit import PendingSave
+from .._errors import WALFailedError
 from .._log.state_machine import machine as blocking
 from .._log.state_machine.core import Core
 from .._log.state_machine.machine import E, MachineOptions, S
@@ -109,11 +110,17 @@ class StateMachine(Closable, Generic[S, E]):
         Raises:
             WALFailedError, FencedError: The log has stopped, so the state may have events that the log has not.
         """
+        state: S = self._usable().state
+        return state
+
+    def _usable(self) -> Core[Any]:
+        """Return the core, unless its state differs from the log for good."""
         core = self._get().core
         if core.events.commits.failure is not None:
             core.events.commits.check_open()
-        state: S = core.state
-        return state
+        if core.is_unknown and self._reloading is None:
+            raise WALFailedError(self.path, "the state could not be reloaded from the log. Open it again")
+        return core
 
     def update(self, event: E) -> Coroutine[Any, Any, int]:
         """
@@ -131,11 +138,7 @@ class StateMachine(Closable, Generic[S, E]):
         return _await(outcome)
 
     def _submit(self, event: E) -> tuple[int, PendingSave]:
-        core = self._get().core
-        if core.is_unknown:  # reloading has failed
-            self._reload()
-            core.events.commits.check_open()
-            raise RuntimeError(f"{self.path}: the state could not be reloaded from the log. Close it and reopen it")
+        core = self._usable()
         try:
             submitted = core.submit(core.events.encode(event))
         finally:
@@ -192,7 +195,7 @@ class StateMachine(Closable, Generic[S, E]):
         await self._then_settle(asyncio.shield(self._start_snapshot()))
 
     def _start_snapshot(self) -> asyncio.Future[None]:
-        core, _, _, _, helper = self._get()
+        core, helper = self._usable(), self._get().helper
         capture, reload = core.capture(), partial(asyncio.get_running_loop().call_soon_threadsafe, self._reload)
         self._storing = helper.start(lambda: core.store(capture, reload) if capture else None)
         return self._storing

@@ -145,6 +145,29 @@ def test_the_commands_accept_the_log(tmp_path, scheme, keep_events):
             assert books.state == books_after(9)
 
 
+@pytest.mark.parametrize("keep_events", [True, False])
+def test_a_replica_restores_the_state(memory, keep_events):
+    store = wal.stores.MemoryStore()
+    with open_books(memory / "log", snapshot_every=2, keep_events=keep_events) as books:
+        for _ in range(9):
+            books.update(payment())
+        wal.Replicator(memory / "log", store).close()
+    wal.restore(store, memory / "restored")
+    with open_books(memory / "restored") as books:
+        assert books.state == books_after(9)
+
+
+def test_a_marker_without_a_snapshot_is_passed_over(memory):
+    with wal.read_wal(memory, registry=REGISTRY, create=True)[0] as log:
+        log.save(Progress(wal.NEXT), [payment()] * 3)
+        log.save_snap(Checkpoint(3))
+    for last in 3, 4:
+        with open_books(memory) as books:
+            assert books.state == books_after(last)
+            books.snapshot()
+            books.update(payment())
+
+
 def test_all_entries_stay_readable_in_a_store_with_two_snapshots():
     store = wal.stores.MemoryStore()
     with open_books(store, snapshot_every=2) as books:

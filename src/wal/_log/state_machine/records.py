@@ -101,8 +101,8 @@ def check_hard_state(path: Path, registry: RecordRegistry[Any, Any], log: LogSta
     if (committed := getattr(codec.unmarshal(log.state_data), "committed", 0)) < log.last_index:
         reason = (
             f"{path}: entries {committed + 1} to {log.last_index} are not committed, and a state machine would apply"
-            f" them. Open it with wal.open_storage, and save a {codec.name} with committed={log.last_index}, or call"
-            f" truncate_after({committed})"
+            f" them. Open it with wal.open_storage, and save a {codec.name} whose field committed is {log.last_index},"
+            f" or call truncate_after({committed})"
         )
         raise IndexOrderError(committed, log.last_index, reason)
     return True
