@@ -106,6 +106,6 @@ def warn_once(cls: type, topic: str, message: str) -> None:
 def warn_caller(message: str) -> None:
     """Issue a ``RuntimeWarning``, attributed to the first caller outside this package."""
     frame, level = sys._getframe(), 1
-    while frame.f_back and frame.f_globals.get("__name__", "").partition(".")[0] == "wal":
+    while frame.f_back and frame.f_globals.get("__name__", "").partition(".")[0] in ("wal", "contextlib"):
         frame, level = frame.f_back, level + 1
     warnings.warn(message, RuntimeWarning, stacklevel=level)
