@@ -7,6 +7,8 @@ import operator
 from collections.abc import Callable
 from typing import Any
 
+from ._errors import CompactedError, UnavailableError
+
 
 def flag(name: str, value: object, *, default: bool) -> bool:
     """
@@ -41,3 +43,13 @@ def default_range(
     if lo is None:
         lo = first_index() if hi is None else min(first_index(), hi)
     return lo, max(last_index() + 1, lo) if hi is None else hi
+
+
+def check_range(lo: int, hi: int, first: int, last: int) -> None:
+    """Raise unless a source with the entries from ``first`` to ``last`` has those that ``entries(lo, hi)`` asks for."""
+    if lo > hi:
+        raise ValueError(f"there are no entries from {lo} to {hi}")
+    if lo < first:
+        raise CompactedError(lo, f"entry {lo} was removed; the first one is {first}")
+    if hi > last + 1:
+        raise UnavailableError(hi - 1, f"entry {hi - 1} is not in the log; the last one is {last}")

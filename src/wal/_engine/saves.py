@@ -41,12 +41,8 @@ class SaveReader:
     Iterate again to get the saves that were written since. No file stays open in between, and the cost does not depend
     on the number of segments. Half a save is left for later.
 
-    Args:
-        fs: The file system.
-        directory: The directory of the log.
-        names: The segments to read. New ones are found.
-        start: Where a save starts in the first of them; by default at its beginning.
-        limit: Is called each time, and returns the position up to which to read.
+    It reads ``names``, from ``start`` in the first of them, and finds later segments itself. Each iteration calls
+    ``limit`` for the position at which to stop.
 
     Attributes:
         path: The segment that was read last.

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_right
-from functools import partial
 from typing import NamedTuple
 
 CHECKPOINT_BYTES = 1 << 14
@@ -21,9 +20,6 @@ class Checkpoint(NamedTuple):
     crc: int
 
 
-_make_checkpoint = partial(tuple.__new__, Checkpoint)  # the constructor of a named tuple is a Python function
-
-
 class SegmentIndex:
     """A sequence of checkpoints in ascending order of their indexes. Not thread-safe."""
 
@@ -36,7 +32,7 @@ class SegmentIndex:
 
     def __getitem__(self, number: int) -> Checkpoint:
         indexes, segments, offsets, crcs = self._columns
-        return _make_checkpoint((indexes[number], segments[number], offsets[number], crcs[number]))
+        return Checkpoint(indexes[number], segments[number], offsets[number], crcs[number])
 
     def add(self, index: int, segment: int, offset: int = 0, crc: int = 0) -> None:
         """Add a checkpoint. It supersedes those from ``index`` on, as an entry does."""
@@ -57,12 +53,7 @@ class SegmentIndex:
         self._columns, self._indexes = columns, columns[0]  # at once, in case of an interrupt
 
     def find(self, index: int) -> tuple[Checkpoint, int | None]:
-        """
-        Return the checkpoint that covers an entry, and the first index of the next checkpoint, if there is one.
-
-        Raises:
-            LookupError: The entry precedes every checkpoint.
-        """
+        """Return the checkpoint that covers an entry, and the first index of the next checkpoint, if there is one."""
         following = bisect_right(self._indexes, index)
         if not following:
             raise LookupError(f"entry {index} is not in the index")

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
+from itertools import chain
 from pathlib import Path
 from typing import Any, Generic, NamedTuple
 
@@ -22,14 +23,8 @@ from .._disk.threads import RLock
 from .._engine.calls import raise_interrupt
 from .._engine.findings import segments_after
 from .._engine.saves import Limit, SaveReader, retry_if_purged
-from .._errors import (
-    CompactedError,
-    CorruptionError,
-    RecordDecodeError,
-    SnapshotNotFoundError,
-    UnavailableError,
-    WALNotFoundError,
-)
+from .._errors import CorruptionError, RecordDecodeError, SnapshotNotFoundError, WALNotFoundError
+from .._options import check_range
 from .._segment.decoder import LONGEST_CHUNK, Block, read_into
 from .._segment.lookup import read_entry
 from .index import EntryIndex, Span
@@ -65,17 +60,7 @@ class Writer(NamedTuple):
 
 
 class EntryReader(Generic[EntryT]):
-    """
-    Reads entries by index. Thread-safe.
-
-    Args:
-        fs: The file system.
-        path: The directory of the log.
-        start: Entries up to this one are not needed.
-        registry: The record classes.
-        writer: The writer, if this reader belongs to it.
-        replay: A finished scan of the log, to continue from.
-    """
+    """Reads the entries after ``start`` by index, continuing from a finished ``replay`` if any. Thread-safe."""
 
     def __init__(
         self,
@@ -129,8 +114,7 @@ class EntryReader(Generic[EntryT]):
 
     def entries(self, lo: int, hi: int, max_size: int | None = None) -> list[EntryT]:
         """See ``WAL.entries``."""
-        found: list[EntryT] = []
-        size, recent = 0, self._recent
+        recent = self._recent
         version = self._writer.version() if self._writer else None  # before the index, which must not be older
         if hi == lo + 1 and recent.version == version and (record := recent.records.get(lo)):
             try:
@@ -139,14 +123,8 @@ class EntryReader(Generic[EntryT]):
             except Exception as error:
                 raise_interrupt(error)
         with self._lock:
-            for entries in self._read(self._index_with(lo, hi), lo, hi, version):
-                if max_size is not None:
-                    for count, entry in enumerate(entries):
-                        size += entry_size(entry)
-                        if size > max_size and (found or count):
-                            return found + entries[:count]
-                found += entries
-        return found
+            parts = self._read(self._index_with(lo, hi), lo, hi, version)
+            return limited(chain.from_iterable(parts), max_size)
 
     def page(self, lo: int, hi: int) -> list[EntryT]:
         """Like ``entries``, but stop after about ``PAGE_BYTES`` of the log, which takes no ``size()`` calls."""
@@ -168,10 +146,8 @@ class EntryReader(Generic[EntryT]):
 
     def _index_with(self, lo: int, hi: int) -> EntryIndex:
         """Return the index, or raise if it lacks these entries."""
-        if lo > hi:
-            raise ValueError(f"there are no entries from {lo} to {hi}")
         index = self._catch_up()
-        _check_range(index, lo, hi)
+        check_range(lo, hi, index.first_index, index.last_index)
         if self._replay and lo < hi:
             self._replay.check_certain(lo)
         return index
@@ -213,7 +189,7 @@ class EntryReader(Generic[EntryT]):
                 runs = list(self._read_runs(span, span.end))
             except WALNotFoundError:
                 index.forget(span.path)
-                _check_range(index, lo, hi)
+                check_range(lo, hi, index.first_index, index.last_index)
                 raise
             if remember and self._replay:
                 with suppress(RecordDecodeError):  # it may concern only entries that were not asked for
@@ -290,8 +266,15 @@ def _select(runs: list[EntryRun], span: Span, lo: int, hi: int) -> list[_Piece]:
     raise CorruptionError(span.path, span.start.offset, f"entry {hi - 1} has disappeared since the log was indexed")
 
 
-def _check_range(index: EntryIndex, lo: int, hi: int) -> None:
-    if lo < index.first_index:
-        raise CompactedError(lo, f"entry {lo} was purged or truncated; the first one is {index.first_index}")
-    if hi > index.last_index + 1:
-        raise UnavailableError(hi - 1, f"entry {hi - 1} is not in the log; the last one is {index.last_index}")
+def limited(entries: Iterable[EntryT], max_size: int | None) -> list[EntryT]:
+    """Return the first entries, up to this many bytes in total, but at least one."""
+    if max_size is None:
+        return list(entries)
+    found: list[EntryT] = []
+    size = 0
+    for entry in entries:
+        size += entry_size(entry)
+        if size > max_size and found:
+            break
+        found.append(entry)
+    return found

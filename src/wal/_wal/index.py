@@ -19,7 +19,6 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -41,9 +40,6 @@ class Span(NamedTuple):
     is_stretch: bool
 
 
-_make_span = partial(tuple.__new__, Span)  # the constructor of a named tuple is a Python function
-
-
 @dataclass(slots=True)
 class _Segment:
     path: Path
@@ -53,16 +49,11 @@ class _Segment:
 
 
 class EntryIndex:
-    """
-    The spans of a log. Not thread-safe.
-
-    Attributes:
-        version: Becomes another object whenever entries are replaced or dropped.
-    """
+    """The spans of a log. Not thread-safe."""
 
     def __init__(self, last_index: int) -> None:
         self.last_index = last_index
-        self.version = object()
+        self.version = object()  # becomes another one whenever entries are replaced or dropped
         self._floor = self._last_stop = 0
         self._checkpoints = SegmentIndex()
         self._segments: dict[int, _Segment] = {}
@@ -138,4 +129,4 @@ class EntryIndex:
         segment, start, stop = self._segments[sequence], Position(offset, crc), following or self.last_index + 1
         end = segment.stretches.get(offset) or min(offset + CHECKPOINT_BYTES, segment.end)
         is_consecutive, is_stretch = offset not in segment.irregular, offset in segment.stretches
-        return _make_span((segment.path, sequence, start, end, first, stop, is_consecutive, is_stretch))
+        return Span(segment.path, sequence, start, end, first, stop, is_consecutive, is_stretch)

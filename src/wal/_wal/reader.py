@@ -20,6 +20,7 @@ from .head import segments_from, start_reading
 from .record_stream import RecordStream
 from .records import EntryT, RecordRegistry, Snapshot, StateT, snapshot_index
 from .replay import LogContents, LogRecord, Replay
+from .runs import EntryList
 
 
 @legacy
@@ -75,9 +76,13 @@ class WALReader(Generic[EntryT, StateT]):
     def read_all(self) -> LogContents[EntryT, StateT]:
         """Return the contents of the log. A ``CorruptionError`` carries the entries before the damage."""
         self.tail = None
-        contents = retry_if_purged(lambda: Replay(self._fs, self.path, self._start, self._registry).contents())
-        self.tail = contents.tail
-        return contents
+        return retry_if_purged(self._read_all)
+
+    def _read_all(self) -> LogContents[EntryT, StateT]:
+        replay, entries = Replay(self._fs, self.path, self._start, self._registry), EntryList(after=self._start or 0)
+        replay.scan_to_end(entries)
+        found, self.tail = entries.after(replay.find_start()), replay.tail
+        return LogContents(replay.rules.metadata or b"", replay.rules.state, found, replay.tail)
 
     def follow(self, index: int | None = None, timeout_s: Duration | None = None) -> Follower[EntryT]:
         """

@@ -20,7 +20,7 @@ from .._segment.truncation import Truncation
 from .head import read_first_entry
 from .replay import LogRecord
 from .rules import Rules
-from .runs import decode_frame, frame_run
+from .runs import frame_run, unmarshal_record
 
 _ENTRY, _BATCH, _STATE, _TRUNCATE = RecordType.ENTRY, RecordType.BATCH, RecordType.STATE, RecordType.TRUNCATE
 
@@ -68,18 +68,21 @@ class RecordStream:
             self.reader.forget_earlier_segments()
 
     def _decode(self, block: Block, number: int, path: Path) -> list[Any]:
-        """Return the entries of a frame. Omitted ones need no class: if it fails, they are applied here instead."""
-        codec = self.rules.registry.entry_codec
-        try:
-            return decode_frame(block, number, path, codec)
-        except RecordDecodeError:
-            run = frame_run(block, number, path, codec)
-            if run.unplaced:
-                run.place_at(self.rules.last_index + 1)
-            if run.first <= self._omitted:
-                self._add_entries(run.first, min(run.stop - 1, self._omitted), path, block.offsets[number])
-            first = max(run.first, self._omitted + 1)
-            return run.decode(codec, first, run.stop) if first < run.stop else []
+        """Return the entries of a frame. Omitted ones need no class, so they may be applied here instead."""
+        codec, offset = self.rules.registry.entry_codec, block.offsets[number]
+        if block.types[number] == _ENTRY:
+            try:
+                return [unmarshal_record(codec, block.data[number], path, offset)]
+            except RecordDecodeError:
+                pass  # the run below raises it again, unless the entry is omitted
+        if not (run := frame_run(block, number, path, codec)):
+            return []
+        if run.unplaced:
+            run.place_at(self.rules.last_index + 1)
+        if run.first <= self._omitted:
+            self._add_entries(run.first, min(run.stop - 1, self._omitted), path, offset)
+        first = max(run.first, self._omitted + 1)
+        return run.decode(codec, first, run.stop) if first < run.stop else []
 
     def _add_entries(self, first: int, last: int, path: Path, offset: int) -> None:
         if first <= self._omitted < self.rules.last_entry:

@@ -26,25 +26,10 @@ from .._engine.directory import SegmentName
 
 
 def must_restart(snapshot: int, committed: int, *, has_state: bool) -> bool:
-    """
-    Return whether a snapshot that is to be saved restarts the log.
-
-    Args:
-        snapshot: Its index.
-        committed: Up to which index entries were committed before.
-        has_state: Whether a new state is saved with it.
-    """
+    """Return whether saving a snapshot restarts a log whose entries were ``committed`` up to that index before."""
     return has_state and snapshot > committed
 
 
 def has_restarted(segment: SegmentName, snapshot: int, committed: Callable[[], int], *, is_in_head: bool) -> bool:
-    """
-    Return whether a snapshot that was read has restarted the log.
-
-    Args:
-        segment: The segment that has its marker.
-        snapshot: Its index.
-        committed: Returns up to which index entries are committed. That takes the class of the hard state.
-        is_in_head: Whether there are no entries before the marker in the segment.
-    """
+    """Return whether a marker in this segment has restarted the log. ``committed`` is lazy: it needs a class."""
     return 0 < snapshot == segment.first_index and is_in_head and snapshot <= committed()

@@ -39,13 +39,9 @@ class Effect(NamedTuple):
 
 class Rules:
     """
-    The state of a log after the records so far.
+    The state of a log after the records so far, for a pass from the snapshot ``start``, or from as early as possible.
 
-    Args:
-        registry: The record classes.
-        start: The snapshot to start from. ``None`` starts as early as possible.
-        first_segment: The segment at which reading starts.
-        complete_after: The index after which the segments have every entry, according to their names.
+    According to their names, its segments have every entry after ``complete_after``.
     """
 
     def __init__(

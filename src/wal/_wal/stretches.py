@@ -35,15 +35,10 @@ class Stretch(NamedTuple):
 
 
 class Stretches:
-    """
-    Finds the stretches between the points that a writer reports. Other threads may read them meanwhile.
-
-    Attributes:
-        due: The offset from which the next point is wanted.
-    """
+    """Finds the stretches between the points that a writer reports. Other threads may read them meanwhile."""
 
     def __init__(self) -> None:
-        self.due = 0
+        self.due = 0  # the offset from which the next point is wanted
         self._found: list[Stretch] = []
         self._last = -1, Position(0, 0), LogState()
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Self
 
@@ -132,17 +132,7 @@ class LocalValues:
 
 
 class Cursor(ValueCursor):
-    """
-    A position in the log in a directory. It returns published values only, which are durable.
-
-    Args:
-        path: The directory of the log.
-        next_index: The index of the value to return first.
-        values: Share a locator with other cursors.
-
-    Attributes:
-        time_ns: When the first wanted value of the last block was appended.
-    """
+    """A position in the log in a directory. It returns published values only, and shares the locator of ``values``."""
 
     def __init__(
         self, path: Path, next_index: int, *, values: LocalValues | None = None, fs: FileSystem = OPERATING_SYSTEM
@@ -150,7 +140,7 @@ class Cursor(ValueCursor):
         super().__init__(next_index)
         self.path = path
         self._fs = fs
-        self.time_ns = 0
+        self.time_ns = 0  # when the first wanted value of the last block was appended
         self._values = values
         self._locator: Locator | None = None
         self._reader: SaveReader | None = None
@@ -281,8 +271,5 @@ def first_index(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> int:
 
 def last_index(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> int:
     """Return the index of the last published value, or 0."""
-    if tail := published(path, fs=fs):
-        return tail.value
-    names = segments_after(fs, path, None)
-    with Cursor(path, value_before(fs, path, names[-1]) + 1, fs=fs) as cursor:
-        return cursor.skip_to_end()
+    with closing(LocalValues(fs, path)) as values:
+        return values.last_index

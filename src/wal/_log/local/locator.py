@@ -35,12 +35,9 @@ _MAX_CANDIDATES = 4
 
 class Locator:
     """
-    A cache of where the values of one log are.
+    A cache of where the values of one log are. Raises ``WALNotFoundError`` if there is no log.
 
     It has no lock, since signal handlers and forked children use it too. A race only loses checkpoints.
-
-    Raises:
-        WALNotFoundError: There is no log.
     """
 
     def __init__(self, fs: FileSystem, path: Path) -> None:
