@@ -122,8 +122,8 @@ def wrong_kind(path: Path, found: bytes) -> WALExistsError:
     advice = {
         LOG: "Open it with wal.open, or use WALReader",
         QUEUE: "Open it with wal.Queue",
-        STATE_MACHINE: 'To read it, call wal.open(path, "r")',
-    }.get(found, "Open it with WAL.open or read_wal")
+        STATE_MACHINE: 'To read it, call wal.open(path, "r"). It holds values, so a StateMachine needs codec=',
+    }.get(found, "Open it with WAL.open or read_wal, or with StateMachine(registry=...)")
     return WALExistsError(path, f"this log was created by {MAKERS.get(found, 'WAL.create')}. {advice}")
 
 
