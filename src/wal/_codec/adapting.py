@@ -17,7 +17,7 @@ from inspect import isabstract
 from typing import Any, Union, get_type_hints
 
 from .classes import JSON_TYPES, import_msgspec, is_model, is_pydantic
-from .comparison import SIMPLE, find_difference, same
+from .comparison import find_difference, same
 from .messages import warn_once
 from .serializers import reads_names
 from .shapes import Field, Shape, shape_of
@@ -45,16 +45,19 @@ class Adapter:
         self._root, self._convert, self._lower = root, convert, lower
         shapes = root.walk()
         self.built = set() if is_model(root.origin) else set(filter(_has_own_code, shapes))
-        self.required = _foreign if is_model(root.origin) else required
         # A model's own __init__ validates again, and there pydantic knows only the aliases.
         has_init = any(getattr(each.origin, "__pydantic_custom_init__", False) for each in shapes)
         self._uses_aliases = has_init and any(field.aliases for each in shapes for field in each.fields)
         always = [each for each in self.built if _is_always_built(each)]
         self.is_needed = self._uses_aliases or bool(always)
         is_only_root = always == [root] and not self._uses_aliases and not any(root in each.parts for each in shapes)
-        self.finishes = (
-            is_only_root and not is_pydantic(root.origin) and not hasattr(root.origin, "__attrs_post_init__")
-        )
+        self.finishes = is_only_root and not (is_pydantic(root.origin) or hasattr(root.origin, "__attrs_post_init__"))
+
+    def required(self, shape: Shape) -> list[Field]:
+        """Return the fields for which the decoder would not fill in the default that their own library does."""
+        return [
+            each for each in shape.fields if each.is_foreign or (shape in self.built and _needs_default(shape, each))
+        ]
 
     def finish(self, instance: Any) -> Any:
         """Complete an attrs instance that msgspec has decoded."""
@@ -101,7 +104,7 @@ class Adapter:
                 try:
                     values[field.name] = self._finish(field.shape, stored[field.key])
                 except (TypeError, import_msgspec().ValidationError) as error:
-                    if not is_pydantic(shape.origin) and not _converter(field):
+                    if not is_pydantic(shape.origin) and not field.converter:
                         raise ValueError(f"{error} - in `{shape.origin.__name__}.{field.name}`") from error
                     unfit[field.name] = stored[field.key]
             else:  # an AliasPath
@@ -109,34 +112,19 @@ class Adapter:
         return (_validate if is_pydantic(shape.origin) else _assemble)(shape, values, unfit)
 
 
-def required(shape: Shape) -> list[Field]:
-    """Return the fields for which msgspec would not fill in the default that their own library does."""
-    if is_pydantic(cls := shape.origin) and not is_model(cls):
-        plain = [
-            name for name, each in cls.__dataclass_fields__.items() if not hasattr(each.default, "validation_alias")
-        ]
-        return [
-            f
-            for f in shape.fields
-            if f.name not in plain or f.aliases or f.is_foreign or (f.default and _converters(shape, f))
-        ]
-    return [f for f in shape.fields if f.is_foreign or (f.default and _converter(f))]
-
-
-def _foreign(shape: Shape) -> list[Field]:
-    return [each for each in shape.fields if each.is_foreign]
+def _needs_default(shape: Shape, field: Field) -> bool:
+    """msgspec neither converts a default nor knows aliases, and it takes ``pydantic.Field`` for the default itself."""
+    declared = getattr(shape.origin, "__dataclass_fields__", {}).get(field.name)
+    is_declared = field.aliases or (declared and hasattr(declared.default, "validation_alias"))
+    return bool(is_declared or (field.default and _converters(shape, field)))
 
 
 def _has_own_code(shape: Shape) -> bool:
-    if hasattr(cls := shape.origin, "__attrs_attrs__") or (is_pydantic(cls) and not is_model(cls)):
-        is_declared = any(
-            _converters(shape, f) or (is_pydantic(cls) and any(s.metadata for s in f.shape.walk()))
-            for f in shape.fields
-        )
-        return (
-            is_declared or bool(required(shape) or getattr(cls, "__pydantic_config__", None)) or _is_always_built(shape)
-        )
-    return False
+    if is_model(cls := shape.origin) or not (is_pydantic(cls) or hasattr(cls, "__attrs_attrs__")):
+        return False
+    if is_pydantic(cls) and (getattr(cls, "__pydantic_config__", None) or any(each.metadata for each in shape.walk())):
+        return True
+    return _is_always_built(shape) or any(_converters(shape, f) or _needs_default(shape, f) for f in shape.fields)
 
 
 def _is_always_built(shape: Shape) -> bool:
@@ -157,22 +145,17 @@ def _rebuilds(shape: Shape, convert: Any) -> bool:
         made = {each.origin for each in shape_of(result, []).walk()} - {Union, Any, object}
     is_bare = any(each.origin in (list, dict, tuple, set, frozenset) and not each.args for each in shape.walk())
     is_open = is_bare or any(each in (Any, object) or isabstract(each) for each in declared)
-    return (is_open and not isinstance(convert, type)) or not (
-        made <= declared or made | declared <= {*JSON_TYPES, Any}
-    )
+    is_other = not (made <= declared or made | declared <= {*JSON_TYPES, Any})
+    return is_other or (is_open and not isinstance(convert, type))
 
 
 def _converters(shape: Shape, field: Field) -> list[Any]:
     """Return the converter of an attrs field, or the validators of a pydantic one."""
     if not is_pydantic(shape.origin):
-        return [convert] if (convert := _converter(field)) else []
+        return [field.converter] if field.converter else []
     validators = shape.origin.__pydantic_decorators__.field_validators.values()
     own = [each for each in validators if {field.name, "*"} & {*each.info.fields}]
     return [each.func for each in (*field.declaration.metadata, *own) if hasattr(each, "func")]
-
-
-def _converter(field: Field) -> Any:
-    return getattr(field.declaration, "converter", None)
 
 
 def _caches_hash(cls: type) -> bool:
@@ -220,7 +203,7 @@ def _assemble(shape: Shape, values: dict[str, Any], unfit: dict[str, Any]) -> An
         hook()
     for field in shape.fields:
         if (name := field.name) in values:
-            value = _convert_again(field, values[name], instance) if _converter(field) else values[name]
+            value = _convert_again(field, values[name], instance) if field.converter else values[name]
         else:
             value = _convert(field, unfit[name] if name in unfit else _default(field, instance), instance)
         object.__setattr__(instance, name, value)
@@ -242,9 +225,9 @@ def _steps(shape: Shape) -> tuple[list[Any], list[Field], bool]:
 
 
 def _convert(field: Field, value: Any, instance: Any) -> Any:
-    if hasattr(convert := getattr(field.declaration, "converter", None), "takes_field"):
-        return convert(value, instance, field.declaration)  # type: ignore[misc]
-    return convert(value) if convert else value
+    if hasattr(field.converter, "takes_field"):
+        return field.converter(value, instance, field.declaration)
+    return field.converter(value) if field.converter else value
 
 
 def _convert_again(field: Field, value: Any, instance: Any) -> Any:
@@ -252,7 +235,7 @@ def _convert_again(field: Field, value: Any, instance: Any) -> Any:
         result = _convert(field, value, instance)
     except _REJECTIONS:  # a converter need not take its own results
         return value
-    return value if type(result) is type(value) in SIMPLE else _keep(value, result)
+    return value if type(result) is type(value) is str else _keep(value, result)
 
 
 def _default(field: Field, instance: Any) -> Any:

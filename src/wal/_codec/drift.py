@@ -11,14 +11,14 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from contextvars import ContextVar
 from copy import deepcopy
 from datetime import date
 from functools import lru_cache
 from inspect import signature
-from itertools import chain, filterfalse, islice
+from itertools import filterfalse, islice
 from typing import Any, NotRequired, get_origin
 
 from .._engine.calls import raise_interrupt
@@ -63,10 +63,13 @@ class Drift:
         if checks_all.get() or not self._lacks_nothing(b"\n".join(datas)):
             for start in self._checks:
                 prefix = start + b'":'
-                own = [data for data in datas if data.startswith(prefix)]
-                ends = (islice(filterfalse(self._lacks_nothing, order), 1) for order in (own, reversed(own)))
-                for data in own if checks_all.get() else dict.fromkeys(chain(*ends)):
+                oldest, newest = (self._suspects(prefix, order) for order in (datas, reversed(datas)))
+                for data in oldest if checks_all.get() else dict.fromkeys([*islice(oldest, 1), *islice(newest, 1)]):
                     self._walk(start, data[len(prefix) : -1])
+
+    def _suspects(self, prefix: bytes, datas: Iterable[bytes]) -> Iterator[bytes]:
+        own = (data for data in map(bytes, datas) if data.startswith(prefix))
+        return own if checks_all.get() else filterfalse(self._lacks_nothing, own)
 
     def _walk(self, start: bytes, body: bytes) -> None:
         try:

@@ -42,6 +42,7 @@ class Field:
     default: Callable[..., Any] | None = None
     has_factory: bool = False
     is_foreign: bool = False
+    converter: Any = None
 
     @property
     def is_argument(self) -> bool:
@@ -209,17 +210,16 @@ def _read_fields(cls: Any, args: tuple[Any, ...], known: list[Shape]) -> list[Fi
         elif hasattr(cls, "__struct_fields__"):
             declarations = {each.name: each for each in import_msgspec().structs.fields(cls)}
         elif field_names(cls) is not None:
-            declarations = {
-                each.name: each for each in getattr(cls, "__attrs_attrs__", None) or dataclasses.fields(cls)
-            }
+            declared = getattr(cls, "__attrs_attrs__", None) or dataclasses.fields(cls)
+            declarations = {each.name: each for each in declared}
         else:
             declarations = dict.fromkeys(getattr(cls, "_fields", hints))
     fields = []
     for name, declaration in declarations.items():
         shape = shape_of(hints.get(name, getattr(declaration, "type", None) or Any), known)
         fields.append(found := Field(name, getattr(declaration, "encode_name", name), shape, declaration))
-        if declaration is not None:
-            _read_declaration(found, declaration)
+        found.converter = getattr(declaration, "converter", None)
+        _read_declaration(found, declaration)
     return fields
 
 
