@@ -16,7 +16,7 @@ from wal._codec.plan import plan_of
 pytestmark = [
     pytest.mark.proof,
     pytest.mark.parametrize("kind", KINDS),
-    pytest.mark.filterwarnings("ignore:Point stores its fields by position"),
+    pytest.mark.filterwarnings("ignore:.* stores its fields by position"),
     pytest.mark.filterwarnings("ignore:.* does not pass its validation"),
 ]
 

@@ -228,6 +228,7 @@ class RandomClasses:
         if kind == "msgspec":
             bases, options = (msgspec.Struct,), {"kw_only": True, "tag": tag, "omit_defaults": rng.random() < 0.2}
             options["rename"] = rng.choice([None, "upper"])
+            options |= {} if parents else rng.choice([{}, {}, {"array_like": True}, {"dict": True}])
         elif kind == "pydantic":
             settings = [{}] * 5 + [{"strict": True}, {"extra": "forbid"}, {"str_to_upper": True}, {"frozen": True}]
             settings += [{"alias_generator": str.upper}, {"use_enum_values": True}, {"ser_json_timedelta": "float"}]
@@ -238,6 +239,8 @@ class RandomClasses:
             )
         elif kind == "dataclass" and annotations and rng.random() < 0.1:
             body["__post_init__"] = lambda self: refuse_ones(self, None, getattr(self, next(iter(annotations))))
+        elif kind == "dataclass" and defaults and rng.random() < 0.3:
+            body |= {name: dataclasses.field(init=False, default=value) for name, value in defaults.items()}
         if kind.startswith("pydantic") and annotations and rng.random() < 0.2:
             name, alias = next(iter(annotations)), rng.choice(["alias", "validation_alias", "serialization_alias"])
             default = {"default": body[name]} if name in body else {}
