@@ -55,3 +55,12 @@ def test_a_renamed_field_within_a_run_is_warned_about():
 def test_a_malformed_value_within_a_run_is_rejected(classes, data):
     with pytest.raises(wal.RecordTypeError):
         wal.JSON(*classes).decode_many([b'{"Clear":{}}', data, b'{"Clear":{}}'])
+
+
+def test_an_oversized_list_is_refused_before_all_of_it_is_encoded(path):
+    decoded = []
+    cls = make_dataclass("Page", [("text", str)], namespace={"__post_init__": lambda self: decoded.append(1)})
+    with wal.open(path, codec=wal.JSON(cls), keep=wal.Keep(consumed=True, bytes=2_000_000)) as log:
+        with pytest.raises(wal.EntryTooLargeError):
+            log.extend([cls("x" * 200_000)] * 1000)
+    assert len(decoded) < 20

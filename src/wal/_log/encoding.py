@@ -57,7 +57,9 @@ class ValueEncoder(Generic[V]):
                 return data, size  # the usual case, checked without a Python loop
         if type(self._codec) is JSON and isinstance(values, (list, tuple)) and len(values) <= MAX_SAVE_VALUES:
             lengths = LENGTH_BYTES * len(values)
-            if run := encode_run(self._codec.encode_many, values, self.max_value_bytes, self._max_save_bytes - lengths):
+            if run := encode_run(
+                self._codec._encode_bulk, values, self.max_value_bytes, self._max_save_bytes - lengths
+            ):
                 return run[0], run[1] + lengths
         if isinstance(values, (bytes, str)):
             raise TypeError(f"{values!r:.80} is one value. Call append(), or pass a list of values")
