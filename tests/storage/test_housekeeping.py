@@ -6,6 +6,7 @@ import threading
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from itertools import count
+from traceback import walk_stack
 
 import pytest
 
@@ -117,6 +118,13 @@ def test_a_new_owner_deletes_the_snapshots_that_a_killed_one_left_in_a_store(mon
         assert (list(killed.series("snapshots").numbers()), recovered.snapshot.index) == (kept, 1)
         storage.save_snap(SnapshotData(2, b"state"))
     assert len(left) > 2 * len(kept)
+
+
+def test_opening_a_log_deletes_the_snapshot_that_a_killed_writer_left(path):
+    wal.WAL.create(path).close()
+    (left := snapshot_file(path, 1).with_suffix(".snap.tmp")).write_bytes(b"half a snapshot")
+    with wal.WAL.open(path):
+        assert not left.exists()
 
 
 def test_a_new_state_machine_deletes_an_incomplete_snapshot_in_a_store():
@@ -255,8 +263,8 @@ def test_ctrl_c_in_a_remote_release_is_raised():
 def test_after_ctrl_c_in_save_snap_the_snapshot_can_be_saved_again_and_relied_on(new_storage):
     def interrupt_at(calls):
         def profile(frame, event, _):
-            is_ours = frame.f_globals["__name__"].startswith("wal.") and frame.f_code.co_name != "__del__"
-            if event == "call" and is_ours and next(calls) == 0:
+            is_due = event == "call" and frame.f_globals["__name__"].startswith("wal.") and next(calls) == 0
+            if is_due and all(each.f_code.co_name != "__del__" for each, _ in walk_stack(frame)):
                 raise KeyboardInterrupt
 
         sys.setprofile(profile)
@@ -267,7 +275,7 @@ def test_after_ctrl_c_in_save_snap_the_snapshot_can_be_saved_again_and_relied_on
             storage.save(CommitState(5), entries(1, 5))
             with suppress(KeyboardInterrupt):
                 try:
-                    interrupt_at(count(-number))
+                    interrupt_at(calls := count(-number))
                     storage.save_snap(snapshot(3))
                     is_done = True
                 finally:
@@ -276,5 +284,5 @@ def test_after_ctrl_c_in_save_snap_the_snapshot_can_be_saved_again_and_relied_on
             storage.save_snap(snapshot(3))
             storage.close()
             assert Held.of(location.recover()) == Held(snapshot(3), 5, tuple(entries(4, 5)))
-        if is_done and number > 50:
+        if is_done and next(calls) <= 0:
             break

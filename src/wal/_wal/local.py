@@ -22,7 +22,7 @@ from .._engine.creation import seal
 from .._engine.directory import SegmentName, first_needed, list_segments, segment_size
 from .._engine.live import LiveNumbers
 from .._engine.observer import SLOW_SYNC_S, Commit, Rotation, notify, report_commit, report_failure
-from .._engine.removal import remove_before
+from .._engine.removal import remove_before, warn_of_replicas
 from .._engine.sizing import fit_segment_bytes, max_file_bytes
 from .._errors import CorruptionError, RecordDecodeError, WALClosedError, WALFailedError
 from .._segment.decoder import Position
@@ -83,6 +83,8 @@ class LocalBackend:
         self._live = LiveNumbers(settings.fs, self.path, segment, self._encoder.offset, opened.state.last_index)
         if self.repaired and settings.observer is not None:
             notify(settings.observer.repaired, self.repaired)
+        if opened.replay is not None:
+            Snapshotter(self.path, fs=settings.fs).remove_temporary_files()
         if opened.state.first_entry:
             self.reclaim(opened.state.first_entry, spare=False)
 
@@ -170,6 +172,7 @@ class LocalBackend:
     def _rotate(self, first_index: int, state: LogState, *markers: Payload) -> Rotation:
         """Make the newest segment durable, and start one whose head records this state."""
         started, old = time.perf_counter(), self._encoder
+        warn_of_replicas(self.settings.fs, self.path, old.file.path.name, is_kept=False)
         seal(old)
         self._mark(self.commits.state)
         name = SegmentName(self._directory.newest[0].sequence + 1, first_index)

@@ -150,6 +150,8 @@ class LocalLogBackend:
 
     def trim_consumed(self, commits: GroupCommit, before: int) -> None:
         self._remove(lambda: min(before, self._first_unconsumed() or before))
+        if len(list_segments(self._fs, self._path)) <= 2:  # otherwise a consumer is behind, and files would pile up
+            commits.between_groups(lambda: self._own_writer().rotate())  # so that a later call can free this much
 
     def reclaim(self, commits: GroupCommit, wanted: int) -> int:
         commits.between_groups(self._remove_consumed)

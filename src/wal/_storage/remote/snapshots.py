@@ -186,6 +186,7 @@ class StoredSnapshots(Snapshotter):
     def remove_before(self, index: int) -> None:
         """Delete the snapshots that are older than this index, and what an interrupted ``save`` has left."""
         self._requests.delete([number for number in self._requests.numbers() if number < index << PART_BITS])
+        self._intact = {intact for intact in self._intact.copy() if intact >= index}
 
     def remove_temporary_files(self, marked: float = math.inf) -> None:
         """Delete the incomplete snapshots of earlier owners, and those after the last one that the log has marked."""
