@@ -3,6 +3,7 @@
 import asyncio
 import errno
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial, wraps
 
 import pytest
@@ -191,6 +192,21 @@ async def test_a_state_that_cannot_be_reloaded_is_neither_shown_nor_saved(memory
             with pytest.raises(wal.WALFailedError, match="could not be reloaded"):
                 await call()
     assert stored(memory) == books_after(1)
+
+
+@in_a_loop
+async def test_a_thread_can_read_the_state_during_an_update(memory):
+    """As a FastAPI endpoint does that is not ``async``."""
+    seen = []
+
+    def add(total, amount):
+        seen.append(threads.submit(lambda: counter.state).result())
+        return total + amount
+
+    with ThreadPoolExecutor(1) as threads:
+        async with wal.aio.StateMachine(memory, add, 0, codec=wal.JSON(int)) as counter:
+            await asyncio.gather(counter.update(5), counter.update(2))
+    assert seen == [0, 5] and counter.state == 7
 
 
 @in_a_loop

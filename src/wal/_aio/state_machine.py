@@ -69,6 +69,7 @@ class StateMachine(Closable, Generic[S, E]):
         self._opened: _Opened | None = None
         self._reloading: asyncio.Future[Any] | None = None
         self._storing: asyncio.Future[None] | None = None
+        self._is_stale = False  # until a reload succeeds. Other threads see ``Core.is_unknown`` in every update
 
     def __await__(self) -> Generator[Any, Any, Self]:
         return self.__aenter__().__await__()
@@ -87,6 +88,7 @@ class StateMachine(Closable, Generic[S, E]):
                 helper.finish()
                 raise
             self._opened = _Opened(machine._core, machine._calls, Batcher(writer, _complete), writer, helper)
+            self._is_stale = False
         return self
 
     def _get(self) -> _Opened:
@@ -118,7 +120,7 @@ class StateMachine(Closable, Generic[S, E]):
         core = self._get().core
         if core.events.commits.failure is not None:
             core.events.commits.check_open()
-        if core.is_unknown and self._reloading is None:
+        if self._is_stale and self._reloading is None:
             raise WALFailedError(self.path, "the state could not be reloaded from the log. Open it again")
         return core
 
@@ -161,12 +163,13 @@ class StateMachine(Closable, Generic[S, E]):
         core, _, _, writer, helper = self._get()
 
         def restore(rebuilt: asyncio.Future[Any]) -> None:
-            self._reloading = None
             if rebuilt.exception() is None:
                 core.restore(rebuilt.result())
+                self._is_stale = False
+            self._reloading = None
 
         if self._reloading is None and not writer.is_closed:
-            core.is_unknown = True
+            self._is_stale = True
             self._reloading = helper.start(core.rebuild)
             self._reloading.add_done_callback(restore)
 
