@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 from .._engine.value_cursor import ValueCursor
 from .._errors import WALClosedError
 from .._log import log_reader as blocking
-from .._log.internals import ReadSteps
 from .._times import Duration, Time, timeout
 from .awaitable import Closable
 from .follower import AsyncFollower
@@ -34,7 +33,6 @@ class LogReader(Closable, Generic[V]):
 
     def __init__(self, log: blocking.LogReader[V], worker: Worker | None = None) -> None:
         self.log = log
-        self._reading = ReadSteps(log)
         self._worker = worker
         self._changes: Waiting | None = None
         self._is_closed = False
@@ -62,7 +60,7 @@ class LogReader(Closable, Generic[V]):
         return len(self.log)
 
     def _check_nonblocking(self, call: str) -> None:
-        if self._reading.source.is_polled:
+        if self.log._source.is_polled:
             refuse_in_loop(call)
 
     def __bool__(self) -> bool:
@@ -83,8 +81,8 @@ class LogReader(Closable, Generic[V]):
 
     async def read(self, start: int | None = None, stop: int | None = None) -> AsyncIterator[tuple[int, V]]:
         """Yield ``(index, value)`` pairs in order. See ``wal.LogReader.read``."""
-        batches = _Batches(self._reading, start)
-        stop = await asyncio.to_thread(self._reading.end_before, stop)
+        batches = _Batches(self.log, start)
+        stop = await asyncio.to_thread(self.log._end_before, stop)
         while batch := await asyncio.to_thread(batches.next, stop):
             for value in batch:
                 yield value
@@ -108,8 +106,8 @@ class LogReader(Closable, Generic[V]):
         if self._is_closed:
             raise WALClosedError(f"{self.path} is closed")
         if self._changes is None:
-            self._changes = changes_of(self._reading.source)
-        return AsyncFollower(_Batches(self._reading, start).next, self._changes, timeout("timeout_s", timeout_s))
+            self._changes = changes_of(self.log._source)
+        return AsyncFollower(_Batches(self.log, start).next, self._changes, timeout("timeout_s", timeout_s))
 
     async def close(self) -> None:
         """Stop all ``follow`` iterators, and release files and connections. Idempotent."""
@@ -125,19 +123,19 @@ class LogReader(Closable, Generic[V]):
 class _Batches(Generic[V]):
     """Reads for one task, in executor threads."""
 
-    def __init__(self, steps: ReadSteps[V], start: int | None) -> None:
-        self._steps = steps
+    def __init__(self, log: blocking.LogReader[V], start: int | None) -> None:
+        self._log = log
         self._start = start
         self._cursor: ValueCursor | None = None
 
     def next(self, stop: int | None = None) -> Iterator[tuple[int, V]] | None:
         """Return the next values before an index, lazily decoded, or ``None`` if there are none yet."""
         if self._cursor is None:
-            self._cursor = self._steps.cursor(self._start)
+            self._cursor = self._log._cursor(self._start)
         limit = blocking.BATCH_VALUES
         found = self._cursor.read(limit if stop is None else min(limit, stop - self._cursor.next_index))
         if not found:
             return None
         if stop is not None and found[-1][0] >= stop:  # after a gap
             found = [(index, data) for index, data in found if index < stop]
-        return iter(self._steps.decode(found))
+        return iter(self._log._decode(found))

@@ -13,7 +13,6 @@ from .._codec.codec import Codec, Serializer
 from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._log import consumer as blocking
 from .._log.bookmark import Start
-from .._log.internals import PollSteps
 from .._times import Duration, timeout
 from .awaitable import Closable, Opening
 from .waiting import Waiting, changes_of
@@ -41,20 +40,19 @@ class Consumer(Closable, Generic[V]):
         self.name = consumer.name
         self._worker = worker
         self._consumer = consumer
-        self._steps = steps = PollSteps(consumer)
-        if steps.source.is_polled:  # with one reader, reading is as cheap as asking for changes
-            self._changes = Waiting(consumer.path, object, None, steps.source.interval_s)
+        if consumer._source.is_polled:  # with one reader, reading is as cheap as asking for changes
+            self._changes = Waiting(consumer.path, object, None, consumer._source.interval_s)
         else:
-            self._changes = changes_of(steps.source)
+            self._changes = changes_of(consumer._source)
         self._is_in_call = False
 
     async def poll(self, max_values: int = 1000, timeout_s: Duration | None = 1.0) -> list[tuple[int, V]]:
         """Return the pairs after the last commit, waiting if there are none. See ``wal.Consumer.poll``."""
-        read = partial(self._worker.call, self._steps.read, blocking.batch_limit(max_values))
+        read = partial(self._worker.call, self._consumer._read, blocking.batch_limit(max_values))
         with self._call():
             found = await self._changes.first(read, timeout("timeout_s", timeout_s))
             if found:
-                self._steps.deliver(found[-1][0])  # not before: nobody gets what a cancelled call has read
+                self._consumer._delivered = found[-1][0]  # not before: nobody gets what a cancelled call has read
             else:
                 self._worker.check()  # it may have been closed
             return found
@@ -67,7 +65,7 @@ class Consumer(Closable, Generic[V]):
     @property
     def lag(self) -> int:
         """The number of values after ``position``. For a store, get it with ``asyncio.to_thread``."""
-        if self._steps.source.is_polled:
+        if self._consumer._source.is_polled:
             refuse_in_loop("events.lag")
         return self._consumer.lag
 

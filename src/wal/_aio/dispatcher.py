@@ -8,7 +8,6 @@ from collections import deque
 from contextlib import suppress
 
 from .._errors import WALClosedError, WALError
-from .._log.internals import ReadSteps
 from .._queue.attempts import Job
 from .._queue.session import Session
 from .waiting import changes_of
@@ -32,7 +31,7 @@ class AsyncDispatcher:
         self._waiting = 0
         self._nested = 0  # how many tasks hold another job, and wait without a time limit
         self._watching: asyncio.Task[None] | None = None
-        self._changes = changes_of(ReadSteps(session.log).source)
+        self._changes = changes_of(session.log._source)
         self._retry: asyncio.TimerHandle | None = None
 
     async def next(self, timeout_s: float | None, has_job: bool = False) -> Job:

@@ -8,7 +8,7 @@ from itertools import accumulate, groupby, pairwise
 from typing import Any, Protocol
 
 from .._log.encoding import save_size
-from .._log.internals import AppendSteps
+from .._log.log import Log
 
 
 class _Save(Protocol):
@@ -19,16 +19,16 @@ Append = bytes | list[bytes] | Callable[[], _Save]
 """One encoded value, several, or a function that submits a save of its own."""
 
 
-def append_group(log: AppendSteps, group: list[Append]) -> Sequence[Any]:
+def append_group(log: Log[Any], group: list[Append]) -> Sequence[Any]:
     """Append items in order, in as few saves as possible. The result is an index for ``bytes``, otherwise a range."""
     values: list[Any] = group
-    if {*map(type, group)} == {bytes} and (size := save_size(values)) <= log.group_bytes:
-        return log.commit(values, size)
+    if {*map(type, group)} == {bytes} and (size := save_size(values)) <= log._group_bytes:
+        return log._commit(values, size)
     submitted = list(_submit(log, group))  # before any wait, so that they share a sync
     return [result for items, pending in submitted for result in _results(items, pending)]
 
 
-def _submit(log: AppendSteps, group: list[Any]) -> Iterator[tuple[list[Any], _Save | Exception]]:
+def _submit(log: Log[Any], group: list[Any]) -> Iterator[tuple[list[Any], _Save | Exception]]:
     for is_function, items in groupby(group, callable):
         if is_function:
             yield from (([submit], _outcome(submit)) for submit in items)
@@ -36,10 +36,10 @@ def _submit(log: AppendSteps, group: list[Any]) -> Iterator[tuple[list[Any], _Sa
             yield from _submit_merged(log, list(items))
 
 
-def _submit_merged(log: AppendSteps, items: list[Any]) -> Iterator[tuple[list[Any], _Save | Exception]]:
+def _submit_merged(log: Log[Any], items: list[Any]) -> Iterator[tuple[list[Any], _Save | Exception]]:
     values = [value for item in items for value in ((item,) if type(item) is bytes else item)]
-    if len(items) == 1 or save_size(values) <= log.group_bytes:
-        yield items, _outcome(log.submit, values)
+    if len(items) == 1 or save_size(values) <= log._group_bytes:
+        yield items, _outcome(log._submit, values)
     else:
         yield from _submit_merged(log, items[: len(items) // 2])
         yield from _submit_merged(log, items[len(items) // 2 :])

@@ -16,7 +16,6 @@ from .._engine.observer import Observer
 from .._locations import is_url
 from .._log import log as blocking
 from .._log.capacity import KEEP_ALL, Capacity
-from .._log.internals import AppendSteps
 from .._log.open import open as open_blocking
 from .._log.retention import Keep
 from .async_reader import LogReader
@@ -44,9 +43,8 @@ class Log(LogReader[V]):
 
     def __init__(self, worker: Worker, log: blocking.Log[V]) -> None:
         super().__init__(log, worker)
-        self._appending = AppendSteps(log)
-        self._batcher = Batcher(worker, partial(append_group, self._appending))
-        self._encode = self._appending.encoder.encode
+        self._batcher = Batcher(worker, partial(append_group, log))
+        self._encode = log._encoder.encode
 
     def append(self, value: V, *, expected_index: int | None = None) -> Coroutine[Any, Any, int]:
         """
@@ -65,11 +63,11 @@ class Log(LogReader[V]):
 
     def _encode_conditional(self, expected_index: int, value: V) -> Append:
         data = self._encode(value)
-        return lambda: _FirstIndex(self._appending.submit([data], expected_index))
+        return lambda: _FirstIndex(self.log._submit([data], expected_index))
 
     def _encode_all(self, expected_index: int | None, values: Iterable[V]) -> Append:
-        data, _ = self._appending.encoder.encode_all(values)
-        return data if expected_index is None else partial(self._appending.submit, data, expected_index)
+        data, _ = self.log._encoder.encode_all(values)
+        return data if expected_index is None else partial(self.log._submit, data, expected_index)
 
     async def trim(self, before: int) -> int:
         """Remove the values before an index, and return the new ``first_index``. See ``wal.Log.trim``."""
@@ -82,7 +80,8 @@ class Log(LogReader[V]):
 
         Appends that are waiting for space in a full log raise ``LogFullError``.
         """
-        self._appending.stop_waiting_for_space()
+        if (capacity := self.log._capacity) is not None:
+            capacity.may_wait = False
         self._batcher.flush()
         await super().close()
 

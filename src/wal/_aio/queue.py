@@ -18,7 +18,6 @@ from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._engine.calls import find_interrupt
 from .._engine.observer import Observer
 from .._errors import WALClosedError
-from .._log.internals import AppendSteps
 from .._log.log import Pending
 from .._queue import events
 from .._queue.attempts import Job
@@ -104,7 +103,7 @@ class Queue(Closable, Generic[V]):
             worker = Worker(self._path)
             queue = await worker.open(self._new_queue, SyncQueue.close)
             steps = QueueSteps(queue)
-            self._opened = steps, worker, Batcher(worker, partial(append_group, AppendSteps(steps.session.log)))
+            self._opened = steps, worker, Batcher(worker, partial(append_group, steps.session.log))
         return self
 
     def _get(self) -> tuple[QueueSteps[V], Worker, Batcher[Append]]:
