@@ -52,7 +52,7 @@ class Batch(NamedTuple):
 def pack(entry: int, first: int, time_ns: int, values: Sequence[bytes]) -> bytes:
     """Return the entry that holds these values, of which there is at least one."""
     count, length = len(values), len(values[0])
-    start = _entry_starts(entry >> 7)[entry & 0x7F]
+    start = b"\x08%c%b" % (entry & 0x7F | 0x80 if entry >> 7 else entry, _after_low_digit(entry >> 7))
     if count == 1:
         head = _UNIFORM_HEAD.pack(first, time_ns, 1, length)
         return b"".join((start, data_field(len(head) + length), head, values[0]))
@@ -63,11 +63,10 @@ def pack(entry: int, first: int, time_ns: int, values: Sequence[bytes]) -> bytes
     return b"".join([start, data_field(len(head) + size), head, *values])
 
 
-@lru_cache(256)
-def _entry_starts(high: int) -> list[bytes]:
-    """Return the index and type fields of 128 consecutive entries, which differ only in one byte."""
-    rest = (varint(high) if high else b"") + _TYPE
-    return [b"\x08%c%b" % (low | 0x80 if high else low, rest) for low in range(128)]
+@lru_cache(16)
+def _after_low_digit(high: int) -> bytes:
+    """Return the rest of the index field, and the type field, which 128 consecutive entries share."""
+    return (varint(high) if high else b"") + _TYPE
 
 
 def unpack(data: bytes) -> Batch:
