@@ -81,8 +81,8 @@ class WALReader(Generic[EntryT, StateT]):
     def _read_all(self) -> LogContents[EntryT, StateT]:
         replay, entries = Replay(self._fs, self.path, self._start, self._registry), EntryList(after=self._start or 0)
         replay.scan_to_end(entries)
-        found, self.tail = entries.after(replay.find_start()), replay.tail
-        return LogContents(replay.rules.metadata or b"", replay.rules.state, found, replay.tail)
+        state, found, self.tail = replay.rules.state, entries.after(replay.find_start()), replay.tail
+        return LogContents(replay.rules.metadata or b"", state, found, replay.tail)
 
     def follow(self, index: int | None = None, timeout_s: Duration | None = None) -> Follower[EntryT]:
         """
