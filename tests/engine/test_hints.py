@@ -132,7 +132,7 @@ def test_a_clock_that_jumps_forward_expires_nothing_early(path, clocks, monkeypa
     clocks.elapse(6 * DAY)
     assert run() == 1
     clocks.elapse(2 * DAY)
-    assert run() == 6
+    assert run() == 7
 
 
 def test_a_jump_that_is_corrected_does_not_delay_expiry(clocks):

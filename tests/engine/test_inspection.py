@@ -130,7 +130,8 @@ def test_index_ranges_are_reported_after_a_truncation(path, method, index, bound
     with wal.WAL.open(path, fs=UNSYNCED) as log:
         log.save_entry([Entry(bounds[1] + 1)])
     report = wal.verify(path)
-    assert (report.entries, report.last_index) == (sum(entries) + 1, bounds[1] + 1)
+    left = sum(entries) if bounds[0] <= bounds[1] else 0  # opening erases those of an emptied log
+    assert (report.entries, report.last_index) == (left + 1, bounds[1] + 1)
 
 
 def test_a_torn_write_is_no_damage(path: Path) -> None:

@@ -12,14 +12,13 @@ import os
 import time
 from contextlib import suppress
 from functools import partial
-from itertools import accumulate, takewhile
 from typing import Any
 
 from .._disk.files import is_from_handler
 from .._disk.threads import Lock
 from .._engine.commit import GroupCommit, PendingSave, Report
 from .._engine.creation import seal
-from .._engine.directory import SegmentName, first_needed, list_segments, segment_size
+from .._engine.directory import SegmentName, first_needed, list_segments
 from .._engine.live import LiveNumbers
 from .._engine.observer import SLOW_SYNC_S, Commit, Rotation, notify, report_commit, report_failure
 from .._engine.removal import remove_before, warn_of_replicas
@@ -38,11 +37,11 @@ from .snapshots import SnapshotData, Snapshotter
 from .state import MAX_INDEX, LogState
 from .stretches import Stretches
 
-_KEPT_SEGMENTS, _KEPT_SHORT_SEGMENTS = 2, 64
-"""
-What truncation keeps for followers until the log is reopened: two segments, since it may have started the newest. A log
-that is emptied often has short ones, and keeps as many as add up to ``segment_bytes``.
-"""
+_KEPT_SEGMENTS = 2
+"""Truncation keeps this many segments. It may have started the newest, while followers are still in the one before."""
+
+_KEPT_SHORT_SEGMENTS = 62
+"""A log that is emptied again and again also keeps the segments that this cuts short, up to ``segment_bytes``."""
 
 _logger = logging.getLogger("wal")
 
@@ -69,6 +68,7 @@ class LocalBackend:
         self._large_write = max_file_bytes(settings.fs) // 8
         self._max_zeros = min(max(self._large_write, 2 * PAGE_BYTES), MAX_ZEROS_AHEAD)
         self._snapshot_lock = Lock()
+        self._short: list[int] = []  # the sizes of those short segments, newest last
         self._process = os.getpid()
         segment, _ = self._directory.newest
         self._readable_end = segment.sequence, self._encoder.offset
@@ -166,7 +166,12 @@ class LocalBackend:
             # An empty log needs no earlier segment. As after a restart, the name says so, and they can be removed.
             is_empty = after.first_entry > after.last_index
             if not before.first_entry or is_empty:
-                return self._rotate(after.last_index if is_empty else after.last_index + 1, after)
+                short = [*self._short, self._encoder.offset][-_KEPT_SHORT_SEGMENTS:] if before.first_entry else []
+                rotation = self._rotate(after.last_index if is_empty else after.last_index + 1, after)
+                while sum(short) > self.settings.segment_bytes:
+                    del short[0]
+                self._short = short
+                return rotation
         return None
 
     def _rotate(self, first_index: int, state: LogState, *markers: Payload) -> Rotation:
@@ -174,6 +179,7 @@ class LocalBackend:
         started, old = time.perf_counter(), self._encoder
         warn_of_replicas(self.settings.fs, self.path, old.file.path.name, is_kept=False)
         seal(old)
+        self._short = []
         self._mark(self.commits.state)
         name = SegmentName(self._directory.newest[0].sequence + 1, first_index)
         head: list[Payload] = [(RecordType.STATE, state.state_data)] if state.state_data is not None else []
@@ -261,11 +267,8 @@ class LocalBackend:
         fs, removed = self.settings.fs, []
         try:
             names = list_segments(fs, self.path)
-            if (count := first_needed(names, first_index - 1) or 0) and spare:
-                sizes = accumulate(segment_size(fs, self.path, name) for name in names[::-1][:_KEPT_SHORT_SEGMENTS])
-                short = len(list(takewhile(lambda size: size <= self.settings.segment_bytes, sizes)))
-                count = min(count, len(names) - max(short, _KEPT_SEGMENTS))
-            if count > 0:
+            kept = _KEPT_SEGMENTS + len(self._short) if spare else 0
+            if (count := min(first_needed(names, first_index - 1) or 0, len(names) - kept)) > 0:
                 self.release(first_index - 1)
                 removed = remove_before(fs, self.path, names[count])
         except WALClosedError:
