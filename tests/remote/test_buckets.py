@@ -2,6 +2,7 @@
 
 import ssl
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
@@ -157,3 +158,47 @@ def test_an_untrusted_certificate_is_a_refusal():
         store = ObjectStore("s3://bucket/log", endpoint=endpoint, access_key_id="dummy", secret_access_key="dummy")
         with pytest.raises(wal.StoreRefusedError, match="InvalidCertificate"):
             store.series("log").read(1)
+
+
+@pytest.fixture
+def served():
+    """A series whose server sends one object of 12 bytes slowly, and the lengths of its responses."""
+    sent = []
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self):
+            length = int(self.headers.get("Range", "-11").partition("-")[2]) + 1
+            self.send_response(200 if length == 12 else 206)
+            self.send_header("Content-Range", f"bytes 0-{length - 1}/12")
+            self.finish_headers(length)
+            sent.append(length)
+            for _ in range(length):
+                time.sleep(0.1)  # the speed of the link
+                self.wfile.write(b"x")
+
+        def do_PUT(self):
+            self.rfile.read(int(self.headers["Content-Length"]))
+            self.send_response(200)
+            self.finish_headers(0)
+
+        def finish_headers(self, length):
+            for name, value in ("Content-Length", length), ("ETag", '"1"'), ("Last-Modified", self.date_time_string()):
+                self.send_header(name, value)
+            self.end_headers()
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever, args=[0.01], daemon=True).start()
+        config = {"access_key_id": "dummy", "secret_access_key": "dummy", "region": "us-east-1"}
+        config["endpoint"] = f"http://127.0.0.1:{server.server_port}"
+        yield ObjectStore("s3://bucket/log", request_timeout_s=1.1, **config).series("log"), sent
+        server.shutdown()
+
+
+def test_a_download_may_take_longer_than_the_timeout_while_bytes_arrive(served):
+    assert served[0].read(1) == b"x" * 12
+
+
+def test_only_the_start_of_the_preceding_object_is_downloaded(served):
+    series, sent = served
+    assert series.create(2, b"next", after=b"xx")
+    assert sent == [2]

@@ -122,9 +122,6 @@ class Capture:
         first_segment: The oldest segment when this object was made.
         has_values: Whether it is a log of values.
         first_entry: The first index that the last truncation in any image has left, or 0.
-
-    Raises:
-        WALNotFoundError: There is no log.
     """
 
     def __init__(self, fs: FileSystem, path: Path) -> None:

@@ -42,10 +42,6 @@ def copy_log(
 
     Returns:
         Whether it is known to open. A ``WAL`` with its own record classes needs ``registry`` for that.
-
-    Raises:
-        CorruptionError: The log is damaged, or has lost the snapshot that it needs.
-        WALNotFoundError: There is no log.
     """
     with new_directory(target, source) as staging:
         capture, meter = Capture(_FS, source), ByteProgress(progress, 0)

@@ -72,7 +72,6 @@ class Cut:
     Reads segments in a directory up to a limit, and verifies them.
 
     Args:
-        directory: Where the segments are downloaded to.
         source: Names the replica in errors.
         limit: The limit. Its time applies only to values, since the records of a ``WAL`` have none.
 

@@ -24,13 +24,7 @@ _ATTEMPTS = 5
 
 
 def copy_from_store(store: Store, target: Path, progress: Progress | None = None) -> None:
-    """
-    Copy the values and the newest snapshot of a remote log to a new directory. The values keep their indexes.
-
-    Raises:
-        WALExistsError: The store holds a replica or a storage.
-        CompactedError: The log was trimmed during the copy.
-    """
+    """Copy the values and the newest snapshot of a remote log to a new directory. The values keep their indexes."""
     values = StoredValues(store, [*KINDS.values()])
     kind = values.objects.read_last().kind
     metadata = next((metadata for metadata in KINDS if KINDS[metadata] == kind), None)

@@ -83,11 +83,7 @@ def write_local_log(target: Path, metadata: bytes, indexes: range, batches: Iter
     """
     Create a log of values in a directory, sync its files, and return the ranges of indexes that were written.
 
-    Args:
-        target: The directory.
-        metadata: The kind of log, as in ``MAKERS``.
-        indexes: What the log spans at least, even if values are missing at either end.
-        batches: The values, in order. A timestamp of 0 means now.
+    The log spans at least ``indexes``, even if values are missing at either end. A timestamp of 0 means now.
     """
     batches = iter(batches)
     head = list(islice(batches, 1))

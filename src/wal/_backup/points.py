@@ -169,8 +169,7 @@ class Points:
     Reads the restore points of a replica, and changes nothing.
 
     Args:
-        store: The store.
-        log: Its fenced log, if this process owns it.
+        log: The fenced log, if this process owns it.
         last: The object to take for the last one.
 
     Attributes:

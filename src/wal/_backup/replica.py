@@ -45,13 +45,7 @@ def is_empty(store: Store) -> bool:
 
 
 class Replica:
-    """
-    Reads a replica as it is now, without changing it. With ``last``, as it was after that object.
-
-    Raises:
-        WALNotFoundError: Nothing has been replicated yet.
-        WALExistsError: The store holds something else.
-    """
+    """Reads a replica without changing it: as it is now, or as it was after the object ``last``."""
 
     def __init__(self, store: Store, progress: Progress | None = None, last: LogObject | None = None) -> None:
         self._progress = progress

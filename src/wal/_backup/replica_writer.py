@@ -66,23 +66,14 @@ class ReplicaWriter:
     """
     Replicates a log, and owns the replica. If a method raises, make a new object. Not thread-safe.
 
+    See ``Replicator`` for the errors.
+
     Args:
-        fs: The file system.
-        path: The directory of the log.
-        store: Where to replicate it to.
         keep_s: Remove the points that were superseded this many seconds ago; ``None``: none.
         owner: The ``owner`` of the object before, if that has raised. The replica must still be its own.
         retains: Whether the log must keep its segments until they are replicated.
         spawn: Runs large snapshot uploads and deletions beside the points. By default, ``copy`` does all of them.
         interval_s: How often ``copy`` will be called, for monitoring.
-
-    Attributes:
-        copied: How far the log is replicated.
-
-    Raises:
-        WALNotFoundError: There is no log.
-        WALExistsError: The store has a replica of another log, or something else.
-        FencedError, CorruptionError, StoreUnavailableError, StoreRefusedError: See ``open_log``.
     """
 
     def __init__(

@@ -34,9 +34,6 @@ class LogScan:
         snapshots: The snapshot files.
         names: The segments.
         kind: The metadata of a log of values, as in ``MAKERS``, or ``None`` for a ``WAL`` or a storage.
-
-    Raises:
-        WALNotFoundError: There is no log.
     """
 
     def __init__(self, path: Path, progress: Progress | None = None) -> None:

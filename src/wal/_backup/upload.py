@@ -48,15 +48,7 @@ class UploadWriter(ValueWriter):
     """
     Writes a log whose values have indexes already. Call ``add``, and then ``finish``.
 
-    It deletes what an interrupted copy has left.
-
-    Args:
-        store: The store.
-        kind: What the log contains.
-        first_index: The index at which it starts.
-
-    Raises:
-        WALExistsError: There is a log that has had values.
+    It deletes what an interrupted copy has left, and raises ``WALExistsError`` if there is a log that has had values.
     """
 
     def __init__(self, store: Store, kind: str, first_index: int) -> None:
@@ -97,16 +89,7 @@ def copy_to_store(source: Path, store: Store, progress: Progress | None = None) 
     Copy a log with its newest snapshot and the positions of its consumers. The values keep their indexes.
 
     The copy has everything that was durable when this was called. When this returns, it is complete and durable.
-
-    Returns:
-        What opens it, such as ``wal.open``.
-
-    Raises:
-        WALExistsError: There is a log in the store, or this is a log of ``WAL.create`` or a storage.
-        WALNotFoundError: There is no log in the directory.
-        CorruptionError: The log is damaged.
-        EntryTooLargeError: The store does not accept a value.
-        FencedError: Another process copies a log to the same place.
+    It returns the name of what opens the copy, such as ``wal.open``.
     """
     try:
         return retry_if_purged(lambda: _copy(source, store, progress))

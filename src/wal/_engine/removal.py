@@ -78,16 +78,7 @@ def keep_uncopied(
     """
     Keep a segment and all later ones, because they were not copied to a store yet (see ``wal.Replicator``).
 
-    Args:
-        fs: The file system.
-        directory: The directory of the log.
-        name: The segment.
-        store: What tells the store apart from others.
-        replace: Whether to replace what is recorded for this store already.
-        at: How far it was copied, if that is known.
-
-    Returns:
-        Whether nothing was recorded for this store.
+    Return whether nothing was recorded for this store; otherwise ``replace`` applies. ``at`` is its exact position.
     """
     path, is_new, fields = file_of_copy(directory, store), False, ""
     if at:  # of a fixed width, since the file is overwritten in place

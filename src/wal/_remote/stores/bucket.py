@@ -11,6 +11,7 @@ happens at most once a second.
 
 from __future__ import annotations
 
+import math
 import os
 import re
 from collections.abc import Callable, Iterator, Sequence
@@ -270,7 +271,8 @@ class ObjectStore(Store):
         options["retry_config"] = {"max_retries": 0}
 
         def connect(silence_s: float) -> Any:
-            timeouts = {"read_timeout": f"{silence_s}s", "timeout": f"{100 * silence_s}s"}
+            silence_ms = math.ceil(1000 * silence_s)
+            timeouts = {"read_timeout": f"{silence_ms}ms", "timeout": f"{100 * silence_ms}ms"}
             defaults = {"allow_http": True} | ({} if "timeout" in client_options else timeouts)
             with _translated_errors(self.name):
                 return obstore.store.from_url(url, client_options=defaults | client_options, **options)
