@@ -226,6 +226,16 @@ async def async_queue(path):
             yield opened
 
 
+async def async_state_machine(location):
+    def apply(found, entry):
+        found.append(entry.index)
+
+    async with wal.aio.StateMachine(location, apply, [], registry=wal.RecordRegistry()) as opened:
+        for index in count(1):
+            assert await opened.update(wal.Entry(wal.NEXT, value(index))) == index == opened.state[-1]
+            yield opened
+
+
 SCENARIOS = {name: function for name, function in list(globals().items()) if inspect.isasyncgenfunction(function)}
 SCENARIOS |= {
     f"{name} in a store": lambda path, function=function: function(path.as_uri())
