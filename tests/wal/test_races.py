@@ -172,6 +172,24 @@ def test_a_new_term_that_appends_is_protected(log, is_refused):
     assert is_refused(2, 2)
 
 
+@pytest.mark.parametrize(
+    "method, state, container", [("submit", None, list), ("save", None, tuple), ("save", wal.CommitState(NEXT), list)]
+)
+def test_a_new_term_that_appends_in_any_other_way_may_be_replaced(log, is_refused, method, state, container):
+    append(log, 1)
+    assert log.last_index == 1
+    elsewhere(lambda: getattr(log, method)(state, container([Command(log.last_index + 1, 2)])))
+    log.sync()
+    assert not is_refused(2, 2)
+
+
+def test_a_task_that_appends_with_a_new_term_uses_up_the_reading_that_it_inherited(log, is_refused):
+    append(log, 1)
+    assert log.last_index == 1
+    contextvars.copy_context().run(log.save, None, [Command(NEXT, 2)])
+    assert not is_refused(2, 2)
+
+
 @pytest.mark.filterwarnings("error")
 @pytest.mark.parametrize("index, is_complete, warns", [(2, False, True), (3, False, False), (2, True, False)])
 def test_a_reading_by_another_thread_warns_while_it_is_out_of_date(log, recwarn, index, is_complete, warns):
