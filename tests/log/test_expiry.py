@@ -6,6 +6,7 @@ import pytest
 
 import wal
 from support.costs import measure
+from support.damage import flip_bit
 from support.logs import segments, tree
 from support.value_logs import values
 
@@ -61,6 +62,24 @@ def test_a_segment_from_before_the_limit_expires_with_its_last_value(memory, wai
         log.append(b"later")
         assert log.first_index == 31
     assert not any(b"a private message" in data for data in tree(memory).values() if data)
+
+
+def test_damage_does_not_make_the_values_after_it_expire_early(path, wait):
+    with wal.open(path) as log:
+        log.append(b"old")
+        log.append(bytes(10_000))
+        wait(9)
+        log.append(b"recent")
+    wal.open(path, keep=WEEK).close()  # starts a segment
+    flip_bit(segments(path)[0], 8 * 5000)
+    with wal.open(path, keep=WEEK) as log:
+        log.append(b"later")
+        wait(6)
+        log.append(b"later")
+        assert log.first_index == 1
+        wait(1.1)
+        log.append(b"later")
+        assert log.first_index == 4
 
 
 def test_a_busy_log_has_about_nine_segments(memory, wait):

@@ -47,8 +47,8 @@ def trim(fs: FileSystem, path: Path, before: int, max_segments: int = 1 << 62) -
 
 def is_newest_too_old(fs: FileSystem, path: Path, seconds: float) -> bool:
     """Return whether the newest segment must end, so that its first value need not wait for later ones to expire."""
-    started = next(_save_times(fs, path, list_segments(fs, path)[-1]), None)
-    return started is not None and abs(time.time() - started) > seconds * SEGMENT_SPAN
+    started = next(_save_times(fs, path, list_segments(fs, path)[-1]), math.inf)
+    return started < math.inf and abs(time.time() - started) > seconds * SEGMENT_SPAN
 
 
 def first_to_keep(fs: FileSystem, path: Path, keep: Keep, end_times: dict[SegmentName, float]) -> int:
@@ -82,8 +82,10 @@ def first_to_keep(fs: FileSystem, path: Path, keep: Keep, end_times: dict[Segmen
 
 
 def _save_times(fs: FileSystem, path: Path, name: SegmentName) -> Iterator[float]:
-    """Yield when each save in a segment was made."""
+    """Yield when each save in a segment was made, and then infinity if the rest is unreadable: it may be recent."""
     with File(fs, path / str(name), READ) as file:
-        for save in Decoder(file.read, file.size(), Position(0, None)):
+        for save in (decoder := Decoder(file.read, file.size(), Position(0, None))):
             if save[0].type is RecordType.ENTRY:
                 yield read_header(save[0].data)[1] / 1e9
+        if decoder.end.offset < decoder.size:
+            yield math.inf
