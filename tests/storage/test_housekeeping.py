@@ -1,6 +1,7 @@
 """Space is freed without waiting for later progress, and freeing it neither reads too much nor holds up saves."""
 
 import asyncio
+import shutil
 import sys
 import threading
 from contextlib import ExitStack, suppress
@@ -118,6 +119,17 @@ def test_a_new_owner_deletes_the_snapshots_that_a_killed_one_left_in_a_store(mon
         assert (list(killed.series("snapshots").numbers()), recovered.snapshot.index) == (kept, 1)
         storage.save_snap(SnapshotData(2, b"state"))
     assert len(left) > 2 * len(kept)
+
+
+def test_a_store_that_has_lost_its_log_keeps_the_snapshots(path):
+    store = wal.stores.DirectoryStore(path)
+    with wal.open_storage(store)[0] as storage:
+        storage.save_snap(SnapshotData(1, b"all that is left"))
+    stored = tree(path / "snapshots")
+    shutil.rmtree(path / "log")
+    for _ in range(2):
+        wal.open_storage(store)[0].close()
+        assert tree(path / "snapshots") == stored != {}
 
 
 def test_opening_a_log_deletes_the_snapshot_that_a_killed_writer_left(path):

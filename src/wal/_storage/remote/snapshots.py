@@ -17,7 +17,6 @@ durable, so it is as good as one of the new owner. A storage numbers its snapsho
 from __future__ import annotations
 
 import logging
-import math
 import struct
 from collections.abc import Container, Iterator
 from contextlib import contextmanager, suppress
@@ -188,11 +187,16 @@ class StoredSnapshots(Snapshotter):
         self._requests.delete([number for number in self._requests.numbers() if number < index << PART_BITS])
         self._intact = {intact for intact in self._intact.copy() if intact >= index}
 
-    def remove_temporary_files(self, marked: float = math.inf) -> None:
-        """Delete the incomplete snapshots of earlier owners, and those after the last one that the log has marked."""
+    def remove_temporary_files(self, marked: int = 0) -> None:
+        """
+        Delete the incomplete snapshots of earlier owners, and those after the last one that the log has ``marked``.
+
+        A log that has marked none may have replaced a lost one, of which the complete snapshots are all that is left.
+        """
         with deletion_errors_logged(self.path, "opened"):
             numbers = self._requests.numbers()
-            kept = {n >> PART_BITS for n in numbers if not n % (1 << PART_BITS) and n >> PART_BITS <= marked}
+            complete = (number >> PART_BITS for number in numbers if not number % (1 << PART_BITS))
+            kept = {index for index in complete if not marked or index <= marked}
             if left := [number for number in numbers if number >> PART_BITS not in kept]:
                 self._log.look()  # raises FencedError if the parts may be those of a new owner
                 self._requests.delete(left)
