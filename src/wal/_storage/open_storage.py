@@ -7,7 +7,7 @@ import os
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal, Unpack, overload
+from typing import TYPE_CHECKING, Literal, Unpack, overload
 
 from .._deprecation import legacy
 from .._disk.files import OPERATING_SYSTEM, FileSystem
@@ -17,7 +17,6 @@ from .._locations import check_not_a_store, is_url, local_path
 from .._options import flag
 from .._wal.options import Options, Settings
 from .._wal.records import NewEntryT, NewStateT, RecordRegistry, resolve_registry
-from .._wal.wal import saver_of
 from .file_storage import FileStorage, open_file_storage
 from .recovered import Recovered
 from .retention import DEFAULT_RETENTION, Retention
@@ -120,22 +119,19 @@ def open_storage(
         raise TypeError(f"retention must be a wal.Retention or None, not {retention!r:.80}")
     registry, settings = resolve_registry(registry).copy(), Settings(**options)
     lazy, location = flag("lazy", lazy, default=False), _resolve(path)
-    opened: tuple[FileStorage[Any, Any] | RemoteStorage[Any, Any], Recovered[Any, Any, Any]]
     if isinstance(location, Path):
         check_not_a_store(location)
         begin = partial(open_file_storage, location, metadata, registry, retention, settings, lazy=lazy)
-        opened = wait_for_owner(begin, settings.lock_timeout_s)
-    else:
-        from .remote.storage import open_remote_storage
+        return wait_for_owner(begin, settings.lock_timeout_s)
 
-        for name in "segment_bytes", "save_marks", "fs":
-            if options.get(name) is not None:
-                raise TypeError(f"{name} is an option for directories only")
-        if not settings.sync:
-            raise TypeError("sync is an option for directories only")
-        opened = open_remote_storage(location, metadata, registry, retention, settings, lazy=lazy)
-    saver_of(opened[0]).replace = settings.replace
-    return opened
+    from .remote.storage import open_remote_storage
+
+    for name in "segment_bytes", "save_marks", "fs":
+        if options.get(name) is not None:
+            raise TypeError(f"{name} is an option for directories only")
+    if not settings.sync:
+        raise TypeError("sync is an option for directories only")
+    return open_remote_storage(location, metadata, registry, retention, settings, lazy=lazy)
 
 
 def exists(path: str | os.PathLike[str] | Store, *, fs: FileSystem = OPERATING_SYSTEM) -> bool:

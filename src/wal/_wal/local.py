@@ -56,7 +56,7 @@ class LocalBackend:
         self.metadata = opened.metadata
         self.repaired = opened.repaired
         self.marshaller = opened.marshaller
-        self.settings = settings = opened.settings
+        self.settings = settings = opened.marshaller.settings
         self.sync = settings.sync
         self.packed = opened.marshaller.packed
         self.opened_at = opened.start

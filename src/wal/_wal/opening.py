@@ -17,7 +17,6 @@ from .._locations import check_not_a_store
 from .._segment.encoder import Encoder, rewrite_unsynced
 from .head import extensions, segments_from
 from .marshal import Marshaller
-from .options import Settings
 from .records import Snapshot, snapshot_index
 from .replay import Replay
 from .runs import EntryList
@@ -42,7 +41,6 @@ class Opened(NamedTuple):
         replay: The scan that recovered it.
     """
 
-    settings: Settings
     marshaller: Marshaller
     directory: LogDirectory
     encoder: Encoder
@@ -56,9 +54,9 @@ class Opened(NamedTuple):
     replay: Replay[Any] | None = None
 
 
-def create_log(path: Path, metadata: bytes, settings: Settings, marshaller: Marshaller) -> Opened:
+def create_log(path: Path, metadata: bytes, marshaller: Marshaller) -> Opened:
     """Create a log, durably. If this raises, nothing has changed. See ``WAL.create``."""
-    metadata = marshaller.check_bytes("metadata", metadata)
+    settings, metadata = marshaller.settings, marshaller.check_bytes("metadata", metadata)
     empty = marshaller.registry.snapshot_codec.empty()
     if snapshot_index(empty) != 0:
         raise RecordTypeError(f"the empty snapshot marker must have index 0, but it is {empty!r:.80}")
@@ -83,7 +81,7 @@ def create_log(path: Path, metadata: bytes, settings: Settings, marshaller: Mars
         forget_witness(fs, path)  # of an earlier log
         sync_parent(fs, path)
         encoder = directory.start_segment(SegmentName(0, 0), 0, metadata, head, marked=marked)
-        return Opened(settings, marshaller, directory, encoder, state, metadata, [empty], settings.segment_bytes)
+        return Opened(marshaller, directory, encoder, state, metadata, [empty], settings.segment_bytes)
     except BaseException:
         remove_directories(fs, made[-1:])  # while it is locked
         directory.close()
@@ -91,22 +89,21 @@ def create_log(path: Path, metadata: bytes, settings: Settings, marshaller: Mars
         raise
 
 
-def create_if_missing(path: Path, metadata: bytes, settings: Settings, marshaller: Marshaller) -> Opened | None:
+def create_if_missing(path: Path, metadata: bytes, marshaller: Marshaller) -> Opened | None:
     """Like ``create_log``, but return ``None`` if there is a log, or one was lost: a new one would hide that."""
-    if had_log(settings.fs, path):
+    if had_log(fs := marshaller.settings.fs, path):
         return None
     try:
-        return create_log(path, metadata, settings, marshaller)
+        return create_log(path, metadata, marshaller)
     except WALExistsError:
-        if had_log(settings.fs, path):  # another process was faster
+        if had_log(fs, path):  # another process was faster
             return None
         raise
 
 
-def open_log(
-    path: Path, snapshot: Snapshot | None, settings: Settings, marshaller: Marshaller, entries: EntryList | None = None
-) -> Opened:
+def open_log(path: Path, snapshot: Snapshot | None, marshaller: Marshaller, entries: EntryList | None = None) -> Opened:
     """Lock and recover a log, and collect its ``entries`` if given. On return, everything in it is durable."""
+    settings = marshaller.settings
     fs, start = settings.fs, None if snapshot is None else snapshot_index(snapshot)
     check_not_shared(fs, path)
     directory = LogDirectory(fs, path)
@@ -127,7 +124,6 @@ def open_log(
         marshaller.packed = replay.packed
         marked = settings.save_marks or bool(extensions(replay.log_state, packed=replay.packed))
         return Opened(
-            settings,
             marshaller,
             directory,
             Encoder(file, decoder.end.offset, decoder.end.crc or 0, marked=marked),

@@ -19,7 +19,7 @@ from .opening import Opened, create_if_missing, open_log
 from .options import Options
 from .records import EntryT, NewEntryT, NewStateT, RecordRegistry, Snapshot, StateT, snapshot_index
 from .runs import EntryList
-from .wal import WAL, configure, saver_of
+from .wal import WAL, configure
 
 
 @legacy
@@ -114,30 +114,29 @@ def read_wal(
         RuntimeWarning: No snapshot was given, but the entries start after one, because earlier ones were purged.
     """
     directory, start = local_path(path), 0 if snapshot is None else snapshot_index(snapshot)
-    settings, marshaller = configure(registry, options)
+    marshaller = configure(registry, options)
     entries = None if flag("lazy", lazy, default=False) else EntryList(after=start)
     may_create = flag("create", create, default=False) and not start
 
     def begin() -> Opened:
-        created = create_if_missing(directory, metadata, settings, marshaller) if may_create else None
-        return created or open_log(directory, snapshot, settings, marshaller, entries)
+        created = create_if_missing(directory, metadata, marshaller) if may_create else None
+        return created or open_log(directory, snapshot, marshaller, entries)
 
     try:
-        opened = wait_for_owner(begin, settings.lock_timeout_s)
+        opened = wait_for_owner(begin, marshaller.settings.lock_timeout_s)
     except WALNotFoundError as error:
         if error.path == directory and not start:
             error.reason += ". To create a log, pass create=True"
         raise
     try:
         is_partial = snapshot is None and opened.covered >= max(opened.state.first_entry, 1)  # not just truncated
-        if is_partial and list_segments(settings.fs, directory)[0].sequence > 0:
+        if is_partial and list_segments(marshaller.settings.fs, directory)[0].sequence > 0:
             warn_caller(
                 f"{directory}: the entries start after snapshot {opened.covered}, because the earlier ones were"
                 " purged. Load that snapshot and pass it to read_wal, or use open_storage, which does both"
             )
         backend = LocalBackend(opened)
         log: WAL[Any, Any] = WAL(backend)
-        saver_of(log).replace = settings.replace
         if entries is None:
             return LazyOpenedLog(log, log.metadata, log.state, backend.lazy_entries(opened.covered))
         return OpenedLog(log, log.metadata, log.state, entries.after(opened.covered))

@@ -15,7 +15,7 @@ from ..._storage.base import BaseStorage
 from ..._storage.file_storage import FileStorage
 from ..._storage.recovered import Recovered
 from ..._wal.lazy import LazyEntries
-from ..._wal.numbering import NEXT, is_next
+from ..._wal.numbering import NEXT, copy_with, is_next
 from ..._wal.records import RecordRegistry
 from ..._wal.saving import Draft
 from ..._wal.snapshots import SnapshotData, marker_of
@@ -32,7 +32,7 @@ class RecordEvents:
         self._recovered = [recovered]  # for the first replay only
         self._hard_state = None
         if check_hard_state(self.path, self._registry, self.commits.state):
-            self._hard_state = self._marshaller.state_copier.copy(recovered.state, NEXT)
+            self._hard_state = copy_with(recovered.state, "committed", NEXT)
 
     @property
     def last_index(self) -> int:
@@ -79,7 +79,7 @@ class RecordEvents:
         try:
             marker = marker_of(self._registry, snapshot, None)
         except RecordTypeError:  # the class has other fields without defaults
-            marker = self._marshaller.entry_copier.copy(self._registry.snapshot_codec.empty(), snapshot.index)
+            marker = copy_with(self._registry.snapshot_codec.empty(), "index", snapshot.index)
         self._storage.save_snap(snapshot, marker=marker)
 
     def release(self, index: int) -> None:

@@ -103,7 +103,7 @@ def open_remote_storage(
 ) -> tuple[RemoteStorage[Any, Any], Recovered[Any, Any, Any]]:
     """Take over the storage in a store, or create it. See ``wal.open_storage``."""
     try:
-        marshaller = RemoteMarshaller(registry, settings.max_record_bytes)
+        marshaller = RemoteMarshaller(registry, settings)
         values = ValueWriter(store, KIND, marshaller.check_bytes("metadata", metadata))
         snapshots = StoredSnapshots(store, values)
         try:
