@@ -21,12 +21,12 @@ from .._disk.files import READ, File, FileSystem
 from .._disk.forks import call_in_child
 from .._disk.threads import RLock
 from .._engine.calls import raise_interrupt
-from .._engine.findings import segments_after
 from .._engine.saves import Limit, SaveReader, retry_if_purged
-from .._errors import CorruptionError, RecordDecodeError, SnapshotNotFoundError, WALNotFoundError
+from .._errors import CorruptionError, RecordDecodeError
 from .._options import check_range
 from .._segment.decoder import LONGEST_CHUNK, Block, read_into
 from .._segment.lookup import read_entry
+from .head import segments_with
 from .index import EntryIndex, Span
 from .recent import RecentEntries
 from .records import EntryT, RecordRegistry, entry_size, resolve_registry
@@ -91,29 +91,26 @@ class EntryReader(Generic[EntryT]):
     def first_index(self) -> int:
         """The index of the first entry, or of the next one if there is none."""
         with self._lock:
-            index = self._catch_up()
+            index = self._catch_up().index
             self._forget_purged(index)
             return index.first_index
 
     def _forget_purged(self, index: EntryIndex) -> None:
         while index.first_index <= index.last_index:
-            try:
-                self._open(index.find(index.first_index).path).close()
+            span = index.find(index.first_index)
+            with suppress(FileNotFoundError), File(self._fs, span.path, READ):
                 return
-            except WALNotFoundError as error:
-                index.forget(error.path)
+            index.forget(span.sequence)
 
     @property
     def last_index(self) -> int:
         """The index of the last entry, or ``first_index - 1`` if there is none."""
         with self._lock:
-            last = self._catch_up().last_index
-            if replay := self._replay:
-                replay.check_certain(max(last, replay.rules.last_snapshot + 1))
-            return last
+            replay = self._catch_up()
+            replay.check_certain(max(replay.index.last_index, replay.rules.last_snapshot + 1))
+            return replay.index.last_index
 
     def entries(self, lo: int, hi: int, max_size: int | None = None) -> list[EntryT]:
-        """See ``WAL.entries``."""
         recent = self._recent
         version = self._writer.version() if self._writer else None  # before the index, which must not be older
         if hi == lo + 1 and recent.version == version and (record := recent.records.get(lo)):
@@ -146,11 +143,11 @@ class EntryReader(Generic[EntryT]):
 
     def _index_with(self, lo: int, hi: int) -> EntryIndex:
         """Return the index, or raise if it lacks these entries."""
-        index = self._catch_up()
-        check_range(lo, hi, index.first_index, index.last_index)
-        if self._replay and lo < hi:
-            self._replay.check_certain(lo)
-        return index
+        replay = self._catch_up()
+        check_range(lo, hi, replay.index.first_index, replay.index.last_index)
+        if lo < hi:
+            replay.check_certain(lo)
+        return replay.index
 
     def _read(self, index: EntryIndex, lo: int, hi: int, version: tuple[int, int] | None) -> Iterable[list[EntryT]]:
         """Return entries in parts, the cheapest way. If a shortcut fails, the decoder finds out why."""
@@ -169,14 +166,11 @@ class EntryReader(Generic[EntryT]):
         return (run.decode(codec, start, stop) for run, start, stop in self._find(index, lo, hi, remember))
 
     def _read_one(self, span: Span, index: int) -> list[bytes] | None:
-        if span.is_stretch or not span.is_consecutive:
-            return None
-        try:
-            with self._open(span.path) as file:
+        if span.is_consecutive and not span.is_stretch:
+            with suppress(FileNotFoundError), File(self._fs, span.path, READ) as file:
                 record = read_entry(file.read, span.start, span.end, span.first_index, index)
-        except WALNotFoundError:
-            return None
-        return None if record is None else [record]
+                return None if record is None else [record]
+        return None
 
     def _find(self, index: EntryIndex, lo: int, hi: int, remember: bool = False) -> Iterator[_Piece]:
         at = lo
@@ -187,8 +181,8 @@ class EntryReader(Generic[EntryT]):
                     index.divide(span, self._read_runs(span, LONGEST_CHUNK))
                     continue
                 runs = list(self._read_runs(span, span.end))
-            except WALNotFoundError:
-                index.forget(span.path)
+            except FileNotFoundError:
+                index.forget(span.sequence)
                 check_range(lo, hi, index.first_index, index.last_index)
                 raise
             if remember and self._replay:
@@ -202,7 +196,7 @@ class EntryReader(Generic[EntryT]):
     def _read_runs(self, span: Span, chunk_bytes: int) -> Iterator[EntryRun]:
         """Verify a span, in blocks of about this size, and yield its runs."""
         block = Block.at(span.start)
-        with self._open(span.path) as file:
+        with File(self._fs, span.path, READ) as file:
             size = file.size()
             while (at := block.offsets[-1]) < span.end:
                 if not read_into(block, file.read, size, min(span.end - at, chunk_bytes)):
@@ -212,21 +206,19 @@ class EntryReader(Generic[EntryT]):
                     yield from (part for part in parts if isinstance(part, EntryRun))
                     block = Block.at(block.position(-1))
 
-    def _open(self, path: Path) -> File:
-        try:
-            return File(self._fs, path, READ)
-        except FileNotFoundError:
-            raise WALNotFoundError(path, "the segment was purged") from None
-
-    def _catch_up(self) -> EntryIndex:
+    def _catch_up(self) -> Replay[EntryT]:
         replay = self._replay
         if replay and self._limit and self._limit() == replay.place:
-            return replay.index
+            return replay
         return retry_if_purged(self._scan)
 
-    def _scan(self) -> EntryIndex:
+    def _scan(self) -> Replay[EntryT]:
         known, self._replay = self._replay, None  # if this is interrupted, the next call starts over
-        replay = known or self._start_replay()
+        if not (replay := known):
+            reader = SaveReader(
+                self._fs, self._path, segments_with(self._fs, self._path, self._start), limit=self._limit
+            )
+            replay = Replay(self._fs, self._path, None, self._registry, reader=reader)
         segment = replay.reader.name
         for stretch in self._writer.stretches.after(*replay.place) if self._writer else ():
             replay.skip(stretch)
@@ -242,15 +234,7 @@ class EntryReader(Generic[EntryT]):
             replay.reader.forget_earlier_segments()
             self._forget_purged(replay.index)
         self._replay = replay
-        return replay.index
-
-    def _start_replay(self) -> Replay[EntryT]:
-        try:
-            names = segments_after(self._fs, self._path, self._start)
-        except SnapshotNotFoundError:
-            names = segments_after(self._fs, self._path, None)
-        reader = SaveReader(self._fs, self._path, names, limit=self._limit)
-        return Replay(self._fs, self._path, None, self._registry, reader=reader)
+        return replay
 
 
 def _select(runs: list[EntryRun], span: Span, lo: int, hi: int) -> list[_Piece]:

@@ -21,15 +21,14 @@ from .._disk.clock import monotonic
 from .._disk.files import FileSystem
 from .._disk.ownership import Uncopyable
 from .._disk.watch import PAUSE_S, RECHECK_S, Watch
-from .._engine.directory import SegmentName, exists
-from .._engine.findings import segments_after
+from .._engine.directory import exists
 from .._engine.saves import SaveReader
 from .._engine.tail import LIVE, read_tail
-from .._errors import CompactedError, SnapshotNotFoundError, WALNotFoundError
+from .._errors import CompactedError, WALNotFoundError
 from .._segment.format import RecordType
 from .._times import Duration, timeout
 from .entries import EntryReader
-from .head import start_reading
+from .head import segments_with, start_reading
 from .record_stream import RecordStream
 from .records import EntryT, RecordRegistry
 from .replay import LogRecord
@@ -80,9 +79,9 @@ class BaseFollower(Uncopyable, ABC):
         try:
             self._poll(records)
         except Exception as error:
-            self._failure = self._explain(error)
+            self._failure = error
             if not records:
-                raise self._failure from (error.__cause__ if self._failure is error else error)
+                raise
         except BaseException:
             self._failure = InterruptedError("following the log was interrupted; start again after the last record")
             raise
@@ -95,10 +94,6 @@ class BaseFollower(Uncopyable, ABC):
     @abstractmethod
     def _wait(self, deadline: float) -> bool:
         """Wait until there may be new records. Return ``False`` if the time is over instead."""
-
-    @abstractmethod
-    def _explain(self, error: Exception) -> Exception:
-        """Return the error with which following ends."""
 
     @abstractmethod
     def close(self) -> None:
@@ -144,8 +139,13 @@ class Follower(BaseFollower, Generic[EntryT]):
         self.path = path
         self._fs = fs
         self._is_seeking = index is not None
-        reader = None if index is None else SaveReader(fs, path, _segments_with(fs, path, index, registry))
-        self._stream = RecordStream(*start_reading(fs, path, start if index is None else index - 1, registry, reader))
+        reader = None
+        if index is not None:
+            start, reader = index - 1, SaveReader(fs, path, segments_with(fs, path, index))
+            # The first segment may have replaced entries from before its name, so only a scan tells where it starts.
+            if index < reader.name.first_index and index < EntryReader(fs, path, None, registry).first_index:
+                raise CompactedError(index, f"{path}: entry {index} was purged")
+        self._stream = RecordStream(*start_reading(fs, path, start, registry, reader))
         if index is not None and index <= (truncated := self._stream.truncated):
             raise CompactedError(index, f"{path}: entry {index} was truncated; the first one is {truncated + 1}")
         live = read_tail(path / LIVE, fs)  # without it, all counts as news, which only yields more records
@@ -170,9 +170,13 @@ class Follower(BaseFollower, Generic[EntryT]):
                 self._next_check = max(self._next_check, self._last_read + RECHECK_S)
             elif self._last_read >= self._next_check or self._has_stopped_short():
                 self._check()
-        except WALNotFoundError:
-            if not exists(self.path, fs=self._fs) or not self._stream.reader.leave_removed_segment():
+        except WALNotFoundError as error:
+            if not exists(self.path, fs=self._fs):
                 raise
+            if not self._stream.reader.leave_removed_segment():
+                last = self._stream.rules.last_entry
+                reason = f"{self.path}: what follows entry {last} was purged before it was read"
+                raise CompactedError(last + 1, reason) from error
             self._reading = self._stream.read(self._news_from)
             self._poll(records)
         finally:
@@ -202,12 +206,6 @@ class Follower(BaseFollower, Generic[EntryT]):
         now = monotonic()
         self._next_check = now + max(RECHECK_S, (now - self._last_read) * CHECK_SHARE)
 
-    def _explain(self, error: Exception) -> Exception:
-        if isinstance(error, WALNotFoundError) and exists(self.path, fs=self._fs):
-            index = self._stream.rules.last_entry + 1
-            return CompactedError(index, f"{self.path}: what follows entry {index - 1} was purged before it was read")
-        return error
-
     def close(self) -> None:
         """End the iteration, also in another thread, and release all resources. Idempotent."""
         self._is_closed = True
@@ -217,16 +215,3 @@ class Follower(BaseFollower, Generic[EntryT]):
 
     def __repr__(self) -> str:
         return f"<Follower of {str(self.path)!r} after entry {self._stream.rules.last_entry}>"
-
-
-def _segments_with(
-    fs: FileSystem, path: Path, index: int, registry: RecordRegistry[EntryT] | None
-) -> list[SegmentName]:
-    """Return the segments that hold an entry and all later ones."""
-    try:
-        return segments_after(fs, path, index)
-    except SnapshotNotFoundError:  # but the first segment may have replaced entries from before its name
-        names = segments_after(fs, path, None)
-        if index < EntryReader(fs, path, None, registry).first_index:
-            raise CompactedError(index, f"{path}: entry {index} was purged") from None
-        return names

@@ -57,6 +57,14 @@ def read_truncation(fs: FileSystem, path: Path, newest: SegmentName) -> tuple[Tr
     return found
 
 
+def segments_with(fs: FileSystem, path: Path, index: int | None) -> list[SegmentName]:
+    """Like ``segments_after``, but return all segments if the log starts later."""
+    try:
+        return segments_after(fs, path, index)
+    except SnapshotNotFoundError:
+        return segments_after(fs, path, None)
+
+
 def segments_from(fs: FileSystem, path: Path, start: int | None) -> list[SegmentName]:
     """Like ``segments_after``, except that covered entries, and those dropped by truncation, may be missing."""
     try:

@@ -112,9 +112,9 @@ class EntryIndex:
         self._floor, self.last_index = first, last
         self._prune_segments()
 
-    def forget(self, path: Path) -> None:
+    def forget(self, sequence: int) -> None:
         """Drop the entries in a segment that was purged, and all before them."""
-        self._checkpoints.drop_segments(next(key for key, found in self._segments.items() if found.path == path))
+        self._checkpoints.drop_segments(sequence)
         self._prune_segments()
 
     def _prune_segments(self) -> None:

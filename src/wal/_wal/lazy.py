@@ -86,7 +86,5 @@ class LazyEntries(Uncopyable, Sequence[EntryT]):
             return NotImplemented
         return len(self) == len(other) and all(map(eq, self, other))
 
-    __hash__ = None  # type: ignore[assignment]  # like the list that it stands for
-
     def __repr__(self) -> str:
         return f"<LazyEntries: {len(self):,} from index {self._indexes.start}>"

@@ -26,7 +26,7 @@ from dataclasses import dataclass
 from functools import partial
 from io import BufferedReader, BytesIO
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, BinaryIO, NamedTuple, cast
+from typing import TYPE_CHECKING, Any, BinaryIO, cast
 
 from .._deprecation import legacy
 from .._disk.files import (
@@ -243,12 +243,12 @@ class Snapshotter:
         """Verify a snapshot, and return it. With ``lazy``, data of more than one chunk stays on disk."""
         with ExitStack() as reading:
             file = reading.enter_context(File(self._fs, self._file(index), READ))
-            layout = check_snapshot(file, index)
-            metadata = _read(file, layout.metadata)
-            if lazy and len(layout.data) > CHUNK_BYTES:
+            data, metadata, open_data = check_snapshot(file, index)
+            if lazy and len(data) > CHUNK_BYTES:
+                snapshot = unloaded_snapshot(index, open_data, _read(file, metadata))
                 reading.pop_all()  # the open file outlasts a ``release``, and closes when nothing refers to it
-                return unloaded_snapshot(index, partial(_open_data, file, layout), metadata)
-            return SnapshotData(index, _read(file, layout.data), metadata)
+                return snapshot
+            return SnapshotData(index, _read(file, data), _read(file, metadata))
 
     def is_intact(self, index: int) -> bool:
         """Read a snapshot, and return whether it exists and is intact."""
@@ -342,26 +342,8 @@ def _read(file: File, field: range) -> bytes:
     return buffer.getvalue()
 
 
-def _open_data(file: File, layout: _Layout) -> PartReader:
-    start, data = layout.start, layout.data
-
-    def read_chunk(position: int) -> bytes:
-        return file.read(start + position * CHUNK_BYTES, CHUNK_BYTES)
-
-    return PartReader(file.path, read_chunk, CHUNK_BYTES, layout.crcs, range(data.start - start, data.stop - start))
-
-
-class _Layout(NamedTuple):
-    """The offsets of the payload and of its fields, and the running checksum before each chunk and after the last."""
-
-    start: int
-    data: range
-    metadata: range
-    crcs: list[int]
-
-
-def check_snapshot(file: File, index: int) -> _Layout:
-    """Check a whole file, in chunks. Raise ``CorruptionError`` if it is damaged."""
+def check_snapshot(file: File, index: int) -> tuple[range, range, Callable[[], PartReader]]:
+    """Verify a file in chunks. Return the offsets of its data and its metadata, and a function that opens the data."""
 
     def number(at: int, tag: int) -> tuple[int, int]:
         """Return the number of the field at this place, and where it ends. A field that is 0 is left out."""
@@ -372,6 +354,9 @@ def check_snapshot(file: File, index: int) -> _Layout:
             return 0, at
         value, length = read_varint(field, 1)
         return value, at + length
+
+    def read_chunk(position: int) -> bytes:
+        return file.read(start + position * CHUNK_BYTES, CHUNK_BYTES)
 
     size = file.size()
     try:
@@ -391,7 +376,9 @@ def check_snapshot(file: File, index: int) -> _Layout:
         raise CorruptionError(file.path, 0, "the checksum is wrong")
     if found != index:
         raise CorruptionError(file.path, 0, f"this is snapshot {found}, under a wrong name")
-    return _Layout(start, range(data, data + data_length), range(metadata, size), crcs)
+    window = range(data - start, data - start + data_length)
+    open_data = partial(PartReader, file.path, read_chunk, CHUNK_BYTES, crcs, window)
+    return range(data, data + data_length), range(metadata, size), open_data
 
 
 def log_damage(error: CorruptionError) -> None:

@@ -53,12 +53,16 @@ class RemoteFollower(BaseFollower):
         self._cursor = cursor
 
     def _poll(self, records: list[LogRecord]) -> None:
-        if self._cursor is None and not self._is_closed:
-            self._start()
-        records += self._unread
-        self._unread = []
-        while not records and (cursor := self._cursor) and (found := self._read_object(cursor)) is not None:
-            records += found
+        try:
+            if self._cursor is None and not self._is_closed:
+                self._start()
+            records += self._unread
+            self._unread = []
+            while not records and (cursor := self._cursor) and (found := self._read_object(cursor)) is not None:
+                records += found
+        except CompactedError as error:
+            reason = "the next entries were deleted; start again with read_all()"
+            raise CompactedError(self._index or 0, reason) from error
 
     def _wait(self, deadline: float) -> bool:
         if self._is_closed or not (cursor := self._cursor):
@@ -69,11 +73,6 @@ class RemoteFollower(BaseFollower):
             return True
         self._unread = self.poll()
         return bool(self._unread)
-
-    def _explain(self, error: Exception) -> Exception:
-        if isinstance(error, CompactedError):
-            return CompactedError(self._index or 0, "the next entries were deleted; start again with read_all()")
-        return error
 
     def _read_object(self, cursor: StoredCursor) -> list[LogRecord] | None:
         """Return what is wanted of the next object, if there is one. Add a truncation if a snapshot drops entries."""
