@@ -185,3 +185,14 @@ def test_other_commands_say_what_to_use_for_urls(tmp_path: Path) -> None:
         assert "expected a directory, not a URL" in output
     for url in "s3://", "nfs://server/orders", "postgresql://host/database":
         assert run("ls", url)[0] == run("dump", url)[0] == run("restore", url, tmp_path / "new")[0] == Exit.USAGE
+
+
+@pytest.mark.parametrize("command", [["dump"], ["dump", "--from", "3"], ["verify"]], ids=" ".join)
+def test_a_record_of_an_unknown_type_is_reported_with_its_object(tmp_path: Path, command: list[str]) -> None:
+    url = f"{tmp_path.as_uri()}/node"
+    with wal.open_storage(url)[0] as storage:
+        storage.save(None, [wal.Entry(1, b"one")])
+        storage._backend._create_object([(99, b"new")], 1)
+    code, output = run(*command, url)
+    assert code == Exit.FOUND
+    assert "3 at byte 0: record type 99 is unknown; a newer release may have written it" in output
