@@ -19,6 +19,16 @@ def test_a_value_against_a_constraint_comes_back():
     assert codec.encode(stock) == b'{"Stock":{"count":-1}}'
 
 
+def test_a_value_against_a_constraint_is_warned_about_within_a_run():
+    @pydantic.dataclasses.dataclass
+    class Stock:
+        count: int = pydantic.Field(ge=0)
+
+    with pytest.warns(RuntimeWarning, match="Stock does not pass its validation of count"):
+        stocks = wal.JSON(Stock).decode_many([b'{"Stock":{"count":%d}}' % count for count in (1, -1, 2)])
+    assert [each.count for each in stocks] == [1, -1, 2]
+
+
 def test_a_value_that_a_converter_would_change_is_saved():
     @attrs.define(on_setattr=attrs.setters.NO_OP)
     class User:

@@ -1,10 +1,12 @@
 """A stored value that fits its field is returned as it is. A converter only rebuilds a type that JSON lacks."""
 
+import json
 import os.path
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import make_dataclass
 from decimal import Decimal
+from http import HTTPStatus
 from pathlib import Path
 from typing import Annotated, Any
 from urllib.parse import unquote
@@ -14,7 +16,6 @@ import pydantic
 import pytest
 
 import wal
-from wal._codec.drift import checks_all
 
 
 def with_attrs(name, field, annotation, **options):
@@ -52,11 +53,17 @@ def test_a_converter_does_not_change_a_stored_value_again(define, is_typed, conv
     assert read(cls, wal.JSON(cls).encode(cls(given))) == [cls(given)] * 4
 
 
-def test_an_attrs_converter_does_not_run_on_a_value_that_fits():
-    calls = []
-    cls = with_attrs("Upload", "name", str, converter=lambda name: calls.append(name) or name)
-    assert read(cls, b'{"Upload":{"name":"a"}}')[0].name == "a"
-    assert calls == []
+def test_a_converter_need_not_take_its_own_result(define):
+    class UnknownCountryError(Exception):
+        pass
+
+    def code_of(country):
+        if country != "Norway":
+            raise UnknownCountryError(country)
+        return "NO"
+
+    cls = define(str, code_of)
+    assert read(cls, b'{"Upload":{"field":"NO"}}') == [cls("Norway")] * 4
 
 
 @pytest.mark.parametrize(
@@ -81,26 +88,31 @@ def test_a_converter_rebuilds_a_type_that_json_lacks(define, annotation, convert
         assert repr(codec.decode(codec.encode(each))) == repr(each)
 
 
-def test_only_a_record_whose_converter_contradicts_its_annotation_is_marked():
-    def to_path(name) -> Path:
-        return Path(name)
+@pytest.mark.parametrize(
+    ("annotation", "convert", "stored", "expected"),
+    [
+        (str, lambda name: Path(name), b'"a"', Path("a")),
+        (str, lambda price: Decimal(price), b'"1.50"', Decimal("1.50")),
+        (int, lambda code: HTTPStatus(code), b"200", HTTPStatus.OK),
+        (list[str], lambda names: [*map(Path, names)], b'["a"]', [Path("a")]),
+        (tuple[int, ...], lambda items: list(items), b"[1]", [1]),
+    ],
+)
+def test_a_converter_may_contradict_its_annotation(define, annotation, convert, stored, expected):
+    cls, data = define(annotation, convert), b'{"Upload":{"field":%b}}' % stored
+    assert [repr(each.field) for each in read(cls, data)] == [repr(expected)] * 4
+    assert wal.JSON(cls).encode(cls(json.loads(stored))) == data
 
-    def stored(convert):
-        cls = with_attrs("A", "x", str, converter=convert)
-        return wal.JSON(cls).encode(cls("a"))
 
-    assert stored(Path) == stored(to_path) == stored(str.lower) == b'{"A":{"x":"a"}}'
-    assert stored(lambda name: Path(name)) == b'{"A":{"x":"a","__rebuild__":true}}'
+def test_a_converter_that_takes_a_part_of_its_argument_does_not_retype_a_stored_value():
+    cls = with_attrs("Route", "start", tuple[int, int], converter=lambda points: points[0])
+    assert read(cls, b'{"Route":{"start":[1,2]}}') == [cls([(1, 2), (3, 4)])] * 4
 
 
-def test_a_thorough_check_finds_an_unmarked_record_that_needs_its_converter():
-    cls = with_attrs("A", "x", str, converter=lambda name: Path(name))
-    token = checks_all.set(True)
-    try:
-        with pytest.warns(RuntimeWarning, match=r"A has a wrong annotation: A\.x would be read back as 'a'"):
-            wal.JSON(cls).decode_many([b'{"A":{"x":"a"}}'])
-    finally:
-        checks_all.reset(token)
+def test_the_validator_of_an_item_rebuilds_its_type():
+    paths = list[Annotated[str, pydantic.AfterValidator(lambda name: Path(name))]]
+    cls = pydantic.dataclasses.dataclass(type("A", (), {"__annotations__": {"paths": paths}}))
+    assert [each.paths for each in read(cls, b'{"A":{"paths":["a"]}}')] == [[Path("a")]] * 4
 
 
 @pytest.mark.parametrize("is_nested", [False, True])

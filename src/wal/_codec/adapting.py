@@ -3,26 +3,25 @@
 Decoding what a library's decoder would get wrong, by walking the parsed JSON first.
 
 msgspec takes attrs classes and pydantic dataclasses for plain dataclasses, so it ignores their converters, validators
-and aliases. That is right for a stored value that fits its field's type: they have run on it already. Instances are
-built here if a value is missing or does not fit, or if only a converter can rebuild a type that JSON lacks.
+and aliases. Such instances are built here. Converters and validators have already run once on a stored value, so if it
+fits its field's type, their result counts only if it rebuilds a type that JSON lacks. No annotation rules that out, as
+``path: str = field(converter=lambda p: Path(p))`` shows.
 """
 
 from __future__ import annotations
 
 import json
 from collections.abc import Callable
-from contextlib import suppress
 from functools import lru_cache
-from inspect import isabstract
-from typing import Any, Union, get_type_hints
+from typing import Any
 
+from .._engine.calls import raise_interrupt
 from .classes import JSON_TYPES, import_msgspec, is_model, is_pydantic
-from .comparison import find_difference, same
+from .comparison import SIMPLE, find_difference, same
 from .messages import warn_once
 from .serializers import reads_names
-from .shapes import Field, Shape, shape_of
+from .shapes import Field, Shape
 
-_REJECTIONS = TypeError, ValueError, AttributeError, ArithmeticError, LookupError, AssertionError
 _CACHED_HASH = "_attrs_cached_hash"
 
 
@@ -37,8 +36,8 @@ class Adapter:
 
     Attributes:
         built: The classes that msgspec may decode differently from their own library.
-        is_needed: Whether even a complete record of today's class must be adapted.
-        finishes: Whether ``finish`` can take the place of that.
+        is_needed: Whether any record may have to be adapted.
+        can_finish: Whether a record that has all its fields needs only msgspec, and then ``finish``.
     """
 
     def __init__(self, root: Shape, convert: Callable[[Any, Any], Any], lower: Callable[[Any], Any]) -> None:
@@ -48,25 +47,22 @@ class Adapter:
         # A model's own __init__ validates again, and there pydantic knows only the aliases.
         has_init = any(getattr(each.origin, "__pydantic_custom_init__", False) for each in shapes)
         self._uses_aliases = has_init and any(field.aliases for each in shapes for field in each.fields)
-        always = [each for each in self.built if _is_always_built(each)]
-        self.is_needed = self._uses_aliases or bool(always)
-        is_only_root = always == [root] and not self._uses_aliases and not any(root in each.parts for each in shapes)
-        self.finishes = is_only_root and not (is_pydantic(root.origin) or hasattr(root.origin, "__attrs_post_init__"))
+        is_foreign = any(field.is_foreign for each in shapes for field in each.fields)
+        self.is_needed = self._uses_aliases or is_foreign or bool(self.built)
+        changed = {each for each in self.built if _changes_instance(each)}
+        is_nested = any(changed.intersection(each.parts) for each in shapes)
+        has_hook = is_pydantic(root.origin) or hasattr(root.origin, "__attrs_post_init__")
+        self.can_finish = not (self._uses_aliases or is_nested or (changed and has_hook))
 
-    def required(self, shape: Shape) -> list[Field]:
-        """Return the fields for which the decoder would not fill in the default that their own library does."""
-        return [
-            each for each in shape.fields if each.is_foreign or (shape in self.built and _needs_default(shape, each))
-        ]
-
-    def finish(self, instance: Any) -> Any:
-        """Complete an attrs instance that msgspec has decoded."""
-        _, rebuilt, caches_hash = _steps(self._root)
-        for field in rebuilt:
-            object.__setattr__(instance, field.name, _convert_again(field, getattr(instance, field.name), instance))
-        if caches_hash:
-            object.__setattr__(instance, _CACHED_HASH, None)
-        return instance
+    def finish(self, instances: list[Any]) -> None:
+        """Complete the instances that msgspec has decoded."""
+        _, converted, caches_hash = _steps(self._root)
+        for instance in instances:
+            for field in converted:
+                if (value := _convert_again(field, stored := getattr(instance, field.name), instance)) is not stored:
+                    object.__setattr__(instance, field.name, value)
+            if caches_hash:
+                object.__setattr__(instance, _CACHED_HASH, None)
 
     def adapt(self, stored: Any) -> Any:
         """Return parsed JSON as its decoder needs it. What does not fit its shape is left for the decoder to report."""
@@ -112,50 +108,22 @@ class Adapter:
         return (_validate if is_pydantic(shape.origin) else _assemble)(shape, values, unfit)
 
 
-def _needs_default(shape: Shape, field: Field) -> bool:
-    """msgspec neither converts a default nor knows aliases, and it takes ``pydantic.Field`` for the default itself."""
-    declared = getattr(shape.origin, "__dataclass_fields__", {}).get(field.name)
-    is_declared = field.aliases or (declared and hasattr(declared.default, "validation_alias"))
-    return bool(is_declared or (field.default and _converters(shape, field)))
-
-
 def _has_own_code(shape: Shape) -> bool:
-    if is_model(cls := shape.origin) or not (is_pydantic(cls) or hasattr(cls, "__attrs_attrs__")):
+    if hasattr(cls := shape.origin, "__attrs_attrs__"):
+        return _changes_instance(shape) or any(field.converter for field in shape.fields)
+    if is_model(cls) or not is_pydantic(cls):
         return False
-    if is_pydantic(cls) and (getattr(cls, "__pydantic_config__", None) or any(each.metadata for each in shape.walk())):
-        return True
-    return _is_always_built(shape) or any(_converters(shape, f) or _needs_default(shape, f) for f in shape.fields)
+    own = cls.__pydantic_decorators__
+    has_validators = own.model_validators or own.field_validators or own.root_validators or own.validators
+    has_declarations = any(hasattr(each.default, "validation_alias") for each in cls.__dataclass_fields__.values())
+    has_options = getattr(cls, "__pydantic_config__", None) or any(each.metadata for each in shape.walk())
+    return bool(has_validators or has_declarations or has_options)
 
 
-def _is_always_built(shape: Shape) -> bool:
-    """Return whether a class's own code makes something of a stored value that the field's type does not."""
-    if is_pydantic(cls := shape.origin):  # a model validator may set other attributes
-        config = getattr(cls, "__pydantic_config__", {})
-        is_needed = cls.__pydantic_decorators__.model_validators or config.get("use_enum_values")
-    else:
-        is_needed = any(getattr(f.declaration.default, "takes_self", False) for f in shape.fields)
-    return bool(is_needed or any(_steps(shape)[1:]))
-
-
-def _rebuilds(shape: Shape, convert: Any) -> bool:
-    """Return whether a converter declares another type than its field, or the field leaves the type open."""
-    made, declared = set(), {each.origin for each in shape.walk()} - {Union}
-    with suppress(TypeError, NameError, KeyError):
-        result = convert if isinstance(convert, type) else get_type_hints(convert)["return"]
-        made = {each.origin for each in shape_of(result, []).walk()} - {Union, Any, object}
-    is_bare = any(each.origin in (list, dict, tuple, set, frozenset) and not each.args for each in shape.walk())
-    is_open = is_bare or any(each in (Any, object) or isabstract(each) for each in declared)
-    is_other = not (made <= declared or made | declared <= {*JSON_TYPES, Any})
-    return is_other or (is_open and not isinstance(convert, type))
-
-
-def _converters(shape: Shape, field: Field) -> list[Any]:
-    """Return the converter of an attrs field, or the validators of a pydantic one."""
-    if not is_pydantic(shape.origin):
-        return [field.converter] if field.converter else []
-    validators = shape.origin.__pydantic_decorators__.field_validators.values()
-    own = [each for each in validators if {field.name, "*"} & {*each.info.fields}]
-    return [each.func for each in (*field.declaration.metadata, *own) if hasattr(each, "func")]
+def _changes_instance(shape: Shape) -> bool:
+    """Return whether a class's own code may make something of stored values that the types of its fields do not."""
+    takes_self = (getattr(each.declaration.default, "takes_self", False) for each in shape.fields)
+    return is_pydantic(shape.origin) or any(_steps(shape)[1:]) or any(takes_self)
 
 
 def _caches_hash(cls: type) -> bool:
@@ -183,7 +151,8 @@ def _validate(shape: Shape, values: dict[str, Any], unfit: dict[str, Any]) -> An
     try:
         options = {"by_name": True} if by_name else {}
         cls.__pydantic_validator__.validate_python(ArgsKwargs((), keywords), self_instance=instance, **options)
-    except (TypeError, AttributeError, ValidationError) as error:  # validators need not take their own results
+    except Exception as error:  # validators need not take their own results
+        raise_interrupt(error)
         if unfit:
             raise
         instance = _assemble(shape, values, {})
@@ -218,10 +187,10 @@ def _assemble(shape: Shape, values: dict[str, Any], unfit: dict[str, Any]) -> An
 
 @lru_cache(maxsize=1024)
 def _steps(shape: Shape) -> tuple[list[Any], list[Field], bool]:
-    """Return the declarations with validators, the fields that need their converter, and whether a hash is cached."""
+    """Return the declarations with validators, the fields that a converter may retype, and if a hash is cached."""
     validated = [each.declaration for each in shape.fields if getattr(each.declaration, "validator", None)]
-    rebuilt = [f for f in shape.fields if any(_rebuilds(f.shape, each) for each in _converters(shape, f))]
-    return validated, rebuilt, _caches_hash(shape.origin)
+    converted = [each for each in shape.fields if each.converter not in (None, each.shape.origin)]
+    return validated, converted, _caches_hash(shape.origin)
 
 
 def _convert(field: Field, value: Any, instance: Any) -> Any:
@@ -231,11 +200,15 @@ def _convert(field: Field, value: Any, instance: Any) -> Any:
 
 
 def _convert_again(field: Field, value: Any, instance: Any) -> Any:
+    """Return a stored value, unless its converter rebuilds a type, and would leave that result alone."""
     try:
         result = _convert(field, value, instance)
-    except _REJECTIONS:  # a converter need not take its own results
+        if (type(result) is type(value) and type(value) in SIMPLE) or _keep(value, result) is value:
+            return value
+        return result if same(result, _convert(field, result, instance)) else value
+    except Exception as error:  # a converter need not take its own results
+        raise_interrupt(error)
         return value
-    return value if type(result) is type(value) is str else _keep(value, result)
 
 
 def _default(field: Field, instance: Any) -> Any:

@@ -45,9 +45,9 @@ class Drift:
         checks: How the values of each class start, and the function that warns about a body.
     """
 
-    def __init__(self, probe: Callable[[bytes], bool] | None, checks: dict[bytes, Callable[[bytes], None]]) -> None:
+    def __init__(self, probe: Callable[[bytes], bool], checks: dict[bytes, Callable[[bytes], None]]) -> None:
         self._checks, self._has_raised = checks, False
-        self._lacks_nothing = probe or (lambda data: False)
+        self._lacks_nothing = probe
         self._layouts: set[tuple[bytes, ...]] = set()
 
     def check(self, start: bytes, body: bytes) -> None:

@@ -13,20 +13,13 @@ from .shapes import Field, Shape
 Required = Callable[[Shape], list[Field]]
 
 
-def make_probe(roots: Shape | dict[str, Shape], required: Required) -> Callable[[bytes], bool] | None:
-    """
-    Return a function that says whether a body is known to have some fields, or ``None`` if msgspec cannot tell.
-
-    Given shapes by their stored names, the function takes whole values, one on each line.
-    """
+def make_probe(roots: dict[str, Shape], required: Required) -> Callable[[bytes], bool]:
+    """Return a function that says whether values, one on each line, are known to have some fields."""
     try:
         msgspec = import_msgspec()
-        if isinstance(roots, Shape):
-            decode = msgspec.json.Decoder(_probe(roots, required, ())).decode
-        else:
-            decode = lines_decoder({name: _probe(root, required, ()) for name, root in roots.items()})
+        decode = lines_decoder({name: _probe(root, required, ()) for name, root in roots.items()})
     except (ModuleNotFoundError, TypeError, ValueError):  # as for a union of classes without msgspec's tags
-        return None
+        return lambda lines: False
 
     def passes(data: bytes) -> bool:
         try:
