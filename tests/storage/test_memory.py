@@ -122,22 +122,23 @@ def test_a_snapshot_from_another_node_replaces_everything() -> None:
         assert contents(memory) == (SnapshotData(index, b"new"), index + 1, entries(expected))
 
 
-def test_the_same_snapshot_again_does_nothing() -> None:
+def test_the_same_snapshot_again_is_an_error() -> None:
+    """It tells a Raft node that there is nothing to compact, or that it must not load that state again."""
     memory = storage(3, 6)
     before = contents(memory)
-    assert memory.create_snapshot(3, b"state") == memory.snapshot
-    memory.apply_snapshot(SnapshotData(3, b"state"))
-    assert raises(lambda: memory.apply_snapshot(SnapshotData(3, b"state"), entries([4]))) is wal.IndexOrderError
+    assert raises(lambda: memory.create_snapshot(3, b"state")) is wal.IndexOrderError
+    assert raises(lambda: memory.apply_snapshot(memory.snapshot)) is wal.IndexOrderError
+    assert raises(lambda: storage(0, 0).create_snapshot(0, b"state")) is wal.IndexOrderError
     assert contents(memory) == before
 
 
-def test_a_storage_without_entries_accepts_a_snapshot_at_index_0() -> None:
-    created, recovered = storage(0, 0), storage(0, 0)
-    recovered.apply_snapshot(created.create_snapshot(0, b"seed"), entries([1]))
-    assert contents(recovered) == (SnapshotData(0, b"seed"), 1, entries([1]))
-    for memory in created, storage(0, 1):
+def test_a_new_storage_takes_a_recovered_snapshot_at_index_0() -> None:
+    seeded = storage(0, 0)
+    seeded.apply_snapshot(SnapshotData(0, b"seed"))
+    assert contents(seeded) == (SnapshotData(0, b"seed"), 1, [])
+    for memory in seeded, storage(0, 1):
         with pytest.raises(wal.IndexOrderError):
-            memory.create_snapshot(0, b"another")
+            memory.apply_snapshot(SnapshotData(0, b"another"))
 
 
 def test_entries_stay_until_they_are_compacted() -> None:
@@ -177,14 +178,14 @@ def test_it_behaves_like_a_dictionary(steps: list[tuple[str, int, int]]) -> None
             assert raises(lambda new=new: memory.append(new)) is error  # type: ignore[misc]
         elif name == "apply":
             if index <= newest:
-                error = wal.IndexOrderError if index < newest else None
+                error = wal.IndexOrderError if index or last else None
             else:
                 compacted = last = newest = index
                 model = {}
             assert raises(lambda index=index: memory.apply_snapshot(SnapshotData(index))) is error  # type: ignore[misc]
         elif name == "create":
             if index <= newest:
-                error = wal.IndexOrderError if index < newest else None
+                error = wal.IndexOrderError
             elif index < compacted:
                 error = wal.CompactedError
             elif index > last:
