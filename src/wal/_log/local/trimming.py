@@ -25,18 +25,7 @@ SEGMENT_SPAN = 1 / 8
 
 
 def trim(fs: FileSystem, path: Path, before: int, max_segments: int = 1 << 62) -> list[str]:
-    """
-    Remove the segments that hold only values before an index. Call this under the ``retention_lock``.
-
-    Args:
-        fs: The file system.
-        path: The directory of the log.
-        before: The index.
-        max_segments: Remove at most this many segments.
-
-    Returns:
-        The names of the removed segments.
-    """
+    """Remove the segments with only values before an index, and return their names. Hold the ``retention_lock``."""
     tail, oldest = read_tail(path / TAIL, fs) or NOTHING, None
     for name in list_segments(fs, path)[: max_segments + 1]:
         if name > tail[:2] or value_before(fs, path, name) >= before:  # rule 14 of shared_writer
