@@ -109,7 +109,7 @@ def test_points_go_on_while_a_snapshot_hangs_and_sync_waits_for_it(storage, memo
 
     started, arrived, store = threading.Event(), threading.Event(), WatchedStore(before)
     save(storage, 5)
-    old = snapshot(storage, 10)
+    old, threads = snapshot(storage, 10), set(threading.enumerate())
     with wal.Replicator(storage.path, store, interval_s=0.01) as copier:
         copier.sync()
         save(storage, 3)
@@ -126,7 +126,7 @@ def test_points_go_on_while_a_snapshot_hangs_and_sync_waits_for_it(storage, memo
             arrived.set()
             waiter.join()
         assert restored(store, memory) == (new, 10)
-    assert "wal-replicator" not in {thread.name for thread in threading.enumerate()}
+    assert set(threading.enumerate()) <= threads
     assert not store.numbers("receipts")
 
 
