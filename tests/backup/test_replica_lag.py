@@ -10,7 +10,7 @@ import pytest
 import wal
 from support.commands import run
 from support.logs import HANG, SMALL
-from support.replicas import HookedStore, open_log, replicator
+from support.replicas import HookedStore, open_log, replicator, upload_in_old_format
 from support.waiting import wait_until
 from wal._cli.commands.metrics import Collector
 from wal._cli.exits import Exit
@@ -53,9 +53,35 @@ def test_a_replica_is_a_finding_only_when_it_stays_behind(memory, kind):
         code, replica, finding = status(log.path)
         assert (code, replica["lag"], replica["is_running"]) == (Exit.FOUND, 2, False)
         assert "offsite is 2 values and 1 d behind" in finding and str(file) in finding
-        assert "offsite: index 1, 2 and 1 d behind, not running" in run("ls", log.path)[1]
+        assert "offsite: index 1, 2 values and 1 d behind, not running" in run("ls", log.path)[1]
         age(log.path, 0)
         assert status(log.path)[0] == Exit.OK
+
+
+@pytest.mark.parametrize("kind", ["values", "storage"])
+def test_a_restored_log_knows_its_replica_and_how_far_that_goes(memory, kind):
+    def add(path, count):
+        with wal.open(path) if kind == "values" else wal.open_storage(path)[0] as log:
+            for _ in range(count):
+                log.append(b"x") if kind == "values" else log.save(None, [wal.Entry(wal.NEXT)])
+
+    add(memory / "log", 5)
+    replicator(memory / "log", store := MemoryStore("offsite")).close()
+    wal.restore(store, new := memory / "new")
+    age(new)
+    for count, expected in (0, Exit.OK), (2, Exit.FOUND):
+        add(new, count)
+        code, replica, _ = status(new)
+        assert (code, replica["last_index"], replica["lag"]) == (expected, 5, count) and "offsite" in replica["store"]
+    replicator(new, store).close()
+    assert status(new)[0] == Exit.OK and len(list(new.glob("copied-*"))) == 1
+
+
+def test_a_replica_of_an_earlier_version_is_not_called_up_to_date(memory):
+    with wal.open(memory / "log") as log:
+        upload_in_old_format(log.path, MemoryStore())
+        log.append(b"missing")
+    assert "position unknown" in run("ls", log.path)[1] and not status(log.path)[1]["is_exact"]
 
 
 def test_a_running_replicator_gets_three_intervals_and_an_idle_log_is_up_to_date(memory):
@@ -146,7 +172,8 @@ def test_a_replicator_knows_its_lag_and_warns_while_the_store_hangs(memory, capl
             try:
                 log.extend([b"later"] * 2)
                 wait_until(lambda: "replica_behind" in events(caplog))
-                assert (copier.position, copier.lag, copier.lag_s > 0.05) == (1, 2, True)
+                wait_until(lambda: copier.lag_s > 0.05)  # a capture from before the save may have reset it since
+                assert (copier.position, copier.lag) == (1, 2)
             finally:
                 answers.set()
     assert (copier.position, copier.lag, copier.lag_s) == (3, 0, 0)

@@ -14,7 +14,7 @@ from wal._compat.old_replica import PIECE, CopiedSegment
 from wal._disk.files import OPERATING_SYSTEM
 from wal._engine.directory import list_segments
 from wal._engine.kinds import is_shared, value_before
-from wal._engine.removal import keep_uncopied
+from wal._engine.removal import file_of_copy
 from wal._log.log import Log
 from wal._remote.store import SubStore, identity_of
 from wal._remote.values import ValueWriter
@@ -138,4 +138,4 @@ def upload_in_old_format(path, store):
         copied = copied._replace(size=save[-1].end, last=save[-1].offset, crc=save[-1].crc)
         piece = PIECE.pack(replica_writer.time.time(), start, 0) + data[start : copied.size]
         (newest if start else merged).commit([piece], copied)
-    keep_uncopied(OPERATING_SYSTEM, path, names[-1], identity_of(store))
+    file_of_copy(path, identity_of(store)).write_text(f"{names[-1]} {identity_of(store)}")

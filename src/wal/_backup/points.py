@@ -39,7 +39,7 @@ OLD_KIND = "copy of a directory"
 KIND = f"{OLD_KIND} in restore points"
 
 RESTORED_FROM = "the replica that this log was restored from"
-"""A restored log keeps its segments for this store until its first replicator starts, with whichever store."""
+"""Names the file that keeps the segments of a restored log until its first replicator starts, with whichever store."""
 
 BLOB_BITS = 24
 """A blob has the number of the point that it was uploaded for, and a counter in these bits."""

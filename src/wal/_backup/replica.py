@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -13,11 +14,11 @@ from .._disk.files import OPERATING_SYSTEM
 from .._engine.directory import SegmentName
 from .._engine.findings import LostSnapshotError
 from .._engine.inspection import Progress
-from .._engine.removal import keep_uncopied
+from .._engine.removal import Copied, file_of_copy, keep_uncopied
 from .._errors import CompactedError, CorruptionError, UnavailableError, WALNotFoundError
 from .._remote.objects import LogObject
 from .._remote.requests import RepeatedRequests
-from .._remote.store import Store
+from .._remote.store import Store, identity_of
 from .cut import Limit, Reached, out_of_reach
 from .point_restore import PointRestore
 from .points import RESTORED_FROM, Points
@@ -48,7 +49,7 @@ class Replica:
     """Reads a replica without changing it: as it is now, or as it was after the object ``last``."""
 
     def __init__(self, store: Store, progress: Progress | None = None, last: LogObject | None = None) -> None:
-        self._progress = progress
+        self._store, self._progress = store, progress
         self.points = points = Points(store, last=last)
         if not points.newest.number and not points.old:
             raise WALNotFoundError(points.path, "nothing has been replicated yet")
@@ -119,8 +120,9 @@ class Replica:
         else:
             raise errors[ways.index(from_points) if newest.number else 0]
         if limit.is_latest:  # this log can continue its replica, so it must not remove what follows
-            last = newest.end.segment or self.old.end().segment  # type: ignore[union-attr]
-            keep_uncopied(OPERATING_SYSTEM, directory, SegmentName.parse(last), RESTORED_FROM)
+            end = self.old.end() if self.old and not newest.number else newest.end
+            copied = Copied(end.segment, identity_of(self._store), end.size, reached.index, time.time())
+            keep_uncopied(OPERATING_SYSTEM, file_of_copy(directory, RESTORED_FROM), copied)
         return reached
 
     @contextmanager

@@ -21,10 +21,9 @@ from pathlib import Path
 
 from .._deprecation import old_replicas
 from .._disk.files import File, FileSystem, sync_directory
-from .._engine.directory import SegmentName
 from .._engine.expiry import stored_cutoff
 from .._engine.inspection import Progress
-from .._engine.removal import Copied, file_of_copy, forget_copy, keep_uncopied, read_copies
+from .._engine.removal import Copied, file_of_copy, keep_uncopied, read_copies
 from .._engine.saves import retry_if_purged
 from .._errors import FencedError, StoreUnavailableError, WALExistsError
 from .._log.local.position import intact_copies
@@ -93,31 +92,31 @@ class ReplicaWriter:
         path, identity = self._capture.path, identity_of(store)
         if keep_s is not None:
             stored_cutoff(fs, path, keep_s)  # read the clocks before the first point is timestamped
-        first = self._capture.first_segment
-        nothing = Copied(str(first), identity, 0, 0, time.time(), interval_s)
-        is_new = retains and keep_uncopied(fs, path, first, identity, replace=False, at=nothing)
+        self._file = file_of_copy(path, identity)
+        nothing = Copied(str(self._capture.first_segment), identity, 0, 0, time.time(), interval_s)
+        is_new = retains and keep_uncopied(fs, self._file, nothing, replace=False)
         try:
             self._take_over(owner)
         except StoreUnavailableError:
             raise  # nothing is removed until the store has answered
         except BaseException:
             if is_new:
-                forget_copy(fs, path, identity)
+                fs.unlink(self._file)
             raise
         newest = self._points.newest
         self.copied = Copied(newest.end.segment, identity, newest.end.size, newest.last_index, newest.time, interval_s)
         self.copied = self.copied if newest.number else nothing
-        if (recorded := read_copies(fs, path).get(file_of_copy(path, identity))) and recorded[:3] == self.copied[:3]:
+        if (recorded := read_copies(fs, path).get(self._file)) and recorded[:3] == self.copied[:3]:
             self.copied = recorded._replace(interval_s=interval_s)  # an idle log was up to date long after its point
         if retains:
-            self._record()
+            keep_uncopied(fs, self._file, self.copied)
         else:
             with suppress(OSError):  # left by a replicator; the directory may be read-only
-                forget_copy(fs, path, identity)
+                fs.unlink(self._file)
         sync_directory(fs, path)  # the new file must be durable before those that it replaces are deleted
         for former in {former_identity_of(store), RESTORED_FROM} - {identity}:
             with suppress(FileNotFoundError if retains else OSError):
-                forget_copy(fs, path, former)
+                fs.unlink(file_of_copy(path, former))
         self._manifest = self._points.manifest(newest) if newest.number else Manifest()
         self._blob_bytes = min(BLOB_BYTES, self._points.blobs.max_bytes, self._log.max_bytes // 2)
         self._chain_bytes = 0
@@ -155,10 +154,6 @@ class ReplicaWriter:
             )
             raise WALExistsError(self._capture.path, reason)
 
-    def _record(self) -> None:
-        copied = self.copied
-        keep_uncopied(self._fs, self._capture.path, SegmentName.parse(copied.segment), copied.store, at=copied)
-
     def copy(self, progress: Progress | None = None) -> None:
         """Add a point with every complete save, unless nothing has changed. On return, it is durable."""
         retry_if_purged(lambda: self._copy(progress))
@@ -184,7 +179,7 @@ class ReplicaWriter:
         end, index = image.end, image.last_index
         self.copied = self.copied._replace(segment=end.segment, size=end.size, last_index=index, time=captured)
         if self._retains:
-            self._record()
+            keep_uncopied(self._fs, self._file, self.copied)
         meter.finish()
 
     def _upload_segments(

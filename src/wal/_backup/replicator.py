@@ -20,7 +20,6 @@ from .._engine.calls import Calls
 from .._engine.inspection import Progress
 from .._engine.owned_file import OwnedFile
 from .._engine.removal import OVERDUE_S, Copied, file_of_copy
-from .._engine.tail import LIVE, TAIL, read_tail
 from .._errors import FencedError, StoreUnavailableError, WALClosedError, WALExistsError, WALLockedError
 from .._locations import local_path
 from .._remote.requests import impatient
@@ -149,15 +148,12 @@ class Replicator(Uncopyable):
     @property
     def lag(self) -> int:
         """The number of values or entries after ``position``."""
-        return self._lag()[0]
+        return self._copied.lag(self._segments)[0]
 
     @property
     def lag_s(self) -> float:
         """How many seconds ago the replica last had every save, or 0 if it has them now."""
-        return self._lag()[1]
-
-    def _lag(self) -> tuple[int, float]:
-        return self._copied.lag(read_tail(self._segments / TAIL) or read_tail(self._segments / LIVE))
+        return self._copied.lag(self._segments)[1]
 
     def sync(self) -> None:
         """
@@ -210,7 +206,7 @@ class Replicator(Uncopyable):
         while not self._closing.wait(pause_s):
             pause_s = check_s
             with suppress(OSError):
-                count, seconds = self._lag()
+                count, seconds = self._copied.lag(self._segments)
                 if seconds > limit_s:
                     pause_s, extra = OVERDUE_S, {"wal_event": "replica_behind", "wal_path": str(self.path)}
                     message = "%s: replica %s is %.0f s and %d values behind"

@@ -121,7 +121,7 @@ def next_step(error: Exception) -> str:
         case wal.CorruptionError() if not os.path.exists(
             error.path.parent if error.path.suffix == ".wal" else error.path
         ):
-            return "The damage is in a store. Restore the log from a backup."
+            return "The damage is in a store. Restore the log from a backup. Of a replica, try an earlier --to-time."
         case wal.CorruptionError():
             return f"Restore a backup if you have one. {salvage_advice(error.path)}"
         case wal.WALLockedError():

@@ -27,7 +27,7 @@ from .._deprecation import LegacyFormatError, warn
 from .._disk.files import OPERATING_SYSTEM
 from .._engine.directory import SegmentName
 from .._engine.kinds import is_shared
-from .._engine.removal import forget_copy
+from .._engine.removal import file_of_copy
 from .._locations import local_path
 from .._log.local.cursor import last_index as last_value
 from .._remote.urls import locate
@@ -195,7 +195,7 @@ def _restore_replica(store: Any, path: Path, index: int | None, registry: Any, p
             clear_directory(new)
         replica.restore(new, Limit.of(index, None, registry))
         with suppress(FileNotFoundError):
-            forget_copy(OPERATING_SYSTEM, new, RESTORED_FROM)  # an archive does not hold back retention
+            OPERATING_SYSTEM.unlink(file_of_copy(new, RESTORED_FROM))  # an archive does not hold back retention
 
 
 def _can_rewrite(path: Path) -> bool:

@@ -21,7 +21,7 @@ from .._disk.files import CREATE, OPERATING_SYSTEM, READ, READ_WRITE, File, File
 from .._disk.probe import is_held
 from .._disk.system import status
 from .directory import SegmentName, first_needed, list_segments
-from .tail import Tail
+from .tail import LIVE, TAIL, read_tail
 
 COPIED = "copied-"
 """
@@ -60,9 +60,11 @@ class Copied(NamedTuple):
     time: float = 0.0
     interval_s: float = 0.0
 
-    def lag(self, end: Tail | None) -> tuple[int, float]:
-        """Return by how many values and seconds the store is behind a log that ends here."""
-        size = math.inf if self.size is None else self.size
+    def lag(self, directory: Path) -> tuple[int, float]:
+        """Return by how many values and seconds the store is behind the log."""
+        if (end := read_tail(directory / TAIL)) and end.value <= self.last_index:
+            return 0, 0.0  # a log of values may start a segment just because it is opened
+        end, size = end or read_tail(directory / LIVE), math.inf if self.size is None else self.size
         if not end or (str(SegmentName(*end[:2])), end.end) <= (self.segment, size):
             return 0, 0.0
         return max(end.value - self.last_index, 0), max(time.time() - self.time, 0.001)
@@ -72,31 +74,22 @@ class Copied(NamedTuple):
         return time.time() - self.time > max(OVERDUE_S, 3 * self.interval_s * is_running)
 
 
-def keep_uncopied(
-    fs: FileSystem, directory: Path, name: SegmentName, store: str, *, replace: bool = True, at: Copied | None = None
-) -> bool:
+def keep_uncopied(fs: FileSystem, path: Path, copied: Copied, *, replace: bool = True) -> bool:
     """
-    Keep a segment and all later ones, because they were not copied to a store yet (see ``wal.Replicator``).
+    Record a position in a ``file_of_copy``, which keeps its segment and all later ones (see ``wal.Replicator``).
 
-    Return whether nothing was recorded for this store; otherwise ``replace`` applies. ``at`` is its exact position.
+    Return whether the file is new; otherwise ``replace`` applies.
     """
-    path, is_new, fields = file_of_copy(directory, store), False, ""
-    if at:  # of a fixed width, since the file is overwritten in place
-        numbers = at.size or 0, at.last_index, at.time * 1000, at.interval_s * 1000
-        fields = "".join(f"{max(int(number), 0):020} " for number in numbers) + f"{name} "
+    numbers = copied.size or 0, copied.last_index, copied.time * 1000, copied.interval_s * 1000
+    fields = " ".join(f"{max(int(number), 0):020}" for number in numbers)  # fixed width, as it is overwritten in place
     try:
-        file = File(fs, path, READ_WRITE)
+        file, is_new = File(fs, path, READ_WRITE), False
     except FileNotFoundError:
         file, is_new = File(fs, path, CREATE), True
     with file:
         if is_new or replace:
-            file.write(f"{name} {fields}{store}".encode(), 0)
+            file.write(f"{copied.segment} {fields} {copied.segment} {copied.store}".encode(), 0)
     return is_new
-
-
-def forget_copy(fs: FileSystem, directory: Path, store: str) -> None:
-    """Keep nothing for a store any more."""
-    fs.unlink(file_of_copy(directory, store))
 
 
 def file_of_copy(directory: Path, store: str) -> Path:
@@ -118,7 +111,7 @@ def read_copies(fs: FileSystem, directory: Path) -> dict[Path, Copied]:
             if size and name == again:
                 time_s = min(int(time_ms) / 1000, modified)
                 copies[path] = Copied(name, store, int(size), int(index), time_s, int(interval_ms) / 1000)
-            else:  # the file is from an earlier version or a restore, or it is damaged
+            else:  # the file is from an earlier version, or it is damaged
                 name = min(name, again or name)
                 last = max(SegmentName.parse(name).first_index - 1, 0) if name and not again else 0
                 copies[path] = Copied(name, store, None, last, modified)

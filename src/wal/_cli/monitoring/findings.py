@@ -125,7 +125,7 @@ def _of_consumers(log: LogStatus) -> Iterator[Finding]:
 def _of_replicas(log: LogStatus) -> Iterator[Finding]:
     is_full = log.full or _is_low(log)
     for replica in log.replicas:
-        is_holding = replica.kept_bytes and (is_full or not replica.is_running)
+        is_holding = replica.kept_bytes and (is_full or (replica.lag_s and not replica.is_running))
         if replica.is_overdue or is_holding or (is_full and replica.lag and not replica.is_running):
             problem = f"Replica {replica.store} is {plural(replica.lag, 'value')} and {duration(replica.lag_s)} behind"
             problem += "." if replica.is_running else ", and its replicator is not running."

@@ -24,7 +24,7 @@ from ..._engine.kinds import read_metadata
 from ..._engine.live import read_live
 from ..._engine.locks import has_writer
 from ..._engine.removal import Copied, read_copies
-from ..._engine.tail import CONSUMERS, FAILED, FULL, LIVE, OWNED, TAIL, Tail, published, read_tail
+from ..._engine.tail import CONSUMERS, FAILED, FULL, OWNED, Tail, published
 from ..._errors import CompactedError, CorruptionError, WALError, WALNotFoundError
 from ..._log.local.cursor import LocalValues, last_index
 from ..._log.local.locator import Locator
@@ -133,15 +133,16 @@ class Meter:
             queue=queue,
             is_open=is_open,
             disk_bytes=disk_bytes,
-            replicas=[self._replica(file, copied, tail) for file, copied in read_copies(_FS, self.path).items()],
+            replicas=[self._replica(file, copied) for file, copied in read_copies(_FS, self.path).items()],
         )
 
-    def _replica(self, file: Path, copied: Copied, tail: Tail | None) -> ReplicaStatus:
-        lag, lag_s = copied.lag(tail or read_tail(self.path / TAIL) or read_tail(self.path / LIVE))
+    def _replica(self, file: Path, copied: Copied) -> ReplicaStatus:
+        lag, lag_s = copied.lag(self.path)
         kept = sum(size for name, size in list(self._sizes.items())[:-1] if str(name) >= copied.segment)
         is_running = is_held(_FS, file)
         is_overdue = bool(lag_s) and copied.is_overdue(is_running=is_running)
-        return ReplicaStatus(copied.store, file, copied.last_index, lag, lag_s, kept, is_running, is_overdue)
+        is_exact = copied.size is not None
+        return ReplicaStatus(copied.store, file, copied.last_index, lag, lag_s, kept, is_running, is_overdue, is_exact)
 
     def _removed_before_read(self, name: str, position: int) -> int:
         """Read what a consumer needs next, and return how many values were removed before it has read them."""

@@ -46,6 +46,7 @@ class ReplicaStatus:
         kept_bytes: The length of the full segments that the log cannot delete before they are replicated.
         is_running: Whether it has a replicator.
         is_overdue: Whether it has been behind for too long.
+        is_exact: False if its file is from an earlier version or damaged, and so names at most a segment.
     """
 
     store: str
@@ -56,6 +57,7 @@ class ReplicaStatus:
     kept_bytes: int
     is_running: bool
     is_overdue: bool
+    is_exact: bool
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,7 +14,7 @@ from ..._rows.remote import StoredStatus
 from ..._segment.batch import QUEUE
 from ..._times import format_time
 from ..output import line_width, wrap
-from ..units import duration, size
+from ..units import duration, plural, size
 from .findings import findings, retries
 from .processes import process_names
 from .status import LogStatus
@@ -63,8 +63,9 @@ def _log(status: LogStatus, width: int) -> list[str]:
         text += f", running in {process_names(consumer.processes)}" if consumer.is_running else ", not running"
         rows += wrap(f"  consumer {consumer.name}: ", text, width)
     for replica in status.replicas:
-        lag = f"{replica.lag:,} and {duration(replica.lag_s)} behind" if replica.lag_s else "up to date"
+        lag = f"{plural(replica.lag, 'value')} and {duration(replica.lag_s)} behind" if replica.lag_s else "up to date"
         text = f"index {replica.last_index:,}, {lag}, {'running' if replica.is_running else 'not running'}"
+        text = text if replica.is_exact else "position unknown until a replicator of this version has run"
         rows += wrap("  replica ", f"{replica.store}: {text}", width)
     if queue := status.queue:
         text = f"{queue.waiting:,} waiting, {queue.in_progress:,} in progress, {queue.failed:,} failed"
