@@ -19,6 +19,7 @@ from .._backup.record_indexes import RecordIndexes
 from .._backup.replica import Replica
 from .._disk.shell import shell_quote
 from .._engine.inspection import Progress, RawRecord
+from .._engine.kinds import unknown_type
 from .._errors import CompactedError, CorruptionError, WALExistsError, WALNotFoundError
 from .._log.remote.registry import Registry
 from .._remote.objects import LogObject, LogObjects
@@ -32,6 +33,7 @@ from .._wal.records.registry import RecordRegistry
 from .read_only_store import ReadOnlyStore
 from .row import Row, record_rows, value_rows
 
+_TYPES = frozenset(RecordType)
 _SAMPLE = 6
 _MAX_PROBES = 100
 """Seeking fetches objects one by one. Where it makes little progress, a scan that prefetches is faster."""
@@ -172,6 +174,8 @@ class RemoteRows:
                 continue
             start, records, gap = found.number, unpack(found.records).values, 0
             for record in records:
+                if record[0] not in _TYPES:
+                    return start  # the scan reports it
                 for row in record_rows("", 0, RecordType(record[0]), record[1:], self._indexes):
                     if row.type == "ENTRY":
                         if row.log_index is None or row.log_index >= first:
@@ -208,6 +212,8 @@ class RemoteRows:
     def _records(self, cursor: StoredCursor) -> Iterator[Row]:
         while records := list(read_payloads(cursor)):
             for offset, (number, data) in records:
+                if number not in _TYPES:
+                    raise unknown_type(cursor.path, offset, number)
                 yield from record_rows(str(cursor.next_number - 1), offset, RecordType(number), data, self._indexes)
             self._report(cursor)
 
@@ -224,7 +230,8 @@ class RemoteRows:
                 numbers = range(max(Marker.of(extent).start, extent.start, 2), extent.number + 1)
                 objects = (each for each in map(self._objects.read, numbers) if each.records and not each.fence)
                 records = islice((record for each in objects for record in unpack(each.records).values), _SAMPLE)
-                found = (RawRecord(RecordType(record[0]), record[1:], Path(), 0, 0) for record in records)
+                known = (record for record in records if record[0] in _TYPES)
+                found = (RawRecord(RecordType(record[0]), record[1:], Path(), 0, 0) for record in known)
                 indexes.calibrate(record for record in found if record.type is not RecordType.METADATA)
         return indexes
 
