@@ -141,6 +141,14 @@ def test_a_thorough_check_finds_a_renamed_field_in_the_middle(paid):
         context.run(codec.decode_many, datas)
 
 
+def test_each_value_that_is_read_on_its_own_is_checked(paid):
+    codec, stored = paid
+    for number in range(100):
+        codec.decode(stored(b'removed%d":1,"digits' % number))
+    with pytest.warns(RuntimeWarning, match="Card was stored with number"):
+        codec.decode(stored(b"number"))
+
+
 def test_a_warning_that_is_an_error_is_raised_again_for_its_value(paid):
     codec, stored = paid
     for decode in lambda data: codec.decode_many([data]), codec.decode, codec.decode:

@@ -9,9 +9,9 @@ the oldest and the newest of each class are walked. The check follows decoding, 
 
 from __future__ import annotations
 
-import re
+import json
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from contextvars import ContextVar
 from copy import deepcopy
@@ -19,6 +19,7 @@ from datetime import date
 from functools import lru_cache
 from inspect import signature
 from itertools import filterfalse, islice
+from operator import methodcaller
 from typing import Any, NotRequired, get_origin
 
 from .._engine.calls import raise_interrupt
@@ -31,54 +32,31 @@ from .unset import KEY
 checks_all = ContextVar("checks_all", default=False)
 """Whether every record is checked, whatever that costs."""
 
-_KEYS = re.compile(rb'"[^"]*":')
-_MAX_LAYOUTS = 64
 _NEW_NAME = "a new name and an upgrade with @wal.stored_as"
 
 
-class Drift:
+def check_run(datas: Sequence[bytes], shapes: dict[bytes, Shape], probe: Callable[[bytes], bool] | None) -> None:
     """
-    Warns about stored values.
+    Warn about stored values.
 
     Args:
-        probe: Says whether some lines lack no ``expected`` field.
-        checks: How the values of each class start, and the function that warns about a body.
+        datas: The values.
+        shapes: The classes that have ``expected`` fields, by how their values start.
+        probe: Says whether some lines lack none of those fields.
     """
-
-    def __init__(self, probe: Callable[[bytes], bool], checks: dict[bytes, Callable[[bytes], None]]) -> None:
-        self._checks, self._has_raised = checks, False
-        self._lacks_nothing = probe
-        self._layouts: set[tuple[bytes, ...]] = set()
-
-    def check(self, start: bytes, body: bytes) -> None:
-        """Check a value that is read on its own, if it is the first one with these keys."""
-        if not (checks_all.get() or self._has_raised):
-            if len(self._layouts) >= _MAX_LAYOUTS or (layout := (start, *_KEYS.findall(body))) in self._layouts:
-                return
-            self._layouts.add(layout)
-        self._walk(start, body)
-
-    def check_run(self, datas: Sequence[bytes]) -> None:
-        """Check a run of values."""
-        if checks_all.get() or not self._lacks_nothing(b"\n".join(datas)):
-            for start in self._checks:
-                prefix = start + b'":'
-                oldest, newest = (self._suspects(prefix, order) for order in (datas, reversed(datas)))
-                for data in oldest if checks_all.get() else dict.fromkeys([*islice(oldest, 1), *islice(newest, 1)]):
-                    self._walk(start, data[len(prefix) : -1])
-
-    def _suspects(self, prefix: bytes, datas: Iterable[bytes]) -> Iterator[bytes]:
-        own = (data for data in map(bytes, datas) if data.startswith(prefix))
-        return own if checks_all.get() else filterfalse(self._lacks_nothing, own)
-
-    def _walk(self, start: bytes, body: bytes) -> None:
-        try:
-            self._checks[start](body)
-        except Exception as error:  # the decoder has read the value, so only the check has failed
-            raise_interrupt(error)
-            if isinstance(error, Warning):  # it is an error, so the caller may look for it in each value
-                self._has_raised = True
+    lacks_nothing = probe if probe and not checks_all.get() else lambda lines: False
+    if lacks_nothing(b"\n".join(datas)):
+        return
+    for start, shape in shapes.items():
+        own = methodcaller("startswith", start + b'":')
+        oldest, newest = (filterfalse(lacks_nothing, filter(own, map(bytes, each))) for each in (datas, datas[::-1]))
+        for data in oldest if checks_all.get() else dict.fromkeys([*islice(oldest, 1), *islice(newest, 1)]):
+            try:
+                shape.rewrite(json.loads(data[len(start) + 2 : -1]), _warn_about_object)
+            except Warning:
                 raise
+            except Exception as error:  # the decoder has read the value, so only the check has failed
+                raise_interrupt(error)
 
 
 def warn_about_class(root: Shape) -> None:
@@ -93,7 +71,7 @@ def warn_about_class(root: Shape) -> None:
             warn_once(shape.origin, outer, f" is not upgraded inside {outer}, where it has no name. Upgrade {outer}")
 
 
-def warn_about_object(shape: Shape, stored: Any, in_model: bool) -> Any:
+def _warn_about_object(shape: Shape, stored: Any, in_model: bool) -> Any:
     """Warn if a stored object lacks fields, and that may change its meaning. Return it, for ``Shape.rewrite``."""
     if not _missing(shape, stored) or not (missing := _missing(shape, seen := _as_validated(shape, stored))):
         return stored

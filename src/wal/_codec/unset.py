@@ -11,24 +11,19 @@ from __future__ import annotations
 import json
 import re
 from ast import literal_eval
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from functools import lru_cache
 from operator import attrgetter, itemgetter
 from typing import Any
 
 from .classes import field_names, parts
+from .comparison import SIMPLE
 
 KEY = "__unset__"
 MARK = b'"__unset__"'
 
 _STEP = re.compile(r"""\.([^.[]+)|\[#(\d+)\]|\[(-?\d+|'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*")\]""")
-_SCALARS = (str, int, float, bool, type(None))
 _fields_set = attrgetter("__pydantic_fields_set__")
-
-
-def all_set(models: Sequence[Any], count: int) -> bool:
-    """Return whether models with this number of fields, and no extra ones, have them all set."""
-    return {*map(len, map(_fields_set, models))} == {count}
 
 
 def add_unset(body: bytes, value: Any, is_nested: bool) -> bytes:
@@ -39,12 +34,8 @@ def add_unset(body: bytes, value: Any, is_nested: bool) -> bytes:
         paths += [path + name for name in field_names(model.__class__) or () if name not in given]
     if not paths or body[-1:] != b"}":
         return body
-    return body[:-1] + (b"" if body == b"{}" else b",") + _ending(*paths)
-
-
-@lru_cache(maxsize=256)
-def _ending(*paths: str) -> bytes:
-    return b"%b:%b}" % (MARK, json.dumps(paths, separators=(",", ":")).encode())
+    ending = b"%b:%b}" % (MARK, json.dumps(paths, separators=(",", ":")).encode())
+    return body[:-1] + (b"" if body == b"{}" else b",") + ending
 
 
 def split_unset(body: bytes) -> tuple[bytes, frozenset[str]]:
@@ -118,5 +109,5 @@ def _models(value: Any, path: str) -> Iterator[tuple[str, Any]]:
         yield f"{path}.".lstrip("."), value
     if not isinstance(value, (set, frozenset)):  # their items have no path
         for step, part in parts(value):
-            if type(part) not in _SCALARS:
+            if type(part) not in SIMPLE:
                 yield from _models(part, path + step)
