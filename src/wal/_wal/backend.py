@@ -21,7 +21,6 @@ class Backend(Protocol):
         path: Identifies the log in messages.
         metadata: The bytes that the log was created with.
         repaired: What recovery removed, or ``None``.
-        sync: Whether every save must be synced.
         packed: Whether the log is in the packed format.
         marshaller: Validates saves, and turns them into records.
         commits: Writes them. Its state is a ``LogState``.
@@ -31,7 +30,6 @@ class Backend(Protocol):
     path: Path
     metadata: bytes
     repaired: RepairReport | None
-    sync: bool
     packed: bool
     marshaller: Marshaller
     commits: GroupCommit

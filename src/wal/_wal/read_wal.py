@@ -15,11 +15,12 @@ from .._errors import WALNotFoundError
 from .._locations import local_path
 from .._options import flag
 from .local import LocalBackend
+from .marshal import Marshaller
 from .opening import Opened, create_if_missing, open_log
-from .options import Options
+from .options import Options, Settings
 from .records import EntryT, NewEntryT, NewStateT, RecordRegistry, Snapshot, StateT, snapshot_index
 from .runs import EntryList
-from .wal import WAL, configure
+from .wal import WAL
 
 
 @legacy
@@ -114,7 +115,7 @@ def read_wal(
         RuntimeWarning: No snapshot was given, but the entries start after one, because earlier ones were purged.
     """
     directory, start = local_path(path), 0 if snapshot is None else snapshot_index(snapshot)
-    marshaller = configure(registry, options)
+    marshaller = Marshaller(registry, Settings(**options))
     entries = None if flag("lazy", lazy, default=False) else EntryList(after=start)
     may_create = flag("create", create, default=False) and not start
 

@@ -13,24 +13,16 @@ from .._errors import RecordTypeError
 from .records import RecordCodec
 
 
-def check_round_trip(record: Any, data: bytes, codec: RecordCodec, key: str) -> None:
-    """
-    Raise ``RecordTypeError`` unless ``data`` decodes to the record. Warn if only its bytes come back whole.
-
-    Args:
-        record: The record.
-        data: What its ``marshal`` returned.
-        codec: The codec of the registered class.
-        key: The attribute that the log itself relies on.
-    """
+def check_round_trip(record: Any, data: bytes, codec: RecordCodec) -> None:
+    """Raise ``RecordTypeError`` unless ``data`` decodes to the record. Warn if only its bytes come back whole."""
     try:
         decoded = codec.unmarshal(data)
         is_equal = _is_equal(record, decoded)
         # If the bytes differ each time, as with encryption, only ``==`` could have shown a difference.
         is_accepted = is_equal or codec.marshal(decoded) == data or (is_equal is None and codec.marshal(record) != data)
         loss = None if is_accepted else _find_loss(record, decoded, {})
-        if (before := getattr(record, key, 0)) != (after := getattr(decoded, key, 0)):
-            loss = Difference(f".{key}", before, after)
+        if (before := getattr(record, codec.key, 0)) != (after := getattr(decoded, codec.key, 0)):
+            loss = Difference(f".{codec.key}", before, after)
     except Exception as error:
         reason = f"{record!r:.80} was not saved: {codec.name}.unmarshal cannot read what marshal returns ({error!r})"
         raise RecordTypeError(reason) from error

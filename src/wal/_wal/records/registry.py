@@ -47,6 +47,7 @@ class RecordCodec:
         declared: What was registered: a class, or a union of entry classes.
         classes: The same as a tuple.
         name: The same as text.
+        key: The attribute that the log itself relies on.
         noun: What messages call a record of this type.
         checks_round_trip: Whether ``marshal`` itself rejects a record that would be read back changed.
     """
@@ -54,7 +55,7 @@ class RecordCodec:
     def __init__(self, base: type, declared: Any) -> None:
         self.declared, self._base = declared, base
         self.classes: tuple[Any, ...] = _members(declared)
-        self._key = "committed" if base is HardState else "index"
+        self.key = "committed" if base is HardState else "index"
         self.noun = "an entry" if base is LogEntry else "a hard state" if base is HardState else "a snapshot marker"
         for cls in self.classes:
             _check_subclass(cls, base)
@@ -73,14 +74,14 @@ class RecordCodec:
         if self.checks_round_trip:
             json_codec(*self.classes)
             for cls in self.classes:
-                if self._key not in (field_names(cls) or ()) and not hasattr(cls, self._key):
-                    raise RecordTypeError(missing_key(cls, self._key))
+                if self.key not in (field_names(cls) or ()) and not hasattr(cls, self.key):
+                    raise RecordTypeError(missing_key(cls, self.key))
 
     def check(self, record: object) -> None:
         """Reject an object that cannot be saved as a record of this type."""
         if not isinstance(record, self.classes):
             raise RecordTypeError(f"{record!r:.80} is not of the registered class {self.name}: {self._advise(record)}")
-        if self._key == "index" and not hasattr(record, "index"):
+        if self.key == "index" and not hasattr(record, "index"):
             raise RecordTypeError(missing_key(type(record), "index"))
 
     def _advise(self, record: object) -> str:
@@ -98,12 +99,10 @@ class RecordCodec:
 
     @cached_property
     def marshal(self) -> Callable[[Any], bytes]:
-        """The function that serializes a record."""
         return json_codec(*self.classes).encode if self.checks_round_trip else methodcaller("marshal")
 
     @cached_property
     def unmarshal(self) -> Callable[[bytes], Any]:
-        """The function that deserializes a record."""
         return json_codec(*self.classes).decode if self.checks_round_trip else find_method(self.classes[0], "unmarshal")
 
     def unmarshal_many(self, datas: Sequence[bytes]) -> list[Any]:
@@ -120,13 +119,9 @@ class RecordCodec:
         reason = f"{self.name}.unmarshal refused {len(data):,} intact bytes: {error}"
         if stored:
             reason = f"it was stored as {stored[1].decode(errors='replace')}, and {reason}"
-        if self.checks_round_trip or self.declared in (Entry, CommitState, SnapshotMarker):
-            return (
-                str(error)
-                if "stored_as" in str(error)
-                else f"{reason}. Pass the registry that the log was written with"
-            )
-        return f"{reason}. It must read every format that is still in the log"
+        if not self.checks_round_trip and self.declared not in (Entry, CommitState, SnapshotMarker):
+            return f"{reason}. It must read every format that is still in the log"
+        return str(error) if "stored_as" in str(error) else f"{reason}. Pass the registry that the log was written with"
 
     def is_initial(self, data: bytes | None) -> bool:
         """Return whether a log with this hard state has only ever had the empty one, which limits no snapshot."""
@@ -247,8 +242,6 @@ class RecordRegistry(Generic[EntryT, StateT]):
         if not isinstance(other, RecordRegistry):
             return NotImplemented
         return (self.entry, self.state, self.snapshot) == (other.entry, other.state, other.snapshot)
-
-    __hash__ = None  # type: ignore[assignment]  # a registry is mutable
 
     def __reduce__(self) -> tuple[Any, ...]:
         return partial(RecordRegistry, entry=self.entry, state=self.state, snapshot=self.snapshot), ()
