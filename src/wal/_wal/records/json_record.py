@@ -74,7 +74,6 @@ def is_plain_json(cls: type) -> bool:
 
 @lru_cache(maxsize=1024)
 def json_codec(*classes: type, is_registry: bool = True) -> JSON[Any]:
-    """Return the codec for records of these classes."""
     from .json_codec import ClassJSON, RecordJSON
 
     for cls in classes:
