@@ -16,7 +16,7 @@ it right:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TypeVar
@@ -70,7 +70,7 @@ class SaveReader:
         head = () if start.offset else HEAD if self.name.sequence else FIRST_HEAD
         self.segment = Decoder(lambda *_: b"", 0, start, head)
 
-    def __iter__(self) -> Iterator[list[Frame]]:
+    def __iter__(self) -> Generator[list[Frame]]:
         """
         Yield the saves that are there now.
 
@@ -84,7 +84,7 @@ class SaveReader:
         """Yield the same saves as iteration does, many at a time."""
         return self._read(Decoder.blocks)
 
-    def _read(self, decode: Callable[[Decoder], Iterator[_T]]) -> Iterator[_T]:
+    def _read(self, decode: Callable[[Decoder], Iterator[_T]]) -> Generator[_T]:
         limit = self.limit() if self.limit else None
         was_listed = False
         while True:

@@ -15,6 +15,7 @@ from typing import Any
 from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._engine.saves import retry_if_purged
 from .._errors import CorruptionError, SnapshotNotFoundError
+from .._wal.head import start_reading
 from .._wal.records import RecordRegistry
 from .._wal.replay import Replay
 from .._wal.runs import EntryList
@@ -22,13 +23,13 @@ from .._wal.snapshots import SnapshotData, Snapshotter, log_damage
 from .layout import find_backup_layout
 from .recovered import Recovered
 
-Scan = Callable[[int | None, EntryList | None], Replay[Any]]
+Scan = Callable[[int | None, EntryList | None], Replay]
 """``scan(start, entries)`` reads the log from a snapshot on, or all of it, and returns the finished replay."""
 
 
 def recover(
     snapshotter: Snapshotter, scan: Scan, *, lazy_entries: bool, lazy_snapshot: bool
-) -> tuple[Recovered[Any, Any, Any], Replay[Any]]:
+) -> tuple[Recovered[Any, Any, Any], Replay]:
     """Return what a storage holds, and the scan that it comes from. Lazy entries are left to the caller."""
     tried: set[int] = set()
     skipped: list[CorruptionError] = []
@@ -65,9 +66,9 @@ def recover(
 
 def scan_log(
     fs: FileSystem, path: Path, registry: RecordRegistry[Any, Any] | None, start: int | None, entries: EntryList | None
-) -> Replay[Any]:
+) -> Replay:
     """A ``Scan`` that changes nothing."""
-    replay = Replay(fs, path, start, registry)
+    replay = Replay(*start_reading(fs, path, start, registry))
     replay.scan_to_end(entries)
     replay.find_start()
     return replay

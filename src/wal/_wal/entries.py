@@ -21,12 +21,12 @@ from .._disk.files import READ, File, FileSystem
 from .._disk.forks import call_in_child
 from .._disk.threads import RLock
 from .._engine.calls import raise_interrupt
-from .._engine.saves import Limit, SaveReader, retry_if_purged
+from .._engine.saves import Limit, retry_if_purged
 from .._errors import CorruptionError, RecordDecodeError
 from .._options import check_range
 from .._segment.decoder import LONGEST_CHUNK, Block, read_into
 from .._segment.lookup import read_entry
-from .head import segments_with
+from .head import segments_with, start_reading
 from .index import EntryIndex, Span
 from .recent import RecentEntries
 from .records import EntryT, RecordRegistry, entry_size, resolve_registry
@@ -69,19 +69,16 @@ class EntryReader(Generic[EntryT]):
         start: int | None = None,
         registry: RecordRegistry[EntryT, Any] | None = None,
         writer: Writer | None = None,
-        replay: Replay[EntryT] | None = None,
+        replay: Replay | None = None,
     ) -> None:
         self._fs = fs
         self._path = path
         self._start = start
         self._registry: RecordRegistry[EntryT, Any] = resolve_registry(registry)
         self._writer = writer
-        self._limit = writer.limit if writer else None
         self._recent = RecentEntries()
         self._lock = RLock()  # reentrant, since a signal handler may ask for an entry, too
         self._replay = replay
-        if replay:
-            replay.reader.limit = self._limit
         call_in_child(self, EntryReader._reset)  # another thread may have been reading
 
     def _reset(self) -> None:
@@ -89,7 +86,6 @@ class EntryReader(Generic[EntryT]):
 
     @property
     def first_index(self) -> int:
-        """The index of the first entry, or of the next one if there is none."""
         with self._lock:
             index = self._catch_up().index
             self._forget_purged(index)
@@ -104,7 +100,6 @@ class EntryReader(Generic[EntryT]):
 
     @property
     def last_index(self) -> int:
-        """The index of the last entry, or ``first_index - 1`` if there is none."""
         with self._lock:
             replay = self._catch_up()
             replay.check_certain(max(replay.index.last_index, replay.rules.last_snapshot + 1))
@@ -206,24 +201,21 @@ class EntryReader(Generic[EntryT]):
                     yield from (part for part in parts if isinstance(part, EntryRun))
                     block = Block.at(block.position(-1))
 
-    def _catch_up(self) -> Replay[EntryT]:
+    def _catch_up(self) -> Replay:
         replay = self._replay
-        if replay and self._limit and self._limit() == replay.place:
+        if replay and self._writer and self._writer.limit() == replay.place:
             return replay
         return retry_if_purged(self._scan)
 
-    def _scan(self) -> Replay[EntryT]:
+    def _scan(self) -> Replay:
         known, self._replay = self._replay, None  # if this is interrupted, the next call starts over
-        if not (replay := known):
-            reader = SaveReader(
-                self._fs, self._path, segments_with(self._fs, self._path, self._start), limit=self._limit
-            )
-            replay = Replay(self._fs, self._path, None, self._registry, reader=reader)
+        fs, path = self._fs, self._path
+        replay = known or Replay(*start_reading(fs, path, None, self._registry, segments_with(fs, path, self._start)))
         segment = replay.reader.name
         for stretch in self._writer.stretches.after(*replay.place) if self._writer else ():
             replay.skip(stretch)
-        written = self._limit() if self._limit else None
-        replay.scan()
+        written = self._writer.limit() if self._writer else None
+        replay.scan(until=written)
         replay.snapshots.clear()
         # Without these checks, damage would look like the end of the log.
         if written and replay.place < written:

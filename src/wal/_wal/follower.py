@@ -22,7 +22,6 @@ from .._disk.files import FileSystem
 from .._disk.ownership import Uncopyable
 from .._disk.watch import PAUSE_S, RECHECK_S, Watch
 from .._engine.directory import exists
-from .._engine.saves import SaveReader
 from .._engine.tail import LIVE, read_tail
 from .._errors import CompactedError, WALNotFoundError
 from .._segment.format import RecordType
@@ -137,15 +136,14 @@ class Follower(BaseFollower, Generic[EntryT]):
             raise ValueError(f"index must be at least 1, not {index}")
         super().__init__(timeout_s)
         self.path = path
-        self._fs = fs
         self._is_seeking = index is not None
-        reader = None
+        names = None
         if index is not None:
-            start, reader = index - 1, SaveReader(fs, path, segments_with(fs, path, index))
+            start, names = index - 1, segments_with(fs, path, index)
             # The first segment may have replaced entries from before its name, so only a scan tells where it starts.
-            if index < reader.name.first_index and index < EntryReader(fs, path, None, registry).first_index:
+            if index < names[0].first_index and index < EntryReader(fs, path, None, registry).first_index:
                 raise CompactedError(index, f"{path}: entry {index} was purged")
-        self._stream = RecordStream(*start_reading(fs, path, start, registry, reader))
+        self._stream = RecordStream(*start_reading(fs, path, start, registry, names))
         if index is not None and index <= (truncated := self._stream.truncated):
             raise CompactedError(index, f"{path}: entry {index} was truncated; the first one is {truncated + 1}")
         live = read_tail(path / LIVE, fs)  # without it, all counts as news, which only yields more records
@@ -171,7 +169,7 @@ class Follower(BaseFollower, Generic[EntryT]):
             elif self._last_read >= self._next_check or self._has_stopped_short():
                 self._check()
         except WALNotFoundError as error:
-            if not exists(self.path, fs=self._fs):
+            if not exists(self.path, fs=self._stream.reader.fs):
                 raise
             if not self._stream.reader.leave_removed_segment():
                 last = self._stream.rules.last_entry

@@ -11,11 +11,10 @@ such a record for a torn write and removing it.
 
 from __future__ import annotations
 
-from collections.abc import Generator
 from contextlib import closing, suppress
 from itertools import islice, pairwise
 from pathlib import Path
-from typing import Any, cast
+from typing import Any
 
 from .._disk.files import FileSystem
 from .._engine.directory import SegmentName, first_needed, list_segments
@@ -23,7 +22,6 @@ from .._engine.findings import segments_after
 from .._engine.kinds import read_head
 from .._engine.saves import SaveReader
 from .._errors import CorruptionError, SnapshotNotFoundError
-from .._segment.decoder import Frame
 from .._segment.format import Payload, RecordType
 from .._segment.truncation import Truncation, decode_truncation
 from .records import RecordCodec, RecordRegistry, resolve_registry
@@ -86,25 +84,25 @@ def start_reading(
     fs: FileSystem,
     path: Path,
     start: int | None,
-    registry: RecordRegistry[Any, Any] | None,
-    reader: SaveReader | None = None,
+    registry: RecordRegistry[Any] | None,
+    names: list[SegmentName] | None = None,
 ) -> tuple[SaveReader, Rules]:
-    """Return a reader and the rules for a pass from a snapshot on, or over all. ``reader`` selects the segments."""
-    reader = reader or SaveReader(fs, path, segments_from(fs, path, start))
-    classes, names = resolve_registry(registry), reader.names
+    """Return a reader and the rules for a pass from a snapshot on, or over all. ``names`` selects the segments."""
+    classes, names = resolve_registry(registry), names or segments_from(fs, path, start)
+    named = min(name.first_index for name in names)
     for position, name in enumerate(names):
         # If the log ended at the snapshot, and its marker starts a segment, no earlier segment is needed.
         is_next = start and position and name.first_index == start + 1
         if is_next and _opening_marker(SaveReader(fs, path, names[position:]), classes.snapshot_codec) == start:
-            reader = SaveReader(fs, path, names[position:], limit=reader.limit)
+            names = names[position:]
             break
-    named = min(name.first_index for name in names)
-    return reader, Rules(classes, start, reader.name, start if start and named == start + 1 else named)
+    complete_after = start if start and named == start + 1 else named
+    return SaveReader(fs, path, names), Rules(classes, start, names[0], complete_after)
 
 
 def _opening_marker(reader: SaveReader, codec: RecordCodec) -> int | None:
     """Return the index of the snapshot that is the first save after the head of a segment."""
-    with closing(cast(Generator[list[Frame]], iter(reader))) as saves:
+    with closing(iter(reader)) as saves:
         save = next(islice(saves, 1, None), None)
     if not save or (last := save[-1]).type != RecordType.SNAPSHOT:
         return None

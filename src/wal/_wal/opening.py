@@ -11,11 +11,10 @@ from .._engine.directory import LogDirectory, SegmentName, list_segments
 from .._engine.findings import forget_witness, had_log
 from .._engine.kinds import check_not_shared, check_not_split
 from .._engine.repair import RepairReport, truncate_tail
-from .._engine.saves import SaveReader
 from .._errors import RecordTypeError, WALExistsError, WALLockedError
 from .._locations import check_not_a_store
 from .._segment.encoder import Encoder, rewrite_unsynced
-from .head import extensions, segments_from
+from .head import extensions, segments_from, start_reading
 from .marshal import Marshaller
 from .records import Snapshot, snapshot_index
 from .replay import Replay
@@ -51,7 +50,7 @@ class Opened(NamedTuple):
     repaired: RepairReport | None = None
     start: Snapshot | None = None
     covered: int = 0
-    replay: Replay[Any] | None = None
+    replay: Replay | None = None
 
 
 def create_log(path: Path, metadata: bytes, marshaller: Marshaller) -> Opened:
@@ -113,7 +112,7 @@ def open_log(path: Path, snapshot: Snapshot | None, marshaller: Marshaller, entr
         directory.remove_temporary_files()
         directory.sync()
 
-        replay = Replay(fs, path, start, marshaller.registry, reader=SaveReader(fs, path, names))
+        replay = Replay(*start_reading(fs, path, start, marshaller.registry, names))
         replay.scan_to_end(entries)
         covered = replay.find_start()
 

@@ -79,7 +79,8 @@ class WALReader(Generic[EntryT, StateT]):
         return retry_if_purged(self._read_all)
 
     def _read_all(self) -> LogContents[EntryT, StateT]:
-        replay, entries = Replay(self._fs, self.path, self._start, self._registry), EntryList(after=self._start or 0)
+        replay = Replay(*start_reading(self._fs, self.path, self._start, self._registry))
+        entries = EntryList(after=self._start or 0)
         replay.scan_to_end(entries)
         state, found, self.tail = replay.rules.state, entries.after(replay.find_start()), replay.tail
         return LogContents(replay.rules.metadata or b"", state, found, replay.tail)
@@ -151,7 +152,7 @@ def valid_snapshots(
     """
 
     def markers() -> list[Any]:
-        replay = Replay(fs, local_path(path), None, registry)
+        replay = Replay(*start_reading(fs, local_path(path), None, registry))
         replay.scan_to_end()
         return replay.valid_snapshots()
 

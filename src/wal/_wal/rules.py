@@ -140,7 +140,6 @@ class Rules:
 
     @property
     def coverage(self) -> Coverage:
-        """Decides at which snapshots the log can be opened."""
         return Coverage(max(self._missing, self._complete_after), self.first_entry, self.last_snapshot)
 
     @property
@@ -156,5 +155,4 @@ class Rules:
 
     @property
     def last_index(self) -> int:
-        """The index of the last entry or of the newest snapshot, whichever is greater."""
         return max(self.last_entry, self.last_snapshot)
