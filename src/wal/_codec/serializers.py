@@ -24,9 +24,17 @@ def model_functions(cls: Any) -> tuple[Callable[[Any], bytes], Callable[[bytes],
         return data
 
     decode = cls.model_validate_json
-    if cls.__pydantic_complete__ and decode.__module__.startswith("pydantic."):  # skip a call
+    if cls.__pydantic_complete__ and decode.__module__.startswith("pydantic."):  # skip a call, and an argument
         decode = cls.__pydantic_validator__.validate_json
+        if not _has_alias(cls.__pydantic_core_schema__):
+            return encode, decode
     return encode, partial(decode, by_name=True) if by_name else decode
+
+
+def _has_alias(schema: Any) -> bool:
+    if isinstance(schema, dict):
+        return "validation_alias" in schema or _has_alias([*schema.values()])
+    return isinstance(schema, (list, tuple)) and any(map(_has_alias, schema))
 
 
 @lru_cache(maxsize=1024)
