@@ -107,8 +107,8 @@ def test_a_new_owner_deletes_the_snapshots_that_a_killed_one_left_in_a_store(mon
     store = FailingStore()
     with wal.open_storage(store)[0] as storage:
         storage.save_snap(SnapshotData(1, bytes(5000)))
-        kept = list(store.series("snapshots").numbers())
         storage._backend.store_snapshot(SnapshotData(2, bytes(5000)))  # killed before the marker
+        kept = list(store.series("snapshots").numbers())
         with suppress(KeyError), storage.write_snapshot(3) as file:
             file.write(bytes(5000))
             killed = store.clone()
@@ -117,8 +117,11 @@ def test_a_new_owner_deletes_the_snapshots_that_a_killed_one_left_in_a_store(mon
     storage, recovered = wal.open_storage(killed)
     with storage:
         assert (list(killed.series("snapshots").numbers()), recovered.snapshot.index) == (kept, 1)
-        storage.save_snap(SnapshotData(2, b"state"))
-    assert len(left) > 2 * len(kept)
+        for index in (2, 3):
+            storage.save_snap(SnapshotData(index, b"state"))
+        storage.release(SnapshotData(3))
+        assert not set(killed.series("snapshots").numbers()) & set(left)
+    assert len(left) > len(kept)
 
 
 def test_a_store_that_has_lost_its_log_keeps_the_snapshots(path):
@@ -130,6 +133,18 @@ def test_a_store_that_has_lost_its_log_keeps_the_snapshots(path):
     for _ in range(2):
         wal.open_storage(store)[0].close()
         assert tree(path / "snapshots") == stored != {}
+
+
+def test_a_store_that_has_lost_the_end_of_its_log_keeps_the_later_snapshots(path):
+    store = wal.stores.DirectoryStore(path)
+    with wal.open_storage(store)[0] as storage:
+        storage.save_snap(SnapshotData(1, b"old"))
+        storage.save_snap(SnapshotData(2, b"the only copy"))
+    stored = tree(path / "snapshots")
+    max((path / "log").glob("0*")).unlink()
+    storage, recovered = wal.open_storage(store)
+    storage.close()
+    assert (recovered.snapshot.index, tree(path / "snapshots")) == (1, stored)
 
 
 def test_opening_a_log_deletes_the_snapshot_that_a_killed_writer_left(path):

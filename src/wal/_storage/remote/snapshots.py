@@ -187,17 +187,16 @@ class StoredSnapshots(Snapshotter):
         self._requests.delete([number for number in self._requests.numbers() if number < index << PART_BITS])
         self._intact = {intact for intact in self._intact.copy() if intact >= index}
 
-    def remove_temporary_files(self, marked: int = 0) -> None:
+    def remove_temporary_files(self) -> None:
         """
-        Delete the incomplete snapshots of earlier owners, and those after the last one that the log has ``marked``.
+        Delete the incomplete snapshots of earlier owners.
 
-        A log that has marked none may have replaced a lost one, of which the complete snapshots are all that is left.
+        A complete one stays even without a marker: if the log has lost objects, it may be the only copy of their data.
         """
         with deletion_errors_logged(self.path, "opened"):
             numbers = self._requests.numbers()
-            complete = (number >> PART_BITS for number in numbers if not number % (1 << PART_BITS))
-            kept = {index for index in complete if not marked or index <= marked}
-            if left := [number for number in numbers if number >> PART_BITS not in kept]:
+            complete = {number >> PART_BITS for number in numbers if not number % (1 << PART_BITS)}
+            if left := [number for number in numbers if number >> PART_BITS not in complete]:
                 self._log.look()  # raises FencedError if the parts may be those of a new owner
                 self._requests.delete(left)
 

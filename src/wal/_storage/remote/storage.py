@@ -112,7 +112,7 @@ def open_remote_storage(
             values.look()  # raises FencedError if a new owner has deleted what was being read
             raise
         recovered = recovery.recovered()
-        snapshots.remove_temporary_files(marked=Marker.of(values.extent()).number)
+        snapshots.remove_temporary_files()
         with deletion_errors_logged(values.objects.path.parent, "opened"):
             values.delete_trimmed()
     except BaseException:
