@@ -9,9 +9,10 @@ Use the default classes, or subclass ``LogEntry``, ``HardState``, or ``Snapshot`
 from .base import HardState, LogEntry, Record, Snapshot, entry_size
 from .defaults import AnyEntryT, CommitState, EntriesT, Entry, EntryT, NewEntryT, NewStateT, SnapshotMarker, StateT
 from .json_record import JSONRecord
-from .registry import RecordCodec, RecordRegistry, register_record, resolve_registry, snapshot_index
+from .registry import DEFAULT_REGISTRY, RecordCodec, RecordRegistry, register_record, resolve_registry, snapshot_index
 
 __all__ = [
+    "DEFAULT_REGISTRY",
     "AnyEntryT",
     "CommitState",
     "EntriesT",
