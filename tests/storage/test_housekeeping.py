@@ -287,6 +287,7 @@ def test_ctrl_c_in_a_remote_release_is_raised():
     assert wal.open_reader(store).read_all().snapshot == snapshot(3)
 
 
+@pytest.mark.posix("Windows cannot replace a file whose closing was interrupted")
 def test_after_ctrl_c_in_save_snap_the_snapshot_can_be_saved_again_and_relied_on(new_storage):
     def interrupt_at(calls):
         def profile(frame, event, _):
