@@ -130,7 +130,13 @@ def main():
         baselines.append(OTHER + "{}")
     rows = [row for row in ROWS if any(text in row.title.replace("`", "") for text in options.only or [""])]
     names_by_row = {
-        row: [name for name in checkouts if hasattr(SUBJECTS[name.removeprefix(OTHER)], row.method)] for row in rows
+        row: [
+            name
+            for name in checkouts
+            if hasattr(SUBJECTS[name.removeprefix(OTHER)], row.method)
+            if options.subjects or not row.subjects or name.removeprefix(OTHER) in row.subjects
+        ]
+        for row in rows
     }
     with tempfile.TemporaryDirectory(prefix=".bench-", dir=options.directory) as directory:
         medians = measure_all(checkouts, names_by_row, options.rounds, Path(directory))

@@ -15,6 +15,8 @@ class Row(NamedTuple):
     method: str
     argument: int | str
     rounds: int = 3
+    subjects: tuple[str, ...] = ()
+    """If given, the only subjects that take part, unless others are asked for."""
 
     def speed(self, ours, theirs):
         """Return how many times better the first figure is."""
@@ -39,8 +41,14 @@ RECORDS = [
 ]
 _CLASS_NAMES = "Put", "Order", "Model", "Event", "Customer", "Upload"
 CLASSES = [
-    *(Row(f"encode and save 1,000 `{name}`", "µs", "save_class", name) for name in _CLASS_NAMES),
-    *(Row(f"replay and decode 20,000 `{name}`", "ms", "replay_class", name) for name in _CLASS_NAMES),
+    *(
+        Row(f"encode and save 1,000 `{name}`", "µs", "save_class", name, subjects=("WAL", "sqlite3"))
+        for name in _CLASS_NAMES
+    ),
+    *(
+        Row(f"replay and decode 20,000 `{name}`", "ms", "replay_class", name, subjects=("WAL", "sqlite3"))
+        for name in _CLASS_NAMES
+    ),
 ]
 BYTES = [
     Row("save 1 `Entry`", "µs", "save", 1, 5),
@@ -56,7 +64,7 @@ BYTES = [
     Row("peak memory to replay 100 MB", "MB", "replay_memory", 100, 1),
 ]
 QUEUES = [Row("put and take jobs, 64 threads", "jobs/s", "put_and_take", 64)]
-WARM_UP = [Row(f"save 1 `Entry` after {count:,} saves", "µs", "save_after", count) for count in (0, 1500, 6000)]
+WARM_UP = [Row(f"save 1 `Entry` after {count:,} saves", "µs", "save_after", count) for count in (0, 1500, 4000)]
 
 TABLES = {"records": RECORDS, "classes": CLASSES, "bytes": BYTES, "queues": QUEUES, "warm-up": WARM_UP}
 ROWS = [row for table in TABLES.values() for row in table]
