@@ -7,6 +7,7 @@ import pytest
 from benchmarks.soak import MAX_RATIO, SERVICES, age, simulated_clock
 
 
+@pytest.mark.slow
 @pytest.mark.posix("/dev/fd lists the descriptors")
 @pytest.mark.parametrize("name", SERVICES)
 def test_disk_space_and_descriptors_do_not_grow_with_age(memory, name, monkeypatch):

@@ -214,6 +214,7 @@ class TestOnPostgres(RemoteConformance):
     kind = "postgres"
 
 
+@pytest.mark.slow
 class TestOnS3(RemoteConformance):
     kind = "s3"
 

@@ -145,6 +145,7 @@ def check(log: Sample, name: str, data: bytes, start: int, stop: int) -> str:
     return "torn"
 
 
+@pytest.mark.slow
 def test_no_flipped_bit_gives_a_wrong_record_or_loses_acknowledged_saves() -> None:
     # The Go original panics at 2 percent of the flips, returns wrong records at a few, and would truncate acknowledged
     # records at 6 percent.
@@ -163,6 +164,7 @@ def test_no_flipped_bit_gives_a_wrong_record_or_loses_acknowledged_saves() -> No
         assert (outcomes["torn"] > 0) == log.marked  # in the last group
 
 
+@pytest.mark.slow
 def test_no_lost_bytes_give_a_wrong_record_or_lose_acknowledged_saves() -> None:
     for log in samples():
         outcomes: Counter[str] = Counter()
@@ -192,6 +194,7 @@ def test_a_sector_that_is_lost_or_holds_another_one_gives_no_wrong_record() -> N
                 check(log, name, data[:start] + other[: stop - start] + data[stop:], start, stop)
 
 
+@pytest.mark.slow
 def test_a_file_of_any_length_gives_its_complete_saves_unless_later_segments_follow() -> None:
     for log in samples():
         for name, data, size in log.places(1, beyond=SECTOR):

@@ -159,6 +159,7 @@ def test_a_segment_in_use_is_removed_later(path: Path) -> None:
     assert first_indexes(path) == [33, 38]
 
 
+@pytest.mark.slow
 def test_a_failed_release_can_be_repeated(tmp_path: Path) -> None:
     """Whichever call fails, everything that is left can be recovered."""
     original = grown(tmp_path / "original", 40, *SNAPSHOTS)
@@ -179,6 +180,7 @@ def test_a_failed_release_can_be_repeated(tmp_path: Path) -> None:
             break
 
 
+@pytest.mark.slow
 def test_no_crash_leaves_a_snapshot_without_its_entries(caplog: pytest.LogCaptureFixture) -> None:
     """At any moment of saves, snapshots, and releases, each snapshot that the log knows can be recovered from."""
     caplog.set_level(logging.CRITICAL, logger="wal")
