@@ -13,6 +13,8 @@ from functools import cache
 from itertools import pairwise
 from typing import Any, NamedTuple
 
+import pytest
+
 import wal
 from support.damage import SECTOR, flipped, noise
 from support.formats import BOTH_FORMATS
