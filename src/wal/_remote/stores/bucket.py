@@ -273,6 +273,8 @@ class ObjectStore(Store):
         def connect(silence_s: float) -> Any:
             silence_ms = math.ceil(1000 * silence_s)
             timeouts = {"read_timeout": f"{silence_ms}ms", "timeout": f"{100 * silence_ms}ms"}
+            if [*map(int, obstore.__version__.split(".")[:2])] < [0, 11]:  # it limits only whole requests
+                timeouts = {"timeout": f"{silence_ms}ms"}
             defaults = {"allow_http": True} | ({} if "timeout" in client_options else timeouts)
             with _translated_errors(self.name):
                 return obstore.store.from_url(url, client_options=defaults | client_options, **options)
