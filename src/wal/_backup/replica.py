@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from .._deprecation import old_replicas
 from .._disk.files import OPERATING_SYSTEM
@@ -16,13 +16,16 @@ from .._engine.findings import LostSnapshotError
 from .._engine.inspection import Progress
 from .._engine.removal import Copied, file_of_copy, keep_uncopied
 from .._errors import CompactedError, CorruptionError, UnavailableError, WALNotFoundError
-from .._remote.objects import LogObject
+from .._remote.objects import LogObject, LogObjects
 from .._remote.requests import RepeatedRequests
 from .._remote.store import Store, identity_of
+from .._remote.values import Extent
 from .cut import Limit, Reached, out_of_reach
 from .point_restore import PointRestore
-from .points import RESTORED_FROM, Points
+from .points import BLOB_BITS, RESTORED_FROM, Points, last_intact
 from .staging import clear_directory
+
+_T = TypeVar("_T")
 
 
 class Extremes(NamedTuple):
@@ -48,6 +51,9 @@ def is_empty(store: Store) -> bool:
 class Replica:
     """Reads a replica without changing it: as it is now, or as it was after the object ``last``."""
 
+    cut_off_by: CorruptionError | None = None
+    """The damage that follows ``last``, if that is why the replica ends there."""
+
     def __init__(self, store: Store, progress: Progress | None = None, last: LogObject | None = None) -> None:
         self._store, self._progress = store, progress
         self.points = points = Points(store, last=last)
@@ -62,7 +68,8 @@ class Replica:
             return Extremes(*self.old.extremes())
         with suppress(WALNotFoundError):
             old = self.old and Extremes(*self.old.extremes())
-        oldest = self.points.at(newest.oldest)
+        oldest = self.points.around(lambda point: False)[1] if self.points.damaged else None
+        oldest = oldest or self.points.at(newest.oldest)
         index = oldest.last_index if SegmentName.parse(oldest.start).sequence else min(oldest.last_index, 1)
         if old:
             oldest, index = oldest._replace(time=old.oldest_s), old.oldest_index or index
@@ -135,3 +142,34 @@ class Replica:
                 raise
             reason = f"{self.points.path}: the restore point expired while it was read. Try again, or raise keep_s"
             raise CompactedError(index, reason) from error
+
+
+def read_around_damage(store: Store, read: Callable[[Replica], _T], progress: Progress | None = None) -> _T:
+    """
+    Call a function with a replica, and again whenever it meets damage that it may not need.
+
+    The next attempt passes over the points that depend on a damaged one, or else ignores all points from the damage on.
+    """
+    objects, last, oldest, base = LogObjects(store), None, 0, 0
+    damage: CorruptionError | None = None
+    damaged: set[int] = set()
+    while True:
+        try:
+            points = (replica := Replica(store, progress, last)).points
+            oldest, base = max(oldest, points.newest.oldest), points.newest.base  # an earlier one knows of less expiry
+            points.newest, points.damaged = points.newest._replace(oldest=oldest), damaged
+            replica.cut_off_by = damage if last else None
+            return read(replica)
+        except (CompactedError, UnavailableError) as error:
+            raise damage or error from None
+        except CorruptionError as error:
+            series, name = error.path.parent.name, error.path.name
+            if error is damage or series not in ("log", "blobs") or not name.isdecimal():
+                raise
+            damage, number = error, int(name) >> (BLOB_BITS if series == "blobs" else 0)
+            if series == "log" and number < base and number not in damaged:
+                damaged.add(number)
+            else:
+                last = last_intact(objects, min(number, last.number if last else number) - 1, oldest or 1)
+                if last is None or not Extent.of(last).note:  # nothing was replicated before
+                    raise

@@ -7,22 +7,17 @@ import logging
 import math
 import os
 from contextlib import closing
-from pathlib import Path
 from typing import Any
 
 from .._deprecation import legacy
 from .._engine.inspection import Progress
-from .._errors import CompactedError, CorruptionError, UnavailableError
 from .._locations import local_path
-from .._remote.objects import LogObjects
 from .._remote.store import Store
 from .._remote.urls import open_store
-from .._remote.values import Extent
 from .._times import Time, format_time
 from .._wal.records import RecordRegistry
 from .cut import Limit, Reached
-from .points import BLOB_BITS, last_intact
-from .replica import Replica
+from .replica import Replica, read_around_damage
 from .staging import clear_directory, new_directory
 
 _logger = logging.getLogger("wal")
@@ -68,8 +63,18 @@ def restore(
 def restore_to(store: str | Store, path: str | os.PathLike[str], limit: Limit, progress: Progress | None) -> Reached:
     """Restore a log, and return where it ends."""
     target = local_path(path)
+
+    def attempt(replica: Replica) -> tuple[Reached, float]:
+        clear_directory(staging)
+        if replica.cut_off_by and limit.index is None and (limit.time or 0) > replica.newest_s():
+            raise replica.cut_off_by
+        return replica.restore(staging, limit), math.inf if replica.cut_off_by else replica.newest_s()
+
     with closing(open_store(store)) as source, new_directory(target) as staging:
-        reached, newest_s = _restore_around_damage(source, staging, limit, progress)
+        if limit.is_latest:  # this never falls back to an earlier state
+            reached, newest_s = attempt(Replica(source, progress))
+        else:
+            reached, newest_s = read_around_damage(source, attempt, progress)
 
     def warn(problem: str) -> None:
         _logger.warning("%s: %s", target, problem, extra={"wal_event": "restored_short", "wal_path": str(target)})
@@ -81,38 +86,3 @@ def restore_to(store: str | Store, path: str | os.PathLike[str], limit: Limit, p
     if limit.index is not None and reached.index != limit.index:
         warn(f"the log has skipped index {limit.index:,}, so the restore ends before that, at {reached.index:,}")
     return reached
-
-
-def _restore_around_damage(
-    store: Store, directory: Path, limit: Limit, progress: Progress | None
-) -> tuple[Reached, float]:
-    """
-    Restore, and also return the time of the newest point. Damage that the limit may not need costs another attempt.
-
-    That passes over the points that depend on a damaged one, or else ignores all points from the damage on.
-    """
-    objects, last, oldest, base = LogObjects(store), None, 0, 0
-    damage: CorruptionError | None = None
-    damaged: set[int] = set()
-    while True:
-        try:
-            points = (replica := Replica(store, progress, last)).points
-            oldest, base = max(oldest, points.newest.oldest), points.newest.base  # an earlier one knows of less expiry
-            points.newest, points.damaged = points.newest._replace(oldest=oldest), damaged
-            if damage and last and limit.index is None and (limit.time or 0) > replica.newest_s():
-                raise damage
-            return replica.restore(directory, limit), math.inf if last else replica.newest_s()
-        except (CompactedError, UnavailableError) as error:
-            raise damage or error from None
-        except CorruptionError as error:
-            series, name = error.path.parent.name, error.path.name
-            if limit.is_latest or error is damage or series not in ("log", "blobs") or not name.isdecimal():
-                raise
-            damage, number = error, int(name) >> (BLOB_BITS if series == "blobs" else 0)
-            if series == "log" and number < base and number not in damaged:
-                damaged.add(number)
-            else:
-                last = last_intact(objects, min(number, last.number if last else number) - 1, oldest or 1)
-                if last is None or not Extent.of(last).note:  # nothing was replicated before
-                    raise
-            clear_directory(directory)
