@@ -2,6 +2,8 @@
 
 import json
 import os
+import subprocess
+import sys
 import threading
 import time
 
@@ -96,6 +98,16 @@ def test_a_running_replicator_gets_three_intervals_and_an_idle_log_is_up_to_date
             age(log.path, 7200)
             code, replica, _ = status(log.path)
             assert (code, replica["is_running"]) == (Exit.OK, True)
+
+
+def test_another_process_sees_a_replicator_until_that_is_killed(tmp_path):
+    wal.open(path := tmp_path / "log").close()
+    code = "import sys, wal; copier = wal.Replicator(*sys.argv[1:]); copier.sync(); print(flush=True); input()"
+    command = [sys.executable, "-c", code, path, (tmp_path / "replica").as_uri()]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as child:
+        assert child.stdout.readline() and status(path)[1]["is_running"]
+        child.kill()
+    wait_until(lambda: not status(path)[1]["is_running"])
 
 
 def test_metrics_export_the_lag(memory):

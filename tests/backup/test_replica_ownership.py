@@ -89,7 +89,6 @@ def test_after_an_error_nobody_takes_the_copy_back(tmp_path: Path) -> None:
             ReplicaWriter(OPERATING_SYSTEM, path, store, None, again.owner)
 
 
-@pytest.mark.posix("Windows cannot delete the directory while the replicator has its copied-* file open")
 def test_a_new_log_in_the_same_directory_is_noticed(tmp_path: Path) -> None:
     """Nothing of it can be added to the copy. So ``sync`` must not return."""
     path = tmp_path / "events"

@@ -10,17 +10,17 @@ import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import Future
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from typing import Any, Self
 
 from .._disk.files import OPERATING_SYSTEM
 from .._disk.ownership import Uncopyable
+from .._disk.probe import hold
 from .._disk.threads import Lock
 from .._engine.calls import Calls
 from .._engine.inspection import Progress
-from .._engine.owned_file import OwnedFile
 from .._engine.removal import OVERDUE_S, Copied, file_of_copy
-from .._errors import FencedError, StoreUnavailableError, WALClosedError, WALExistsError, WALLockedError
+from .._errors import FencedError, StoreUnavailableError, WALClosedError, WALExistsError
 from .._locations import local_path
 from .._remote.requests import impatient
 from .._remote.store import Store, identity_of
@@ -98,7 +98,7 @@ class Replicator(Uncopyable):
         self._writer: ReplicaWriter | None = None
         self._segments = find_layout(self.path).segments
         self._copied = Copied("", identity_of(self._store), 0, 0, time.time())
-        self._held: OwnedFile | None = None
+        self._held: ExitStack | None = None
         with (
             suppress(StoreUnavailableError),
             impatient(START_S),
@@ -117,10 +117,10 @@ class Replicator(Uncopyable):
         return writer
 
     def _hold(self) -> None:
-        """Lock the ``copied-*`` file, to show that this replicator is running. Its predecessor may still have it."""
-        with suppress(OSError, WALLockedError):
+        """Hold the ``copied-*`` file, to show that this replicator is running. Its predecessor may still have it."""
+        with suppress(OSError):
             if self._retains and not self._held:
-                self._held = OwnedFile(OPERATING_SYSTEM, file_of_copy(self._segments, self._copied.store), "")
+                self._held = hold(file_of_copy(self._segments, self._copied.store))
 
     def _spawn(self, work: Callable[[], Any]) -> Future[Any]:
         """Run a function in a thread that ``close`` waits for. An executor's would keep the process from exiting."""

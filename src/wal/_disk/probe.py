@@ -3,12 +3,16 @@
 
 from __future__ import annotations
 
+import sys
 import time
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from .files import READ, READ_WRITE, File, FileSystem, OperatingSystem, open_directory
+from .files import OPERATING_SYSTEM, READ, READ_WRITE, File, FileSystem, OperatingSystem, open_directory
+
+if sys.platform == "win32":
+    from . import win32
 
 PROBE_ATTEMPTS = 20
 PROBE_DELAY_S = 0.001
@@ -44,9 +48,32 @@ def _probe(file: File) -> bool:
     return True
 
 
+def hold(path: Path) -> ExitStack:
+    """
+    Make ``is_held`` true for a file until the result is closed, or raise ``OSError``.
+
+    Windows cannot delete or move a directory in which a file is open, so there a named mutex stands in for the lock.
+    """
+    with ExitStack() as stack:
+        if sys.platform == "win32":
+            win32.create_mutex(path, stack)
+        else:
+            file = stack.enter_context(File(OPERATING_SYSTEM, path, READ_WRITE))
+            acquire(file.fs.relock_directory, file.fd)
+            stack.callback(_unlock, file)
+        return stack.pop_all()
+
+
+def _unlock(file: File) -> None:
+    if file.fd >= 0:  # a forked child has closed its copy, but one that is just being started may still have it
+        file.fs.unlock_directory(file.fd)
+
+
 def is_held(fs: FileSystem, path: Path) -> bool:
-    """Return whether any descriptor keeps holding ``lock_directory`` on a directory or a file that exists."""
+    """Return whether anyone keeps ``lock_directory`` on a directory or a file that exists, or has called ``hold``."""
     is_directory = fs.is_directory(path)
+    if sys.platform == "win32" and not is_directory and win32.has_mutex(path):
+        return True
     if is_directory and isinstance(fs, OperatingSystem) and fs.was_never_locked(path):
         return False
     with suppress(FileNotFoundError), open_directory(fs, path) if is_directory else File(fs, path, READ) as file:

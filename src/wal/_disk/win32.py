@@ -26,7 +26,8 @@ _FILE_FLAG_BACKUP_SEMANTICS = 0x02000000
 _LOCKFILE_FAIL_IMMEDIATELY, _LOCKFILE_EXCLUSIVE_LOCK = 1, 2
 _MOVEFILE_REPLACE_EXISTING, _MOVEFILE_WRITE_THROUGH = 1, 8
 _FILE_END_OF_FILE_INFO = 6
-_ERROR_LOCK_VIOLATION, _ERROR_HANDLE_EOF, _ERROR_NOT_LOCKED = 33, 38, 158
+_SYNCHRONIZE = 0x00100000
+_ERROR_ACCESS_DENIED, _ERROR_LOCK_VIOLATION, _ERROR_HANDLE_EOF, _ERROR_NOT_LOCKED = 5, 33, 38, 158
 _ERRNOS = {39: errno.ENOSPC, 223: errno.EFBIG, 1117: errno.EIO, 1295: errno.ENOSPC}
 """HANDLE_DISK_FULL, FILE_TOO_LARGE, IO_DEVICE and DISK_QUOTA_EXCEEDED, which Python would report as EINVAL."""
 
@@ -48,6 +49,8 @@ _kernel.UnlockFileEx.argtypes = HANDLE, DWORD, DWORD, DWORD, POINTER(_Overlapped
 _kernel.FlushFileBuffers.argtypes = _kernel.CloseHandle.argtypes = (HANDLE,)
 _kernel.SetFileInformationByHandle.argtypes = HANDLE, c_int, POINTER(c_uint64), DWORD
 _kernel.MoveFileExW.argtypes = LPCWSTR, LPCWSTR, DWORD
+_kernel.CreateMutexW.argtypes, _kernel.CreateMutexW.restype = (c_void_p, c_int, LPCWSTR), HANDLE
+_kernel.OpenMutexW.argtypes, _kernel.OpenMutexW.restype = (DWORD, c_int, LPCWSTR), HANDLE
 
 _handle = msvcrt.get_osfhandle
 
@@ -164,6 +167,26 @@ def unlock_content(fd: int) -> None:
 
     with suppress(portalocker.LockException):
         locker().unlock(fd)
+
+
+def _mutex_name(path: Path) -> str:
+    from hashlib import sha256  # loads OpenSSL, which most programs never need
+
+    return "Global\\wal-" + sha256(os.fsencode(os.path.normcase(os.path.realpath(path)))).hexdigest()
+
+
+def create_mutex(path: Path, stack: ExitStack) -> None:
+    """Make a mutex that is named after a file exist until the stack is closed, or the process ends."""
+    if not (handle := _kernel.CreateMutexW(None, False, _mutex_name(path))):
+        raise _last_error(path)
+    stack.callback(_kernel.CloseHandle, handle)
+
+
+def has_mutex(path: Path) -> bool:
+    """Return whether that mutex exists on this machine. Access is denied if it belongs to another user."""
+    if handle := _kernel.OpenMutexW(_SYNCHRONIZE, False, _mutex_name(path)):
+        _kernel.CloseHandle(handle)
+    return bool(handle) or ctypes.get_last_error() == _ERROR_ACCESS_DENIED
 
 
 def move(old: Path, new: Path, *, replace: bool) -> None:
