@@ -112,6 +112,15 @@ def read_durable(
     return SaveReader(fs, path, names, start=start, limit=limit)
 
 
+def read_positions(path: Path, fs: FileSystem = OPERATING_SYSTEM) -> dict[str, bytes]:
+    """Return the content of each consumer's file, by its path in the log."""
+    positions = {}
+    for found in position_files(path, fs=fs).values():
+        with suppress(FileNotFoundError), File(fs, found, READ) as file:
+            positions[f"{CONSUMERS}/{found.name}"] = file.read(0, file.size())
+    return positions
+
+
 class Capture:
     """
     Takes images of a log. Not thread-safe.
@@ -161,7 +170,7 @@ class Capture:
     def _attempt(self, stack: ExitStack) -> Image | None:
         stack.close()
         fs, self._held = self.fs, {}
-        names, positions = segments_after(fs, self.path, None), self._read_positions()
+        names, positions = segments_after(fs, self.path, None), read_positions(self.path, fs)
         live = None if self.has_values else read_tail(self.path / LIVE, fs)
         snapshots = {}
         for number, name in enumerate(map(snapshot_name, self.snapshots.indexes())):
@@ -206,13 +215,6 @@ class Capture:
                     self.first_entry = decode_truncation(block.data[number])[0].first_index
                     self._floor = max(self._floor, self.first_entry - 1)
         return reader
-
-    def _read_positions(self) -> dict[str, bytes]:
-        positions = {}
-        for path in position_files(self.path, fs=self.fs).values():
-            with suppress(FileNotFoundError), File(self.fs, path, READ) as file:
-                positions[f"{CONSUMERS}/{path.name}"] = file.read(0, file.size())
-        return positions
 
     def _last_value(self, end: End) -> int:
         record = self.last_record(end)

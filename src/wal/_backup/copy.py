@@ -3,18 +3,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from .._disk.files import OPERATING_SYSTEM, READ, READ_WRITE, File, make_directories
+from .._disk.files import OPERATING_SYSTEM, READ, READ_WRITE, File
 from .._engine.findings import LostSnapshotError
 from .._engine.inspection import Progress
 from .._engine.saves import retry_if_purged
-from .._engine.tail import CONSUMERS
 from .._errors import WALExistsError
-from .._log.local.position import position_files
 from .._segment.decoder import Decoder, Position
 from .._segment.encoder import Encoder
 from .._storage.log_start import LogStart
@@ -22,7 +19,7 @@ from .._wal.records.registry import RecordRegistry
 from .capture import Capture, Image, read_chunks, snapshot_index
 from .check import check_with_any_classes
 from .progress import ByteProgress
-from .staging import new_directory, write_file
+from .staging import new_directory, write_file, write_positions
 
 _FS = OPERATING_SYSTEM
 _CHUNK_BYTES = 1 << 20
@@ -83,9 +80,7 @@ def _copy_image(capture: Capture, image: Image, target: Path, copied: set[str], 
                 write_file(target / name, meter.count(read_chunks(file, 0, file.size(), _CHUNK_BYTES)))
     if len(intact) < len(image.snapshots):
         LogStart.read(capture.path).check(capture.snapshots, intact=intact)
-    for name, data in image.positions.items():
-        make_directories(_FS, target / CONSUMERS)
-        write_file(target / name, [data])
+    write_positions(target, image.positions)
     with File(_FS, target / image.end.segment, READ_WRITE) as file:
         last = Decoder(file.read, image.end.size, Position(image.end.last, None))
         next(last.blocks())
@@ -96,17 +91,5 @@ def copy_snapshots(source: Path, target: Path, suffixes: str | tuple[str, ...] =
     """Copy the snapshot files of a log that is not in use, or the databases that early releases kept next to them."""
     for name in _FS.listdir(source):
         if name.endswith(suffixes):
-            with suppress(FileNotFoundError):
-                write_file(target / name, _chunks_of(source / name))
-
-
-def copy_positions(source: Path, target: Path) -> None:
-    """Copy the positions of the consumers of a log that is not in use."""
-    for file in position_files(source).values():
-        make_directories(_FS, target / CONSUMERS)
-        write_file(target / file.relative_to(source), _chunks_of(file))
-
-
-def _chunks_of(path: Path) -> Iterator[bytes]:
-    with File(_FS, path, READ) as file:
-        yield from read_chunks(file, 0, file.size(), _CHUNK_BYTES)
+            with suppress(FileNotFoundError), File(_FS, source / name, READ) as file:
+                write_file(target / name, read_chunks(file, 0, file.size(), _CHUNK_BYTES))

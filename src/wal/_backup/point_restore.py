@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator
 from itertools import chain
 from pathlib import Path
 
-from .._disk.files import OPERATING_SYSTEM, make_directories
+from .._disk.files import OPERATING_SYSTEM
 from .._engine.directory import SegmentName
 from .._engine.findings import LostSnapshotError
 from .._engine.inspection import Progress
@@ -30,7 +30,7 @@ from .check import check_opens
 from .cut import Cut, Limit, Reached, out_of_reach
 from .points import UNFINISHED, Manifest, Point, Points, StoredFile, unpack_text
 from .progress import ByteProgress
-from .staging import clear_directory, write_file
+from .staging import clear_directory, write_file, write_positions
 
 _FS = OPERATING_SYSTEM
 
@@ -151,10 +151,9 @@ class PointRestore:
                 raise out_of_reach(self._points.path, limit)
             for name, file in (new.files | old.files).items():
                 if name.startswith(f"{CONSUMERS}/"):
-                    make_directories(_FS, directory / CONSUMERS)
                     # Where a consumer was before its first point is unknown, so it gets all values again.
                     highest = last if name in old.files else value_before(_FS, directory, SegmentName.parse(base.start))
-                    write_file(directory / name, [limit_position(unpack_text(file.text), highest)])
+                    write_positions(directory, {name: limit_position(unpack_text(file.text), highest)})
         else:
             # The file that a point has ahead of its marker may be one that a crash or a failover has left behind.
             later = {index for index, at in cut.markers.items() if after and (not before or at > before.end[:2])}

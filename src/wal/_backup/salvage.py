@@ -19,12 +19,14 @@ from .._segment.format import RecordType
 from .._storage.log_start import LogStart
 from .._wal.records.defaults import Entry
 from .._wal.records.registry import RecordRegistry
+from .capture import read_positions
 from .check import check_with_any_classes
-from .copy import copy_positions, copy_snapshots
+from .copy import copy_snapshots
 from .indexed import missing_ranges, write_local_log
 from .record_indexes import RecordIndexes, empty_marker
 from .rewrite import rewrite_section, rewrite_truncated
 from .scan import LogScan
+from .staging import write_positions
 from .survey import Survey
 
 
@@ -78,7 +80,7 @@ def salvage_values(scan: LogScan, target: Path) -> Salvaged:
         expected = range(next(filter(scan.snapshots.is_intact, scan.snapshots.indexes()), 0) + 1, expected.stop)
     saved = write_local_log(target, scan.kind or LOG, expected, intact())
     copy_snapshots(scan.snapshots.path, target)
-    copy_positions(scan.path, target)
+    write_positions(target, read_positions(scan.path))
     return Salvaged(damage, sum(map(len, saved)), saved, missing_ranges(saved, expected))
 
 

@@ -93,6 +93,13 @@ def write_file(path: Path, chunks: Iterable[bytes]) -> None:
         _FS.fsync(file.fd)
 
 
+def write_positions(directory: Path, positions: dict[str, bytes]) -> None:
+    """Create the files of consumers, given by their paths in the log."""
+    for name, data in positions.items():
+        make_directories(_FS, directory / CONSUMERS)
+        write_file(directory / name, [data])
+
+
 def is_unfinished(path: Path) -> bool:
     """Return whether a directory is being filled, or was when its process crashed."""
     try:
@@ -105,10 +112,7 @@ def is_unfinished(path: Path) -> bool:
 def clear_directory(path: Path) -> None:
     """Delete the files of a log, and nothing else."""
     for name in filter(_is_log_file, _FS.listdir(path)):
-        if _FS.is_directory(path / name):
-            _remove_tree(path / name)
-        else:
-            _FS.unlink(path / name)
+        _remove_tree(path / name)
 
 
 def _walk(path: Path) -> Iterator[Path]:

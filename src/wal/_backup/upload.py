@@ -8,9 +8,9 @@ the next attempt takes over and discards the partial copy.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator
+from contextlib import closing
 from dataclasses import replace
-from itertools import chain
 from pathlib import Path
 
 from .._disk.files import OPERATING_SYSTEM
@@ -24,8 +24,7 @@ from .._log.remote.registry import Registry
 from .._remote.objects import LogObject
 from .._remote.store import Store
 from .._remote.values import KINDS, Extent, ValueWriter
-from .._segment.batch import MAKERS, pack, unpack
-from .._segment.decoder import Frame
+from .._segment.batch import MAKERS, Batch, pack, unpack
 from .._segment.format import RecordType
 from .._storage.layout import find_layout
 from .._storage.log_start import LogStart
@@ -33,7 +32,7 @@ from .._storage.remote.snapshots import StoredSnapshots
 from .._wal.snapshots import Snapshotter
 from .capture import check_whole, read_durable
 from .copy import NeedsReplicaError
-from .indexed import write_indexed
+from .indexed import regroup
 
 _FS = OPERATING_SYSTEM
 
@@ -51,11 +50,8 @@ class UploadWriter(ValueWriter):
     It deletes what an interrupted copy has left, and raises ``WALExistsError`` if there is a log that has had values.
     """
 
-    def __init__(self, store: Store, kind: str, first_index: int) -> None:
+    def __init__(self, store: Store, first_index: int) -> None:
         super().__init__(store, PARTIAL)
-        self._kind = kind
-        self.group_bytes = min(ENOUGH_BYTES, self.max_bytes)
-        self.keeps_times = False  # one request per timestamp would be too slow
         self.log.fence = replace(self.log.fence, kind=PARTIAL)  # there may have been a log without values
         new, last = self._extent.next()._replace(start=self.log.next_number), first_index - 1
         new = new._replace(last_index=last, index_before=last, first_index=first_index, trimmed_bytes=new.written_bytes)
@@ -68,20 +64,20 @@ class UploadWriter(ValueWriter):
             raise WALExistsError(self.objects.path.parent, f"there is a {last.kind} here already; use another URL")
         return extent
 
-    def add(self, first: int, time_ns: int, values: Sequence[bytes]) -> None:
-        """Append values. If there is a gap before them, it counts as a part of their object."""
-        size, limit = len(values[0]), self.max_bytes - 4  # an oversized value arrives alone
-        if size > limit:
-            raise EntryTooLargeError(size, limit, f"value {first} has {size:,} bytes, and this store accepts {limit:,}")
-        self._advance(first + len(values) - 1, pack(self.log.next_number, first, time_ns, values))
+    def add(self, batches: Iterable[Batch]) -> None:
+        """Append values. A gap counts as a part of the next object. One request per timestamp would be too slow."""
+        for _, first, time_ns, values in regroup(batches, min(ENOUGH_BYTES, self.max_bytes), keeps_times=False):
+            size, limit = len(values[0]), self.max_bytes - 4  # an oversized value arrives alone
+            if size > limit:
+                reason = f"value {first} has {size:,} bytes, and this store accepts {limit:,}"
+                raise EntryTooLargeError(size, limit, reason)
+            batch = pack(self.log.next_number, first, time_ns, values)
+            self._append(batch, self._extent.next()._replace(last_index=first + len(values) - 1))
 
-    def finish(self, last_index: int) -> None:
-        """Make the log available. ``last_index`` is greater than that of the last value if later ones were lost."""
-        self.log.fence = replace(self.log.fence, kind=self._kind)
-        self._advance(last_index, b"")
-
-    def _advance(self, last_index: int, batch: bytes) -> None:
-        self._append(batch, self._extent.next()._replace(last_index=last_index))
+    def finish(self, kind: str, at_least: int) -> None:
+        """Make the log available. Its last index is ``at_least``, even if the values before that were lost."""
+        self.log.fence = replace(self.log.fence, kind=kind)
+        self._append(b"", self._extent.next()._replace(last_index=max(self._extent.last_index, at_least)))
 
 
 def copy_to_store(source: Path, store: Store, progress: Progress | None = None) -> str:
@@ -91,10 +87,8 @@ def copy_to_store(source: Path, store: Store, progress: Progress | None = None) 
     The copy has everything that was durable when this was called. When this returns, it is complete and durable.
     It returns the name of what opens the copy, such as ``wal.open``.
     """
-    try:
+    with closing(store):
         return retry_if_purged(lambda: _copy(source, store, progress))
-    finally:
-        store.close()
 
 
 def _copy(source: Path, store: Store, progress: Progress | None = None) -> str:
@@ -110,24 +104,22 @@ def _copy(source: Path, store: Store, progress: Progress | None = None) -> str:
         pass  # all of them have just been replaced
     LogStart.of_values(metadata, first).check(snapshots)
     reader = read_durable(source, names)
-    writer = UploadWriter(store, KINDS[metadata], first)
-    frames = chain.from_iterable(_verified_saves(reader, progress))
-    written = write_indexed(writer, (unpack(frame.data) for frame in frames if frame.type is RecordType.ENTRY))
-    last = written[-1][-1] if written else first - 1
+    writer = UploadWriter(store, first)
+    writer.add(_verified_batches(reader, progress))
     stored = StoredSnapshots(store, writer)
     stored.remove_before(1 << 47)  # those of an interrupted copy
     if snapshot:
         stored.save(snapshot)
     Registry(store, writer.objects.path.parent).add_all(first, positions)
-    writer.finish(max(last, value_before(_FS, source, reader.name)))
+    writer.finish(KINDS[metadata], value_before(_FS, source, reader.name))
     return MAKERS[metadata]
 
 
-def _verified_saves(reader: SaveReader, progress: Progress | None) -> Iterator[list[Frame]]:
-    """Yield the saves of a log, then raise ``CorruptionError`` if its end is damaged or missing."""
+def _verified_batches(reader: SaveReader, progress: Progress | None) -> Iterator[Batch]:
+    """Yield the batches of a log, then raise ``CorruptionError`` if its end is damaged or missing."""
     meter = SegmentProgress(reader.directory, reader.names, progress)
     for save in reader:
         meter.advance(reader.path, save[-1].end)
-        yield save
+        yield from (unpack(frame.data) for frame in save if frame.type is RecordType.ENTRY)
     check_whole(reader)
     meter.finish()
