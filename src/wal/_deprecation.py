@@ -11,13 +11,14 @@ import os
 import sys
 import warnings
 from collections.abc import Callable, Sequence
-from functools import partial, wraps
+from functools import wraps
 from importlib import import_module
+from importlib.machinery import ModuleSpec
 from inspect import iscoroutinefunction
-from types import GenericAlias
+from types import GenericAlias, ModuleType
 from typing import Any, NamedTuple, TypeVar, cast
 
-from ._errors import StoreRefusedError
+from ._errors import OperationalError, StoreRefusedError, UsageError
 
 _T = TypeVar("_T", bound=Callable[..., Any])
 
@@ -51,11 +52,17 @@ class _Member:
 
     # Not a property, which would stop programs from setting an attribute of the same name.
 
-    def __init__(self, owner: str, name: str) -> None:
-        self._get = partial(_member, owner, name)
+    def __init__(self, name: str) -> None:
+        self._name = name
 
     def __get__(self, instance: object, cls: type | None = None) -> Any:
-        return self if instance is None else self._get(instance)
+        if instance is None:
+            return self
+        member, advice = _MEMBERS[self._name]
+        if member is None:
+            raise AttributeError(f"{self._name} is not supported; {advice}")
+        warn(self._name, advice)
+        return _resolve(member).__get__(instance)
 
 
 def has_legacy_callbacks(observer: object) -> bool:
@@ -95,31 +102,64 @@ _METHODS = {
 }
 _CONSTRUCTORS = {"Retention": _Call("retention.new", ("segments", "archived"), lambda args, _: len(args) > 2)}
 
-# These go through ``__getattr__``, which keeps them out of ``dir`` and ``help``.
-_ATTRIBUTES = {
-    "LogReport": "last_index",
-    "RemoteStorage": "epoch",
-    "Retention": "archived segments",
-    "SimulatedDisk": "allocate",
-    "SnapshotSave": "database",
-    "Snapshotter": "db_path fs load_newest_available names release release_dbs save_db_from set_aside sweep",
+_OWN_FILES = "store the database in a SnapshotData, or manage the file yourself"
+_MEMBERS: dict[str, tuple[str | property | None, str]] = {
+    "AsyncFollower.stop": ("names.stop", "use close()"),
+    "FileStorage.log": (property(lambda storage: storage), "a FileStorage is a WAL"),
+    "Follower.stop": (property(lambda follower: follower.close), "use close()"),
+    "LogReport.last_index": ("names.last_index", "use WALReader.last_index"),
+    "RawRecord.length": (property(lambda record: record.end - record.offset), "use end - offset"),
+    "RemoteStorage.epoch": (None, "catch wal.FencedError to detect a takeover"),
+    "Retention.archived": (property(lambda _: None), "use wal.Replicator"),
+    "Retention.segments": (property(lambda _: 0), "keep more snapshots instead"),
+    "SimulatedDisk.allocate": (None, "extend the file with truncate()"),
+    "SnapshotSave.database": (property(lambda event: event.path.suffix == ".db"), "check the path"),
+    "Snapshotter.db_path": ("snapshots.db_path", _OWN_FILES),
+    "Snapshotter.fs": (property(lambda snapshotter: snapshotter._fs), "keep your own reference"),
+    "Snapshotter.load_newest_available": ("snapshots.load_newest_available", "use load(indexes)"),
+    "Snapshotter.names": ("snapshots.names", "use indexes()"),
+    "Snapshotter.release": ("snapshots.release", "use remove_before()"),
+    "Snapshotter.release_dbs": ("snapshots.release_dbs", _OWN_FILES),
+    "Snapshotter.save_db_from": ("snapshots.save_db_from", _OWN_FILES),
+    "Snapshotter.set_aside": ("snapshots.set_aside", "load() skips damaged snapshots"),
+    "Snapshotter.sweep": ("snapshots.sweep", "use remove_temporary_files()"),
+    "WAL.has_state": ("names.has_state", "use state"),
+    "WAL.read_all": ("names.read_all", "use wal.read_wal()"),
+    "WAL.replay": ("names.replay", "iterate over a wal.WALReader"),
 }
-# These are descriptors, because ``__getattr__`` slows every attribute lookup and the classes are on hot paths.
-_PROPERTIES = {
-    "WAL": "has_state read_all replay",
-    "FileStorage": "log",
-    "Follower": "stop",
-    "AsyncFollower": "stop",
-    "RawRecord": "length",
+_ON_HOT_PATHS = ("WAL", "FileStorage", "Follower", "AsyncFollower", "RawRecord")
+"""``__getattr__`` keeps members out of ``dir`` and ``help``, but slows every lookup. These classes get descriptors."""
+
+_RENAMED = {
+    "wal.CRCMismatchError": "CorruptionError",
+    "wal.ClusterUnavailableError": "StoreUnavailableError",
+    "wal.GroupCommit": "Commit",
+    "wal.IndexGapError": "CorruptionError",
+    "wal.MetadataConflictError": "CorruptionError",
+    "wal.NoSnapshotError": "SnapshotNotFoundError",
+    "wal.QuotaExceededError": "StoreRefusedError",
+    "wal.ReadWAL": "OpenedLog",
+    "wal.RequestTooLargeError": "EntryTooLargeError",
+    "wal.SegmentCut": "Rotation",
+    "wal.SegmentGapError": "CorruptionError",
+    "wal.SnapshotOutOfDateError": "IndexOrderError",
+    "wal.SnapshotTooLargeError": "EntryTooLargeError",
+    "wal.UnknownRecordError": "CorruptionError",
+    "wal.aio.AsyncReadWAL": "AsyncOpenedLog",
 }
-_MODULE_NAMES = {
-    "wal": """
-        CRCMismatchError ClusterUnavailableError GroupCommit IndexGapError LogSurvey MetadataConflictError
-        NoSnapshotError NotReadError QuotaExceededError ReadWAL RepairPlan RequestTooLargeError SegmentCut
-        SegmentGapError SegmentSurvey SnapshotOutOfDateError SnapshotTooLargeError UnknownRecordError VerifyReport
-        WALEnvironmentError WALUsageError __compiled__ crc_backend plan_repair raw_records survey
-    """,
-    "wal.aio": "AsyncReadWAL",
+_ADAPTED = {
+    "wal.LogSurvey": ("inspection.LogSurvey", "use wal.LogReport"),
+    "wal.NotReadError": ("names.NotReadError", "it is never raised"),
+    "wal.RepairPlan": ("inspection.RepairPlan", "use wal.RepairReport"),
+    "wal.SegmentSurvey": ("inspection.SegmentSurvey", "use wal.SegmentReport"),
+    "wal.VerifyReport": ("inspection.VerifyReport", "use wal.LogReport"),
+    "wal.WALEnvironmentError": (OperationalError, "use wal.WALError"),
+    "wal.WALUsageError": (UsageError, "use wal.WALError"),
+    "wal.__compiled__": (False, "wal is pure Python"),
+    "wal.crc_backend": ("names.crc_backend", "the fastest implementation is selected automatically"),
+    "wal.plan_repair": ("inspection.plan_repair", "use wal.repair(dry_run=True)"),
+    "wal.raw_records": ("inspection.raw_records", "use wal.salvage()"),
+    "wal.survey": ("inspection.survey", "use wal.inspect()"),
 }
 _FLAGS = {
     "bench": "--seconds --writes",
@@ -140,15 +180,31 @@ _MOVED_MODULES = {
 }
 
 
-class _MovedModuleFinder:
-    """Finds the modules that pickles of earlier releases name. Python asks it only after a normal import has failed."""
+class _MovedModules:
+    """
+    Imports stand-ins for moved private modules. A pickle names the module of each class, and outlives it in a log.
 
-    def find_spec(self, name: str, path: object = None, target: object = None) -> Any:
+    Python asks this finder only after a normal import has failed.
+    """
+
+    def find_spec(self: Any, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
         package, _, module = name.rpartition(".")
-        return _adapter("pickles.stand_in")(name) if module in _MOVED_MODULES.get(package, "").split() else None
+        return ModuleSpec(name, self, is_package=True) if module in _MOVED_MODULES.get(package, "").split() else None
+
+    def create_module(self, spec: ModuleSpec) -> None:
+        return None
+
+    def exec_module(self, module: ModuleType) -> None:
+        def lookup(name: str) -> object:
+            public = import_module("wal.aio" if module.__name__.startswith("wal._aio.") else "wal")
+            if name in public.__all__:
+                return getattr(public, name)
+            raise AttributeError(f"module {module.__name__!r} has no attribute {name!r}")
+
+        vars(module)["__getattr__"] = lookup
 
 
-sys.meta_path.append(_MovedModuleFinder())
+sys.meta_path.append(_MovedModules())
 
 
 def legacy(target: _T) -> _T:
@@ -164,13 +220,15 @@ def legacy(target: _T) -> _T:
     if name in _CONSTRUCTORS:
         new = wraps(cls.__init__)(lambda cls, *args, **kwargs: object.__new__(cls))
         cls.__new__ = _wrap(staticmethod(new), _CONSTRUCTORS[name])
-    for attribute in _PROPERTIES.get(name, "").split():
-        setattr(cls, attribute, _Member(name, attribute))
-    if name in _ATTRIBUTES:
+    members = {key.partition(".")[2]: _Member(key) for key in _MEMBERS if key.startswith(f"{name}.")}
+    if name in _ON_HOT_PATHS:
+        for attribute, member in members.items():
+            setattr(cls, attribute, member)
+    elif members:
 
         def __getattr__(self: object, attribute: str) -> Any:
-            if attribute in _ATTRIBUTES[name].split():
-                return _member(name, attribute, self)
+            if attribute in members:
+                return members[attribute].__get__(self)
             return object.__getattribute__(self, attribute)
 
         cls.__getattr__ = __getattr__
@@ -179,9 +237,15 @@ def legacy(target: _T) -> _T:
 
 def legacy_name(module: str, name: str) -> Any:
     """The last step of a module's ``__getattr__``: return a deprecated name, or raise ``AttributeError``."""
-    if name not in _MODULE_NAMES[module].split():
+    old = f"{module}.{name}"
+    if old in _RENAMED:
+        value, advice = getattr(sys.modules[module], _RENAMED[old]), f"use {module}.{_RENAMED[old]}"
+    elif old in _ADAPTED:
+        value, advice = _ADAPTED[old]
+    else:
         raise AttributeError(f"module {module!r} has no attribute {name!r}")
-    return _adapter("names.lookup")(module, name)
+    warn(old, advice)
+    return _resolve(value)
 
 
 def run_legacy_command(arguments: Sequence[str]) -> int | None:
@@ -193,7 +257,7 @@ def run_legacy_command(arguments: Sequence[str]) -> int | None:
     )
     has_options = any(word.startswith("--") and word != "--" for word in rest)
     if command in ("archive", "stat") or has_flag or (names_archive and not has_options):
-        return int(_adapter("cli.main")(arguments))
+        return int(_resolve("cli.main")(arguments))
     return None
 
 
@@ -224,13 +288,12 @@ def _ignore_surplus_type_arguments(owner: Any, count: int) -> None:
     owner.__class_getitem__ = classmethod(__class_getitem__)
 
 
-def _adapter(name: str) -> Any:
-    module, _, function = name.partition(".")
-    return getattr(import_module(f"wal._compat.{module}"), function)
-
-
-def _member(owner: str, name: str, instance: object) -> Any:
-    return _adapter("members.lookup")(owner, name, instance)
+def _resolve(value: object) -> Any:
+    """Return a value from the tables. Text such as ``"inspection.survey"`` stands for that adapter in ``_compat``."""
+    if not isinstance(value, str):
+        return value
+    module, _, name = value.partition(".")
+    return getattr(import_module(f"wal._compat.{module}"), name)
 
 
 def _wrap(function: Any, call: _Call) -> Any:
@@ -241,13 +304,13 @@ def _wrap(function: Any, call: _Call) -> Any:
     def dispatch(*args: Any, **kwargs: Any) -> Any:
         try:
             if kwargs.keys() & call.keywords or call.matches(args, kwargs):
-                return _adapter(call.adapter)(function, *args, **kwargs)
+                return _resolve(call.adapter)(function, *args, **kwargs)
             return function(*args, **kwargs)
         except LegacyFormatError as error:
             if not call.importer:
                 raise
             refusal = error
-        return _adapter(call.importer)(refusal, *args, **kwargs)
+        return _resolve(call.importer)(refusal, *args, **kwargs)
 
     @wraps(function)
     async def dispatch_async(*args: Any, **kwargs: Any) -> Any:

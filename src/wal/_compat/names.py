@@ -1,13 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Deprecated module attributes."""
+"""Deprecated names, methods and properties whose adapters take only a few lines."""
 
+import asyncio
 import sys
 from typing import Any
 
-from .._deprecation import warn
-from .._errors import OperationalError, UsageError
+import wal
+
+from .._errors import UsageError
 from .._segment.checksum import extend
-from . import inspection
 
 
 class NotReadError(UsageError):
@@ -20,43 +21,24 @@ def crc_backend() -> str:
     return "crcmod" if "crcmod._crcfunext" in sys.modules else "crcmod (pure Python)"
 
 
-_RENAMED = {
-    "AsyncReadWAL": "AsyncOpenedLog",
-    "CRCMismatchError": "CorruptionError",
-    "ClusterUnavailableError": "StoreUnavailableError",
-    "GroupCommit": "Commit",
-    "IndexGapError": "CorruptionError",
-    "MetadataConflictError": "CorruptionError",
-    "NoSnapshotError": "SnapshotNotFoundError",
-    "QuotaExceededError": "StoreRefusedError",
-    "ReadWAL": "OpenedLog",
-    "RequestTooLargeError": "EntryTooLargeError",
-    "SegmentCut": "Rotation",
-    "SegmentGapError": "CorruptionError",
-    "SnapshotOutOfDateError": "IndexOrderError",
-    "SnapshotTooLargeError": "EntryTooLargeError",
-    "UnknownRecordError": "CorruptionError",
-}
-_ADAPTED = {
-    "LogSurvey": (inspection.LogSurvey, "use wal.LogReport"),
-    "NotReadError": (NotReadError, "it is never raised"),
-    "RepairPlan": (inspection.RepairPlan, "use wal.RepairReport"),
-    "SegmentSurvey": (inspection.SegmentSurvey, "use wal.SegmentReport"),
-    "VerifyReport": (inspection.VerifyReport, "use wal.LogReport"),
-    "WALEnvironmentError": (OperationalError, "use wal.WALError"),
-    "WALUsageError": (UsageError, "use wal.WALError"),
-    "__compiled__": (False, "wal is pure Python"),
-    "crc_backend": (crc_backend, "the fastest implementation is selected automatically"),
-    "plan_repair": (inspection.plan_repair, "use wal.repair(dry_run=True)"),
-    "raw_records": (inspection.raw_records, "use wal.salvage()"),
-    "survey": (inspection.survey, "use wal.inspect()"),
-}
+def read_all(log: Any) -> Any:
+    return _reader(log).read_all()
 
 
-def lookup(module: str, name: str) -> Any:
-    if name in _RENAMED:
-        value, advice = getattr(sys.modules[module], _RENAMED[name]), f"use {module}.{_RENAMED[name]}"
-    else:
-        value, advice = _ADAPTED[name]
-    warn(f"{module}.{name}", advice)
-    return value
+def replay(log: Any) -> Any:
+    return iter(_reader(log))
+
+
+def _reader(log: Any) -> Any:
+    if log.closed:
+        raise wal.WALClosedError(f"{log.path} is closed")
+    return wal.WALReader(log.path, log._backend.opened_at, registry=log.registry, fs=log._backend.settings.fs)
+
+
+def stop(follower: Any) -> None:
+    follower._batch = iter(())
+    follower._stopping = asyncio.ensure_future(follower.close())
+
+
+has_state = property(lambda log: wal.inspect(log.path, fs=log._backend.settings.fs).state is not None)
+last_index = property(lambda report: wal.WALReader(report.path).last_index)
