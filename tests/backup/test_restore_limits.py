@@ -1,5 +1,6 @@
 """A restore says where it ends, and damage in the replica or in the log costs no more than it must."""
 
+import json
 import shutil
 
 import pytest
@@ -70,6 +71,31 @@ def test_a_damaged_point_blocks_only_the_restores_that_need_it(memory, clock, mo
                     assert is_next or (index - 1) // 4 * 4 < damaged <= index, (damaged, limit, index)
                 else:
                     assert (max(values(new)) if kind == "values" else wal.WALReader(new).last_index) == index
+
+
+@pytest.mark.parametrize(
+    ("damaged", "ends"), [([11], (1, 10)), ([10, 11], (1, 9)), ([9], (1, 8)), ([1], (5, 11)), ([1, 11], (5, 10))]
+)
+def test_ls_reports_a_damaged_point_and_shows_what_can_be_restored(memory, monkeypatch, damaged, ends):
+    monkeypatch.setattr(replica_writer, "CHAIN_POINTS", 4)
+    url, times = (memory / "replica").as_uri(), {}
+    with wal.WAL.create(memory / "log") as log:
+        writer = ReplicaWriter(OPERATING_SYSTEM, log.path, wal.stores.DirectoryStore(memory / "replica"), None)
+        for index in range(1, 12):  # 1, 5 and 9 are bases
+            log.save(None, [Entry(index)])
+            writer.copy()
+            times[index] = writer.copied.time
+    objects = sorted((memory / "replica" / "log").iterdir())
+    for index in damaged:
+        flip(objects[index], 10)
+    code, output = run("ls", url, "--json")
+    found = json.loads(output.splitlines()[-1])
+    assert (code, found["last_index"]) == (1, ends[1]) and "checksum mismatch" in output
+    assert [found["oldest_s"], found["appended_s"]] == [times[index] for index in ends]
+    assert "newest restore point" in run("ls", url)[1]
+    for index in found["first_index"], found["last_index"]:
+        wal.restore(url, memory / str(index), to_index=index)
+        assert wal.WALReader(memory / str(index)).last_index == index
 
 
 def test_a_damaged_blob_does_not_block_the_points_before_it(memory, monkeypatch):

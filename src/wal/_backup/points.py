@@ -188,7 +188,7 @@ class Points:
         self.log, self._is_owner = log or StoredValues(store), log is not None
         self.blobs = RepeatedRequests(store.series("blobs"), store.timeout_s)
         self.path = self.log.objects.path.parent
-        last = last or self.log.objects.read_last()
+        self.last = last = last or self.log.objects.read_last()
         if last.kind not in (KIND, OLD_KIND):
             raise WALExistsError(self.path, f"there is a {last.kind} here, and not a {OLD_KIND}")
         self.damaged: set[int] = set()

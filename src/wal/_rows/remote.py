@@ -6,7 +6,7 @@ from __future__ import annotations
 import time
 from collections import deque
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from functools import cached_property, partial
 from itertools import chain, islice
@@ -16,11 +16,11 @@ from typing import Any
 from .._backup.points import KIND as REPLICA_KIND
 from .._backup.points import OLD_KIND
 from .._backup.record_indexes import RecordIndexes
-from .._backup.replica import Replica
+from .._backup.replica import Replica, read_around_damage
 from .._disk.shell import shell_quote
 from .._engine.inspection import Progress, RawRecord
 from .._engine.kinds import unknown_type
-from .._errors import CompactedError, CorruptionError, WALExistsError, WALNotFoundError
+from .._errors import CompactedError, CorruptionError, WALError, WALExistsError, WALNotFoundError
 from .._log.remote.registry import Registry
 from .._remote.objects import LogObject, LogObjects
 from .._remote.urls import open_store
@@ -56,6 +56,19 @@ class StoredStatus:
     lags: dict[str, int] = field(default_factory=dict)
     oldest_s: float | None = None
     """Of a replica, the time of the oldest restore point. ``appended_s`` is that of the newest."""
+
+
+def restorable_status(url: str) -> StoredStatus | None:
+    """Describe what can still be restored from a damaged replica. Return ``None`` for anything else."""
+
+    def status(replica: Replica) -> StoredStatus:
+        last, found = replica.points.last, replica.extremes()
+        owner, indexes = replica.points.log.objects.opener(last), (found.oldest_index, found.newest_index)
+        return StoredStatus(url, last.kind, owner, *indexes, found.bytes, found.newest_s, oldest_s=found.oldest_s)
+
+    with suppress(WALError), closing(ReadOnlyStore(open_store(url))) as store:
+        return read_around_damage(store, status)
+    return None
 
 
 class RemoteRows:

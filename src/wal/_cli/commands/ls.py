@@ -8,8 +8,9 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Annotated
 
+from ..._errors import CorruptionError
 from ..._locations import check_not_a_store, is_url, local_path
-from ..._rows.remote import RemoteRows, StoredStatus
+from ..._rows.remote import RemoteRows, StoredStatus, restorable_status
 from ..arguments import SEARCH_HELP, AsJson, argument, location
 from ..exits import Exit, for_each
 from ..monitoring.findings import findings
@@ -42,8 +43,13 @@ def ls(
 
     def find(path: str) -> Exit:
         if is_url(path):
-            with closing(RemoteRows(path)) as log:
-                stored.append(log.status())
+            try:
+                with closing(RemoteRows(path)) as log:
+                    stored.append(log.status())
+            except CorruptionError:
+                if status := restorable_status(path):
+                    stored.append(status)
+                raise
         elif Path(path).exists():
             check_not_a_store(local_path(path))
             directories.append(Path(path))
