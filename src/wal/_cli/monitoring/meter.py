@@ -24,15 +24,16 @@ from ..._engine.kinds import read_metadata
 from ..._engine.live import read_live
 from ..._engine.locks import has_writer
 from ..._engine.removal import Copied, read_copies
-from ..._engine.tail import CONSUMERS, FAILED, FULL, OWNED, Tail, published
+from ..._engine.tail import ATTEMPTS, CONSUMERS, FAILED, FULL, OWNED, Tail, published
 from ..._errors import CompactedError, CorruptionError, WALError, WALNotFoundError
-from ..._log.local.cursor import LocalValues, last_index
+from ..._log.local.cursor import Cursor, LocalValues, first_index, last_index
 from ..._log.local.locator import Locator
 from ..._log.local.position import committed_positions, position_files
+from ..._queue.attempts import AttemptsFile
+from ..._queue.jobs import JobCounts
 from ..._segment.batch import QUEUE
 from ..._storage.diagnosis import check_quickly
 from ..._storage.layout import find_backup_layout
-from .job_meter import JobMeter
 from .processes import OpenFiles, describe_processes
 from .status import ConsumerStatus, LogStatus, QueueStatus, ReplicaStatus
 
@@ -68,7 +69,7 @@ class Meter:
         self._read_at: tuple[float, int] | None = None
         self._end: tuple[int | None, CorruptionError | None] = None, None
         self._is_queue: bool | None = None
-        self._jobs: JobMeter | None = None
+        self._jobs: tuple[JobCounts, Cursor] | None = None
         self._values = _Values(_FS, path)  # so that only the first look reads up to where a consumer is
 
     def look(self, locks: dict[str, int] | None = None) -> None:
@@ -84,7 +85,6 @@ class Meter:
         self._looks.append(_Look(time.time(), tail, sum(sizes.values()), locking_pid(self.path, locks)))
 
     def status(self, files: OpenFiles) -> LogStatus:
-        """Return how the log is doing."""
         old, new = self._looks[0], self._looks[-1]
         seconds = max(new.time_s - old.time_s, 0.001)
         tail = new.tail
@@ -96,7 +96,7 @@ class Meter:
         index = tail.value if tail else index
         queue = None
         try:
-            queue = self.queue_status()
+            queue = self._count_jobs()
         except CorruptionError as error:
             damage = damage or error
         consumers, paths = [], position_files(self.path)
@@ -158,17 +158,44 @@ class Meter:
             return max(first - 1 - committed_positions(self.path).get(name, first), 0)
         return 0
 
-    def queue_status(self) -> QueueStatus | None:
-        """Return how the jobs are doing, or ``None`` if this is not a queue."""
+    def _count_jobs(self) -> QueueStatus | None:
+        """Return ``None`` if this is not a queue. The first call reads the whole queue, and later ones what is new."""
         if self._is_queue is None:
             self._is_queue = read_metadata(_FS, self.path) == QUEUE
         for _ in range(3 if self._is_queue else 0):
             try:
-                self._jobs = self._jobs or JobMeter(self.path)
-                return self._jobs.status(self._locks)
+                counts, cursor = self._jobs = self._jobs or (JobCounts(), Cursor(self.path, first_index(self.path)))
+                end = last_index(self.path)
+                with cursor:  # which closes its segment, but keeps its place
+                    while cursor.next_index <= end and (records := cursor.read(10_000)):
+                        for index, record in records:
+                            counts.add(index, record)
+                return queue_status(self.path, counts, self._locks)
             except (CompactedError, WALNotFoundError):  # these jobs were removed before they were read
                 self._jobs = None
         return None
+
+
+def queue_status(path: Path, counts: JobCounts, locks: dict[str, int] | None = None) -> QueueStatus:
+    """Return how a queue is doing whose records were counted."""
+    attempts = path / ATTEMPTS
+    processes, tried, taken_s = describe_processes([locking_pid(attempts, locks)]), [], 0.0
+    with suppress(FileNotFoundError):  # nobody has taken a job yet
+        tried = [recorded for index, recorded in AttemptsFile.look(attempts).items() if index in counts]
+        taken_s = attempts.stat().st_mtime
+    has_worker = bool(processes) or is_held(_FS, attempts)
+    started = sum(recorded.in_progress and has_worker for recorded in tried)
+    return QueueStatus(
+        waiting=counts.left - started,
+        in_progress=started,
+        retried=sum(recorded.attempts > (recorded.in_progress and has_worker) for recorded in tried),
+        failed=len(counts.failed),
+        error=next(reversed(counts.failed.values()), ""),
+        is_complete=True,
+        taken_s=taken_s,
+        processes=processes,
+        has_worker=has_worker,
+    )
 
 
 def _snapshot_bytes(path: Path) -> int:

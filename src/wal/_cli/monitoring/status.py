@@ -16,7 +16,6 @@ class ConsumerStatus:
     How a consumer is doing.
 
     Attributes:
-        name: Its name.
         lag: How many values it still has to read.
         removed: How many of them the log does not have any more. This is only known if no process runs it.
         committed_s: When it last committed, in seconds since 1970.
@@ -94,12 +93,9 @@ class LogStatus:
     How a log is doing. Rates and durations are those since the first of the last looks.
 
     Attributes:
-        path: Its directory.
         last_index: The index of the last value, or ``None`` if no writer has published it.
-        values_per_s: How many values are appended per second.
         bytes: The length of its segments and snapshots.
         bytes_per_s: How fast that grows.
-        free_bytes: How much space the disk has left.
         appended_s: When the last value was appended, in seconds since 1970.
         sync_s: 99 % of the syncs took no longer, or ``None`` if there was none.
         syncs_s: The same between each two looks.
@@ -109,11 +105,9 @@ class LogStatus:
         damage: What the next program that opens the log, takes its jobs, or runs one of its consumers would find.
         processes: Those that have the log open for appending.
         blocked_by: The process that has kept the lock all the time without appending, so that others cannot.
-        consumers: Its consumers.
         queue: Its jobs, if it is a queue.
         is_open: Whether it has a writer, visible or not.
         disk_bytes: The capacity of the disk.
-        replicas: Its replicas.
     """
 
     path: Path
