@@ -257,7 +257,7 @@ def run_legacy_command(arguments: Sequence[str]) -> int | None:
     )
     has_options = any(word.startswith("--") and word != "--" for word in rest)
     if command in ("archive", "stat") or has_flag or (names_archive and not has_options):
-        return int(_resolve("cli.main")(arguments))
+        return int(_resolve("commands.run")(arguments))
     return None
 
 

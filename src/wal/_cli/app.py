@@ -8,7 +8,7 @@ import sys
 from collections.abc import Callable, Sequence
 from functools import wraps
 from io import TextIOWrapper
-from typing import Annotated, ParamSpec
+from typing import Annotated
 
 import typer
 
@@ -16,10 +16,8 @@ import wal
 
 from .._deprecation import run_legacy_command
 from .commands import bench, copy, dump, follow, jobs, ls, metrics, repair, replicate, restore, salvage, top, verify
-from .exits import Exit, attempt
-from .output import complain, discard_output, say, write_output
-
-_P = ParamSpec("_P")
+from .exits import Exit, run_command
+from .output import complain, say
 
 _COMMANDS: list[Callable[..., Exit]] = [
     ls.ls,
@@ -81,25 +79,13 @@ def _wal(
     """
 
 
-def _register(function: Callable[_P, Exit]) -> Callable[_P, None]:
+def _register(function: Callable[..., Exit]) -> None:
     """Add a command. It ends with the exit code that it returns, or with the one for what it raises."""
 
     @app.command()
     @wraps(function)
-    def run(*args: _P.args, **kwargs: _P.kwargs) -> None:
-        def call() -> Exit:
-            code = function(*args, **kwargs)
-            write_output(flush=True)
-            return code
-
-        try:
-            code = attempt(call)
-        except BrokenPipeError:
-            discard_output()
-            code = Exit.BROKEN_PIPE
-        raise typer.Exit(code)
-
-    return run
+    def run(**options: object) -> None:
+        raise typer.Exit(run_command(lambda: function(**options)))
 
 
 for _command in _COMMANDS:

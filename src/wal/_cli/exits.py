@@ -20,7 +20,7 @@ from .._deprecation import LegacyFormatError
 from .._disk.shell import shell_quote
 from .._engine.findings import CutRecordError, LostSavesError
 from .._segment.advice import salvage_advice
-from .output import complain, discard_output, visible
+from .output import complain, discard_output, visible, write_output
 
 _Location = TypeVar("_Location", str, Path)
 
@@ -74,6 +74,21 @@ def attempt(call: Callable[[], Exit]) -> Exit:
         return Exit.BUG
 
 
+def run_command(command: Callable[[], Exit]) -> Exit:
+    """Like ``attempt``, for a whole command: flush its output, and end quietly if nobody reads that any more."""
+
+    def call() -> Exit:
+        code = command()
+        write_output(flush=True)
+        return code
+
+    try:
+        return attempt(call)
+    except BrokenPipeError:
+        discard_output()
+        return Exit.BROKEN_PIPE
+
+
 def for_each(paths: Sequence[_Location], function: Callable[[_Location], Exit]) -> Exit:
     """Do the same with several logs. Return 1 if one of them is damaged, or else the greatest exit code."""
     codes = [attempt(partial(function, path)) for path in paths]
@@ -85,8 +100,6 @@ def describe(error: Exception) -> str:
     match error:
         case wal.CorruptionError():
             return str(error).partition(" To recover the intact data")[0].partition(" To keep ")[0]
-        case wal.WALError():
-            return str(error)
         case OSError(strerror=str(reason), filename=name):
             return f"{name}: {reason}" if name else reason
     return str(error)

@@ -26,6 +26,7 @@ from .._backup.survey import Survey
 from .._deprecation import LegacyFormatError, warn
 from .._disk.files import OPERATING_SYSTEM
 from .._engine.directory import SegmentName
+from .._engine.inspection import Progress
 from .._engine.kinds import is_shared
 from .._engine.removal import file_of_copy
 from .._locations import local_path
@@ -34,7 +35,6 @@ from .._remote.urls import locate
 from .._storage.log_start import LogStart
 from .archive_format import Archive
 from .history import History
-from .inspection import Progress
 
 
 @runtime_checkable

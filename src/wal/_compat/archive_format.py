@@ -20,9 +20,9 @@ from wal.stores import DirectoryStore
 
 from .._disk.files import OPERATING_SYSTEM, READ, File, list_if_present
 from .._engine.directory import SegmentName
+from .._engine.inspection import Progress
 from .._remote.requests import RepeatedRequests
 from .._remote.stores.bucket import _request
-from .inspection import Progress
 
 _FILE_NAME = re.compile(r"[0-9a-f]{16}(-[0-9a-f]{16}\.wal|\.snap|\.snap\.db)")
 

@@ -13,11 +13,11 @@ from .._deprecation import warn
 from .._disk.files import OPERATING_SYSTEM
 from .._engine.directory import SegmentName
 from .._engine.findings import LostSnapshotError
+from .._engine.inspection import Progress
 from .._locations import local_path
 from .._storage.layout import find_layout
 from .archive import connect, last_index_of
 from .archive_format import Archive
-from .inspection import Progress
 
 _INTERVAL_S = 86400
 """The program decides when to upload, by calling ``run``."""

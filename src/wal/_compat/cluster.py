@@ -17,7 +17,6 @@ from collections import deque
 from collections.abc import Iterable, Iterator
 from contextlib import closing, suppress
 from pathlib import Path
-from types import GenericAlias
 from typing import Any, Protocol, Self
 
 import wal
@@ -85,8 +84,6 @@ def follow(
 
 class EtcdFollower(Iterator[wal.LogRecord]):
     """Deprecated: iterates over the records of a storage until it is stopped."""
-
-    __class_getitem__: Any = classmethod(GenericAlias)
 
     def __init__(self, reader: Any, index: int | None) -> None:
         self._reader = reader

@@ -93,26 +93,6 @@ class Piece(NamedTuple):
     records: bytes
 
 
-def needed_from(values: StoredValues, extent: Extent, includes: Callable[[CopiedSegment], bool]) -> Extent:
-    """
-    Find the first object that is needed to restore the log as it was in some segment.
-
-    Args:
-        values: The log of merged pieces.
-        extent: What it has.
-        includes: Returns ``True`` for this segment, and for all segments before it.
-    """
-    later = values.search(extent, lambda at: -1 if includes(CopiedSegment.of(at)) else 1)
-    wanted = extent if later is None else Extent.of(later)
-    if later and later.number > extent.start:
-        wanted = Extent.of(values.objects.read(later.number - 1))
-    oldest = CopiedSegment.of(wanted).oldest
-    first = values.search(extent, lambda at: -1 if CopiedSegment.of(at).name < oldest else 1)
-    if first is None:
-        raise values.objects.missing(extent.start)
-    return Extent.of(first)
-
-
 class _Snapshots(StoredSnapshots):
     def indexes(self) -> list[int]:
         return sorted({number >> PART_BITS for number in self._requests.numbers() if not number % _SLOT}, reverse=True)
@@ -206,7 +186,7 @@ class OldReplica:
             CorruptionError: An object is damaged or missing.
         """
         end, newest, extent = self.look()
-        first = needed_from(self._merged, extent, includes)
+        first = self._first_needed(extent, includes)
         merged = self._merged.cursor_at(first.number)
         done, total = 0, extent.written_bytes - first.bytes_before + newest.written_bytes - newest.trimmed_bytes
         name, size = "", 0
@@ -294,6 +274,18 @@ class OldReplica:
         for index in set(usable) - set(marked) if limit.is_latest else ():  # a log does not open with these
             self.snapshots.download(index, directory)
         return cut.reached(time_of(cut.segment, cut.end.offset))
+
+    def _first_needed(self, extent: Extent, includes: Callable[[CopiedSegment], bool]) -> Extent:
+        """Find the first merged object that a restore to some segment needs. ``includes`` is true up to that one."""
+        later = self._merged.search(extent, lambda at: -1 if includes(CopiedSegment.of(at)) else 1)
+        wanted = extent if later is None else Extent.of(later)
+        if later and later.number > extent.start:
+            wanted = Extent.of(self._merged.objects.read(later.number - 1))
+        oldest = CopiedSegment.of(wanted).oldest
+        first = self._merged.search(extent, lambda at: -1 if CopiedSegment.of(at).name < oldest else 1)
+        if first is None:
+            raise self._merged.objects.missing(extent.start)
+        return Extent.of(first)
 
     def _read_newest(self) -> Iterator[Piece]:
         with suppress(CompactedError):  # they were just merged, so they are at the end of the others now
