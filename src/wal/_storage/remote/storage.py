@@ -100,6 +100,7 @@ def open_remote_storage(
     settings: Settings,
     *,
     lazy: bool,
+    recover: type[Recovery] = Recovery,
 ) -> tuple[RemoteStorage[Any, Any], Recovered[Any, Any, Any]]:
     """Take over the storage in a store, or create it. See ``wal.open_storage``."""
     try:
@@ -107,7 +108,7 @@ def open_remote_storage(
         values = ValueWriter(store, KIND, marshaller.check_bytes("metadata", metadata))
         snapshots = StoredSnapshots(store, values)
         try:
-            recovery = Recovery(values, values.extent(), snapshots, registry, lazy=lazy)
+            recovery = recover(values, values.extent(), snapshots, registry, lazy=lazy)
         except (CorruptionError, CompactedError):
             values.look()  # raises FencedError if a new owner has deleted what was being read
             raise
