@@ -5,6 +5,9 @@ The live data is the same at both ages, so every figure should be, too. A cycle 
 A log is restarted every ten cycles for the first half of its life, and then stays open, so that a leak can add up. It
 ages without syncs. Disk space, memory and descriptors are the peaks of its last cycles. The times are taken afterwards,
 with syncs, alternating between the young log and the old one.
+
+Memory is what was allocated since the last restart and is still in use, according to ``tracemalloc``. A log needs so
+little that the interpreter's own bounded tables would decide the ratio, so ``memory_in_use`` and ``age`` keep them out.
 """
 
 from __future__ import annotations
@@ -213,6 +216,13 @@ def count_descriptors() -> int:
     return len(os.listdir("/dev/fd"))
 
 
+def memory_in_use() -> int:
+    gc.collect()
+    # The interpreter caches up to 4,096 attribute names, and ``io`` makes a new string for some at each ``open``.
+    (getattr(sys, "_clear_internal_caches", None) or sys._clear_type_cache)()
+    return tracemalloc.get_traced_memory()[0]
+
+
 def age(service: Service, cycles: int, window: int, *, traces: bool = True) -> dict[str, float]:
     """Run a service, which stays open. Return what it has needed at most in its last ``window`` cycles."""
     descriptors, peaks = count_descriptors(), dict.fromkeys(["disk, bytes", "memory, bytes", "descriptors"], 0.0)
@@ -221,6 +231,9 @@ def age(service: Service, cycles: int, window: int, *, traces: bool = True) -> d
             service.restart()
         service.cycle()
     if traces:
+        # Frozen garbage is never collected. The logs that were closed above would stay in the weak dictionary of
+        # ``wal._disk.forks``, whose table would then be sized for their files, too.
+        gc.collect()
         gc.freeze()  # so that collecting is quick
         tracemalloc.start()
     with patch("sys.intern", str):  # pathlib interns names, and that table grows in large steps
@@ -228,9 +241,7 @@ def age(service: Service, cycles: int, window: int, *, traces: bool = True) -> d
         while service.cycles < cycles:
             service.cycle()
             if service.cycles > cycles - window:
-                if traces:
-                    gc.collect()
-                memory, held = tracemalloc.get_traced_memory()[0], count_descriptors() - descriptors
+                memory, held = memory_in_use() if traces else 0, count_descriptors() - descriptors
                 size = sum(file.stat().st_size for file in service.path.rglob("*") if file.is_file())
                 peaks = dict(zip(peaks, map(max, peaks.values(), (size, memory, held)), strict=True))
     tracemalloc.stop()
@@ -266,14 +277,15 @@ def main() -> int:
     worst = 0.0
     for name in options.only:
         with tempfile.TemporaryDirectory(dir=options.directory) as top, simulated_clock():
-            _, *services = everyone = [SERVICES[name](Path(top, each)) for each in ("first", "young", "old")]
-            age(everyone[0], 20, 1)  # imports and compiled codecs must not count as the young one's memory
+            first, *services = [SERVICES[name](Path(top, each)) for each in ("first", "young", "old")]
+            age(first, 20, 1)  # imports and compiled codecs must not count as the young one's memory
+            first.close()
             window = options.cycles[0] // 2
             figures = [age(each, cycles, window) for each, cycles in zip(services, options.cycles, strict=True)]
             young, old = figures
             if not options.no_times:
                 young, old = (each | times for each, times in zip(figures, take_times(services), strict=True))
-            for service in everyone:
+            for service in services:
                 service.close()
         for figure in young:
             worst = max(worst, ratio := old[figure] / young[figure])
