@@ -13,6 +13,7 @@ An observer that exports Prometheus metrics. It needs the ``prometheus-client`` 
 from __future__ import annotations
 
 import threading
+from functools import partial
 from typing import Any, TypeVar
 from weakref import WeakKeyDictionary
 
@@ -60,19 +61,22 @@ class PrometheusObserver(Observer):
     """
 
     def __init__(self, log: str = "", *, registry: CollectorRegistry = REGISTRY, etcd_names: bool = False) -> None:
-        def counter(name: str, text: str) -> Counter:
+        def metric(cls: type[_Metric], name: str, text: str, **options: Any) -> _Metric:
+            """A registry accepts a name only once, so observers share its metrics."""
             name = _ETCD_NAMES.get(name, name) if etcd_names else name
-            return _metric(Counter, registry, name, text).labels(log)
+            with _lock:
+                metrics = _metrics.setdefault(registry, {})
+                found = metrics.get(name)
+                if not isinstance(found, cls):
+                    found = metrics[name] = cls(name, text, ["log"], registry=registry, **options)
+            return found.labels(log)
 
-        def histogram(name: str, text: str, buckets: tuple[float, ...] = _SECONDS) -> Histogram:
-            name = _ETCD_NAMES.get(name, name) if etcd_names else name
-            return _metric(Histogram, registry, name, text, buckets=buckets).labels(log)
-
+        counter, histogram = partial(metric, Counter), partial(metric, Histogram, buckets=_SECONDS)
         self._syncs = histogram("wal_fsync_duration_seconds", "Duration of the syncs of saves.")
         self._writes = histogram("wal_write_duration_seconds", "Duration of the writes of saves.")
         self._bytes = counter("wal_write_bytes_total", "Bytes that were written.")
         self._records = counter("wal_write_records_total", "Records that were written.")
-        self._saves = histogram("wal_group_saves", "Saves that shared a write and a sync.", _SAVES)
+        self._saves = histogram("wal_group_saves", "Saves that shared a write and a sync.", buckets=_SAVES)
         self._rotations = histogram("wal_rotation_duration_seconds", "Duration of the starts of new segments.")
         self._repairs = counter("wal_repairs_total", "Torn writes that were truncated.")
         self._repaired_bytes = counter("wal_repaired_bytes_total", "Bytes of the torn writes that were truncated.")
@@ -111,13 +115,3 @@ class PrometheusObserver(Observer):
         """Record a saved snapshot."""
         self._snapshot_syncs.observe(snapshot.sync_s)
         self._snapshots.observe(snapshot.seconds)
-
-
-def _metric(cls: type[_Metric], registry: CollectorRegistry, name: str, text: str, **options: Any) -> _Metric:
-    """Return the metric with this name. A registry accepts a name only once, so observers share it."""
-    with _lock:
-        metrics = _metrics.setdefault(registry, {})
-        metric = metrics.get(name)
-        if not isinstance(metric, cls):
-            metric = metrics[name] = cls(name, text, ["log"], registry=registry, **options)
-        return metric
