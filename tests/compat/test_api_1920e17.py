@@ -177,6 +177,13 @@ def test_purge(options, removed):
     assert segments() == before[removed:]
 
 
+def test_purge_keeps_a_segment_whose_copy_is_not_found():
+    first, *rest = segments()
+    Path(first.name).touch()
+    assert wal.purge("shop/wal", wal.SnapshotMarker(80), archived=lambda path: Path(path.name).stat()) == [first.name]
+    assert segments() == rest
+
+
 @pytest.mark.parametrize(
     ("options", "snapshots", "kept"), [({"segments": 1}, [100], 3), ({"archived": lambda _: False}, [100, 80, 40], 5)]
 )

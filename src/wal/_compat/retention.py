@@ -14,6 +14,9 @@ from .._deprecation import warn
 from .._disk.files import OPERATING_SYSTEM
 from .._engine.directory import first_needed, list_segments
 from .._engine.observer import notify
+from .._engine.removal import remove_before
+from .._storage.purge import prepare_purge
+from .._wal.records import snapshot_index
 from .snapshots import files, release_dbs
 
 Archived = Callable[[Path], bool]
@@ -76,31 +79,11 @@ def _purge(
 ) -> list[str]:
     if keep < 0:
         raise ValueError(f"keep must be 0 or more, not {keep}")
-    names = list_segments(fs, wal.WALReader(path, fs=fs).path)
-    removable = set(map(str, names[: max((first_needed(names, snapshot.index) or 0) - keep, 0)]))
-    guard: Any = _UnlinkGuard(fs, lambda segment: segment.name in removable and (not archived or archived(segment)))
-    with suppress(_Retained):
-        wal.purge(path, snapshot, registry=registry, fs=guard)
-    return list(guard.removed)
-
-
-class _Retained(Exception):
-    pass
-
-
-class _UnlinkGuard:
-    """A file system that ends a purge, which works oldest first, at the first segment to keep."""
-
-    def __init__(self, fs: wal.FileSystem, may_remove: Callable[[Path], bool]) -> None:
-        self.removed: list[str] = []
-        self._fs = fs
-        self._may_remove = may_remove
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._fs, name)
-
-    def unlink(self, path: Path) -> None:
-        if not self._may_remove(path):
-            raise _Retained
-        self._fs.unlink(path)
-        self.removed.append(path.name)
+    directory, index = wal.WALReader(path, fs=fs).path, snapshot_index(snapshot)
+    names = list_segments(fs, directory)
+    prepare_purge(fs, directory, index, registry)
+    count, limit = 0, (first_needed(names, index) or 0) - keep
+    with suppress(FileNotFoundError):  # ``archived`` may look for a file that is not there
+        while count < limit and (not archived or archived(directory / str(names[count]))):
+            count += 1
+    return remove_before(fs, directory, names[count])

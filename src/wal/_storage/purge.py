@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import os
+from pathlib import Path
 from typing import Any
 
 from .._deprecation import legacy
@@ -40,6 +41,12 @@ def purge(
         CorruptionError: The log is damaged after the snapshot. Nothing was removed.
     """
     directory, index = local_path(path), snapshot_index(snapshot)
+    prepare_purge(fs, directory, index, registry)
+    return remove_segments(fs, directory, index)
+
+
+def prepare_purge(fs: FileSystem, directory: Path, index: int, registry: RecordRegistry[Any] | None) -> None:
+    """Raise unless the log opens at a snapshot, and make sure that it still does after a power cut."""
     snapshots = Snapshotter(directory, fs=fs)
     if snapshots.indexes() and not snapshots.is_intact(index):
         reason = f"{directory} has no intact snapshot {index}. Save a new snapshot, and purge up to that"
@@ -53,7 +60,6 @@ def purge(
         _make_durable(fs, replay.reader)
 
     retry_if_purged(check)
-    return remove_segments(fs, directory, index)
 
 
 def _make_durable(fs: FileSystem, reader: SaveReader) -> None:
