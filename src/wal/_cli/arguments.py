@@ -79,12 +79,10 @@ def import_registry(text: str, *, calls: bool = False) -> wal.RecordRegistry[Any
 
 
 def argument(metavar: str, help: str, parser: Callable[[str], Any]) -> Any:
-    """Declare a positional argument."""
     return typer.Argument(metavar=metavar, help=help, show_default=False, parser=_with_reason(parser))
 
 
 def option(flag: str, metavar: str, help: str, parser: Callable[[str], Any]) -> Any:
-    """Declare an option that takes a value."""
     return typer.Option(flag, metavar=metavar, help=help, show_default=False, parser=_with_reason(parser))
 
 

@@ -106,7 +106,6 @@ def describe(error: Exception) -> str:
 
 
 def next_step(error: Exception) -> str:
-    """Return what to do about an error."""
     match error:
         case CutRecordError():
             return "Put the file back. Otherwise the next writer drops that save."

@@ -100,7 +100,6 @@ def python_call(function: str, location: object) -> str:
 
 
 def is_output_to_file() -> bool:
-    """Return whether standard output is redirected to a regular file."""
     try:
         return stat.S_ISREG(os.fstat(sys.stdout.fileno()).st_mode)
     except OSError:

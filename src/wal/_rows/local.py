@@ -72,7 +72,6 @@ class LocalRows:
         return self._expand(self._scan.records(names[start:]))
 
     def read_last_segment(self) -> Iterator[Row | CorruptionError]:
-        """Yield the rows of the last segment."""
         return self._expand(self._scan.records(self._scan.names[-1:]))
 
     def newest(self, count: int) -> list[Row | CorruptionError]:

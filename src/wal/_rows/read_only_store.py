@@ -12,15 +12,12 @@ TIMEOUT_S = 10.0
 
 
 class ReadOnlyStore:
-    """A store that nobody can change through this object."""
-
     def __init__(self, store: Store) -> None:
         self._store = store
         self.name, self.close = store.name, store.close
         self.timeout_s = min(store.timeout_s, TIMEOUT_S)
 
     def series(self, name: str) -> Any:
-        """See ``Store``."""
         return _ReadOnlySeries(self._store.series(name))
 
 

@@ -99,7 +99,6 @@ class RemoteRows:
         self._values = StoredValues(self._store, [*KINDS.values(), KIND])
 
     def close(self) -> None:
-        """Close the connections to the store."""
         self._store.close()
 
     def status(self) -> StoredStatus:
@@ -139,7 +138,6 @@ class RemoteRows:
                 return
 
     def newest(self, count: int) -> list[Row]:
-        """Return the last ones."""
         self._check_kind()
         while True:
             with suppress(CompactedError):

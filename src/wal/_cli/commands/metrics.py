@@ -79,7 +79,6 @@ class Collector:
         self._lock = threading.Lock()  # each scrape has its own thread
 
     def collect(self) -> list[Metric]:
-        """Return the metrics of all logs."""
         from prometheus_client.core import GaugeMetricFamily, HistogramMetricFamily
 
         with self._lock:

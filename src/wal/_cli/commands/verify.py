@@ -61,7 +61,7 @@ def verify(paths: LogLocations, registry: RegistryOption = None, as_json: AsJson
         if is_url(location):
             return _verify_remote(location, registry, as_json=as_json)
         path = Path(location)
-        logs = [path] if wal.exists(path) else find_logs([path], {}) or [path]
+        logs = [path] if wal.exists(path) else find_logs([path]) or [path]
         return for_each(logs, partial(_verify_local, registry=registry, as_json=as_json))
 
     return for_each(paths, check)

@@ -33,8 +33,6 @@ class Severity(IntEnum):
 
 
 class Finding(NamedTuple):
-    """A problem, and what to do about it."""
-
     severity: Severity
     problem: str
     next_step: str

@@ -14,16 +14,15 @@ from ..._disk.processes import lock_table, open_files
 from ..._engine.findings import had_log
 from ..._engine.tail import LIVE, TAIL
 from .meter import Meter
-from .processes import OpenFiles
 from .status import LogStatus
 
 SAMPLES = 9
 """Rates and latencies are computed over this many samples."""
 
 
-def find_logs(paths: Sequence[Path], files: OpenFiles) -> list[Path]:
+def find_logs(paths: Sequence[Path]) -> list[Path]:
     """Return the logs in and below some directories; by default those that a process has open for appending."""
-    found = [Path(name) for name in (() if paths else files) if os.path.isdir(name) and _is_log(Path(name))]
+    found = [Path(name) for name in (() if paths else open_files()) if os.path.isdir(name) and _is_log(Path(name))]
     for path in paths:
         for name, directories, _ in os.walk(path.resolve()):
             if _is_log(Path(name)):
@@ -48,7 +47,7 @@ class Monitor:
 
     def measure(self, pause_s: float, looks: int) -> list[LogStatus]:
         """Look at all logs several times, and return how they are doing."""
-        logs = find_logs(self._paths, {} if self._paths else open_files())
+        logs = find_logs(self._paths)
         self._meters = {path: self._meters.get(path) or Meter(path, SAMPLES) for path in logs}
         for look in range(looks):
             if look:
