@@ -10,39 +10,48 @@ from typing import Any
 from ..._codec.classes import field_names, import_msgspec
 from ..._codec.unset import KEY
 
+_ARRAYS = {*range(0x90, 0xA0), 0xDC, 0xDD}
+_MAPS = {**dict.fromkeys(range(0x80, 0x90), 0), 0xDE: 2, 0xDF: 4}
+"""The first bytes of MessagePack's arrays and maps. For a map, how many bytes of length follow."""
 
-def changed_fields(stored: bytes, current: bytes, state: Any) -> list[str]:
-    """Describe each field that is in only one of two MessagePack forms of a state."""
+
+def changed_fields(stored: bytes, current: bytes, value: Any) -> Iterator[str]:
+    """Describe each field that is in only one of two MessagePack forms of a value."""
     if stored == current:
-        return []
-    msgspec = import_msgspec()
-    try:
-        old, new = msgspec.msgpack.decode(stored), msgspec.msgpack.decode(current)
-    except (TypeError, msgspec.DecodeError):  # instances as keys cannot be decoded without their class
-        if field_names(state.__class__) is None:
-            return []
-        shallow = GenericAlias(dict, (str, msgspec.Raw))
-        old, new = (msgspec.msgpack.decode(data, type=shallow) for data in (stored, current))
-    return sorted({*_compare(old, new, state)})
-
-
-def _compare(old: Any, new: Any, value: Any) -> Iterator[str]:
+        return
     cls: type = type(value)
-    if isinstance(old, dict) and isinstance(new, dict) and old != new:
-        if field_names(cls) is None:  # its keys are data
-            items = value.values() if isinstance(value, dict) else [None] * len(new)
-        else:
-            yield from (f"{cls.__name__}.{key} is dropped" for key in old.keys() - new.keys() - {KEY})
-            yield from (f"{cls.__name__}.{key} gets its default" for key in new.keys() - old.keys() - {KEY})
-            names = dict(zip(getattr(cls, "__struct_encode_fields__", ()), field_names(cls) or (), strict=False))
-            items = [getattr(value, names.get(key) or key, None) for key in new]
-        for (key, part), item in zip(new.items(), items, strict=False):
-            yield from _compare(old.get(key), part, item)
-    elif isinstance(old, list) and isinstance(new, list) and old != new:
-        if fields := field_names(cls) or getattr(cls, "_fields", None):  # it is stored as an array
+    old, new, fields = _split(stored), _split(current), field_names(cls)
+    if isinstance(old, list) and isinstance(new, list):
+        if fields := fields or getattr(cls, "_fields", None):  # it is stored as an array
             if len(old) != len(new):
                 yield f"{cls.__name__} has {len(new) - len(old):+} fields"
             value = [None] * (len(new) - len(fields)) + [getattr(value, name) for name in fields]
         if isinstance(value, (list, tuple, set, frozenset)):
             for parts in zip(old, new, value, strict=False):
-                yield from _compare(*parts)
+                yield from changed_fields(*parts)
+    elif isinstance(old, dict) and isinstance(new, dict):
+        if fields is not None:
+            decode = import_msgspec().msgpack.decode
+            old, new = ({decode(key): part for key, part in each.items()} for each in (old, new))
+            yield from (f"{cls.__name__}.{key} is dropped" for key in old.keys() - new.keys() - {KEY})
+            yield from (f"{cls.__name__}.{key} gets its default" for key in new.keys() - old.keys() - {KEY})
+            names = dict(zip(getattr(cls, "__struct_encode_fields__", ()), fields, strict=False))
+            for key in old.keys() & new.keys():
+                yield from changed_fields(old[key], new[key], getattr(value, names.get(key) or key, None))
+        elif isinstance(value, dict):
+            for old_key, new_key, (key, item) in zip(old, new, value.items(), strict=False):
+                old_key = new_key if new_key in old else old_key  # a key whose class has changed keeps its position
+                yield from changed_fields(old_key, new_key, key)
+                yield from changed_fields(old[old_key], new[new_key], item)
+
+
+def _split(data: bytes) -> Any:
+    """Return an array or a map with its items still encoded. A key may be an instance, which needs its class."""
+    if (size := _MAPS.get(data[0])) is not None:
+        count = int.from_bytes(data[1 : 1 + size]) if size else data[0] & 0x0F
+        items = _split(b"\xdd" + (2 * count).to_bytes(4) + data[1 + size :])  # keys and values, as one array
+        return dict(zip(items[::2], items[1::2], strict=True))
+    if data[0] in _ARRAYS:
+        msgspec = import_msgspec()
+        return [*map(bytes, msgspec.msgpack.decode(data, type=GenericAlias(list, msgspec.Raw)))]
+    return None

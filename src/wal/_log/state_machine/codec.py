@@ -53,8 +53,10 @@ class StateCodec(Generic[S]):
         """Decode a snapshot that an earlier class may have written. Also return the fields that differ."""
         state = self.decode(data)
         try:
-            current = self._encode(expose_fields(state) if self._may_lack_defaults else state)
-            changes = changed_fields(data, current, state)
+            if self._may_lack_defaults:
+                _set_defaults(state)
+            current = self._encode(state)
+            changes = sorted({*changed_fields(data, current, state)})
             return self.decode(current) if changes and self._may_lack_defaults else state, changes
         except Exception as error:  # the next snapshot reports it
             raise_interrupt(error)
@@ -85,6 +87,20 @@ class StateCodec(Generic[S]):
         if difference:
             raise RecordTypeError(f"the state cannot be stored: {difference.explain(state)}")
         return data
+
+
+def _set_defaults(value: Any) -> None:
+    """Give each dataclass in a value its own attribute for every field, also where it is the key of a dict."""
+    items: Iterable[Any] = ()
+    kind: type = type(value)
+    if fields := fields_of(kind):
+        items = fields.get(value)
+        if is_dataclass(value) and hasattr(value, "__dict__"):
+            vars(value).update(zip(fields.names, items, strict=True))
+    elif isinstance(value, (dict, list, tuple, set, frozenset)):
+        items = value.items() if isinstance(value, dict) else value
+    for item in items:
+        _set_defaults(item)
 
 
 def _lower_model(value: Any) -> Any:
