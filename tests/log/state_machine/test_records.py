@@ -321,6 +321,29 @@ def test_replaced_entries_are_not_replayed(backend):
         assert books.state == books_after(2)
 
 
+def fill(path, times, **options):
+    with open_books(path, snapshot_every=3, **options) as books:
+        for _ in range(times):
+            books.update(payment())
+
+
+@pytest.mark.parametrize("keep_events", [True, False])
+def test_a_store_without_an_intact_snapshot_is_rebuilt_if_it_has_all_entries(keep_events, caplog):
+    fill(store := wal.stores.MemoryStore(), 10, keep_events=keep_events)
+    series = store.series("snapshots")
+    series.delete(numbers := [*series.numbers(0)])
+    series.create(numbers[-1], b"damaged")
+    if not keep_events:
+        with pytest.raises(wal.CorruptionError):
+            open_books(store)
+        return
+    fill(store, 4)
+    assert "The snapshot is ignored" in caplog.text
+    assert recover(store).snapshot.index == 14
+    with open_books(store) as books:
+        assert books.state == books_after(14)
+
+
 def test_a_snapshot_written_by_hand_is_read_only_by_a_codec_that_was_passed(backend):
     def add(total, entry):
         return total + entry.cents

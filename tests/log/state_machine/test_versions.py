@@ -116,6 +116,28 @@ def test_a_snapshot_is_saved_only_if_something_is_new(backend, kind):
         assert wal.Snapshotter(backend()).indexes() == [3, 2]
 
 
+def test_a_snapshot_on_request_replaces_one_of_another_version(backend, kind):
+    with wal.StateMachine(backend(), add, Before(), **kind) as bank:
+        update(bank, kind, 3)
+    for cls, version in (Before, 1), (After, 2), (Before, 1):
+        with wal.StateMachine(backend(), add, cls(), version=version, keep_events=False, **kind) as bank:
+            bank.snapshot()
+        with wal.StateMachine(backend(), nothing, cls(), version=version, **kind) as bank:
+            assert bank.state == cls(300)
+
+
+def test_a_fenced_machine_does_not_replace_the_snapshot_of_the_new_owner(kind):
+    store = MemoryStore()
+    with wal.StateMachine(store, add, Before(), **kind) as old:
+        update(old, kind, 3)
+        with wal.StateMachine(store, add, After(), version=2, **kind) as new:
+            new.snapshot()
+        with pytest.raises(wal.FencedError):
+            old.snapshot()
+    with wal.StateMachine(store, nothing, After(), version=2, **kind) as new:
+        assert new.state == After(300)
+
+
 def test_a_snapshot_on_request_raises_if_the_state_cannot_be_stored(backend, kind):
     with wal.StateMachine(backend(), lambda state, _: state.append((1, 2)), [], **kind) as machine:
         update(machine, kind, 1)
@@ -153,6 +175,29 @@ def test_a_renamed_field_warns(memory, library, is_nested):
     message = r"(?i)Account.balance is dropped, Account.cents gets its default\. .* version="
     with pytest.warns(RuntimeWarning, match=message):
         reopen(memory, saved, initial)
+
+
+@pytest.mark.parametrize("size", [1, 20])
+@pytest.mark.parametrize("is_bare", [False, True])
+@pytest.mark.parametrize(
+    ("key_fields", "value_field", "message"),
+    [
+        (["row", "wing"], "cents", "Account.balance is dropped, Account.cents gets its default"),
+        (["row"], "cents", "Account.cents gets its default, Key.wing is dropped"),
+        (["row", "wing", "floor"], "balance", "fields: Key.floor gets its default"),
+    ],
+)
+def test_changed_fields_warn_where_instances_are_keys(memory, size, is_bare, key_fields, value_field, message):
+    def classes(key_fields, value_field):
+        key = make_dataclass("Key", [(name, int, 0) for name in key_fields], frozen=True)
+        account = make_dataclass("Account", [(value_field, int, 0)])
+        hint = dict[key, account] if is_bare else list[dict[key, account]]
+        return key, account, make_dataclass("Bank", [("accounts", hint | None, None)])
+
+    key, account, bank = classes(["row", "wing"], "balance")
+    accounts = {key(row): account(5) for row in range(size)}
+    with pytest.warns(RuntimeWarning, match=message):
+        reopen(memory, bank(accounts if is_bare else [accounts]), classes(key_fields, value_field)[2]())
 
 
 def test_an_added_field_warns_until_the_next_snapshot(memory):

@@ -128,7 +128,7 @@ class Core(Generic[S]):
             events.commits.flush()  # otherwise the snapshot could have events that the log has not
             if is_doubtful:
                 data = self._encode_from_disk(index, data, reload)
-            if not events.has_snapshot(index):  # one of another version stays, since stores cannot replace it
+            if index != previous:  # in asyncio, two calls can capture the same state
                 events.save_snapshot(SnapshotData(index, data, self._reducer.metadata))
                 self._last_snapshot = index
                 if previous:

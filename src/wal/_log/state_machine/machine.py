@@ -4,8 +4,8 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, ExitStack
+from collections.abc import Callable
+from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Generic, Self, TypedDict, TypeVar, Unpack, overload
@@ -23,13 +23,14 @@ from ..._segment.batch import STATE_MACHINE
 from ..._storage.open_storage import _resolve, open_storage
 from ..._storage.retention import Retention
 from ..._times import Duration, timeout
+from ..._wal.options import Options
 from ..._wal.records import LogEntry, RecordRegistry, resolve_registry
 from ..backends import select
 from ..log import Log
 from .core import Core
 from .records import RecordEvents
-from .reducer import Reducer, Start
-from .values import ValueEvents, peek_values
+from .reducer import Reducer
+from .values import ValueEvents, rehearse_values
 
 if TYPE_CHECKING:
     from ..._remote.store import Store
@@ -170,26 +171,25 @@ class StateMachine(Uncopyable, Generic[S, E]):
             events: ValueEvents | RecordEvents
             if registry is None:
                 if (location := select(path, fs)).takes_over:
-                    _rehearse(reducer, peek_values(location, codec))
+                    _rehearse(rehearse_values, reducer, location, codec)
                 open_log = partial(Log, path, None, observer=observer, owned=True, metadata=STATE_MACHINE, fs=fs)
                 events = ValueEvents(undo.enter_context(wait_for_owner(open_log, wait_s)), codec, keep_events)
             else:
-                registry, resolved, kind = resolve_registry(registry), _resolve(path), RecordEvents
-                if not isinstance(resolved, Path):
-                    from .remote_records import RemoteRecordEvents, peek_records
+                registry, resolved = resolve_registry(registry), _resolve(path)
+                retention = None if keep_events else Retention(1)  # the core releases the older of its two
+                if isinstance(resolved, Path):
+                    options: Options = {"lock_timeout_s": lock_timeout_s, "observer": observer, "fs": fs}
+                    storage, found = open_storage(
+                        resolved, registry=registry, retention=retention, lazy=True, **options
+                    )
+                    events = RecordEvents(undo.enter_context(storage), found)
+                else:
+                    from .remote_records import open_records, rehearse_records
 
-                    _rehearse(reducer, peek_records(resolved, registry))
-                    kind = RemoteRecordEvents
-                storage, recovered = open_storage(
-                    resolved,
-                    registry=registry,
-                    retention=None if keep_events else Retention(1),  # the core releases the older of its two
-                    lazy=kind is RecordEvents,  # in a store, that would fetch each entry twice
-                    lock_timeout_s=lock_timeout_s,
-                    observer=observer,
-                    fs=None if fs is OPERATING_SYSTEM else fs,
-                )
-                events = kind(undo.enter_context(storage), recovered)
+                    if fs not in (None, OPERATING_SYSTEM):
+                        raise TypeError("fs is an option for directories only")
+                    _rehearse(rehearse_records, reducer, resolved, registry)
+                    events = open_records(undo, resolved, registry, retention, observer)
             self._core = Core(events, reducer, snapshot_every)
             self.path = events.path
             self._calls = Calls(self.path)
@@ -306,11 +306,10 @@ class StateMachine(Uncopyable, Generic[S, E]):
         self.close()
 
 
-def _rehearse(reducer: Reducer[Any], peek: AbstractContextManager[tuple[Path, Iterator[Start]]]) -> None:
+def _rehearse(replay: Callable[..., None], *arguments: Any) -> None:
     """Replay without taking over a log in a store, so that a broken deployment does not fence a working one."""
     try:
-        with peek as (path, starts):
-            reducer.replay(path, starts)
+        replay(*arguments)
     except (RecordTypeError, RecordDecodeError, IndexOrderError):
         raise
     except WALError:

@@ -58,13 +58,10 @@ class RecordEvents:
         return self._storage._saver.submit(prepared)
 
     def starts(self, last: int) -> Iterator[Start]:
-        if self._recovered:
-            yield from recovered_start(self._recovered.pop(), last)
-        yield from self._find_starts(last)
-
-    def _find_starts(self, last: int) -> Iterator[Start]:
         storage = self._storage
         assert isinstance(storage, FileStorage)
+        if self._recovered:
+            yield from recovered_start(self._recovered.pop(), last)
         for index in filter(storage._can_fall_back_to, storage.snapshotter.indexes()):
             entries = LazyEntries(storage.entries, range(index + 1, last + 1))
             yield storage.snapshotter.read(index), enumerate(entries, index + 1)
@@ -72,15 +69,15 @@ class RecordEvents:
             raise first_entries_missing(self.path)
         yield None, enumerate(LazyEntries(storage.entries, range(1, last + 1)), 1)
 
-    def has_snapshot(self, index: int) -> bool:
-        return self._storage._has_snapshot_from(index)
-
     def save_snapshot(self, snapshot: SnapshotData) -> None:
         try:
             marker = marker_of(self._registry, snapshot, None)
         except RecordTypeError:  # the class has other fields without defaults
             marker = copy_with(self._registry.snapshot_codec.empty(), "index", snapshot.index)
-        self._storage.save_snap(snapshot, marker=marker)
+        if self._storage._has_snapshot_from(snapshot.index):  # ``save_snap`` would refuse to replace it
+            self._storage._save_snapshot(snapshot, marker, None)
+        else:
+            self._storage.save_snap(snapshot, marker=marker)
 
     def release(self, index: int) -> None:
         self._storage.release(SnapshotData(index))

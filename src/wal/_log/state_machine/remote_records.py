@@ -4,51 +4,83 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import ExitStack, closing, suppress
 from itertools import chain
-from pathlib import Path
 from typing import Any
 
+from ..._engine.observer import Observer
 from ..._errors import CorruptionError
 from ..._remote.store import Store
-from ..._remote.values import StoredValues
-from ..._storage.remote.backend import RemoteBackend
+from ..._remote.values import Extent, StoredValues
 from ..._storage.remote.format import KIND, Marker, find_markers
 from ..._storage.remote.recovery import Recovery
 from ..._storage.remote.snapshots import PART_BITS, StoredSnapshots
+from ..._storage.remote.storage import RemoteStorage, open_remote_storage
+from ..._storage.retention import Retention
 from ..._wal.lazy import LazyEntries
+from ..._wal.options import Settings
 from ..._wal.records import RecordRegistry
+from ..._wal.snapshots import SnapshotData, log_damage
 from .records import RecordEvents, check_hard_state, first_entries_missing, recovered_start
-from .reducer import Start
+from .reducer import Reducer, Start
 
 
 class RemoteRecordEvents(RecordEvents):
     """``RecordEvents`` in a store."""
 
-    def _find_starts(self, last: int) -> Iterator[Start]:
-        return _find_starts(*self._parts(), self._registry, last)
+    _storage: RemoteStorage[Any, Any]
+
+    def starts(self, last: int) -> Iterator[Start]:
+        if self._recovered:
+            yield from recovered_start(self._recovered.pop(), last)
+        yield from _find_starts(self._storage._values, self._storage._snapshots, self._registry, last)
 
     def _remove_snapshots_before(self, index: int) -> None:
-        values, snapshots = self._parts()
+        values, snapshots = self._storage._values, self._storage._snapshots
         marker = next((each for each in find_markers(values, values.extent()) if each.last_entry == index), None)
         if marker and snapshots.is_intact(marker.number):
             snapshots.remove_before(marker.number)
 
-    def _parts(self) -> tuple[StoredValues, StoredSnapshots]:
-        backend = self._storage._backend
-        assert isinstance(backend, RemoteBackend)
-        return backend._values, backend._snapshots
+
+class MachineRecovery(Recovery):
+    """Starts with the first entry if no snapshot is intact, since a machine can rebuild its state."""
+
+    def _find_snapshot(
+        self, values: StoredValues, extent: Extent, snapshots: StoredSnapshots
+    ) -> tuple[Marker, SnapshotData | None]:
+        try:
+            return super()._find_snapshot(values, extent, snapshots)
+        except CorruptionError:
+            if not _has_all_entries(values, extent):
+                raise
+            for error in self._skipped:
+                log_damage(error)
+            return Marker(), None
 
 
-@contextmanager
-def peek_records(store: Store, registry: RecordRegistry[Any, Any]) -> Iterator[tuple[Path, Iterator[Start]]]:
-    """Like ``starts``, without taking over the storage."""
+def open_records(
+    undo: ExitStack, store: Store, registry: RecordRegistry[Any, Any], keep: Retention | None, observer: Observer | None
+) -> RemoteRecordEvents:
+    """Take over a storage. Reading it lazily would fetch each entry twice."""
+    storage, recovered = open_remote_storage(
+        store, b"", registry.copy(), keep, Settings(observer=observer), lazy=False, recover=MachineRecovery
+    )
+    return RemoteRecordEvents(undo.enter_context(storage), recovered)
+
+
+def rehearse_records(reducer: Reducer[Any], store: Store, registry: RecordRegistry[Any, Any]) -> None:
+    """Replay a storage without taking it over."""
     with closing(StoredValues(store, [KIND])) as values:
         snapshots = StoredSnapshots(store, values)
-        recovery = Recovery(values, values.look(), snapshots, registry)
+        recovery = MachineRecovery(values, values.look(), snapshots, registry)
         recovered, last = recovery.recovered(), recovery.log_state.last_index
         check_hard_state(path := values.objects.path.parent, registry, recovery.log_state)
-        yield path, chain(recovered_start(recovered, last), _find_starts(values, snapshots, registry, last))
+        reducer.replay(path, chain(recovered_start(recovered, last), _find_starts(values, snapshots, registry, last)))
+
+
+def _has_all_entries(values: StoredValues, extent: Extent) -> bool:
+    has_restarted = any(marker.has_restarted for marker in find_markers(values, extent))
+    return not has_restarted and extent.first_index <= 1 and Marker.of(extent).first_entry <= 1
 
 
 def _find_starts(
@@ -63,10 +95,10 @@ def _find_starts(
         first = marker.last_entry + 1
         yield from enumerate(LazyEntries(entries.read, range(first, last + 1)), first)
 
-    extent, marker = values.extent(), Marker()
+    extent = values.extent()
     for marker in find_markers(values, extent):
         with suppress(CorruptionError, FileNotFoundError):
             yield snapshots._read_at(marker.number << PART_BITS, index=marker.last_entry), read(marker)
-    if marker.has_restarted or extent.first_index > 1 or Marker.of(extent).first_entry > 1:
+    if not _has_all_entries(values, extent):
         raise first_entries_missing(values.objects.path.parent)
     yield None, read(Marker())

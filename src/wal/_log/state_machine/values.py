@@ -4,20 +4,18 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager
 from dataclasses import replace
-from pathlib import Path
 from typing import Any
 
 from ..._codec.codec import Codec
 from ..._codec.json import decode_run
 from ..._engine.commit import PendingSave
-from ..._errors import CorruptionError, SnapshotNotFoundError, add_context
+from ..._errors import CorruptionError, SnapshotNotFoundError, WALExistsError, add_context
 from ..._wal.snapshots import SnapshotData, Snapshotter
 from ..backends import Location
 from ..log import Log
 from ..log_reader import LogReader
-from .reducer import VERSION, Start
+from .reducer import VERSION, Reducer, Start
 
 
 class ValueEvents:
@@ -53,11 +51,15 @@ class ValueEvents:
         """
         return _find_starts(self._log, self._snapshots, self._codec, last)
 
-    def has_snapshot(self, index: int) -> bool:
-        return self._snapshots.is_intact(index)
-
     def save_snapshot(self, snapshot: SnapshotData) -> None:
-        self._snapshots.save(snapshot)
+        """Save a snapshot in place of any with its index, which is damaged or of another version."""
+        snapshots: Any = self._snapshots
+        try:
+            snapshots.save(snapshot)
+        except WALExistsError:  # a store cannot overwrite it
+            snapshots._log.look()  # raises FencedError if it may be that of a new owner
+            snapshots.remove(snapshot.index)
+            snapshots.save(snapshot)
 
     def release(self, index: int) -> None:
         """If this snapshot is intact, remove the older ones, and the events before it unless they are to be kept."""
@@ -67,12 +69,11 @@ class ValueEvents:
                 self._log._trim_consumed(index + 1)
 
 
-@contextmanager
-def peek_values(location: Location, codec: Codec[Any] | None) -> Iterator[tuple[Path, Iterator[Start]]]:
-    """Like ``starts``, without taking over the log."""
+def rehearse_values(reducer: Reducer[Any], location: Location, codec: Codec[Any] | None) -> None:
+    """Replay a log without taking it over."""
     source = location.open_source()
     with LogReader[bytes](source.path, None, source) as log:
-        yield log.path, _find_starts(log, location.open_snapshots(source, None), codec, log.last_index)
+        reducer.replay(log.path, _find_starts(log, location.open_snapshots(source, None), codec, log.last_index))
 
 
 def _find_starts(log: LogReader[bytes], snapshots: Snapshotter, codec: Codec[Any] | None, last: int) -> Iterator[Start]:
