@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Itera
 from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, Generic, Self, TypeVar, overload
+from typing import Any, Generic, Self, TypeVar, Unpack, overload
 
 from .._codec.codec import Codec, Serializer
 from .._disk.files import OPERATING_SYSTEM, FileSystem
@@ -19,14 +19,13 @@ from .._engine.calls import find_interrupt
 from .._engine.observer import Observer
 from .._errors import WALClosedError
 from .._log.log import Pending
-from .._queue import events
 from .._queue.attempts import Job
 from .._queue.jobs import FailedJob
 from .._queue.queue import Queue as SyncQueue
-from .._queue.queue import QueueSteps
-from .._queue.retry import INTERRUPTS
+from .._queue.queue import QueueOptions
+from .._queue.schedule import INTERRUPTS
 from .._queue.session import DRAIN_POLL_S, Session
-from .._queue.workers import Standby, check_run
+from .._queue.workers import Standby, check_run, log_failure
 from .._remote.store import Store
 from .._times import Duration, timeout
 from .awaitable import Closable
@@ -54,25 +53,11 @@ class Queue(Closable, Generic[V]):
 
     @overload
     def __init__(
-        self: Queue[bytes],
-        path: str | os.PathLike[str] | Store,
-        codec: None = None,
-        *,
-        attempts: int = ...,
-        retry_delay_s: Duration = ...,
-        observer: Observer | None = ...,
-        fs: FileSystem = ...,
+        self: Queue[bytes], path: str | os.PathLike[str] | Store, codec: None = None, **options: Unpack[QueueOptions]
     ) -> None: ...
     @overload
     def __init__(
-        self,
-        path: str | os.PathLike[str] | Store,
-        codec: Codec[V] | Serializer[V],
-        *,
-        attempts: int = ...,
-        retry_delay_s: Duration = ...,
-        observer: Observer | None = ...,
-        fs: FileSystem = ...,
+        self, path: str | os.PathLike[str] | Store, codec: Codec[V] | Serializer[V], **options: Unpack[QueueOptions]
     ) -> None: ...
     def __init__(
         self,
@@ -88,7 +73,7 @@ class Queue(Closable, Generic[V]):
         self._new_queue: Callable[[], Any] = partial(
             SyncQueue, path, codec, attempts=attempts, retry_delay_s=retry_delay_s, observer=observer, fs=fs
         )
-        self._opened: tuple[QueueSteps[V], Worker, Batcher[Append]] | None = None
+        self._opened: tuple[SyncQueue[V], Worker, Batcher[Append]] | None = None
         self._dispatcher: AsyncDispatcher | None = None
         self._users: Counter[asyncio.Task[Any] | None] = Counter()  # in how many calls of ``take`` and ``run`` they are
         self._pools: set[TaskPool] = set()  # one for each call of ``run``
@@ -96,17 +81,16 @@ class Queue(Closable, Generic[V]):
         self._closing: asyncio.Task[None] | None = None
 
     def __await__(self) -> Generator[Any, Any, Self]:
-        return self._open().__await__()
+        return self.__aenter__().__await__()
 
-    async def _open(self) -> Self:
+    async def __aenter__(self) -> Self:
         if self._opened is None:
             worker = Worker(self._path)
             queue = await worker.open(self._new_queue, SyncQueue.close)
-            steps = QueueSteps(queue)
-            self._opened = steps, worker, Batcher(worker, partial(append_group, steps.session.log))
+            self._opened = queue, worker, Batcher(worker, partial(append_group, queue._log))
         return self
 
-    def _get(self) -> tuple[QueueSteps[V], Worker, Batcher[Append]]:
+    def _get(self) -> tuple[SyncQueue[V], Worker, Batcher[Append]]:
         if self._opened is None:
             raise RuntimeError(f"{self._path} is not open yet: use `async with wal.aio.Queue(...) as queue`")
         return self._opened
@@ -114,7 +98,7 @@ class Queue(Closable, Generic[V]):
     @property
     def path(self) -> Path:
         """The directory of the queue, or its name in a store."""
-        return self._get()[0].queue.path
+        return self._get()[0].path
 
     def __len__(self) -> int:
         """
@@ -122,7 +106,7 @@ class Queue(Closable, Generic[V]):
 
         This blocks on I/O, so call it in a thread: ``await asyncio.to_thread(len, queue)``.
         """
-        queue = self._get()[0].queue
+        queue = self._get()[0]
         refuse_in_loop("len(queue)")
         return len(queue)
 
@@ -131,8 +115,8 @@ class Queue(Closable, Generic[V]):
 
     def put(self, *jobs: V) -> Coroutine[Any, Any, range]:
         """Add jobs atomically, and return their indexes once they are durable. See ``wal.Queue.put``."""
-        steps, _, saves = self._get()
-        return saves.save(steps.to_records, jobs)
+        queue, _, saves = self._get()
+        return saves.save(queue._records, jobs)
 
     @asynccontextmanager
     async def take(self, timeout_s: Duration | None = None) -> AsyncIterator[V]:
@@ -150,17 +134,17 @@ class Queue(Closable, Generic[V]):
             WALLockedError: Another process takes the jobs.
             FencedError: Another process has taken over the remote queue, and will redeliver the job.
         """
-        steps, _, saves = self._get()
+        queue, _, saves = self._get()
         with self._use():
             dispatcher = self._get_dispatcher()
             job = await dispatcher.next(timeout("timeout_s", timeout_s), self._users[asyncio.current_task()] > 1)
             cancelled = _times_cancelled()
             try:
-                yield steps.decode(job.data)
+                yield queue._decode(job.data)
             except BaseException as error:
                 await dispatcher.release(job, None if self._is_interrupt(error, cancelled) else error)
                 raise
-            await saves.save(partial(_finishing, steps.session), job)
+            await saves.save(partial(_finishing, queue._session), job)
 
     @contextmanager
     def _use(self) -> Iterator[None]:
@@ -175,12 +159,12 @@ class Queue(Closable, Generic[V]):
                 del self._users[user]
 
     def _get_dispatcher(self) -> AsyncDispatcher:
-        steps, worker, _ = self._get()
+        queue, worker, _ = self._get()
         worker.check()
         if self._is_closing:
             raise WALClosedError(f"{self.path} is closed")
         if self._dispatcher is None:
-            self._dispatcher = AsyncDispatcher(steps.session)
+            self._dispatcher = AsyncDispatcher(queue._session)
         return self._dispatcher
 
     async def run(self, handler: Callable[[V], object], *, workers: int = 1) -> None:
@@ -201,7 +185,7 @@ class Queue(Closable, Generic[V]):
             WALFailedError: A write or a sync failed. Close and reopen the queue.
         """
         workers = check_run(handler, workers)
-        session = self._get()[0].session
+        session = self._get()[0]._session
         with self._use():
             pool = TaskPool()
             self._pools.add(pool)
@@ -215,13 +199,13 @@ class Queue(Closable, Generic[V]):
                 self._pools.remove(pool)
 
     async def _work(self, handler: Callable[[V], object], pool: TaskPool, standby: Standby) -> None:
-        steps, _, saves = self._get()
+        queue, _, saves = self._get()
         with self._use(), suppress(WALClosedError):  # the others complete their jobs
             while not pool.is_cancelled:
                 dispatcher, job = await self._next_job(standby)
                 cancelled = _times_cancelled()
                 try:
-                    result = handler(steps.decode(job.data))
+                    result = handler(queue._decode(job.data))
                     if inspect.isawaitable(result):
                         await result
                 except BaseException as error:
@@ -231,9 +215,9 @@ class Queue(Closable, Generic[V]):
                         raise
                     attempt = job.attempts
                     delay_s = await dispatcher.release(job, error)
-                    events.attempt_failed(self.path, job.number, attempt, delay_s, error)
+                    log_failure(self.path, job.number, attempt, delay_s, error)
                 else:
-                    await saves.save(partial(_finishing, steps.session), job)
+                    await saves.save(partial(_finishing, queue._session), job)
 
     def _is_interrupt(self, error: BaseException, cancelled: int) -> bool:
         """Return whether an attempt was interrupted, and has not failed."""
@@ -253,18 +237,18 @@ class Queue(Closable, Generic[V]):
 
     async def failed(self) -> list[FailedJob[V]]:
         """Return the dead-lettered jobs. See ``wal.Queue.failed``."""
-        steps, worker, _ = self._get()
-        return await worker.call(steps.queue.failed)
+        queue, worker, _ = self._get()
+        return await worker.call(queue.failed)
 
     async def retry(self, *indexes: int) -> None:
         """Requeue dead-lettered jobs. See ``wal.Queue.retry``."""
-        steps, worker, _ = self._get()
-        await worker.call(steps.queue.retry, *indexes)
+        queue, worker, _ = self._get()
+        await worker.call(queue.retry, *indexes)
 
     async def discard(self, *indexes: int) -> None:
         """Delete dead-lettered jobs. See ``wal.Queue.discard``."""
-        steps, worker, _ = self._get()
-        await worker.call(steps.queue.discard, *indexes)
+        queue, worker, _ = self._get()
+        await worker.call(queue.discard, *indexes)
 
     async def close(self) -> None:
         """
@@ -296,9 +280,6 @@ class Queue(Closable, Generic[V]):
             await worker.close()
             if self._dispatcher is not None:
                 await self._dispatcher.worker.close()
-
-    async def __aenter__(self) -> Self:
-        return await self
 
 
 def _times_cancelled() -> int:

@@ -55,12 +55,10 @@ class Recorded(NamedTuple):
         return self.state in (IN_PROGRESS, ALONE)
 
     def encode(self) -> bytes:
-        """Return this as bytes."""
         return _RECORDED.pack(*self)
 
     @classmethod
     def decode(cls, data: bytes) -> Recorded:
-        """Undo ``encode``."""
         return cls._make(_RECORDED.unpack(data))
 
 
@@ -166,7 +164,6 @@ class AttemptsFile:
         self.record(job.index, job.slot, job.recorded)
 
     def record(self, index: int, slot: int, recorded: Recorded) -> None:
-        """Write to a slot."""
         try:
             self._file.write(self._pack(index, recorded.encode()), slot * self._SLOT.size)
         except OSError as error:
@@ -176,9 +173,8 @@ class AttemptsFile:
     def free(self, job: Job) -> None:
         """Let another job have the slot of one that is done."""
         if job.slot >= 0:
-            with suppress(OSError):  # if it cannot be saved that the job is done, this was no failed attempt
-                earlier = Recorded(job.attempts - 1, WAITING, time.time())
-                self._file.write(self._pack(job.index, earlier.encode()), job.slot * self._SLOT.size)
+            with suppress(WALFailedError):  # if it cannot be saved that the job is done, this was no failed attempt
+                self.record(job.index, job.slot, Recorded(job.attempts - 1, WAITING, time.time()))
             self._free.append(job.slot)
             job.slot = -1
 
@@ -214,7 +210,6 @@ class AttemptRecords:
         return self._process == os.getpid()
 
     def read(self, tried: dict[int, Recorded], is_left: Callable[[int], bool]) -> dict[int, tuple[int, Recorded]]:
-        """See ``AttemptsFile``."""
         return {index: (-1, recorded) for index, recorded in tried.items() if is_left(index)}
 
     def write(self, job: Job) -> None:
@@ -222,7 +217,6 @@ class AttemptRecords:
         job.tried = self.record(job.index, job.slot, job.recorded)
 
     def record(self, index: int, _: int, recorded: Recorded) -> Pending:
-        """See ``AttemptsFile``."""
         return self._log.submit([pack(TRIED, 0, recorded.encode(), name=index)])
 
     def free(self, job: Job) -> None:

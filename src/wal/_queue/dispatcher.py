@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import logging
 import math
 import threading
 import time
@@ -14,17 +15,17 @@ from .._disk.clock import monotonic
 from .._disk.threads import RLock
 from .._errors import WALClosedError, WALError
 from .._log.log import Log, Pending
-from . import events
 from .attempts import ALONE, IN_PROGRESS, SUSPECT, WAITING, Attempts, Job, Recorded
 from .compaction import Compactor
-from .jobs import DONE, FAILED, pack
+from .jobs import DONE, FAILED, describe, pack
 from .recovery import recover
-from .retry import MAX_DELAY_S, RetryPolicy
-from .schedule import Schedule
+from .schedule import MAX_DELAY_S, RetryPolicy, Schedule
 from .space import free_bytes
 
 SUSPECT_POLL_S = 0.05
 """How often to check whether a job that runs alone has finished."""
+
+_logger = logging.getLogger("wal")
 
 
 class Dispatcher:
@@ -74,7 +75,12 @@ class Dispatcher:
             for job in self._backlog.read_ahead(indexes):
                 self._admit(job)
                 self._suspects.add(job)
-            events.isolating(self._log.path, (job.number for job in self._suspects))
+            path, numbers = self._log.path, ", ".join(map(str, sorted(job.number for job in self._suspects)))
+            message = (
+                "%s: one of these jobs may have crashed the previous worker. They get one more attempt, one at a"
+                " time: %s"
+            )
+            _logger.warning(message, path, numbers, extra={"wal_event": "careful_start", "wal_path": str(path)})
 
     def _must_run_alone(self, recorded: Recorded) -> bool:
         return recorded.state == SUSPECT and self._policy.is_exhausted(recorded.attempts)
@@ -200,7 +206,7 @@ class Dispatcher:
                     self._schedule.requeue(job)
                 self._attempts.write(job)
             elif self._policy.is_exhausted(job.attempts):
-                delay_s = self._dead_letter(job, events.describe(error))
+                delay_s = self._dead_letter(job, describe(error))
             else:
                 delay_s = self._policy.delay_s(job.attempts)
                 self._schedule.delay(job, delay_s)
@@ -215,7 +221,9 @@ class Dispatcher:
             return MAX_DELAY_S
         self._log.append(pack(FAILED, job.index, job.data, error, number=job.number))
         self._forget(job)
-        events.dead_lettered(self._log.path, job.number, job.attempts, error)
+        extra = {"wal_event": "job_failed", "wal_path": str(self._log.path), "wal_job": job.number}
+        message = "%s: job %d was dead-lettered after attempt %d: %s"
+        _logger.warning(message, self._log.path, job.number, job.attempts, error, extra=extra)
         return None
 
     def _forget(self, job: Job) -> None:

@@ -48,6 +48,14 @@ def unpack(record: bytes) -> tuple[bytes, int, bytes, str, int, int]:
     return kind, replaces, record[end:], record[_HEAD.size : end].decode(errors="replace"), name, number
 
 
+def describe(error: BaseException) -> str:
+    """Return the class and the message of an exception."""
+    try:
+        return f"{type(error).__name__}: {error}"
+    except Exception:  # from its __str__
+        return type(error).__name__
+
+
 def is_record(value: bytes) -> bool:
     """Return whether a value looks like a record of a queue."""
     return len(value) >= _HEAD.size and value[:4] in (JOB, DONE, FAILED)

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
-from typing import Any, Generic, Self, TypeVar, overload
+from typing import Any, Generic, Self, TypedDict, TypeVar, Unpack, overload
 
 from .._codec.bulk import encode_run
 from .._codec.classes import check_not_a_class
@@ -29,7 +29,7 @@ from .._times import Duration, timeout
 from .attempts import AttemptRecords, Attempts, AttemptsFile, Job
 from .dispatcher import Dispatcher
 from .jobs import DONE, JOB, MAX_EXTRA_BYTES, DeadLetters, FailedJob, JobCounts, pack
-from .retry import INTERRUPTS, RetryPolicy
+from .schedule import INTERRUPTS, RetryPolicy
 from .session import Session
 from .space import DiskReserve, queue_segment_bytes
 from .views import View
@@ -39,6 +39,15 @@ V = TypeVar("V")
 
 QUEUE_SEGMENT_BYTES = 2_000_000
 """Smaller than those of other logs, because a segment is freed only when all of its jobs are finished."""
+
+
+class QueueOptions(TypedDict, total=False):
+    """The options that do not depend on the type of the jobs."""
+
+    attempts: int
+    retry_delay_s: Duration
+    observer: Observer | None
+    fs: FileSystem
 
 
 class Queue(Uncopyable, Generic[V]):
@@ -68,25 +77,11 @@ class Queue(Uncopyable, Generic[V]):
 
     @overload
     def __init__(
-        self: Queue[bytes],
-        path: str | os.PathLike[str] | Store,
-        codec: None = None,
-        *,
-        attempts: int = ...,
-        retry_delay_s: Duration = ...,
-        observer: Observer | None = ...,
-        fs: FileSystem = ...,
+        self: Queue[bytes], path: str | os.PathLike[str] | Store, codec: None = None, **options: Unpack[QueueOptions]
     ) -> None: ...
     @overload
     def __init__(
-        self,
-        path: str | os.PathLike[str] | Store,
-        codec: Codec[V] | Serializer[V],
-        *,
-        attempts: int = ...,
-        retry_delay_s: Duration = ...,
-        observer: Observer | None = ...,
-        fs: FileSystem = ...,
+        self, path: str | os.PathLike[str] | Store, codec: Codec[V] | Serializer[V], **options: Unpack[QueueOptions]
     ) -> None: ...
     def __init__(
         self,
@@ -99,7 +94,7 @@ class Queue(Uncopyable, Generic[V]):
         fs: FileSystem = OPERATING_SYSTEM,
     ) -> None:
         codec = check_codec(codec)
-        policy = RetryPolicy.from_options(attempts, retry_delay_s)
+        policy = RetryPolicy(attempts, retry_delay_s)
         location, segment_bytes = locate(path), self._segment_bytes
         if isinstance(location, Path):
             segment_bytes = queue_segment_bytes(fs, location, segment_bytes)
@@ -282,10 +277,3 @@ class Queue(Uncopyable, Generic[V]):
 def _finish(dispatcher: Dispatcher, job: Job) -> None:
     dispatcher.finish(job).wait()
     dispatcher.compactor.run_if_due()
-
-
-class QueueSteps(Generic[V]):
-    """The steps of putting and taking jobs, for the asyncio API, which may use nothing else that is not public."""
-
-    def __init__(self, queue: Queue[V]) -> None:
-        self.queue, self.session, self.to_records, self.decode = queue, queue._session, queue._records, queue._decode

@@ -1,19 +1,44 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The order of delivery: new jobs first in, first out, alternating with retries that are due."""
+"""When jobs are delivered: new ones first in, first out, alternating with retries whose backoff has passed."""
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Callable
 from heapq import heappop, heappush
 
 from .._disk.clock import monotonic
+from .._options import integer
+from .._times import Duration, seconds
 from .attempts import Job
 from .backlog import Backlog
 
 MAX_CACHED_JOBS = 10_000
 MAX_CACHED_JOB_BYTES = 10_000
 """Beyond these limits, a delayed job drops its payload and is read again when it is due."""
+
+MAX_DELAY_S = 600.0
+
+INTERRUPTS = KeyboardInterrupt, SystemExit, GeneratorExit
+"""An attempt that ends with one of these is not counted."""
+
+
+class RetryPolicy:
+    """Exponential backoff with a limited number of attempts. The arguments are those of ``Queue``."""
+
+    def __init__(self, attempts: float, retry_delay_s: Duration) -> None:
+        self._max_attempts = attempts if attempts == math.inf else integer("attempts", attempts, minimum=1)
+        self._first_delay_s = seconds("retry_delay_s", retry_delay_s)
+
+    def is_exhausted(self, attempts: int) -> bool:
+        """Return whether a job that has failed this often is dead-lettered."""
+        return attempts >= self._max_attempts
+
+    def delay_s(self, failures: int) -> float:
+        """Return the backoff after this many failures."""
+        doubled = self._first_delay_s * 2.0 ** min(failures - 1, 100)
+        return max(min(doubled, MAX_DELAY_S), self._first_delay_s)
 
 
 class Schedule:

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import logging
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -13,13 +14,15 @@ from .._disk.threads import Lock
 from .._engine.calls import Calls, is_in_signal_handler
 from .._errors import WALClosedError, WALFailedError
 from .._log.log import Log
-from . import events
 from .attempts import Attempts
 from .dispatcher import Dispatcher
-from .retry import RetryPolicy
+from .jobs import describe
+from .schedule import RetryPolicy
 
 DRAIN_POLL_S = 0.01
 """How often ``close`` checks whether the jobs in progress have finished."""
+
+_logger = logging.getLogger("wal")
 
 
 class User:
@@ -94,7 +97,9 @@ class Session:
 
     def fail(self, error: Exception) -> None:
         """Record that ``run`` has failed, so that a service does not keep accepting jobs that nothing processes."""
-        events.run_failed(self.path, error)
+        extra = {"wal_event": "run_failed", "wal_path": str(self.path), "wal_error": repr(error)}
+        message = "%s: run has failed and takes no more jobs: %s"  # in a thread or a task, its error may go unnoticed
+        _logger.error(message, self.path, describe(error), extra=extra)
         self._run_error = error
 
     def check_accepting(self) -> None:

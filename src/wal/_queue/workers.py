@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import inspect
+import logging
 import threading
 import time
 from collections.abc import Callable
@@ -15,7 +16,6 @@ from .._disk.files import is_out_of_files
 from .._disk.threads import SimpleQueue
 from .._errors import WALClosedError, WALLockedError
 from .._options import integer
-from . import events
 from .attempts import Job
 from .dispatcher import Dispatcher
 from .session import Session
@@ -26,12 +26,23 @@ STANDBY_S = 1.0
 SIGNAL_POLL_S = 0.2
 """``run`` waits in slices, because on Windows Ctrl-C does not interrupt a wait for a lock."""
 
+_logger = logging.getLogger("wal")
+
 
 def check_run(handler: object, workers: int) -> int:
     """Validate the arguments of ``run``, and return the number of workers."""
     if not callable(handler):
         raise TypeError(f"the handler must be a function, not {handler!r:.80}. Write run(work), not run(work())")
     return integer("workers", workers, minimum=1)
+
+
+def log_failure(path: Path, job: int, attempt: int, delay_s: float | None, error: BaseException) -> None:
+    """Log a failed attempt, and when the next one is due."""
+    extra = {"wal_event": "attempt_failed", "wal_path": str(path), "wal_job": job, "wal_attempt": attempt}
+    then = "" if delay_s is None else f", retrying in {delay_s:g} seconds"
+    with suppress(Exception):  # the same outage may break a logging handler
+        message = "%s: job %d failed on attempt %d%s: %r"
+        _logger.warning(message, path, job, attempt, then, error, exc_info=error, extra=extra)
 
 
 class Standby:
@@ -44,12 +55,14 @@ class Standby:
     def tolerate(self, error: OSError) -> float:
         """Log a temporary obstacle, and return how long to wait. Raise any other error."""
         if is_out_of_files(error):
-            events.out_of_files(self._path, error)
+            extra = {"wal_event": "no_files", "wal_path": str(self._path), "wal_error": repr(error)}
+            _logger.warning("%s: cannot take a job because too many files are open. Retrying", self._path, extra=extra)
         elif not isinstance(error, WALLockedError):
             raise error
         elif not self._is_reported:
             self._is_reported = True
-            events.standing_by(self._path, error)
+            extra = {"wal_event": "standby", "wal_path": str(self._path)}
+            _logger.info("%s: %s. Standing by to take over", self._path, error.reason, extra=extra)
         return STANDBY_S
 
 
@@ -140,6 +153,6 @@ class WorkerThreads:
                 raise
             attempt = job.attempts
             delay_s = dispatcher.release(job, error)
-            events.attempt_failed(self._session.path, job.number, attempt, delay_s, error)
+            log_failure(self._session.path, job.number, attempt, delay_s, error)
         else:
             dispatcher.finish(job).wait()
