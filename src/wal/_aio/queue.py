@@ -30,9 +30,8 @@ from .._remote.store import Store
 from .._times import Duration, timeout
 from .awaitable import Closable
 from .batcher import Batcher
-from .dispatcher import AsyncDispatcher
+from .dispatcher import AsyncDispatcher, TaskPool
 from .groups import Append, append_group
-from .task_pool import TaskPool
 from .worker import Worker, refuse_in_loop
 
 V = TypeVar("V")

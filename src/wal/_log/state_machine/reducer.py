@@ -29,6 +29,10 @@ _REBUILD = "To rebuild the state from the events, pass a new version="
 _logger = logging.getLogger("wal")
 
 
+def replay_note(path: object, index: int) -> str:
+    return f"This happened while replaying event {index} of {path}"
+
+
 class Reducer(Generic[S]):
     """The user's definition of a state machine. See ``StateMachine`` for the arguments."""
 
@@ -78,7 +82,7 @@ class Reducer(Generic[S]):
             try:
                 state = self.next_state(state, self.apply(state, event))
             except Exception as error:
-                note = f"This happened while replaying event {index} of {path}"
+                note = replay_note(path, index)
                 if not is_complete:
                     note += ". It may depend on a lost event. Make apply accept or ignore it"
                 add_context(error, note)

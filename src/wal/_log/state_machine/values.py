@@ -5,17 +5,17 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from ..._codec.codec import Codec
-from ..._codec.json import decode_run
 from ..._engine.commit import PendingSave
-from ..._errors import CorruptionError, SnapshotNotFoundError, WALExistsError, add_context
+from ..._errors import CorruptionError, SnapshotNotFoundError, WALExistsError
 from ..._wal.snapshots import SnapshotData, Snapshotter
 from ..backends import Location
 from ..log import Log
-from ..log_reader import LogReader
-from .reducer import VERSION, Reducer, Start
+from ..log_reader import LogReader, decode_values
+from .reducer import VERSION, Reducer, Start, replay_note
 
 
 class ValueEvents:
@@ -95,19 +95,5 @@ def _find_starts(log: LogReader[bytes], snapshots: Snapshotter, codec: Codec[Any
             raise CorruptionError(damage.path, damage.offset, f"{damage.reason}; {reason}") from damage
         if snapshot and not snapshot.metadata.startswith(VERSION):  # releases up to 0.3 stored no version
             snapshot = replace(snapshot, metadata=VERSION + b"0")
-        yield snapshot, _read(log, codec, index + 1, last + 1)
-
-
-def _read(log: LogReader[bytes], codec: Codec[Any] | None, start: int, stop: int) -> Iterator[tuple[int, Any]]:
-    for first, data in log._batches(start, stop):
-        found = [*enumerate(data, first)]
-        if decoded := decode_run(codec, found):
-            yield from decoded
-            continue
-        for index, value in found:
-            try:
-                event = value if codec is None else codec.decode(value)
-            except Exception as error:
-                add_context(error, f"This happened while replaying event {index} of {log.path}")
-                raise
-            yield index, event
+        events = log.read(index + 1, last + 1)
+        yield snapshot, events if codec is None else decode_values(codec, events, partial(replay_note, log.path))
