@@ -13,7 +13,7 @@ from .._errors import IndexOrderError, SnapshotNotFoundError
 from .._wal.backend import Backend
 from .._wal.records import EntryT, Snapshot, StateT
 from .._wal.snapshot_streams import PartWriter
-from .._wal.snapshots import SnapshotData, has_same_content, marker_of
+from .._wal.snapshots import CHUNK_BYTES, SnapshotData, marker_of
 from .._wal.state import LogState
 from .._wal.truncation import Bounds
 from .._wal.wal import WAL
@@ -107,7 +107,13 @@ class BaseStorage(WAL[EntryT, StateT]):
         if state is not None and marshaller.marshal_state(state) != marshaller.marshal_state(self.state):
             return False
         stored = self._read_snapshot(marker.index)
-        return stored is not None and has_same_content(stored, snapshot)
+        if stored is None or stored.metadata != bytes(snapshot.metadata):
+            return False
+        with stored.open() as old, snapshot.open() as new:  # neither is loaded, if it is lazy
+            while chunk := old.read(CHUNK_BYTES):
+                if chunk != new.read(CHUNK_BYTES):
+                    return False
+            return not new.read(1)
 
     def _check_snapshot(self, marker: Snapshot, state: StateT | None, streamed: set[int]) -> None:
         """Validate a snapshot. It must be newer than those being written, so that no two share a file or a number."""

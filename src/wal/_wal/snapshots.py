@@ -33,12 +33,14 @@ from .._disk.files import (
     CREATE,
     OPERATING_SYSTEM,
     READ,
+    READ_WRITE,
     File,
     FileSystem,
     make_directories,
     sync_directory,
     sync_parent,
 )
+from .._engine.calls import raise_interrupt
 from .._engine.observer import Observer, SnapshotSave, notify
 from .._errors import CorruptionError, RecordTypeError, WALClosedError
 from .._locations import local_path
@@ -114,15 +116,6 @@ def unloaded_snapshot(index: int, open: Callable[[], PartReader], metadata: byte
     return snapshot
 
 
-def has_same_content(one: SnapshotData, other: SnapshotData) -> bool:
-    """Compare the data and the metadata of two snapshots, without loading a lazy one."""
-    with one.open() as first, other.open() as second:
-        while chunk := first.read(CHUNK_BYTES):
-            if chunk != second.read(CHUNK_BYTES):
-                return False
-        return not second.read(1) and bytes(one.metadata) == bytes(other.metadata)
-
-
 def marker_of(registry: RecordRegistry[Any], snapshot: Snapshot | SnapshotData, marker: Snapshot | None) -> Snapshot:
     """Return the marker for the arguments of ``save_snap``. By default, it is built from the snapshot's index."""
     codec = registry.snapshot_codec
@@ -192,6 +185,10 @@ class Snapshotter:
         # Once a storage is closed, its next owner may write another file under the temporary name.
         with File(fs, temporary, CREATE) as file:
             try:
+                try:
+                    fs.lock(file.fd)
+                except OSError as error:  # saving also works on a file system without locks
+                    raise_interrupt(error)
                 with _encode(file, index, bytes(metadata), _STREAM_BYTES if size is None else size) as writer:
                     yield writer
                 size, written = file.size() if self._observer is not None else 0, time.perf_counter()
@@ -285,6 +282,17 @@ class Snapshotter:
             if match[2]:
                 with suppress(IsADirectoryError):
                     self._fs.unlink(self.path / match[0])
+
+    def _remove_abandoned_files(self) -> None:
+        """Like ``remove_temporary_files``, while others may be saving. They lock a file before they write to it."""
+        for name in (match[0] for match in self._list() if match[2]):
+            try:
+                with File(self._fs, self.path / name, READ_WRITE) as file:
+                    if file.size():
+                        self._fs.lock(file.fd)
+                        self._fs.unlink(file.path)
+            except OSError as error:  # it is in use, or gone, or belongs to another user
+                raise_interrupt(error)
 
     def _list(self) -> list[re.Match[str]]:
         try:
