@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterable, Iterator
+from functools import lru_cache
 from itertools import chain
 from pathlib import Path
 
@@ -28,7 +29,7 @@ from .._wal.coverage import Coverage
 from .capture import snapshot_index
 from .check import check_opens
 from .cut import Cut, Limit, Reached, out_of_reach
-from .points import UNFINISHED, Manifest, Point, Points, StoredFile, unpack_text
+from .points import Manifest, Point, Points, StoredFile, unpack_text
 from .progress import ByteProgress
 from .staging import clear_directory, write_file, write_positions
 
@@ -48,19 +49,8 @@ class PointRestore:
     def __init__(self, points: Points, directory: Path, progress: Progress | None) -> None:
         self._points, self._directory = points, directory
         self._meter = ByteProgress(progress, 0)
-        self._manifests: dict[int, Manifest] = {}
+        self._manifest = lru_cache(3)(points.manifest)
         self.cut_at: tuple[str, int] | None = None
-
-    def verify(self) -> int:
-        """Read the files of the newest point without writing them, and return their number."""
-        manifest = self._manifest(self._points.newest)
-        self._meter.total = manifest.size()
-        files = [file for name, file in manifest.files.items() if name != UNFINISHED]
-        for file in files:
-            for _ in self._read(file):
-                pass
-        self._meter.finish()
-        return len(files)
 
     def restore(self, limit: Limit) -> Reached:
         """Write the files, and sync them."""
@@ -100,12 +90,6 @@ class PointRestore:
         passed = before.number if before else 0
         after = self._points.around(lambda point: point.number <= passed or point.end[:2] < cut)[1]
         return before, after if after and after.number <= last.number else None
-
-    def _manifest(self, point: Point) -> Manifest:
-        if point.number not in self._manifests:
-            self._manifests = dict(list(self._manifests.items())[-2:])
-            self._manifests[point.number] = self._points.manifest(point)
-        return self._manifests[point.number]
 
     def _read(self, file: StoredFile) -> Iterator[bytes]:
         return self._meter.count(self._points.read(file.blobs))

@@ -20,7 +20,6 @@ from base64 import b64decode, b64encode
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import NamedTuple
@@ -290,9 +289,3 @@ class Points:
             reason = "this object is missing" if data is None else "checksum mismatch in this object"
             raise CorruptionError(self.path / "blobs" / str(number), 0, reason)
         return data
-
-    def has_expired(self, number: int) -> bool:
-        """Ask the store whether retention has removed a point by now, which looks like damage to a reader."""
-        with suppress(CorruptionError):
-            return Point.of(Extent.of(self.log.objects.read_last())).oldest > number
-        return False

@@ -22,7 +22,8 @@ from .._remote.store import Store, identity_of
 from .._remote.values import Extent
 from .cut import Limit, Reached, out_of_reach
 from .point_restore import PointRestore
-from .points import BLOB_BITS, RESTORED_FROM, Points, last_intact
+from .points import BLOB_BITS, RESTORED_FROM, UNFINISHED, Point, Points, last_intact
+from .progress import ByteProgress
 from .staging import clear_directory
 
 _T = TypeVar("_T")
@@ -85,7 +86,13 @@ class Replica:
             return int(self.old.verify(self._progress))
         self.points.log.objects.read(1)  # never deleted: it marks the store as being in use
         with self._racing_retention(self.points.newest.number, 0):
-            return PointRestore(self.points, Path(), self._progress).verify()
+            manifest = self.points.manifest(self.points.newest)
+            meter = ByteProgress(self._progress, manifest.size())
+            files = [file for name, file in manifest.files.items() if name != UNFINISHED]
+            for _ in meter.count(self.points.read([blob for file in files for blob in file.blobs])):
+                pass
+        meter.finish()
+        return len(files)
 
     def restore(self, directory: Path, limit: Limit) -> Reached:
         """Write the files of the log to an empty directory, and sync them. See ``wal.restore`` for the errors."""
@@ -138,10 +145,11 @@ class Replica:
         try:
             yield
         except CorruptionError as error:
-            if not self.points.has_expired(point):
-                raise
             reason = f"{self.points.path}: the restore point expired while it was read. Try again, or raise keep_s"
-            raise CompactedError(index, reason) from error
+            with suppress(CorruptionError):
+                if Point.of(Extent.of(self.points.log.objects.read_last())).oldest > point:
+                    raise CompactedError(index, reason) from error
+            raise
 
 
 def read_around_damage(store: Store, read: Callable[[Replica], _T], progress: Progress | None = None) -> _T:

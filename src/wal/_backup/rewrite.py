@@ -42,16 +42,11 @@ def rewrite_truncated(
 ) -> None:
     """Write consecutive entries as a log that was truncated before ``first`` and has only the empty marker."""
     with closing(_Segments(target, survey)) as segments:
-
-        def start_segment(index: int) -> None:
-            bounds = RecordType.TRUNCATE, encode_truncation(Truncation(first, index - 1), marker)
-            segments.write_head(SegmentName(1, index - 1 if index == first else index), bounds)
-
         segments.state = survey.state
-        start_segment(first)
+        segments.write_truncated_head(first, first - 1, marker)
         for index, entry in entries:
             if segments.size >= SEGMENT_BYTES:
-                start_segment(index)
+                segments.write_truncated_head(first, index - 1, marker)
             segments.write([(RecordType.ENTRY, entry)])
         segments.finish()
 
@@ -66,13 +61,11 @@ def _start_log(segments: _Segments, survey: Survey, section: Section) -> None:
     is_truncated = section.marker is not None and not section.may_rewind
     if before and before in survey.markers and is_truncated and segments.state is None:
         # Without a hard state, a marker does not restart the log, so a truncation could not end at its index.
-        empty = encode_truncation(Truncation(before + 1, before), survey.markers[before][0])
-        segments.write_head(SegmentName(1, before), (RecordType.TRUNCATE, empty))
+        segments.write_truncated_head(before + 1, before, survey.markers[before][0])
     elif before in survey.markers:
         segments.write_head(SegmentName(min(before, 1), before), (RecordType.SNAPSHOT, survey.markers[before][0]))
     elif section.marker is not None and section.floor == before and not section.may_rewind:
-        empty = encode_truncation(Truncation(before + 1, before), section.marker)
-        segments.write_head(SegmentName(1, before), (RecordType.TRUNCATE, empty))
+        segments.write_truncated_head(before + 1, before, section.marker)
     else:
         segments.write_head(SegmentName(1, before + 1))
 
@@ -103,6 +96,10 @@ class _Segments:
         self.write(
             [(RecordType.CRC, b""), (RecordType.METADATA, self._survey.metadata or b""), *state, *records, *packed]
         )
+
+    def write_truncated_head(self, first: int, last: int, marker: bytes) -> None:
+        bounds = RecordType.TRUNCATE, encode_truncation(Truncation(first, last), marker)
+        self.write_head(SegmentName(1, last + 1 if first <= last else last), bounds)
 
     def write(self, save: list[Payload]) -> None:
         records = dict(save)
