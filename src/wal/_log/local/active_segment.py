@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""One writer's view of the end of a shared log. Numbered rules are those of ``shared_writer``."""
+"""Finding the end of a shared log, and publishing it. Numbered rules are those of ``shared_writer``."""
 
 from __future__ import annotations
 
@@ -8,16 +8,18 @@ from contextlib import suppress
 
 from ..._disk.files import READ_WRITE, File
 from ..._engine.creation import create_temporary, install, seal, write_head
-from ..._engine.directory import SegmentName, check_not_moved, list_unfinished
+from ..._engine.directory import SegmentName, check_not_moved, list_segments, list_unfinished, shrunk_error
+from ..._engine.findings import Use, judge_end, raise_fatal, segments_after
 from ..._engine.observer import Rotation
 from ..._engine.removal import warn_of_replicas
-from ..._engine.repair import RepairReport
+from ..._engine.repair import RepairReport, truncate_tail
 from ..._engine.sizing import fit_segment_bytes
 from ..._engine.tail import (
     FAILED,
     FULL,
     NEEDED,
     NEEDED_SHIFT,
+    NOTHING,
     OWNED,
     UNSYNCED,
     Tail,
@@ -26,9 +28,11 @@ from ..._engine.tail import (
     publish_failure,
 )
 from ..._errors import WALFailedError
-from ..._segment.encoder import Encoder
+from ..._segment.batch import read_header
+from ..._segment.decoder import FIRST_HEAD, HEAD, START, Decoder, Position
+from ..._segment.encoder import Encoder, rewrite_unsynced
 from ..._segment.format import Payload, RecordType
-from ..._segment.protobuf import varint
+from ..._segment.protobuf import read_varint, varint
 from .tail_file import TailFile
 
 ZEROS = bytes(8)
@@ -169,3 +173,64 @@ class ActiveSegment:
         self.value = value
         self.publish()
         self.events.append(Rotation(new.file.path, old.offset, time.perf_counter() - started))
+
+    # ---------------------------------------------------------------------- when the tail cannot be trusted
+
+    def resync_tail(self) -> None:
+        """Find out why no zeros follow the published end, or whether there still is a published end."""
+        check_not_moved(self.path, self.directory)
+        self.tail_file.reopen()  # rule 11
+        tail = self.follow_tail()
+        if tail is None:
+            self.restart_in_new_segment()
+            return
+        file = self.encoder.file
+        rest = file.read(tail.end, len(ZEROS))
+        if not rest and file.size() < tail.end:  # rule 17
+            raise shrunk_error(file, tail.end)
+        if any(rest) or (not rest and list_segments(self.fs, self.path)[-1] != self.name):  # rules 2 and 10
+            self._recover_after_dead_writer(tail)
+
+    def restart_in_new_segment(self) -> None:
+        """Recover without a tail, and rotate, which makes other writers reopen their files (rules 6 and 11)."""
+        self.recover_last_segment(tail=None)
+        self.rotate(self.prepare_next(self.value), self.value)
+
+    def recover_last_segment(self, tail: Tail | None) -> None:
+        """Read the whole last segment, and publish its end (rule 5)."""
+        name = segments_after(self.fs, self.path, None)[-1]
+        file = File(self.fs, self.path / str(name), READ_WRITE)
+        start, head = (Position(0, None), HEAD) if name.sequence else (START, FIRST_HEAD)
+        self.mirrored, self.entry, self.value = None, max(name.first_index - 1, 0), 0
+        self._adopt_saves(file, Decoder(file.read, file.size(), start, head), tail or NOTHING)
+
+    def _recover_after_dead_writer(self, tail: Tail) -> None:
+        """Read what a killed writer has left after the published end."""
+        if segments_after(self.fs, self.path, None)[-1] != self.name:
+            self.recover_last_segment(tail)
+        else:
+            file = File(self.fs, self.encoder.file.path, READ_WRITE)
+            self._adopt_saves(file, Decoder(file.read, file.size(), Position(tail.end, tail.crc)), tail)
+
+    def _adopt_saves(self, file: File, decoder: Decoder, tail: Tail) -> None:
+        """Make the decoder's complete saves durable, truncate a torn write after them, and publish the end."""
+        self.mirrored, start = None, decoder.end
+        self.fs.fsync(self.directory.fd)  # a writer may have died just after it had created the segment
+        for block in decoder.blocks():
+            if block.types[-1] == RecordType.ENTRY:
+                first, _, count = read_header(block.data[-1])
+                self.entry, self.value = read_varint(block.data[-1], 1)[0], first + count - 1
+            elif block.types[-1] == RecordType.STATE:
+                self.value = read_varint(block.data[-1], 1)[0]
+        end = decoder.end
+        finding = judge_end(file, decoder, is_last=True)
+        raise_fatal([finding], Use.OPEN)
+        if finding:
+            self.events.append(truncate_tail(file, end.offset, finding, must_copy=False))  # rule 4
+        if end != start:
+            rewrite_unsynced(file, decoder)  # rules 3 and 7
+        encoder = Encoder(file, end.offset, end.crc or 0)
+        encoder.synced = end != start or not tail.flags & UNSYNCED
+        self.use(encoder)
+        self.time_ns, self.latencies[:] = tail.time_ns, tail.latencies
+        self.publish()

@@ -87,7 +87,6 @@ from ..._segment.encoder import MAX_ZEROS_AHEAD, encode_frame, zeros_after
 from ..._segment.format import RecordType
 from ..._segment.values import LENGTH_BYTES, split_values
 from .active_segment import ZEROS, ActiveSegment
-from .recovery import recover_last_segment, restart_in_new_segment, resync_tail
 
 LONG_SYNC_S = 0.01
 FREE_PART = 0.02
@@ -199,9 +198,9 @@ class SharedWriter:
             sync_parent(self._fs, self.path)
             active.create_first()
         elif tail is None or (has_failed and not is_alone):
-            restart_in_new_segment(active)
+            active.restart_in_new_segment()
         elif is_alone and not find_closed_end(self._fs, self.path, names):
-            recover_last_segment(active, tail)
+            active.recover_last_segment(tail)
         else:
             self._catch_up()
             if not active.encoder.synced or tail.boot != processes.boot_id() or self._owned:
@@ -315,7 +314,7 @@ class SharedWriter:
         except FileNotFoundError:
             is_at_end = False  # someone has deleted the tail file, and then the log was trimmed
         if not is_at_end:
-            resync_tail(active)
+            active.resync_tail()
         if is_due:
             check_not_moved(self.path, active.encoder.file)  # rule 15
             self._check_at = now + CHECK_S
