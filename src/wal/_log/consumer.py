@@ -24,7 +24,7 @@ from .._engine.value_cursor import ValueCursor
 from .._errors import CompactedError, CorruptionError, UnavailableError, WALClosedError, WALNotFoundError, add_context
 from .._options import flag, integer
 from .._times import Duration, timeout
-from .backends import select
+from .backends import open_source
 from .bookmark import Start, check_name, check_start
 from .protocols import Source
 from .waiting import Waiter
@@ -60,8 +60,7 @@ class Consumer(Uncopyable, Generic[V]):
         check_name(name)
         check_start(start)
         self._missing_ok = flag("missing_ok", missing_ok, default=False)
-        location = select(path, fs)
-        self._source = location.open_source()
+        self._source = open_source(path, fs)
         self.path = self._source.path
         self.name = name
         self._codec = codec
@@ -74,7 +73,7 @@ class Consumer(Uncopyable, Generic[V]):
         with ExitStack() as on_error:
             on_error.callback(self._source.close)
             self._source.check_kind()
-            self._position = location.open_position(name, start, self._resolve)
+            self._position = self._source.open_position(name, start, self._resolve)
             on_error.callback(self.close)
             self._delivered = self.position  # what commit() would commit
             self._resume()
@@ -357,4 +356,4 @@ def remove_consumer(path: str | os.PathLike[str] | Store, name: str, *, fs: File
         WALLockedError: It is in use. In a store, it is removed anyway, and its next commit raises ``FencedError``.
     """
     check_name(name)
-    select(path, fs).remove_position(name)
+    open_source(path, fs).remove_position(name)

@@ -24,7 +24,7 @@ from .._errors import WALClosedError
 from .._options import flag, integer
 from .._segment.batch import LOG
 from .._segment.values import LENGTH_BYTES
-from .backends import select
+from .backends import open_backend
 from .capacity import KEEP_ALL, Capacity
 from .encoding import ValueEncoder, save_size
 from .log_reader import LogReader
@@ -81,9 +81,8 @@ class Log(Uncopyable, LogReader[V]):
         sync = flag("sync", sync, default=True)
         if isinstance(observer, type) or (observer is not None and not hasattr(observer, "committed")):
             raise TypeError(f"observer must be an instance of wal.Observer, not {observer!r:.80}")
-        self._location = select(path, fs)
-        self._backend = backend = self._location.open_backend(
-            keep=keep, sync=sync, observer=observer, segment_bytes=segment_bytes, owned=owned, metadata=metadata
+        self._backend = backend = open_backend(
+            path, fs, keep, sync, metadata, observer=observer, segment_bytes=segment_bytes, owned=owned
         )
         super().__init__(backend.source.path, codec, backend.source)
         self._keep = keep
@@ -195,8 +194,8 @@ class Log(Uncopyable, LogReader[V]):
             warnings.warn(f"the log {self._source.name!r} was not closed", ResourceWarning, stacklevel=2)
 
     def _after_fork(self) -> None:
-        """Drop the parent's queue and locks. Without a shared backend, the inherited queue rejects every call."""
-        if self._backend.is_shared:
+        """Drop the parent's queue and locks. In a store, the inherited queue rejects every call."""
+        if not self._source.takes_over:
             closed = self._commits.closed
             self._start_commits()
             self._commits.closed = closed
@@ -266,7 +265,7 @@ class Log(Uncopyable, LogReader[V]):
 
     def _is_end(self, index: int) -> bool:
         """Return whether this process knows, without any I/O, that the log ends before an index."""
-        return not self._backend.is_shared and index > self.last_index
+        return self._source.takes_over and index > self.last_index
 
     def _trim_consumed(self, before: int) -> None:
         self._backend.trim_consumed(self._commits, before)

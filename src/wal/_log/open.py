@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypeVar, overload
 from .._codec.codec import Codec, Serializer, check_codec
 from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._engine.observer import Observer
-from .backends import select
+from .backends import open_source
 from .capacity import KEEP_ALL
 from .log import Log
 from .log_reader import LogReader
@@ -99,7 +99,7 @@ def open(
         raise TypeError(f"keep must be a wal.Keep, such as wal.Keep(bytes=100_000_000), not {keep!r}")
     if mode == "a":
         return Log(path, codec, keep=keep or KEEP_ALL, sync=sync, observer=observer, fs=fs)
-    source = select(path, fs).open_source()
+    source = open_source(path, fs)
     try:
         source.first_index  # noqa: B018  # raises if there is no log of values
         source.check_kind()

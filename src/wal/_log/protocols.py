@@ -7,22 +7,26 @@ What ``LogReader``, ``Log`` and ``Consumer`` need from a backend.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Protocol
 
 from .._disk.watch import Watch
 from .._engine.commit import GroupCommit
+from .._engine.observer import Observer
 from .._engine.value_cursor import ValueCursor
+from .._wal.snapshots import Snapshotter
 from .bookmark import Bookmark, Start
 
 
 class Source(Protocol):
-    """Read access to the durable values of a log. Thread-safe, and usable again after ``close``."""
+    """The durable values of a log, its consumers and its snapshots. Thread-safe, and usable again after ``close``."""
 
     path: Path
     name: str
     """The path or URL, for messages."""
+    takes_over: bool
+    """Whether a writer fences the previous one. Otherwise other processes can append too, including forked children."""
     is_polled: bool
     """Whether the index range and ``change_token`` cost requests, so that an event loop must not ask for them."""
     interval_s: float
@@ -54,6 +58,15 @@ class Source(Protocol):
     def check_kind(self) -> None:
         """Raise ``WALExistsError`` if this is a queue, unless reading already does."""
 
+    def open_position(self, name: str, start: Start, resolve: Callable[[Start], int]) -> ConsumerPosition:
+        """Claim a consumer name. ``resolve`` returns the index before a start, or raises if it is out of range."""
+
+    def remove_position(self, name: str) -> None:
+        """Remove a consumer, or raise ``FileNotFoundError``."""
+
+    def open_snapshots(self, observer: Observer | None) -> Snapshotter:
+        """Return the snapshots of a state machine."""
+
     def close(self) -> None:
         """Release files and connections."""
 
@@ -66,8 +79,6 @@ class LogBackend(Protocol):
     ``after_commit``. Methods that take ``commits`` run in any thread, and use it to exclude the leader.
     """
 
-    is_shared: bool
-    """Whether other processes can append, including forked children."""
     max_save_bytes: int
     save_overhead: int
     """The cost of keeping a save, in bytes beyond its values."""

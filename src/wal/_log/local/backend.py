@@ -7,6 +7,7 @@ import logging
 import math
 import time
 from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 
 from ..._disk.clock import monotonic
@@ -43,7 +44,6 @@ _logger = logging.getLogger("wal")
 class LocalLogBackend:
     """The ``LogBackend`` for a directory. Numbered rules are those of ``shared_writer``."""
 
-    is_shared = True
     max_save_bytes = 2 << 30
     save_overhead = FRAMING_BYTES
     retry_s = 0.05
@@ -52,11 +52,16 @@ class LocalLogBackend:
         self,
         fs: FileSystem,
         path: Path,
-        open_writer: Callable[..., SharedWriter],
         keep: Keep,
-        observer: Observer | None,
+        sync: bool,
         metadata: bytes,
+        *,
+        observer: Observer | None,
+        segment_bytes: int,
+        owned: bool,
     ) -> None:
+        if keep != KEEP_ALL and fs.is_directory(path) and any(name.endswith(".snap") for name in fs.listdir(path)):
+            raise ValueError(f"{path}: keep= would remove events that a state machine still needs. Omit it")
         self.source = LocalValues(fs, path)
         self._fs = fs
         self._path = path
@@ -65,8 +70,11 @@ class LocalLogBackend:
         self._observer = observer
         self._next_removal = 0.0  # so that opening applies retention
         self._end_times: dict[SegmentName, float] = {}
-        self._open_writer = open_writer
-        self._writer: SharedWriter | None = log_afterwards(open_writer)
+        segment_bytes = keep.segment_bytes(segment_bytes)
+        self._open_writer = partial(
+            SharedWriter, fs, path, segment_bytes=segment_bytes, sync=sync, owned=owned, metadata=metadata
+        )
+        self._writer: SharedWriter | None = log_afterwards(self._open_writer)
         call_in_child(self, LocalLogBackend.abandon)
 
     @property

@@ -8,7 +8,7 @@ A salvaged log has gaps where values are lost. Readers continue with the next va
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import Self
@@ -18,6 +18,7 @@ from ..._disk.watch import RECHECK_S, Watch
 from ..._engine.directory import SegmentName, exists
 from ..._engine.findings import segments_after
 from ..._engine.kinds import read_metadata, value_before
+from ..._engine.observer import Observer
 from ..._engine.saves import SaveReader, retry_if_purged
 from ..._engine.tail import TAIL, PublishedEnd, published, read_tail
 from ..._engine.value_cursor import ValueCursor
@@ -27,7 +28,10 @@ from ..._segment.batch import QUEUE, read_header, unpack, unpack_run
 from ..._segment.decoder import Block, Position
 from ..._segment.format import RecordType
 from ..._segment.protobuf import read_varint
+from ..._wal.snapshots import Snapshotter
+from ..bookmark import Start
 from .locator import Locator
+from .position import LocalPosition, remove_position
 
 _LARGE_BLOCK_BYTES = 1 << 20
 
@@ -39,7 +43,7 @@ class LocalValues:
     Any thread can use it, as can a signal handler or a forked child while another call is under way.
     """
 
-    is_polled = False
+    takes_over = is_polled = False
     interval_s = RECHECK_S
 
     def __init__(self, fs: FileSystem, path: Path) -> None:
@@ -125,6 +129,15 @@ class LocalValues:
     def check_kind(self) -> None:
         if exists(self.path, fs=self._fs) and read_metadata(self._fs, self.path) == QUEUE:
             raise WALExistsError(self.path, "this is a queue. Open it with wal.Queue")
+
+    def open_position(self, name: str, start: Start, resolve: Callable[[Start], int]) -> LocalPosition:
+        return LocalPosition(self._fs, self.path, name, start, resolve)
+
+    def remove_position(self, name: str) -> None:
+        remove_position(self._fs, self.path, name)
+
+    def open_snapshots(self, observer: Observer | None) -> Snapshotter:
+        return Snapshotter(self.path, observer=observer, fs=self._fs)
 
     def close(self) -> None:
         """Release the locator and its file. The next call opens them again."""

@@ -20,7 +20,8 @@ from ..._engine.commit import GroupCommit, Rejected
 from ..._engine.expiry import ExpiryClock
 from ..._engine.observer import log_afterwards
 from ..._errors import IndexOrderError, WALError
-from ..._remote.values import Extent
+from ..._remote.store import Store
+from ..._remote.values import KINDS, Extent
 from ..capacity import describe_slowest, removal_errors_logged
 from ..retention import Keep
 from .registry import Registered, Registry
@@ -36,14 +37,13 @@ LOW_WATERMARK = 7 / 8
 class RemoteLogBackend:
     """The ``LogBackend`` for a store."""
 
-    is_shared = False
     save_overhead = 16_000  # even a small object is worth deleting, since reading it costs a request
 
-    def __init__(self, writer: WriterSource, registry: Registry, keep: Keep) -> None:
-        self.source = self._writer = writer
+    def __init__(self, store: Store, keep: Keep, metadata: bytes) -> None:
+        self.source = self._writer = writer = WriterSource(store, KINDS[metadata])
         self.max_save_bytes = writer.max_bytes
         self.retry_s = max(0.05, writer.poll_s)
-        self._registry = registry
+        self._registry = Registry(store, writer.path)
         self._keep = keep
         self._process: int | None = os.getpid()
         self._high_watermark = math.inf if keep.bytes is None or keep.refuses else keep.bytes

@@ -1,13 +1,20 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Read access to a log in a store."""
+"""A log in a store, as its readers and its writer see it."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from contextlib import closing
 from typing import Any
 
 from ..._disk.watch import Watch
+from ..._engine.observer import Observer
 from ..._remote.store import Store
 from ..._remote.values import StoredValues, ValueWriter
+from ..._storage.remote.snapshots import StoredSnapshots
+from ..bookmark import Start
+from .position import RemotePosition
+from .registry import Registry
 
 IDLE_CHECK_S = 9.0
 """How often a writer that waits for values checks whether it was fenced."""
@@ -16,7 +23,7 @@ IDLE_CHECK_S = 9.0
 class RemoteSource(StoredValues):
     """The ``Source`` for a store. It polls for new values."""
 
-    is_polled = True
+    takes_over = is_polled = True
 
     def __init__(self, store: Store, *kind: Any) -> None:
         super().__init__(store, *kind)
@@ -32,6 +39,16 @@ class RemoteSource(StoredValues):
 
     def check_kind(self) -> None:
         pass  # each object states its kind, so reading checks it
+
+    def open_position(self, name: str, start: Start, resolve: Callable[[Start], int]) -> RemotePosition:
+        return RemotePosition(Registry(self._store, self.path), self.name, name, start, resolve)
+
+    def remove_position(self, name: str) -> None:
+        with closing(self):
+            Registry(self._store, self.path).remove(name)
+
+    def open_snapshots(self, observer: Observer | None) -> StoredSnapshots:
+        return StoredSnapshots(self._store, self)
 
 
 class WriterSource(RemoteSource, ValueWriter):

@@ -25,7 +25,7 @@ from ..._storage.retention import Retention
 from ..._times import Duration, timeout
 from ..._wal.options import Options
 from ..._wal.records import LogEntry, RecordRegistry, resolve_registry
-from ..backends import select
+from ..backends import open_source
 from ..log import Log
 from .core import Core
 from .records import RecordEvents
@@ -170,8 +170,8 @@ class StateMachine(Uncopyable, Generic[S, E]):
         with ExitStack() as undo:
             events: ValueEvents | RecordEvents
             if registry is None:
-                if (location := select(path, fs)).takes_over:
-                    _rehearse(rehearse_values, reducer, location, codec)
+                if (source := open_source(path, fs)).takes_over:
+                    _rehearse(rehearse_values, reducer, source, codec)
                 open_log = partial(Log, path, None, observer=observer, owned=True, metadata=STATE_MACHINE, fs=fs)
                 events = ValueEvents(undo.enter_context(wait_for_owner(open_log, wait_s)), codec, keep_events)
             else:

@@ -12,9 +12,9 @@ from ..._codec.codec import Codec
 from ..._engine.commit import PendingSave
 from ..._errors import CorruptionError, SnapshotNotFoundError, WALExistsError
 from ..._wal.snapshots import SnapshotData, Snapshotter
-from ..backends import Location
 from ..log import Log
 from ..log_reader import LogReader, decode_values
+from ..protocols import Source
 from .reducer import VERSION, Reducer, Start, replay_note
 
 
@@ -24,7 +24,7 @@ class ValueEvents:
     def __init__(self, log: Log[bytes], codec: Codec[Any] | None, keep_events: bool) -> None:
         self.path, self.commits, self.close = log.path, log._commits, log.close
         self._log, self._codec, self._keep_events = log, codec, keep_events
-        self._snapshots = log._location.open_snapshots(log._source, log._observer)
+        self._snapshots = log._source.open_snapshots(log._observer)
         self._snapshots.remove_temporary_files()
 
     @property
@@ -69,11 +69,10 @@ class ValueEvents:
                 self._log._trim_consumed(index + 1)
 
 
-def rehearse_values(reducer: Reducer[Any], location: Location, codec: Codec[Any] | None) -> None:
+def rehearse_values(reducer: Reducer[Any], source: Source, codec: Codec[Any] | None) -> None:
     """Replay a log without taking it over."""
-    source = location.open_source()
     with LogReader[bytes](source.path, None, source) as log:
-        reducer.replay(log.path, _find_starts(log, location.open_snapshots(source, None), codec, log.last_index))
+        reducer.replay(log.path, _find_starts(log, source.open_snapshots(None), codec, log.last_index))
 
 
 def _find_starts(log: LogReader[bytes], snapshots: Snapshotter, codec: Codec[Any] | None, last: int) -> Iterator[Start]:
