@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING
 from .protocol import FileSystem
 
 if sys.platform == "win32":
-    from . import windows as _family
     from .windows import Windows as OperatingSystem
+    from .windows import disk_space, file_size_limit, is_root, rename_exclusive, share_owner, status
 else:
     import fcntl
 
-    from . import posix as _family
+    from .posix import disk_space, file_size_limit, is_root, rename_exclusive, share_owner, status
 
     if not TYPE_CHECKING and hasattr(fcntl, "F_FULLFSYNC"):
         from .macos import MacOS as OperatingSystem
@@ -39,10 +39,3 @@ __all__ = [
 ]
 
 OPERATING_SYSTEM: FileSystem = OperatingSystem()
-
-disk_space = _family.disk_space
-file_size_limit = _family.file_size_limit
-is_root = _family.is_root
-rename_exclusive = _family.rename_exclusive
-share_owner = _family.share_owner
-status = _family.status

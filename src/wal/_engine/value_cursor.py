@@ -19,10 +19,7 @@ class ValueCursor:
     Attributes:
         next_index: The index of the value to return next. If values are lost at the end of a salvaged log, ``read``
             moves it past them.
-        recheck_s: After this time, ``read`` again, even if no change was reported.
     """
-
-    recheck_s = 1.0
 
     def __init__(self, next_index: int) -> None:
         self.next_index = next_index

@@ -6,19 +6,13 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from typing import Generic, Protocol, TypeVar
+from typing import Any
 
 from .._errors import StoreRefusedError
 
 MAX_IDLE = 4
 """How many connections stay open when nobody uses them."""
 
-
-class _Connection(Protocol):
-    def close(self) -> object: ...
-
-
-_ConnectionT = TypeVar("_ConnectionT", bound=_Connection)
 
 _processes: dict[str, int] = {}
 """The process that has used a library first."""
@@ -37,20 +31,20 @@ def check_process(library: str, name: str) -> None:
         )
 
 
-class Connections(Generic[_ConnectionT]):
+class Connections:
     """
-    Connections to a server.
+    Connections to a server: objects of a client library that have a ``close`` method.
 
     Requests never wait for each other. So a signal handler that has interrupted one can close the log. A forked child
     gets connections of its own.
     """
 
-    def __init__(self, connect: Callable[[], _ConnectionT]) -> None:
+    def __init__(self, connect: Callable[[], Any]) -> None:
         self._connect = connect
-        self._idle: dict[int, list[_ConnectionT]] = {}  # of each process
+        self._idle: dict[int, list[Any]] = {}  # of each process
 
     @contextmanager
-    def use(self) -> Iterator[_ConnectionT]:
+    def use(self) -> Iterator[Any]:
         """Provide a connection. After an error, it is closed."""
         idle = self._idle.setdefault(os.getpid(), [])
         connection = None

@@ -21,9 +21,9 @@ def resolve(location: str | os.PathLike[str] | Store, argument: str = "path") ->
     return location
 
 
-def locate(location: str | os.PathLike[str] | Store, argument: str = "path") -> Path | Store:
+def locate(location: str | os.PathLike[str] | Store) -> Path | Store:
     """Resolve the location of a log that is about to be opened. Refuse the plain path of a ``file://`` store."""
-    resolved = resolve(location, argument)
+    resolved = resolve(location)
     if isinstance(resolved, Path):
         check_not_a_store(resolved)
     return resolved

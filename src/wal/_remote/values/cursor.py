@@ -49,6 +49,7 @@ class StoredCursor(ValueCursor):
         time_ns: When the values that were read last were appended, in nanoseconds since 1970.
         next_number: The number of the next object to read; 0 if that is not known.
         note: What the application says about the log up to the object that was read last.
+        recheck_s: After this time, ``read`` again, even if ``wait`` has seen no change.
     """
 
     def __init__(self, values: _Values, next_index: int) -> None:
@@ -125,7 +126,7 @@ class StoredCursor(ValueCursor):
         return following
 
     def wait(self, timeout_s: float) -> bool:
-        """See ``ValueCursor``. This asks for one object only, which is cheaper than a list."""
+        """Return whether to read again before the timeout. This asks for one object, which is cheaper than a list."""
         series, end = self._values.objects.requests.series, monotonic() + timeout_s
         while self.next_number and (left := end - monotonic()) > 0:
             with suppress(Empty):
