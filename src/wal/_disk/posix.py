@@ -187,7 +187,6 @@ def rename_exclusive(old: Path, new: Path) -> None:
 
 
 def status(path: Path) -> os.stat_result:
-    """Return what ``os.stat`` does."""
     return os.stat(path)
 
 

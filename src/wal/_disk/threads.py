@@ -55,7 +55,6 @@ else:
         return _Lock() if sys.version_info >= (3, 14) and not _is_green() else threading.Lock()
 
     def RLock():
-        """Return a reentrant lock."""
         return _RLock() if sys.version_info >= (3, 14) and not _is_green() else threading.RLock()
 
     def SimpleQueue():

@@ -50,7 +50,6 @@ def _has_interrupted(called: FrameType, caller: FrameType) -> bool:
 
 
 def is_in_signal_handler() -> bool:
-    """Return whether a signal handler makes this call."""
     if get_ident() != main_thread().ident:
         return False
     frames = [frame for frame, _ in walk_stack(sys._getframe())]
@@ -91,12 +90,7 @@ def raise_interrupt(error: BaseException) -> None:
 
 
 class Calls:
-    """
-    The calls of one object, and its ``close``.
-
-    Args:
-        name: The path or the URL of the log, for messages.
-    """
+    """The calls of one object, and its ``close``. ``name`` is the path or the URL of the log, for messages."""
 
     def __init__(self, name: object) -> None:
         self._name = name

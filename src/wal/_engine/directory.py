@@ -64,7 +64,6 @@ class SegmentName(NamedTuple):
 
     @classmethod
     def parse(cls, name: str) -> SegmentName:
-        """Return the two numbers in the name of a segment."""
         return cls(int(name[:16], 16), int(name[17:33], 16))
 
 
@@ -117,12 +116,7 @@ def has_exclusive_writer(fs: FileSystem, path: Path) -> bool:
 
 
 def check_not_moved(path: Path, file: File) -> None:
-    """
-    Check whether an open file or directory of a log still is at its path (rule 15 of shared_writer).
-
-    Raises:
-        WALFailedError: It is not.
-    """
+    """Raise ``WALFailedError`` unless an open file or directory is still at its path (rule 15 of shared_writer)."""
     if not file.fs.is_at(file.fd, file.path):
         reason = (
             "the log was moved, replaced, or deleted while it was open, so the last values may be missing here. Close"
@@ -177,12 +171,7 @@ class LogDirectory:
     # ---------------------------------------------------------------------------------------------- segments
 
     def open_segments(self, names: Sequence[SegmentName]) -> None:
-        """
-        Open and lock the segments of an existing log.
-
-        Args:
-            names: Those that are needed, up to the newest one.
-        """
+        """Open and lock the segments of an existing log: those that are needed, up to the newest one."""
         for name in [*names[:1], *names[1:][-NEWEST_LOCKED:]]:
             self.segments.append((name, self._open_locked(name)))
         if list_segments(self.fs, self.path)[-1:] != [names[-1]]:

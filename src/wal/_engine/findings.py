@@ -88,12 +88,10 @@ FATAL_FOR: dict[type[CorruptionError], Use] = {
 
 
 def is_fatal(finding: CorruptionError, use: Use) -> bool:
-    """Return whether a finding rules out a use of the log."""
     return use in FATAL_FOR.get(type(finding), FATAL_FOR[CorruptionError])
 
 
 def raise_fatal(findings: Iterable[CorruptionError | None], use: Use) -> None:
-    """Raise the first finding that is fatal for this use."""
     for finding in findings:
         if finding and is_fatal(finding, use):
             raise finding
@@ -104,8 +102,7 @@ def judge_end(file: File, segment: Decoder, *, is_last: bool, is_current: bool =
     Return what is wrong with the end of a segment, or ``None``. This needs no lock.
 
     Args:
-        file: The segment.
-        segment: Its decoder, which has read all of it.
+        segment: The decoder of the file, which has read all of it.
         is_last: Whether it is the last segment of the log.
         is_current: Readers rely on the tail (see ``published``), so the log must reach it, durable or not.
     """

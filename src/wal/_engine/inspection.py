@@ -199,7 +199,6 @@ class SegmentProgress:
             self._progress(min(done, self._total), self._total)
 
     def finish(self) -> None:
-        """Note that everything is done."""
         if self._progress:
             self._progress(self._total, self._total)
 

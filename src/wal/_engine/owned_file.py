@@ -18,10 +18,7 @@ class OwnedFile(File):
     The lock ends with the process, even if it has forked: children close their copies at once. There, ``is_open`` is
     false.
 
-    Args:
-        fs: The file system.
-        path: The file.
-        reason: The error message. ``{}`` stands for the process that has locked the file.
+    ``reason`` is the error message, in which ``{}`` stands for the process that has locked the file.
 
     Raises:
         WALLockedError: Another process has locked the file, or this process has done so before.

@@ -189,7 +189,6 @@ def published(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> Tail | None:
 
 
 def has_shared_writer(fs: FileSystem, path: Path) -> bool:
-    """Return whether a ``SharedWriter`` has a log open."""
     try:
         return probe.is_locked(fs, path / TAIL)
     except FileNotFoundError:

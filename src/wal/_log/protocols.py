@@ -47,7 +47,7 @@ class Source(Protocol):
         """Return a value if that is cheaper than with a cursor. Otherwise, a cursor finds it, or says what is wrong."""
 
     def index_at(self, time_ns: int) -> int:
-        """Return the first index appended at or after a time, or ``last_index + 1``."""
+        """Return the first index appended at or after a time, or ``last_index + 1``. Assumes ascending timestamps."""
 
     def watch(self) -> Watch:
         """Return a new watch for appends. The caller closes it."""

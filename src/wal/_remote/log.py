@@ -80,7 +80,6 @@ def open_log(store: Store, new: LogObject, check: Callable[[LogObject], object])
     Take over a log, or create it.
 
     Args:
-        store: The store.
         new: The first object of a new log. Its owner becomes that of any log.
         check: Is called with the last object before the log is taken over. If it raises, the owner does not notice.
 
@@ -192,7 +191,6 @@ class LogOwner:
 
     @property
     def next_number(self) -> int:
-        """The number of the next object."""
         return self.last.number + 1
 
     def append(self, records: bytes, data: Any) -> None:

@@ -67,7 +67,6 @@ class LogObject:
         return json.dumps({"number": self.number, "owner": self.owner}).encode()[:-1]
 
     def encode(self) -> bytes:
-        """Return the bytes to store."""
         names = ("number", "owner", "kind", "fence", "opened", "trimmed", "data")
         head = {name: value for name in names if (value := getattr(self, name))}
         data = json.dumps(head).encode() + b"\n" + self.records
@@ -190,7 +189,6 @@ class LogObjects:
         return found
 
     def find(self, number: int) -> LogObject | None:
-        """Return one object, or ``None`` if it does not exist."""
         data = self.requests.read(number)
         return None if data is None else LogObject.decode(self.path, number, data)
 
@@ -201,7 +199,6 @@ class LogObjects:
         return "another process"
 
     def missing(self, number: int) -> CorruptionError:
-        """Return the error for an object that is not there."""
         return CorruptionError(self.path / str(number), 0, "this object is missing")
 
     def objects(self, start: int) -> Iterator[LogObject]:

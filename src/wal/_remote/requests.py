@@ -110,15 +110,12 @@ class RepeatedRequests:
         return found == data, found
 
     def read(self, number: int) -> bytes | None:
-        """Return an object, or ``None``."""
         return self._repeat(lambda: self.series.read(number))
 
     def numbers(self, start: int = 1) -> list[int]:
-        """Return the numbers of all objects from ``start`` on."""
         return self._repeat(lambda: list(self.series.numbers(start)))
 
     def objects(self, start: int) -> Iterator[tuple[int, bytes]]:
-        """Yield all objects from ``start`` on."""
         backoff = Backoff(self._timeout_s)
         while True:
             try:
@@ -131,7 +128,6 @@ class RepeatedRequests:
                 backoff.pause(error)
 
     def delete(self, numbers: Sequence[int]) -> None:
-        """Delete objects."""
         self._repeat(lambda: self.series.delete(numbers))
 
     def discard_before(self, number: int, listed: Sequence[int] = ()) -> None:

@@ -74,7 +74,6 @@ def _parse_footer(data: bytes, offset: int) -> Position | None:
 
 
 def ends_with_footer(read: Callable[[int, int], bytes], size: int) -> bool:
-    """Return whether the last bytes of a file are a footer."""
     at = size - _FOOTER_BYTES
     return not at % PAGE_BYTES and _parse_footer(read(at, _FOOTER_BYTES), at) is not None
 

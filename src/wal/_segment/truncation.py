@@ -32,7 +32,6 @@ class Truncation(NamedTuple):
 
 
 def encode_truncation(truncation: Truncation, marker: bytes) -> bytes:
-    """Return the data of a record."""
     return _BOUNDS.pack(*truncation) + marker
 
 

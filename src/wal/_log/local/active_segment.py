@@ -108,7 +108,6 @@ class ActiveSegment:
         self.name, self.encoder, self._file = SegmentName.parse(encoder.file.path.name), encoder, encoder.file
 
     def close_segment(self) -> None:
-        """Close the segment, if one is open."""
         file, self._file, self.mirrored = self._file, None, None
         if file is not None:
             file.close()

@@ -73,14 +73,12 @@ class LocalValues:
 
     @property
     def first_index(self) -> int:
-        """The index of the oldest value, or of the next one if there is none."""
         if self._known is None:
             return first_index(self.path, fs=self._fs)
         return retry_if_purged(self.locator().first_index)
 
     @property
     def last_index(self) -> int:
-        """The index of the last durable value, or 0."""
         if tail := published(self.path, fs=self._fs):
             return tail.value
         return retry_if_purged(self._read_last_index)
@@ -90,7 +88,6 @@ class LocalValues:
             return cursor.skip_to_end()
 
     def cursor(self, next_index: int) -> Cursor:
-        """Return a cursor that starts at a value."""
         return Cursor(self.path, next_index, values=self, fs=self._fs)
 
     def find_value(self, index: int) -> bytes | None:
@@ -99,7 +96,6 @@ class LocalValues:
         return None
 
     def index_at(self, time_ns: int) -> int:
-        """Return the first index appended at or after a time, or ``last_index + 1``. Assumes ascending timestamps."""
         while True:
             with suppress(CompactedError):  # a trim has overtaken the search
                 return retry_if_purged(lambda: self._bisect(time_ns))
@@ -241,7 +237,6 @@ class Cursor(ValueCursor):
             reader.check_end(is_current=self._limit.applies)
 
     def close(self) -> None:
-        """Free everything."""
         self._blocks = self._reader = None
 
 

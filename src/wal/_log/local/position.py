@@ -117,7 +117,6 @@ def slowest_consumer(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> int | 
 
 
 def committed_positions(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> dict[str, int]:
-    """Return the position of each consumer."""
     return {name: max(copies).position if copies else 0 for name, copies in _read_all(fs, path)}
 
 

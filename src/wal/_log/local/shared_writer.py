@@ -121,8 +121,6 @@ class SharedWriter:
     One thread at a time may call it.
 
     Args:
-        fs: The file system.
-        path: The directory.
         segment_bytes: Start a new segment once this one reaches this many bytes.
         sync: Whether values must be durable before ``commit`` returns.
         owned: Keep all other writers out, until ``close``.

@@ -29,7 +29,6 @@ class TailFile:
             return File(self._fs, self._path, CREATE)
 
     def was_deleted(self) -> bool:
-        """Return whether the file is not at its path any more."""
         return not self._fs.is_at(self.file.fd, self._path)
 
     def reopen(self) -> None:
@@ -47,7 +46,6 @@ class TailFile:
         self._fs.unlock(self.file.fd)
 
     def read(self) -> bytes:
-        """Return the content of the file."""
         return self._fs.pread(self.file.fd, TAIL_BYTES, 0)
 
     def close(self, *, unlock: bool = True) -> None:

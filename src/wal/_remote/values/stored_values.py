@@ -26,7 +26,6 @@ class StoredValues:
     Finds the values of a log, and changes nothing. Thread-safe.
 
     Args:
-        store: The store.
         kinds: What the log may contain. The records of a queue mean nothing to most readers.
 
     Attributes:
@@ -78,7 +77,6 @@ class StoredValues:
         return self.extent().last_index
 
     def cursor(self, next_index: int) -> StoredCursor:
-        """Return a cursor that starts at a value."""
         return StoredCursor(self, next_index)
 
     def cursor_at(self, number: int) -> StoredCursor:
@@ -102,7 +100,6 @@ class StoredValues:
         raise CompactedError(0, f"{self.objects.name}: object {number} was trimmed")
 
     def close(self) -> None:
-        """Close all connections."""
         self._store.close()
 
     def find(self, index: int, known: Extent | None = None) -> LogObject | Extent:

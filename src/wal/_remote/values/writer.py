@@ -85,7 +85,6 @@ class ValueWriter(StoredValues):
     If ``commit`` or ``trim`` raises, the log must be opened again. Only one thread may call them at a time.
 
     Args:
-        store: The store.
         kind: What a new log contains.
         metadata: Bytes to keep with a new log.
         owner: The owner's name, if this opens its log again after an error; by default a new one.
@@ -120,7 +119,6 @@ class ValueWriter(StoredValues):
         return self.look() if self._is_closed else self._extent
 
     def close(self) -> None:
-        """Close all connections."""
         self._is_closed, self.objects.fence = True, None
         super().close()
 
