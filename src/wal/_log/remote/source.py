@@ -13,8 +13,7 @@ from ..._remote.store import Store
 from ..._remote.values import StoredValues, ValueWriter
 from ..._storage.remote.snapshots import StoredSnapshots
 from ..bookmark import Start
-from .position import RemotePosition
-from .registry import Registry
+from .registry import Registry, RemotePosition
 
 IDLE_CHECK_S = 9.0
 """How often a writer that waits for values checks whether it was fenced."""
