@@ -1,6 +1,7 @@
 """Space is freed without waiting for later progress, and freeing it neither reads too much nor holds up saves."""
 
 import asyncio
+import errno
 import shutil
 import sys
 import threading
@@ -102,6 +103,27 @@ def test_a_follower_can_lag_behind_a_log_that_is_emptied_often(path):
         assert len(segments(path)) == 64
 
 
+@BOTH_FORMATS
+def test_reopening_keeps_the_segment_that_a_truncation_has_spared_for_followers(path):
+    wal.WAL.create(path, fs=UNSYNCED).close()
+    with wal.WALReader(path).follow(timeout_s=0) as follower:
+        with wal.WAL.open(path, fs=UNSYNCED) as log:
+            log.save(None, entries(1, 3))
+            log.truncate_before(2)  # starts a segment
+            log.save(None, entries(4, 6))
+            log.truncate_before(6)
+        wal.WAL.open(path, fs=UNSYNCED).close()
+        assert [record.value for record in follower if record.type is wal.RecordType.ENTRY] == entries(1, 6)
+
+
+def test_reopening_erases_what_emptying_has_dropped_despite_a_later_truncation(path):
+    with wal.WAL.create(path, fs=UNSYNCED) as log:
+        log.reset(log.save(None, [Entry(1, b"a private message")]).stop)
+        log.truncate_before(log.save(None, entries(2, 5))[-1])
+    wal.WAL.open(path, fs=UNSYNCED).close()
+    assert not any(b"a private message" in data for data in tree(path).values() if data)
+
+
 def test_a_new_owner_deletes_the_snapshots_that_a_killed_one_left_in_a_store(monkeypatch):
     monkeypatch.setattr("wal._storage.remote.snapshots.PART_BYTES", 1000)
     store = FailingStore()
@@ -152,6 +174,29 @@ def test_opening_a_log_deletes_the_snapshot_that_a_killed_writer_left(path):
     (left := snapshot_file(path, 1).with_suffix(".snap.tmp")).write_bytes(b"half a snapshot")
     with wal.WAL.open(path):
         assert not left.exists()
+
+
+def test_opening_a_log_spares_a_snapshot_that_somebody_else_is_saving(path):
+    class Overtaken(Unsynced):
+        def fsync(self, fd):
+            wal.WAL.open(path, fs=UNSYNCED).close()
+
+        def lock(self, fd):
+            self.fsync(fd)
+            super().lock(fd)
+
+    wal.WAL.create(path, fs=UNSYNCED).close()
+    wal.Snapshotter(path, fs=Overtaken()).save(saved := snapshot(1))
+    assert wal.Snapshotter(path).load() == saved
+
+
+def test_a_snapshot_can_be_saved_on_a_file_system_without_locks(path):
+    class Lockless(Unsynced):
+        def lock(self, fd):
+            raise OSError(errno.ENOLCK, "No locks available")
+
+    wal.Snapshotter(path, fs=Lockless()).save(snapshot(1))
+    assert wal.Snapshotter(path).load() == snapshot(1)
 
 
 def test_a_new_state_machine_deletes_an_incomplete_snapshot_in_a_store():

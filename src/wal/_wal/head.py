@@ -55,6 +55,14 @@ def read_truncation(fs: FileSystem, path: Path, newest: SegmentName) -> tuple[Tr
     return found
 
 
+def starts_empty(fs: FileSystem, path: Path, name: SegmentName) -> bool:
+    """Return whether the head of a segment says that truncation had left no entry."""
+    with suppress(CorruptionError, ValueError):
+        first, last = decode_truncation(read_head(fs, path, name).truncation or b"")[0]
+        return first > last
+    return False
+
+
 def segments_with(fs: FileSystem, path: Path, index: int | None) -> list[SegmentName]:
     """Like ``segments_after``, but return all segments if the log starts later."""
     try:

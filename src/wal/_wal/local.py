@@ -30,7 +30,7 @@ from .._segment.ending import PAGE_BYTES
 from .._segment.entries import batch_range, encode_batch
 from .._segment.format import Payload, Records, RecordType, flatten
 from .entries import EntryReader, Writer
-from .head import extensions
+from .head import extensions, starts_empty
 from .lazy import LazyEntries
 from .opening import Opened
 from .snapshots import SnapshotData, Snapshotter
@@ -84,9 +84,9 @@ class LocalBackend:
         if self.repaired and settings.observer is not None:
             notify(settings.observer.repaired, self.repaired)
         if opened.replay is not None:
-            Snapshotter(self.path, fs=settings.fs).remove_temporary_files()
+            Snapshotter(self.path, fs=settings.fs)._remove_abandoned_files()
         if opened.state.first_entry:
-            self.reclaim(opened.state.first_entry, spare=False)
+            self.reclaim(opened.state.first_entry, is_opening=True)
 
     # ---------------------------------------------------------------- writing, by one thread at a time
 
@@ -263,12 +263,13 @@ class LocalBackend:
         names = list_segments(self.settings.fs, self.path)
         return len(names) - (first_needed(names, index) or 0) > _KEPT_SEGMENTS
 
-    def reclaim(self, first_index: int, *, spare: bool = True) -> None:
+    def reclaim(self, first_index: int, *, is_opening: bool = False) -> None:
         fs, removed = self.settings.fs, []
         try:
             names = list_segments(fs, self.path)
-            kept = _KEPT_SEGMENTS + len(self._short) if spare else 0
-            if (count := min(first_needed(names, first_index - 1) or 0, len(names) - kept)) > 0:
+            needed = first_needed(names, first_index - 1) or 0
+            erases = is_opening and needed and starts_empty(fs, self.path, names[needed])  # what emptying has dropped
+            if (count := needed if erases else min(needed, len(names) - _KEPT_SEGMENTS - len(self._short))) > 0:
                 self.release(first_index - 1)
                 removed = remove_before(fs, self.path, names[count])
         except WALClosedError:
