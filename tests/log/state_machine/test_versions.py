@@ -126,6 +126,17 @@ def test_a_snapshot_on_request_replaces_one_of_another_version(backend, kind):
             assert bank.state == cls(300)
 
 
+def test_a_replaced_snapshot_is_no_reason_to_remove_events_after_a_rollback(kind):
+    open_bank = partial(wal.StateMachine, store := MemoryStore(), add, keep_events=False, **kind)
+    for cls, version, updates in (Before, 1, 3), (After, 2, 0), (Before, 1, 3):
+        with open_bank(cls(), version=version) as bank:
+            update(bank, kind, updates)
+            bank.snapshot()
+    store.series("snapshots").delete([max(store.series("snapshots").numbers(0))])
+    with open_bank(Before(), version=1) as bank:
+        assert bank.state == Before(600)
+
+
 def test_a_fenced_machine_does_not_replace_the_snapshot_of_the_new_owner(kind):
     store = MemoryStore()
     with wal.StateMachine(store, add, Before(), **kind) as old:

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, suppress
-from itertools import chain
+from itertools import chain, groupby
 from typing import Any
 
 from ..._engine.observer import Observer
@@ -96,7 +96,8 @@ def _find_starts(
         yield from enumerate(LazyEntries(entries.read, range(first, last + 1)), first)
 
     extent = values.extent()
-    for marker in find_markers(values, extent):
+    for _, same_index in groupby(find_markers(values, extent), lambda marker: marker.last_entry):
+        marker = next(same_index)  # it has replaced the others, and is the one that a release keeps
         with suppress(CorruptionError, FileNotFoundError):
             yield snapshots._read_at(marker.number << PART_BITS, index=marker.last_entry), read(marker)
     if not _has_all_entries(values, extent):
