@@ -26,8 +26,8 @@ from .._options import flag, integer
 from .._times import Duration, timeout
 from .backends import open_source
 from .bookmark import Start, check_name, check_start
+from .log_reader import Waiter
 from .protocols import Source
-from .waiting import Waiter
 
 if TYPE_CHECKING:
     from .._remote.store import Store

@@ -92,7 +92,6 @@ class Log(Uncopyable, LogReader[V]):
             self._encoder = ValueEncoder(codec, limit, f"75% of the log's limit ({keep.bytes:,} bytes)")
         else:
             self._encoder = ValueEncoder(codec, limit, f"the {limit:,} that {backend.source.name} accepts at once")
-        self._longest_value, self._save_bytes = self._encoder.max_value_bytes, backend.save_overhead  # for Queue
         self._group_bytes = min(limit, MAX_GROUP_BYTES)
         self._start_commits()
         call_in_child(self, Log._after_fork)
@@ -259,9 +258,6 @@ class Log(Uncopyable, LogReader[V]):
     def _check(self) -> None:
         """Raise if the log is closed, has stopped, or was replaced."""
         self._backend.check(self._commits)
-
-    def _check_size(self, data: list[bytes]) -> None:
-        self._encoder.check_size(save_size(data))
 
     def _is_end(self, index: int) -> bool:
         """Return whether this process knows, without any I/O, that the log ends before an index."""

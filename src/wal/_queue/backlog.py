@@ -70,7 +70,7 @@ class Backlog:
             self.offset += len(record)
             self.next_index += 1
         if records:
-            self.offset += self._log._save_bytes
+            self.offset += self._log._backend.save_overhead
         self._is_positioned = True
         return bool(records)
 

@@ -86,7 +86,7 @@ class Compactor:
         size = 0
         for index, record in self._log.read(min(indexes), max(indexes) + 1):
             if index in indexes:
-                if records and size + len(record) > min(self._log._longest_value, COPY_BYTES):
+                if records and size + len(record) > min(self._log._encoder.max_value_bytes, COPY_BYTES):
                     self._append_copies(records)
                     records, size = [], 0
                 records.append((index, record))

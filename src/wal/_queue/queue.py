@@ -21,6 +21,7 @@ from .._disk.ownership import Uncopyable
 from .._engine.observer import Observer
 from .._engine.tail import ATTEMPTS
 from .._errors import EntryTooLargeError
+from .._log.encoding import save_size
 from .._log.log import Log
 from .._remote.store import Store
 from .._remote.urls import locate
@@ -105,7 +106,7 @@ class Queue(Uncopyable, Generic[V]):
         if isinstance(location, Path):
             open_attempts = partial(AttemptsFile, location / ATTEMPTS, fs)
         self.path = self._log.path
-        self._codec = codec
+        self._codec, self._max_job_bytes = codec, self._log._encoder.max_value_bytes - MAX_EXTRA_BYTES
         self._reserve = DiskReserve(self.path, self._log)
         self._session = Session(self._log, open_attempts, policy, segment_bytes)
         self._counts = View(self._log, JobCounts)
@@ -128,10 +129,10 @@ class Queue(Uncopyable, Generic[V]):
 
     def _records(self, jobs: Sequence[V]) -> list[bytes]:
         self._session.check_accepting()
-        codec, limit = self._codec, self._log._longest_value - MAX_EXTRA_BYTES
+        codec, limit = self._codec, self._max_job_bytes
         run = encode_run(codec.encode_many, jobs, limit, sys.maxsize) if type(codec) is JSON else None
         records = [pack(JOB, 0, data) for data in (run[0] if run else [self._encode(job) for job in jobs])]
-        self._log._check_size(records)
+        self._log._encoder.check_size(save_size(records))
         self._reserve.admit(records)
         return records
 
@@ -145,7 +146,7 @@ class Queue(Uncopyable, Generic[V]):
             raise TypeError(
                 f"a job must be bytes, not {name}. Encode it, or open the queue with codec=wal.JSON({name})"
             )
-        if len(data) > (limit := self._log._longest_value - MAX_EXTRA_BYTES):
+        if len(data) > (limit := self._max_job_bytes):
             raise EntryTooLargeError(len(data), limit, f"a job of {len(data):,} bytes exceeds the limit of {limit:,}")
         return data
 
