@@ -321,10 +321,65 @@ def test_replaced_entries_are_not_replayed(backend):
         assert books.state == books_after(2)
 
 
+def replace_entries(path, state, entries):
+    with wal.read_wal(path, registry=REGISTRY)[0] as log, pytest.warns(Warning, match="replaces committed entries"):
+        log.save(state, entries)
+
+
 def fill(path, times, **options):
     with open_books(path, snapshot_every=3, **options) as books:
         for _ in range(times):
             books.update(payment())
+
+
+@pytest.mark.parametrize("packed", [False, True])
+@pytest.mark.parametrize(("first", "last"), [(1, 6), (3, 8), (4, 6), (6, 6)])
+def test_a_snapshot_whose_entries_were_replaced_is_not_loaded(memory, packed, first, last):
+    save(memory, None, [payment()], packed=packed)
+    fill(memory, 6)
+    replace_entries(memory, None, [Payment(index, "ada", 2) for index in range(first, last + 1)])
+    with wal.read_wal(memory, registry=REGISTRY)[0] as log:
+        log.save_snap(Checkpoint(6))  # a marker does not renew the machine's snapshot
+    for _ in range(3):
+        with open_books(memory, keep_events=False) as books:
+            assert books.state == Books({"ada": 2 * last - first + 1}, [*range(1, last + 1)])
+            books.snapshot()
+            last = books.update(payment(2))
+
+
+def test_a_snapshot_whose_entries_were_replaced_is_no_fallback(memory):
+    fill(memory, 7)
+    replace_entries(memory, None, [Payment(6, "ada", 2), Payment(7, "ada", 1)])
+    fill(memory, 1)
+    max(memory.glob("*.snap")).write_bytes(b"damaged")
+    with open_books(memory) as books:
+        assert books.state.balances == {"ada": 9}
+
+
+def test_a_snapshot_stays_outdated_when_the_log_commits_its_index_again(memory):
+    save(memory, Progress(wal.NEXT), [payment()])
+    fill(memory, 6)
+    replace_entries(memory, Progress(4), [Payment(4, "ada", 2)])
+    with open_books(memory) as books:
+        assert [books.update(payment()) for _ in range(3)] == [5, 6, 7]
+    with open_books(memory) as books:
+        assert books.state.balances == {"ada": 8}
+
+
+@pytest.mark.parametrize(("keep_events", "last", "more"), [(True, 8, 0), (True, 8, 1), (False, 9, 0)])
+def test_replaced_entries_that_leave_no_way_to_rebuild_are_refused(memory, keep_events, last, more):
+    fill(memory, 9, keep_events=keep_events)
+    if not keep_events:
+        with wal.open_storage(memory, registry=REGISTRY, retention=wal.Retention(1))[0] as storage:
+            storage.release(Checkpoint(9))
+    with wal.read_wal(memory, Checkpoint(9), registry=REGISTRY)[0] as log:
+        with pytest.raises(wal.CompactedError):
+            log.truncate_after(last - 1)
+        with pytest.warns(Warning, match="replaces committed entries"):
+            log.save(None, [Payment(last, "ada", 2)])
+        log.save(None, [payment()] * more)
+    with pytest.raises(wal.SnapshotNotFoundError, match="that snapshot 9 covers were replaced"):
+        open_books(memory)
 
 
 @pytest.mark.parametrize("keep_events", [True, False])

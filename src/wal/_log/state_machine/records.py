@@ -60,11 +60,16 @@ class RecordEvents:
     def starts(self, last: int) -> Iterator[Start]:
         storage = self._storage
         assert isinstance(storage, FileStorage)
-        if self._recovered:
+        if self._recovered and storage._covered not in storage._outdated:
             yield from recovered_start(self._recovered.pop(), last)
+        self._recovered.clear()
         for index in filter(storage._can_fall_back_to, storage.snapshotter.indexes()):
             entries = LazyEntries(storage.entries, range(index + 1, last + 1))
             yield storage.snapshotter.read(index), enumerate(entries, index + 1)
+        if storage._outdated and (storage.first_index > 1 or self.commits.state.last_entry < last):
+            index = max(storage._outdated)
+            reason = f"entries that snapshot {index} covers were replaced, and too few are left to rebuild the state"
+            raise SnapshotNotFoundError(index, f"{self.path}: {reason}")
         if storage.first_index > 1:
             raise first_entries_missing(self.path)
         yield None, enumerate(LazyEntries(storage.entries, range(1, last + 1)), 1)
@@ -86,7 +91,7 @@ class RecordEvents:
 
     def _remove_snapshots_before(self, index: int) -> None:
         assert isinstance(self._storage, FileStorage)
-        if self._storage.snapshotter.is_intact(index):
+        if self._storage._can_fall_back_to(index):
             self._storage.snapshotter.remove_before(index)
 
 
