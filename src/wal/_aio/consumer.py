@@ -7,7 +7,7 @@ import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, Unpack, overload
 
 from .._codec.codec import Codec, Serializer
 from .._disk.files import OPERATING_SYSTEM, FileSystem
@@ -97,13 +97,7 @@ class Consumer(Closable, Generic[V]):
 
 @overload
 def consumer(
-    path: str | os.PathLike[str] | Store,
-    name: str,
-    *,
-    codec: None = None,
-    start: Start = ...,
-    missing_ok: bool = ...,
-    fs: FileSystem = ...,
+    path: str | os.PathLike[str] | Store, name: str, *, codec: None = None, **options: Unpack[blocking.ConsumerOptions]
 ) -> Opening[Consumer[bytes]]: ...
 @overload
 def consumer(
@@ -111,9 +105,7 @@ def consumer(
     name: str,
     *,
     codec: Codec[V] | Serializer[V],
-    start: Start = ...,
-    missing_ok: bool = ...,
-    fs: FileSystem = ...,
+    **options: Unpack[blocking.ConsumerOptions],
 ) -> Opening[Consumer[V]]: ...
 def consumer(
     path: str | os.PathLike[str] | Store,

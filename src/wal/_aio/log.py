@@ -8,7 +8,7 @@ import atexit
 import os
 from collections.abc import Callable, Coroutine, Iterable
 from functools import partial
-from typing import TYPE_CHECKING, Any, Literal, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Literal, TypeVar, Unpack, overload
 
 from .._codec.codec import Codec, Serializer
 from .._disk.files import OPERATING_SYSTEM, FileSystem
@@ -16,6 +16,7 @@ from .._engine.observer import Observer
 from .._locations import is_url
 from .._log import log as blocking
 from .._log.capacity import KEEP_ALL, Capacity
+from .._log.open import LogOptions
 from .._log.open import open as open_blocking
 from .._log.retention import Keep
 from .async_reader import LogReader
@@ -111,14 +112,7 @@ def open(
 ) -> Opening[LogReader[V]]: ...
 @overload
 def open(
-    path: str | os.PathLike[str] | Store,
-    mode: Literal["a"] = "a",
-    *,
-    codec: None = None,
-    keep: Keep | None = ...,
-    sync: bool | None = ...,
-    observer: Observer | None = ...,
-    fs: FileSystem = ...,
+    path: str | os.PathLike[str] | Store, mode: Literal["a"] = "a", *, codec: None = None, **options: Unpack[LogOptions]
 ) -> Opening[Log[bytes]]: ...
 @overload
 def open(
@@ -126,10 +120,7 @@ def open(
     mode: Literal["a"] = "a",
     *,
     codec: Codec[V] | Serializer[V],
-    keep: Keep | None = ...,
-    sync: bool | None = ...,
-    observer: Observer | None = ...,
-    fs: FileSystem = ...,
+    **options: Unpack[LogOptions],
 ) -> Opening[Log[V]]: ...
 def open(
     path: str | os.PathLike[str] | Store,

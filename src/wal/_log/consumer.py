@@ -11,7 +11,7 @@ import zlib
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, Self, TypedDict, TypeVar, Unpack, overload
 
 from .._codec.codec import Codec, Serializer, check_codec
 from .._codec.json import decode_run
@@ -34,6 +34,14 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 V = TypeVar("V")
+
+
+class ConsumerOptions(TypedDict, total=False):
+    """The options that do not depend on the type of the values."""
+
+    start: Start
+    missing_ok: bool
+    fs: FileSystem
 
 
 class Consumer(Uncopyable, Generic[V]):
@@ -295,13 +303,7 @@ def _index_before(source: Source, missing_ok: bool, start: Start) -> int:
 
 @overload
 def consumer(
-    path: str | os.PathLike[str] | Store,
-    name: str,
-    *,
-    codec: None = None,
-    start: Start = ...,
-    missing_ok: bool = ...,
-    fs: FileSystem = ...,
+    path: str | os.PathLike[str] | Store, name: str, *, codec: None = None, **options: Unpack[ConsumerOptions]
 ) -> Consumer[bytes]: ...
 @overload
 def consumer(
@@ -309,9 +311,7 @@ def consumer(
     name: str,
     *,
     codec: Codec[V] | Serializer[V],
-    start: Start = ...,
-    missing_ok: bool = ...,
-    fs: FileSystem = ...,
+    **options: Unpack[ConsumerOptions],
 ) -> Consumer[V]: ...
 def consumer(
     path: str | os.PathLike[str] | Store,

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import os
-from typing import TYPE_CHECKING, Any, Literal, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Literal, TypedDict, TypeVar, Unpack, overload
 
 from .._codec.codec import Codec, Serializer, check_codec
 from .._disk.files import OPERATING_SYSTEM, FileSystem
@@ -21,6 +21,15 @@ if TYPE_CHECKING:
 V = TypeVar("V")
 
 
+class LogOptions(TypedDict, total=False):
+    """The options for appending that do not depend on the type of the values."""
+
+    keep: Keep | None
+    sync: bool | None
+    observer: Observer | None
+    fs: FileSystem
+
+
 @overload
 def open(
     path: str | os.PathLike[str] | Store, mode: Literal["r"], *, codec: None = None, fs: FileSystem = ...
@@ -31,14 +40,7 @@ def open(
 ) -> LogReader[V]: ...
 @overload
 def open(
-    path: str | os.PathLike[str] | Store,
-    mode: Literal["a"] = "a",
-    *,
-    codec: None = None,
-    keep: Keep | None = ...,
-    sync: bool | None = ...,
-    observer: Observer | None = ...,
-    fs: FileSystem = ...,
+    path: str | os.PathLike[str] | Store, mode: Literal["a"] = "a", *, codec: None = None, **options: Unpack[LogOptions]
 ) -> Log[bytes]: ...
 @overload
 def open(
@@ -46,10 +48,7 @@ def open(
     mode: Literal["a"] = "a",
     *,
     codec: Codec[V] | Serializer[V],
-    keep: Keep | None = ...,
-    sync: bool | None = ...,
-    observer: Observer | None = ...,
-    fs: FileSystem = ...,
+    **options: Unpack[LogOptions],
 ) -> Log[V]: ...
 def open(
     path: str | os.PathLike[str] | Store,
