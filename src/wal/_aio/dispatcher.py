@@ -174,7 +174,6 @@ class TaskPool:
                     self._tasks.add(asyncio.create_task(work()))
 
     def cancel(self) -> None:
-        """Cancel all tasks."""
         self.is_cancelled = True
         for task in self._tasks:
             task.cancel()

@@ -54,7 +54,6 @@ class WorkerThread(threading.Thread):
         self.jobs.put(None)
 
     def run(self) -> None:
-        """Make the calls."""
         self._running.add(self)
         while call := self.jobs.get():
             call()

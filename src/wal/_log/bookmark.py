@@ -40,7 +40,6 @@ class Bookmark(NamedTuple):
     checksum: int
 
     def encode(self) -> bytes:
-        """Return the bytes to store."""
         fields = _FIELDS.pack(_MAGIC, self.position, self.number, self.checksum)
         return fields + _CHECK.pack(zlib.crc32(fields))
 

@@ -80,7 +80,6 @@ class Replaced:
         self._settled: set[int] = set()  # the names of jobs that were retried or discarded
 
     def add(self, index: int, record: bytes) -> None:
-        """Read the next record."""
         kind, replaces, name, _, _ = _HEAD.unpack_from(record)
         if not replaces:
             return
@@ -120,7 +119,6 @@ class JobCounts(Replaced):
         return bool(self._words.get(index >> 8, 0) >> (index & 255) & 1)
 
     def add(self, index: int, record: bytes) -> None:
-        """Read the next record."""
         if record.startswith(JOB):
             self._words[index >> 8] = self._words.get(index >> 8, 0) | 1 << (index & 255)
             self.left += 1
@@ -172,7 +170,6 @@ class DeadLetters(Replaced, Generic[V]):
         self._by_number: dict[int, FailedJob[V]] = {}
 
     def add(self, index: int, record: bytes) -> None:
-        """Read the next record."""
         super().add(index, record)
         if record.startswith(FAILED) and index not in self.strays:
             _, _, data, error, name, number = unpack(record)

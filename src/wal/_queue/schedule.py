@@ -68,7 +68,6 @@ class Schedule:
         heappush(self._delayed, (due, job.index, job))
 
     def jobs(self) -> set[Job]:
-        """Return all scheduled jobs."""
         return {*self._ready, *(job for _, _, job in self._delayed)}
 
     def is_idle(self, admit: Callable[[Job], None]) -> bool:
