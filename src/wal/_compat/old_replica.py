@@ -97,13 +97,13 @@ class _Snapshots(StoredSnapshots):
     def indexes(self) -> list[int]:
         return sorted({number >> PART_BITS for number in self._requests.numbers() if not number % _SLOT}, reverse=True)
 
-    def _read_lazily(self, index: int) -> SnapshotData:
+    def _read(self, index: int, *, lazy: bool) -> SnapshotData:
         with suppress(FileNotFoundError):
-            return self._read_at(index << PART_BITS, lazy=True)
-        return self._read_at((index << PART_BITS) + _SLOT, lazy=True)
+            return self._read_at(index << PART_BITS, lazy=lazy)
+        return self._read_at((index << PART_BITS) + _SLOT, lazy=lazy)
 
     def download(self, index: int, directory: Path) -> None:
-        snapshot = self._read_lazily(index)
+        snapshot = self._read(index, lazy=True)
         with snapshot.open() as source, Snapshotter(directory)._write(index, snapshot.metadata) as target:
             shutil.copyfileobj(source, target)
 

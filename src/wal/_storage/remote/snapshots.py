@@ -65,31 +65,28 @@ class StoredSnapshots(Snapshotter):
         self._log = log
         self._intact: set[int] = set()  # those that this object has written or read
 
-    def save(self, snapshot: SnapshotData) -> Path:
-        """See ``Snapshotter``. There must be no snapshot with this index."""
-        number = snapshot.index << PART_BITS
-        with self._write_at(number, bytes(snapshot.metadata)) as file:
-            file.write(snapshot.data)
-        return self.path / str(number)
+    def _file(self, index: int) -> Path:
+        return self.path / str(index << PART_BITS)
 
     @contextmanager
-    def _write_at(self, number: int, metadata: bytes) -> Iterator[PartWriter]:
-        """Yield a file for the data of a snapshot, which is complete after the block."""
-        size = min(PART_BYTES, self._requests.max_bytes - _END.size)
+    def _write(self, index: int, metadata: bytes, size: int | None = None) -> Iterator[PartWriter]:
+        """Yield a file for the data of a snapshot, which is complete after the block. The index must be unused."""
+        number, metadata = index << PART_BITS, bytes(metadata)
+        part_bytes = min(PART_BYTES, self._requests.max_bytes - _END.size)
 
         def store(part: bytes, offset: int) -> None:
-            if (position := offset // size + 1) >> PART_BITS:
-                limit = size << PART_BITS
+            if (position := offset // part_bytes + 1) >> PART_BITS:
+                limit = part_bytes << PART_BITS
                 raise EntryTooLargeError(limit + 1, limit, f"a snapshot in this store is limited to {limit:,} bytes")
             self._create(number + position, part)
 
-        with PartWriter(store, size, _first_crc(number, len(metadata))) as writer:
+        with PartWriter(store, part_bytes, _first_crc(number, len(metadata))) as writer:
             yield writer
         last = writer.finish(metadata)
         if writer.stored:
             self._log.look()  # raises FencedError if there is a new owner, which may have deleted the parts
-        self._create(number, last + _END.pack(writer.stored // size, len(metadata), extend(writer.crc, last)))
-        self._intact.add(number >> PART_BITS)
+        self._create(number, last + _END.pack(writer.stored // part_bytes, len(metadata), extend(writer.crc, last)))
+        self._intact.add(index)
 
     def _create(self, number: int, data: bytes) -> None:
         if not self._requests.create(number, data)[0]:
@@ -111,11 +108,8 @@ class StoredSnapshots(Snapshotter):
         self._log.look()
         return found
 
-    def read(self, index: int) -> SnapshotData:
-        return self._read_at(index << PART_BITS)
-
-    def _read_lazily(self, index: int) -> SnapshotData:
-        return self._read_at(index << PART_BITS, lazy=True)
+    def _read(self, index: int, *, lazy: bool) -> SnapshotData:
+        return self._read_at(index << PART_BITS, lazy=lazy)
 
     def _read_at(self, number: int, *, lazy: bool = False, index: int | None = None) -> SnapshotData:
         """Verify a snapshot, and return it under an index. With ``lazy``, data of several parts stays in the store."""
@@ -158,14 +152,14 @@ class StoredSnapshots(Snapshotter):
         """See ``Snapshotter``. What this object has written or read counts as intact."""
         if index not in self._intact:
             with suppress(CorruptionError, FileNotFoundError):
-                self._read_lazily(index)
+                self._read(index, lazy=True)
         return index in self._intact
 
     def verify(self) -> None:
         """Read all snapshots, and raise the first damage."""
         for index in self.indexes():
             try:
-                self._read_lazily(index)
+                self._read(index, lazy=True)
             except (FileNotFoundError, CorruptionError):
                 if index in self.indexes():  # otherwise the owner has just removed it
                     raise

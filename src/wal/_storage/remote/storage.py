@@ -3,13 +3,14 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Any
 
 from ..._deprecation import legacy
 from ..._engine.observer import Observer
-from ..._errors import CompactedError, CorruptionError
+from ..._errors import CompactedError, CorruptionError, StoreUnavailableError, WALError
 from ..._remote.store import Store
 from ..._remote.values import ValueWriter
 from ..._wal.lazy import LazyEntries
@@ -65,8 +66,18 @@ class RemoteStorage(BaseStorage[EntryT, StateT]):
     @contextmanager
     def _write_snapshot(self, metadata: bytes, marker: Snapshot, state: StateT | None) -> Iterator[PartWriter]:
         commit = self._prepare_marker(marker, state)
-        with self._backend.stream_snapshot(metadata) as (number, file):
-            yield file
+        number = self._backend.next_snapshot_number()
+        try:
+            with self._snapshots._write(number, metadata) as file:
+                yield file
+        except StoreUnavailableError:
+            raise  # a later ``release`` deletes what was stored
+        except BaseException:
+            values = self._values
+            with suppress(WALError):  # a new owner may have stored the same bytes under this number
+                if os.getpid() == self._process and values.objects.read_last().owner == values.log.fence.owner:
+                    self._snapshots.remove(number)
+            raise
         commit(number)
 
     def _prepare_marker(self, marker: Snapshot, state: StateT | None) -> Callable[[int], None]:
