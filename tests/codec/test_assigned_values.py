@@ -1,10 +1,13 @@
 """Values that were assigned past a class's converters and validators come back as they were saved."""
 
+import contextvars
+
 import attrs
 import pydantic
 import pytest
 
 import wal
+from wal._codec.drift import checks_all
 
 
 def test_a_value_against_a_constraint_comes_back():
@@ -19,14 +22,17 @@ def test_a_value_against_a_constraint_comes_back():
     assert codec.encode(stock) == b'{"Stock":{"count":-1}}'
 
 
-def test_a_value_against_a_constraint_is_warned_about_within_a_run():
+@pytest.mark.parametrize(("counts", "is_thorough"), [([-1, 1, 2], False), ([1, 2, -1], False), ([1, -1, 2], True)])
+def test_a_constraint_is_checked_at_the_ends_of_a_run_or_on_request(counts, is_thorough):
     @pydantic.dataclasses.dataclass
     class Stock:
         count: int = pydantic.Field(ge=0)
 
+    context = contextvars.copy_context()
+    context.run(checks_all.set, is_thorough)
     with pytest.warns(RuntimeWarning, match="Stock does not pass its validation of count"):
-        stocks = wal.JSON(Stock).decode_many([b'{"Stock":{"count":%d}}' % count for count in (1, -1, 2)])
-    assert [each.count for each in stocks] == [1, -1, 2]
+        stocks = context.run(wal.JSON(Stock).decode_many, [b'{"Stock":{"count":%d}}' % count for count in counts])
+    assert [each.count for each in stocks] == counts
 
 
 def test_a_value_that_a_converter_would_change_is_saved():

@@ -297,5 +297,5 @@ def test_a_complete_record_with_converters_is_decoded_without_a_walk(monkeypatch
 
     codec = wal.JSON(Payment)
     assert codec.decode(b'{"Payment":{"account":"ada"}}') == Payment("ada")
-    monkeypatch.delattr("wal._codec.adapting.Adapter.adapt")
+    monkeypatch.delattr("wal._codec.adapting.Adapter.build")
     assert codec.decode(b'{"Payment":{"account":"ada","amounts":["1.5"]}}') == Payment("ada", [Decimal("1.5")])

@@ -50,7 +50,7 @@ def encoded(encode, value):
 
 def test_every_accepted_record_comes_back_the_same(kind, effort):
     counts = Counter()
-    for codec, values in samples(kind, range(effort(quick=20, full=600, deep=6000))):
+    for codec, values in samples(kind, range(effort(quick=40, full=600, deep=6000))):
         accepted = [(value, data) for value in values if (data := encoded(codec.encode, value))]
         datas = [data for _, data in accepted]
         for (value, data), back in zip(accepted, codec.decode_many(datas), strict=True):
@@ -58,12 +58,12 @@ def test_every_accepted_record_comes_back_the_same(kind, effort):
             assert_same(value, codec.decode(data))
         assert codec.encode_many([value for value, _ in accepted]) == datas
         counts.update(accepted=len(accepted), refused=len(values) - len(accepted))
-    assert min(counts["accepted"], counts["refused"]) > 25
+    assert min(counts["accepted"], counts["refused"]) > 50
 
 
 def test_the_short_path_accepts_only_what_the_round_trip_does(kind, effort):
     counts = Counter()
-    for codec, values in samples(kind, range(10_000, 10_000 + effort(quick=20, full=600, deep=6000))):
+    for codec, values in samples(kind, range(10_000, 10_000 + effort(quick=40, full=600, deep=6000))):
         plan, short = plan_of(type(values[0])), []
         for value in values:
             body, data = encoded(partial(plan.dump_checked, read=plan.read), value), encoded(codec.encode, value)
@@ -75,7 +75,7 @@ def test_the_short_path_accepts_only_what_the_round_trip_does(kind, effort):
             counts.update(refused=not body)
         assert codec.encode_many(short) == [*map(codec.encode, short)]
         counts.update(short=len(short))
-    assert counts["refused"] > 25
+    assert counts["refused"] > 50
     assert counts["short"] > 50 if kind != "pydantic" or READS_NAMES else counts["short"] == 0
 
 

@@ -1,4 +1,4 @@
-"""A list of JSON entries is numbered and packed as lines of text, with the same result as one entry at a time."""
+"""A list of JSON entries is numbered and encoded in bulk, with the same result as one entry at a time."""
 
 import dataclasses
 import random

@@ -1,33 +1,44 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-Decoding what a library's decoder would get wrong, by walking the parsed JSON first.
+Decoding the classes that have code of their own.
 
 msgspec takes attrs classes and pydantic dataclasses for plain dataclasses, so it ignores their converters, validators
-and aliases. Such instances are built here. Converters and validators have already run once on a stored value, so if it
-fits its field's type, their result counts only if it rebuilds a type that JSON lacks. No annotation rules that out, as
+and aliases. Converters and validators have already run once on a stored value, so if it fits its field's type, their
+result counts only if it rebuilds a type that JSON lacks. No annotation rules that out, as
 ``path: str = field(converter=lambda p: Path(p))`` shows.
+
+Usually they rebuild nothing. So msgspec decodes first, and ``Adapter.finish`` checks its result. Where that is not
+enough, ``Adapter.build`` walks the parsed JSON, and builds each instance here.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
-from functools import lru_cache
+from collections.abc import Callable, Iterable, Iterator
+from functools import lru_cache, partial
+from itertools import chain, repeat
+from operator import attrgetter, is_not
 from typing import Any
 
 from .._engine.calls import raise_interrupt
-from .classes import JSON_TYPES, import_msgspec, is_model, is_pydantic
-from .comparison import SIMPLE, find_difference, same
+from .bulk import convert_run
+from .classes import JSON_TYPES, field_names, import_msgspec, is_model, is_pydantic
+from .comparison import SIMPLE, extra_slots, find_difference, same
+from .drift import checks_all, make_probe
 from .messages import warn_once
-from .serializers import reads_names
+from .serializers import find_in, reads_names
 from .shapes import Field, Shape
 
 _CACHED_HASH = "_attrs_cached_hash"
 
+# With only these in its schema, pydantic runs no validator, and builds the types that msgspec builds.
+_PLAIN_SCHEMAS = ["dataclass", "dataclass-args", "dataclass-field", "default", "nullable", "any", "literal", "enum"]
+_PLAIN_SCHEMAS += ["str", "int", "float", "bool", "list", "dict", "tuple", "date", "datetime", "decimal", "uuid"]
+
 
 class Adapter:
     """
-    Prepares parsed JSON for its decoder.
+    Decodes a class for which its decoder alone may not be enough.
 
     Args:
         root: The class.
@@ -37,7 +48,6 @@ class Adapter:
     Attributes:
         built: The classes that msgspec may decode differently from their own library.
         is_needed: Whether any record may have to be adapted.
-        can_finish: Whether a record that has all its fields needs only msgspec, and then ``finish``.
     """
 
     def __init__(self, root: Shape, convert: Callable[[Any, Any], Any], lower: Callable[[Any], Any]) -> None:
@@ -49,30 +59,57 @@ class Adapter:
         self._uses_aliases = has_init and any(field.aliases for each in shapes for field in each.fields)
         is_foreign = any(field.is_foreign for each in shapes for field in each.fields)
         self.is_needed = self._uses_aliases or is_foreign or bool(self.built)
-        changed = {each for each in self.built if _changes_instance(each)}
-        is_nested = any(changed.intersection(each.parts) for each in shapes)
-        has_hook = is_pydantic(root.origin) or hasattr(root.origin, "__attrs_post_init__")
-        self.can_finish = not (self._uses_aliases or is_nested or (changed and has_hook))
+        owners = (each for each in shapes if field_names(each.origin) and not is_model(each.origin))
+        self._ways = {(each.origin, f.name) for each in owners for f in each.fields if self.built & {*f.shape.walk()}}
+        self._is_complete = make_probe({"body": root}, own_defaults) if self.built else bool
 
-    def finish(self, instances: list[Any]) -> None:
-        """Complete the instances that msgspec has decoded."""
-        _, converted, caches_hash = _steps(self._root)
-        for instance in instances:
-            for field in converted:
-                if (value := _convert_again(field, stored := getattr(instance, field.name), instance)) is not stored:
-                    object.__setattr__(instance, field.name, value)
-            if caches_hash:
-                object.__setattr__(instance, _CACHED_HASH, None)
+    def read(self, parse: Callable[[bytes], Any] | None, body: bytes) -> Any:
+        """Decode a stored value. ``parse`` is the decoder of the class, unless msgspec does not support it."""
+        if parse and not self.built:
+            return parse(json.dumps(self._root.rewrite(json.loads(body), self._adapt_object)).encode())
+        is_complete = not self._uses_aliases and self._is_complete(b'{"body":%b}' % body)
+        values = convert_run(self.finish, map(parse, [body])) if parse and is_complete else None
+        return values[0] if values else self.build(json.loads(body))
 
-    def adapt(self, stored: Any) -> Any:
-        """Return parsed JSON as its decoder needs it. What does not fit its shape is left for the decoder to report."""
-        return self._root.rewrite(stored, self._adapt_object)
+    def finish(self, decoded: Iterable[Any]) -> list[Any] | None:
+        """Complete what msgspec has decoded from records with all ``own_defaults``, unless that is not enough."""
+        values = [*decoded]
+        for shape, instances in self._gather(values):
+            if not (_is_left_alone if is_pydantic(shape.origin) else self._finish_attrs)(shape, instances):
+                return None
+        return values
+
+    def _finish_attrs(self, shape: Shape, instances: list[Any]) -> bool:
+        _, converted, caches_hash = _steps(shape)
+        for field in converted:
+            stored = [*map(attrgetter(field.name), instances)]
+            if (results := convert_run(list, map(field.converter, stored))) is None or _is_retyped(stored, results):
+                for instance, value in zip(instances, stored, strict=True):
+                    if (result := _convert_again(field, value, instance)) is not value:
+                        if self._ways or shape is not self._root or hasattr(instance, "__attrs_post_init__"):
+                            return False  # other code may have seen the stored value
+                        object.__setattr__(instance, field.name, result)
+        for instance in instances if caches_hash else ():
+            object.__setattr__(instance, _CACHED_HASH, None)
+        return True
+
+    def _gather(self, values: list[Any]) -> Iterator[tuple[Shape, list[Any]]]:
+        """Yield the instances of each built class among some values, and then those further in."""
+        while values:
+            kinds, inner = {*map(type, values)}, list[Any]()
+            for cls in kinds - SIMPLE:
+                own: list[Any] = values if len(kinds) == 1 else [each for each in values if type(each) is cls]
+                yield from ((shape, own) for shape in self.built if shape.origin is cls)
+                inner += chain.from_iterable(map(attrgetter(name), own) for owner, name in self._ways if owner is cls)
+                if issubclass(cls, (dict, list, tuple, set, frozenset)):
+                    inner += chain.from_iterable(map(dict.values, own) if issubclass(cls, dict) else own)
+            values = inner
 
     def build(self, stored: Any) -> Any:
-        """Return the value for parsed JSON, unless the class is a pydantic model."""
-        return self._finish(self._root, self.adapt(stored))
+        """Return the value for parsed JSON. What does not fit its shape is left for msgspec to report."""
+        return self._typed(self._root, self._root.rewrite(stored, self._adapt_object))
 
-    def _finish(self, shape: Shape, adapted: Any) -> Any:
+    def _typed(self, shape: Shape, adapted: Any) -> Any:
         is_done = type(adapted) is shape.origin and not shape.args and (shape in self.built or not shape.fields)
         return adapted if is_done else self._convert(adapted, shape.annotation)
 
@@ -98,7 +135,7 @@ class Adapter:
         for field in shape.fields:
             if field.key in stored:
                 try:
-                    values[field.name] = self._finish(field.shape, stored[field.key])
+                    values[field.name] = self._typed(field.shape, stored[field.key])
                 except (TypeError, import_msgspec().ValidationError) as error:
                     if not is_pydantic(shape.origin) and not field.converter:
                         raise ValueError(f"{error} - in `{shape.origin.__name__}.{field.name}`") from error
@@ -110,7 +147,7 @@ class Adapter:
 
 def _has_own_code(shape: Shape) -> bool:
     if hasattr(cls := shape.origin, "__attrs_attrs__"):
-        return _changes_instance(shape) or any(field.converter for field in shape.fields)
+        return any(field.converter or field.takes_self for field in shape.fields) or _caches_hash(cls)
     if is_model(cls) or not is_pydantic(cls):
         return False
     own = cls.__pydantic_decorators__
@@ -120,10 +157,13 @@ def _has_own_code(shape: Shape) -> bool:
     return bool(has_validators or has_declarations or has_options)
 
 
-def _changes_instance(shape: Shape) -> bool:
-    """Return whether a class's own code may make something of stored values that the types of its fields do not."""
-    takes_self = (getattr(each.declaration.default, "takes_self", False) for each in shape.fields)
-    return is_pydantic(shape.origin) or any(_steps(shape)[1:]) or any(takes_self)
+def own_defaults(shape: Shape) -> list[Field]:
+    """Return the fields that msgspec would fill in if they were missing, but not as their own library does."""
+    if is_pydantic(shape.origin) and _has_own_code(shape):  # all but the constants of a plain class
+        raw, is_plain = shape.origin.__dataclass_fields__, _pydantic(shape)[-1]
+        constants = [f for f in shape.fields if type(raw[f.name].default) in (type(None), f.shape.origin)]
+        return [each for each in shape.fields if not is_plain or each.aliases or each not in constants]
+    return [each for each in shape.fields if each.is_foreign or each.takes_self or (each.default and each.converter)]
 
 
 def _caches_hash(cls: type) -> bool:
@@ -135,21 +175,44 @@ def _caches_hash(cls: type) -> bool:
     return False
 
 
+@lru_cache(maxsize=1024)
+def _pydantic(shape: Shape) -> tuple[Any, dict[str, str], dict[str, Any], bool]:
+    """Return a validator for lists of a dataclass, the aliases that it needs, further options, and if it is plain."""
+    from pydantic import BaseModel, TypeAdapter
+
+    adapter, by_name = TypeAdapter[Any](list[shape.origin]), reads_names(BaseModel)  # type: ignore[name-defined]
+    aliases = {f.name: f.choices[0] for f in shape.fields if not by_name and isinstance(f.choices[0], str)}
+    is_plain = all(each in _PLAIN_SCHEMAS for each in find_in(adapter.core_schema, "type"))
+    return adapter, aliases, {"by_name": True} if by_name else {}, is_plain
+
+
+def _revalidate(shape: Shape, columns: dict[str, list[Any]]) -> list[Any]:
+    """Return the instances that pydantic builds from the values of each field."""
+    adapter, aliases, options, _ = _pydantic(shape)
+    rows = map(zip, repeat([aliases.get(name, name) for name in columns]), zip(*columns.values(), strict=True))
+    return list(adapter.validate_python([*map(dict, rows)], strict=False, **options))
+
+
+def _is_left_alone(shape: Shape, instances: list[Any]) -> bool:
+    """Return whether pydantic accepts instances of its dataclass, and neither rebuilds a type nor adds an attribute."""
+    if _pydantic(shape)[-1] and not checks_all.get():  # all that could come of it is a warning
+        instances = [instances[0], instances[-1]]
+    results = _revalidate(shape, columns := {f.name: [*map(attrgetter(f.name), instances)] for f in shape.fields})
+    attributes = {*chain.from_iterable(map(getattr, results, repeat("__dict__"), repeat(())))}
+    is_retyped = (_is_retyped(stored, [*map(attrgetter(name), results)]) for name, stored in columns.items())
+    return attributes <= columns.keys() and not extra_slots(shape.origin) and not any(is_retyped)
+
+
 def _validate(shape: Shape, values: dict[str, Any], unfit: dict[str, Any]) -> Any:
     """Have pydantic build one of its dataclasses, and put back the stored values that its validators have changed."""
-    from pydantic import BaseModel
     from pydantic_core import ArgsKwargs, ValidationError
 
-    cls, instance = shape.origin, object.__new__(shape.origin)
+    cls, instance, (_, aliases, options, _) = shape.origin, object.__new__(shape.origin), _pydantic(shape)
     later = {f.name: values[f.name] for f in shape.fields if not f.is_argument and f.name in values}
-    by_name, keywords = reads_names(BaseModel), {k: v for k, v in (values | unfit).items() if k not in later}
-    for field in () if by_name else shape.fields:
-        if field.name in keywords and isinstance(field.choices[0], str):
-            keywords[field.choices[0]] = keywords.pop(field.name)
+    keywords = {aliases.get(name, name): value for name, value in (values | unfit).items() if name not in later}
     for name, value in later.items():  # __post_init__ may need it, or compute it
         object.__setattr__(instance, name, value)
     try:
-        options = {"by_name": True} if by_name else {}
         cls.__pydantic_validator__.validate_python(ArgsKwargs((), keywords), self_instance=instance, **options)
     except Exception as error:  # validators need not take their own results
         raise_interrupt(error)
@@ -162,6 +225,9 @@ def _validate(shape: Shape, values: dict[str, Any], unfit: dict[str, Any]) -> An
         return instance
     results = {each.name: getattr(instance, each.name) for each in shape.fields if hasattr(instance, each.name)}
     kept = {name: _keep(value, results[name]) for name, value in values.items()} | later
+    if any(kept[name] is not value for name, value in values.items()):  # what another run undoes was not rebuilt
+        for again in convert_run(partial(_revalidate, shape), {name: [each] for name, each in results.items()}) or ():
+            kept |= {name: value for name, value in values.items() if same(value, getattr(again, name, None))}
     return instance if all(same(kept[name], results[name]) for name in kept) else _assemble(shape, results | kept, {})
 
 
@@ -202,10 +268,8 @@ def _convert(field: Field, value: Any, instance: Any) -> Any:
 def _convert_again(field: Field, value: Any, instance: Any) -> Any:
     """Return a stored value, unless its converter rebuilds a type, and would leave that result alone."""
     try:
-        result = _convert(field, value, instance)
-        if (type(result) is type(value) and type(value) in SIMPLE) or _keep(value, result) is value:
-            return value
-        return result if same(result, _convert(field, result, instance)) else value
+        result = _keep(value, _convert(field, value, instance))
+        return result if result is value or same(result, _convert(field, result, instance)) else value
     except Exception as error:  # a converter need not take its own results
         raise_interrupt(error)
         return value
@@ -214,12 +278,18 @@ def _convert_again(field: Field, value: Any, instance: Any) -> Any:
 def _default(field: Field, instance: Any) -> Any:
     if not field.default:
         raise ValueError(f"{type(instance).__name__} is missing required field `{field.name}`")
-    return field.default(instance) if getattr(field.declaration.default, "takes_self", False) else field.default()
+    return field.default(instance) if field.takes_self else field.default()
+
+
+def _is_retyped(stored: list[Any], results: list[Any]) -> bool:
+    kinds = [*map(type, results)]
+    is_simple = SIMPLE.issuperset(kinds) and kinds == [*map(type, stored)]
+    return not is_simple and any(map(is_not, stored, map(_keep, stored, results)))
 
 
 def _keep(stored: Any, result: Any) -> Any:
     """Return a stored value, unless a converter's result has rebuilt a type that JSON lacks."""
-    if found := find_difference(stored, result):
+    if result is not stored and (found := find_difference(stored, result)):
         kinds = [{type(each), *map(type, each if isinstance(each, dict) else ())} for each in found[1:]]
         has_other_keys = type(found.back) is dict and kinds[0] != kinds[1] and found.value and found.back
         return result if has_other_keys or not kinds[0] ^ kinds[1] <= JSON_TYPES else stored

@@ -26,15 +26,16 @@ def model_functions(cls: Any) -> tuple[Callable[[Any], bytes], Callable[[bytes],
     decode = cls.model_validate_json
     if cls.__pydantic_complete__ and decode.__module__.startswith("pydantic."):  # skip a call, and an argument
         decode = cls.__pydantic_validator__.validate_json
-        if not _has_alias(cls.__pydantic_core_schema__):
+        if not find_in(cls.__pydantic_core_schema__, "validation_alias"):
             return encode, decode
     return encode, partial(decode, by_name=True) if by_name else decode
 
 
-def _has_alias(schema: Any) -> bool:
+def find_in(schema: Any, key: str) -> list[Any]:
+    """Return the values that a key has in one of pydantic's schemas, at any depth."""
     if isinstance(schema, dict):
-        return "validation_alias" in schema or _has_alias([*schema.values()])
-    return isinstance(schema, (list, tuple)) and any(map(_has_alias, schema))
+        return ([schema[key]] if key in schema else []) + find_in([*schema.values()], key)
+    return [found for each in schema for found in find_in(each, key)] if isinstance(schema, (list, tuple)) else []
 
 
 @lru_cache(maxsize=1024)

@@ -41,6 +41,7 @@ class Field:
     aliases: list[str] = field(default_factory=list)
     default: Callable[..., Any] | None = None
     has_factory: bool = False
+    takes_self: bool = False
     is_foreign: bool = False
     converter: Any = None
 
@@ -250,7 +251,7 @@ def _read_declaration(field: Field, declaration: Any) -> None:
     default = getattr(declaration, "_default", getattr(declaration, "default", dataclasses.MISSING))
     factory = getattr(declaration, "default_factory", getattr(declaration, "factory", None))
     if callable(factory):
-        field.default, field.has_factory = factory, True
+        field.default, field.has_factory, field.takes_self = factory, True, getattr(declaration, "takes_self", False)
     elif any(each.__name__ in _DECLARATIONS and _is_library(each) for each in type(default).__mro__):
         field.is_foreign |= type(default).__name__ != "Factory" or not _is_library(type(declaration), "attr")
         _read_declaration(field, default)
