@@ -99,6 +99,33 @@ class Upload(wal.JSONRecord, wal.LogEntry):
     tags: tuple[str, ...] = attrs.field(converter=tuple)
 
 
+@attrs.define
+class Part:
+    name: str = attrs.field(converter=str.lower)
+    count: int = attrs.field(converter=int)
+
+
+@attrs.define
+class Kit(wal.JSONRecord, wal.LogEntry):
+    index: int
+    main: Part
+    spares: list[Part]
+
+
+@pydantic.dataclasses.dataclass
+class Stock(wal.JSONRecord, wal.LogEntry):
+    index: int
+    sku: str
+    count: Annotated[int, pydantic.Field(ge=0)]
+
+
+@pydantic.dataclasses.dataclass
+class Signup(wal.JSONRecord, wal.LogEntry):
+    index: int
+    name: Annotated[str, pydantic.AfterValidator(lambda name: name.lower())]
+    age: int
+
+
 def key(number):
     return f"user:{number % 1_000_000:06}"
 
@@ -143,6 +170,9 @@ BUILDERS = {
     Event: event,
     Customer: customer,
     Upload: upload,
+    Kit: lambda index, number: Kit(index, Part(key(number), 1), [Part("Bolt", 2), Part("Nut", 3)]),
+    Stock: lambda index, number: Stock(index, key(number), number),
+    Signup: lambda index, number: Signup(index, key(number), number % 90),
 }
 
 

@@ -39,7 +39,7 @@ RECORDS = [
     Row("look up any of 300,000 `Put`", "µs", "look_up_any", 300_000),
     Row("1,000 of `Put` and `Delete` in turn, relative to `Put`", "speed", "compare_union", 1000),
 ]
-_CLASS_NAMES = "Put", "Order", "Model", "Event", "Customer", "Upload"
+_CLASS_NAMES = "Put", "Order", "Model", "Event", "Customer", "Upload", "Kit", "Stock", "Signup"
 CLASSES = [
     *(
         Row(f"encode and save 1,000 `{name}`", "µs", "save_class", name, subjects=("WAL", "sqlite3"))
