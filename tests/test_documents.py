@@ -127,7 +127,8 @@ def test_every_log_record_is_documented() -> None:
     source = "".join(path.read_text("utf-8") for path in (ROOT / "src").rglob("*.py"))
     table = (ROOT / "docs" / "operations.md").read_text("utf-8").partition("## Log records")[2]
     events = re.findall(r"^\| `(\w+)` \| \w+ \|", table, re.MULTILINE)
-    assert sorted(events) == sorted({*re.findall(r'(?:"wal_event": |_warn\()"(\w+)"', source), "fenced"})
+    named = r'(?:"wal_event": |\b(?:attributes|log_info|log_warning|log_error)\(\s*)"(\w+)"'
+    assert sorted(events) == sorted({*re.findall(named, source)})
 
 
 def test_the_reference_has_every_public_name() -> None:

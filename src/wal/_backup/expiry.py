@@ -8,7 +8,6 @@ and searches the store only while it has points of earlier owners.
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Iterator
 from concurrent.futures import Future, wait
 from contextlib import contextmanager
@@ -17,6 +16,7 @@ from itertools import takewhile
 
 from .._deprecation import old_replicas
 from .._engine.expiry import stored_cutoff
+from .._engine.logger import attributes, logger
 from .._errors import CorruptionError, StoreRefusedError, StoreUnavailableError
 from .._remote.store import Store
 from .._remote.values import ValueWriter
@@ -27,8 +27,6 @@ from .uploads import Uploads
 
 BUDGET_S = 0.25
 """How long a point waits for the deletions that follow it."""
-
-_logger = logging.getLogger("wal")
 
 
 class Expiry:
@@ -117,5 +115,5 @@ class Expiry:
         try:
             yield
         except (StoreRefusedError, StoreUnavailableError, CorruptionError) as error:
-            extra = {"wal_event": "not_removed", "wal_path": str(self._capture.path), "wal_error": repr(error)}
-            _logger.warning("%s: cannot delete unused objects: %s", self._store.name, error, extra=extra)
+            extra = attributes("not_removed", self._capture.path, error=error)
+            logger.warning("%s: cannot delete unused objects: %s", self._store.name, error, extra=extra)

@@ -9,7 +9,6 @@ make valid. A snapshot that came and went in between is lost, so replay decides 
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Iterable, Iterator
 from functools import lru_cache
 from itertools import chain
@@ -20,6 +19,7 @@ from .._engine.directory import SegmentName
 from .._engine.findings import LostSnapshotError
 from .._engine.inspection import Progress
 from .._engine.kinds import value_before
+from .._engine.logger import attributes, logger
 from .._engine.tail import CONSUMERS
 from .._errors import CorruptionError
 from .._log.local.cursor import last_index
@@ -34,8 +34,6 @@ from .progress import ByteProgress
 from .staging import clear_directory, write_file, write_positions
 
 _FS = OPERATING_SYSTEM
-
-_logger = logging.getLogger("wal")
 
 
 class PointRestore:
@@ -175,7 +173,7 @@ class PointRestore:
                 if name == max(snapshots):
                     raise
                 _FS.unlink(self._directory / name)
-                extra = {"wal_event": "damaged_snapshot", "wal_path": str(error.path), "wal_offset": error.offset}
-                _logger.error("%s. The restore leaves out the older snapshot %s", error, name, extra=extra)
+                extra = attributes("damaged_snapshot", error.path, offset=error.offset)
+                logger.error("%s. The restore leaves out the older snapshot %s", error, name, extra=extra)
                 damage = error
         return damage

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import logging
 import math
 import os
 import threading
@@ -19,6 +18,7 @@ from .._disk.probe import hold
 from .._disk.threads import Lock
 from .._engine.calls import Calls
 from .._engine.inspection import Progress
+from .._engine.logger import log_error, log_info, log_warning
 from .._engine.removal import OVERDUE_S, Copied, file_of_copy
 from .._errors import FencedError, StoreUnavailableError, WALClosedError, WALExistsError
 from .._locations import local_path
@@ -39,8 +39,6 @@ BEHIND_S = 5.0
 
 _PERMANENT = FencedError, WALExistsError
 """The replica belongs to another replicator or another log, so retrying cannot help."""
-
-_logger = logging.getLogger("wal")
 
 
 class Replicator(Uncopyable):
@@ -208,9 +206,8 @@ class Replicator(Uncopyable):
             with suppress(OSError):
                 count, seconds = self._copied.lag(self._segments)
                 if seconds > limit_s:
-                    pause_s, extra = OVERDUE_S, {"wal_event": "replica_behind", "wal_path": str(self.path)}
-                    message = "%s: replica %s is %.0f s and %d values behind"
-                    _logger.warning(message, self.path, self._store.name, seconds, count, extra=extra)
+                    pause_s, message = OVERDUE_S, "replica %s is %.0f s and %d values behind"
+                    log_warning("replica_behind", self.path, message, self._store.name, seconds, count)
 
     def _run(self) -> None:
         try:
@@ -221,7 +218,7 @@ class Replicator(Uncopyable):
             if self._held:
                 self._held.close()
             with suppress(Exception):  # a logging handler may be the cause
-                _logger.error("%s: replication stopped: %s", self.path, error, extra=self._log_fields(error))
+                log_error("not_copied", self.path, "replication stopped: %s", error)
 
     def _replicate_until_closed(self) -> None:
         pause_s: float | None = 0.0
@@ -230,19 +227,14 @@ class Replicator(Uncopyable):
             try:
                 self._calls.call(self._copy)
                 if not is_current:
-                    extra = {"wal_event": "replicating", "wal_path": str(self.path)}
-                    _logger.info("%s: replicated up to index %d", self.path, self.position, extra=extra)
+                    log_info("replicating", self.path, "replicated up to index %d", self.position)
                 pause_s, is_current = self._interval_s, True
             except _PERMANENT:
                 raise
             except Exception as error:
                 is_current = False
                 pause_s = min(2 * pause_s if pause_s else self._interval_s or 1.0, MAX_BACKOFF_S)
-                message = "%s: replication failed, retrying in %g s: %s"
-                _logger.warning(message, self.path, pause_s, error, extra=self._log_fields(error))
-
-    def _log_fields(self, error: BaseException) -> dict[str, str]:
-        return {"wal_event": "not_copied", "wal_path": str(self.path), "wal_error": repr(error)}
+                log_warning("not_copied", self.path, "replication failed, retrying in %g s: %s", pause_s, error)
 
     def wait(self) -> None:
         """Block until the replicator is closed, or raise the error that stops it."""

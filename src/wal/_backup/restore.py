@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import logging
 import math
 import os
 from contextlib import closing
@@ -11,6 +10,7 @@ from typing import Any
 
 from .._deprecation import legacy
 from .._engine.inspection import Progress
+from .._engine.logger import log_warning
 from .._locations import local_path
 from .._remote.store import Store
 from .._remote.urls import open_store
@@ -19,8 +19,6 @@ from .._wal.records import RecordRegistry
 from .cut import Limit, Reached
 from .replica import Replica, read_around_damage
 from .staging import clear_directory, new_directory
-
-_logger = logging.getLogger("wal")
 
 
 @legacy
@@ -77,7 +75,7 @@ def restore_to(store: str | Store, path: str | os.PathLike[str], limit: Limit, p
             reached, newest_s = read_around_damage(source, attempt, progress)
 
     def warn(problem: str) -> None:
-        _logger.warning("%s: %s", target, problem, extra={"wal_event": "restored_short", "wal_path": str(target)})
+        log_warning("restored_short", target, "%s", problem)
 
     if limit.time is not None and limit.time > newest_s and limit.index is None:
         warn(f"the newest restore point is from {format_time(newest_s)}. Whatever the log has saved since is missing")

@@ -13,7 +13,6 @@ them. Such a point opens like a log whose newest snapshot is damaged. It waits f
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextlib import ExitStack
@@ -23,6 +22,7 @@ from typing import Any, NamedTuple
 from .._disk.files import File
 from .._engine.directory import SegmentName
 from .._engine.inspection import Progress
+from .._engine.logger import attributes, log_warning, logger
 from .._storage.log_start import LogStart
 from .capture import Capture, Image, fingerprint_of, read_chunks, snapshot_index
 from .points import UNFINISHED, Manifest, StoredFile
@@ -34,8 +34,6 @@ Spawn = Callable[[Callable[[], Any]], Future[Any]]
 """Starts a function in another thread."""
 
 Files = dict[str, StoredFile]
-
-_logger = logging.getLogger("wal")
 
 
 class Upload(NamedTuple):
@@ -136,8 +134,8 @@ class SnapshotUploads:
         if fingerprint_of(file) != image.snapshots[name] or not self._capture.is_intact(file):
             return {}
         if is_large := size > blob_bytes:
-            extra = {"wal_event": "replicating", "wal_path": str(self._capture.path)}
-            _logger.info("%s: uploading this snapshot of %.0f MB", file.path, size / 1e6, extra=extra)
+            extra = attributes("replicating", self._capture.path)
+            logger.info("%s: uploading this snapshot of %.0f MB", file.path, size / 1e6, extra=extra)
         meter.total += size
         chunks = meter.count(read_chunks(file, 0, size, blob_bytes))
         return {name: StoredFile(self._uploads.upload(chunks, numbers, name * is_large), image.snapshots[name])}
@@ -155,8 +153,8 @@ class SnapshotUploads:
             newer = set(self._capture.snapshots.indexes()) - set(map(snapshot_index, image.snapshots))
             self._checked, self.is_in_doubt = inputs, bool(indexes) and start.is_in_doubt([*indexes, *newer])
             if self.is_in_doubt:
-                message = "%s: a restore opens only if snapshot %d is the newest. Check with wal verify --registry"
-                _logger.warning(message, path, indexes[-1], extra={"wal_event": "not_checked", "wal_path": str(path)})
+                message = "a restore opens only if snapshot %d is the newest. Check with wal verify --registry"
+                log_warning("not_checked", path, message, indexes[-1])
 
 
 def _is_same(file: StoredFile | None, fingerprint: str) -> bool:

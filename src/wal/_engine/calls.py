@@ -10,7 +10,6 @@ handler, or another function that the object calls, and for a ``__del__``.
 
 from __future__ import annotations
 
-import logging
 import os
 import signal
 import sys
@@ -24,10 +23,9 @@ from typing import Any, TypeVar
 
 from .._disk import forks
 from .._errors import WALClosedError, WALError
+from .logger import log_error
 
 _T = TypeVar("_T")
-
-_logger = logging.getLogger("wal")
 
 
 def _signal_handlers() -> set[CodeType]:
@@ -138,5 +136,4 @@ class Calls:
         try:
             self.call(close)
         except (WALError, OSError) as error:  # the handler that wanted this has returned
-            extra = {"wal_event": "close_failed", "wal_path": str(self._name), "wal_error": repr(error)}
-            _logger.error("%s: closed after a signal, but not everything was saved: %s", self._name, error, extra=extra)
+            log_error("close_failed", self._name, "closed after a signal, but not everything was saved: %s", error)

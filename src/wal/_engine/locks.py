@@ -7,7 +7,6 @@ Locks are visible across containers and users; process lists are not.
 
 from __future__ import annotations
 
-import logging
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -20,6 +19,7 @@ from .._disk.files import OPERATING_SYSTEM, File, FileSystem, list_if_present, o
 from .._disk.probe import is_held
 from .._errors import WALLockedError
 from .directory import has_exclusive_writer, lock_holder, locking_process
+from .logger import attributes, logger
 from .tail import CONSUMERS, OWNED, TAIL, has_shared_writer, read_tail
 
 LOCK_TIMEOUT_S = 30.0
@@ -34,7 +34,6 @@ OWNER_POLL_S = 0.02
 """The pause between two attempts to take over a log."""
 
 _T = TypeVar("_T")
-_logger = logging.getLogger("wal")
 
 
 def has_writer(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> bool:
@@ -71,11 +70,11 @@ def wait_for_lock(directory: File, timeout_s: float = LOCK_TIMEOUT_S) -> None:
                 raise WALLockedError(directory.path, f"the log is locked by {lock_holder(directory.path)}")
         if now > next_warning and not (warning and warning.is_alive()):
             next_warning = now + LOCK_WARNING_S
-            extra = {"wal_event": "waits_for_lock", "wal_path": str(directory.path), "wal_seconds": now - start}
+            extra = attributes("waits_for_lock", directory.path, seconds=now - start)
             message = "%s: still waiting after %.0f seconds for the lock held by %s"
             arguments = message, directory.path, now - start, locking_process(directory.path)
             # In a thread, since a logging handler may wait for this one: see ``log_afterwards``.
-            warning = threading.Thread(target=_logger.warning, args=arguments, kwargs={"extra": extra}, daemon=True)
+            warning = threading.Thread(target=logger.warning, args=arguments, kwargs={"extra": extra}, daemon=True)
             with suppress(RuntimeError):  # there are too many threads, or the program ends
                 warning.start()
         # The system could wake us when the lock is free, but then we could not look at anything else meanwhile.

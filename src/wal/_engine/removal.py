@@ -8,7 +8,6 @@ crash is a log without a gap.
 
 from __future__ import annotations
 
-import logging
 import math
 import re
 import time
@@ -21,6 +20,7 @@ from .._disk.files import CREATE, OPERATING_SYSTEM, READ, READ_WRITE, File, File
 from .._disk.probe import is_held
 from .._disk.system import status
 from .directory import SegmentName, first_needed, list_segments
+from .logger import log_info, log_warning
 from .tail import LIVE, TAIL, read_tail
 
 COPIED = "copied-"
@@ -36,7 +36,6 @@ OVERDUE_S = 60.0
 
 _CONTENT = re.compile(r"([0-9a-f]{16}-[0-9a-f]{16}\.wal)?(?: (\d{20}) (\d{20}) (\d{20}) (\d{20}) (\S+))? ?(.*)", re.S)
 
-_logger = logging.getLogger("wal")
 _next_warning: dict[Path, float] = {}
 
 
@@ -138,9 +137,8 @@ def warn_of_replicas(fs: FileSystem, directory: Path, segment: str, *, is_kept: 
                 is_running = is_held(fs, path)
                 if copied.is_overdue(is_running=is_running) or (is_kept and not is_running):
                     _next_warning[path] = monotonic() + OVERDUE_S
-                    message = "%s: replica %s is behind, and the log deletes nothing that it lacks. %s"
-                    extra = {"wal_event": "replica_behind", "wal_path": str(directory)}
-                    _logger.warning(message, directory, copied.store, replica_advice(path, is_running), extra=extra)
+                    message = "replica %s is behind, and the log deletes nothing that it lacks. %s"
+                    log_warning("replica_behind", directory, message, copied.store, replica_advice(path, is_running))
 
 
 def replica_advice(file: Path, is_running: bool) -> str:
@@ -164,9 +162,8 @@ def remove_before(fs: FileSystem, directory: Path, first: SegmentName) -> list[s
         if name >= first:
             break
         if uncopied and str(name) >= uncopied[0]:
-            extra = {"wal_event": "segment_not_copied", "wal_path": str(directory), "wal_segment": str(name)}
-            message = "%s: segment %s and later ones are kept until they are replicated to %s"
-            _logger.info(message, directory, name, uncopied[1], extra=extra)
+            message = "segment %s and later ones are kept until they are replicated to %s"
+            log_info("segment_not_copied", directory, message, name, uncopied[1], segment=str(name))
             warn_of_replicas(fs, directory, str(name), is_kept=True)
             break
         try:
@@ -179,8 +176,8 @@ def remove_before(fs: FileSystem, directory: Path, first: SegmentName) -> list[s
         except FileNotFoundError:
             break  # another purge is at work
         except BlockingIOError:
-            extra = {"wal_event": "segment_in_use", "wal_path": str(directory), "wal_segment": str(name)}
-            _logger.warning("%s: segment %s is in use; it and later ones are kept", directory, name, extra=extra)
+            message = "segment %s is in use; it and later ones are kept"
+            log_warning("segment_in_use", directory, message, name, segment=str(name))
             break
         sync_directory(fs, directory)  # one by one, so that a power cut leaves no gap
         removed.append(str(name))

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import logging
 import math
 import time
 from collections.abc import Iterator
@@ -14,6 +13,7 @@ from .._disk.clock import monotonic
 from .._disk.files import is_from_handler
 from .._disk.threads import RLock
 from .._engine.commit import GroupCommit
+from .._engine.logger import log_warning
 from .._errors import FencedError, LogFullError, WALClosedError, WALError
 from .protocols import LogBackend
 from .retention import Keep
@@ -25,8 +25,6 @@ FRAMING_BYTES = 100
 
 FULL_WARNING_S = 60.0
 """The shortest interval between two warnings that appends are blocked."""
-
-_logger = logging.getLogger("wal")
 
 
 class Capacity:
@@ -75,9 +73,7 @@ class Capacity:
         self._backend.mark_full(self._commits)
         if self._keep.wait_s != 0 and monotonic() > self._next_warning:
             self._next_warning = monotonic() + FULL_WARNING_S
-            path = self._backend.source.path
-            extra = {"wal_event": "full", "wal_path": str(path)}
-            _logger.warning("%s: append waits: %s", path, self._why_full(), extra=extra)
+            log_warning("full", self._backend.source.path, "append waits: %s", self._why_full())
 
     def _why_full(self) -> str:
         return f"the log is full ({self._limit:,} bytes), and {self._backend.why_full()}"
@@ -99,5 +95,4 @@ def removal_errors_logged(path: Path, what: str = "old values") -> Iterator[None
     except (OSError, WALError) as error:
         if is_from_handler(error):
             raise
-        extra = {"wal_event": "not_removed", "wal_path": str(path), "wal_error": repr(error)}
-        _logger.warning("%s: cannot remove %s: %s", path, what, error, extra=extra)
+        log_warning("not_removed", path, "cannot remove %s: %s", what, error)

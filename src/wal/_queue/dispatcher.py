@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import logging
 import math
 import threading
 import time
@@ -13,6 +12,7 @@ from typing import Any
 
 from .._disk.clock import monotonic
 from .._disk.threads import RLock
+from .._engine.logger import log_warning
 from .._errors import WALClosedError, WALError
 from .._log.log import Log, Pending
 from .attempts import ALONE, IN_PROGRESS, SUSPECT, WAITING, Attempts, Job, Recorded
@@ -24,8 +24,6 @@ from .space import free_bytes
 
 SUSPECT_POLL_S = 0.05
 """How often to check whether a job that runs alone has finished."""
-
-_logger = logging.getLogger("wal")
 
 
 class Dispatcher:
@@ -75,12 +73,11 @@ class Dispatcher:
             for job in self._backlog.read_ahead(indexes):
                 self._admit(job)
                 self._suspects.add(job)
-            path, numbers = self._log.path, ", ".join(map(str, sorted(job.number for job in self._suspects)))
+            numbers = ", ".join(map(str, sorted(job.number for job in self._suspects)))
             message = (
-                "%s: one of these jobs may have crashed the previous worker. They get one more attempt, one at a"
-                " time: %s"
+                "one of these jobs may have crashed the previous worker. They get one more attempt, one at a time: %s"
             )
-            _logger.warning(message, path, numbers, extra={"wal_event": "careful_start", "wal_path": str(path)})
+            log_warning("careful_start", self._log.path, message, numbers)
 
     def _must_run_alone(self, recorded: Recorded) -> bool:
         return recorded.state == SUSPECT and self._policy.is_exhausted(recorded.attempts)
@@ -221,9 +218,8 @@ class Dispatcher:
             return MAX_DELAY_S
         self._log.append(pack(FAILED, job.index, job.data, error, number=job.number))
         self._forget(job)
-        extra = {"wal_event": "job_failed", "wal_path": str(self._log.path), "wal_job": job.number}
-        message = "%s: job %d was dead-lettered after attempt %d: %s"
-        _logger.warning(message, self._log.path, job.number, job.attempts, error, extra=extra)
+        message = "job %d was dead-lettered after attempt %d: %s"
+        log_warning("job_failed", self._log.path, message, job.number, job.attempts, error, job=job.number)
         return None
 
     def _forget(self, job: Job) -> None:

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import logging
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -12,6 +11,7 @@ from contextlib import contextmanager
 from .._disk.forks import call_in_child, current_process
 from .._disk.threads import Lock
 from .._engine.calls import Calls, is_in_signal_handler
+from .._engine.logger import log_error
 from .._errors import WALClosedError, WALFailedError
 from .._log.log import Log
 from .attempts import Attempts
@@ -21,8 +21,6 @@ from .schedule import RetryPolicy
 
 DRAIN_POLL_S = 0.01
 """How often ``close`` checks whether the jobs in progress have finished."""
-
-_logger = logging.getLogger("wal")
 
 
 class User:
@@ -97,9 +95,8 @@ class Session:
 
     def fail(self, error: Exception) -> None:
         """Record that ``run`` has failed, so that a service does not keep accepting jobs that nothing processes."""
-        extra = {"wal_event": "run_failed", "wal_path": str(self.path), "wal_error": repr(error)}
-        message = "%s: run has failed and takes no more jobs: %s"  # in a thread or a task, its error may go unnoticed
-        _logger.error(message, self.path, describe(error), extra=extra)
+        # In a thread or a task, its error may go unnoticed.
+        log_error("run_failed", self.path, "run has failed and takes no more jobs: %s", describe(error), error=error)
         self._run_error = error
 
     def check_accepting(self) -> None:

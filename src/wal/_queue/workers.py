@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import inspect
-import logging
 import threading
 import time
 from collections.abc import Callable
@@ -14,6 +13,7 @@ from queue import Empty
 
 from .._disk.files import is_out_of_files
 from .._disk.threads import SimpleQueue
+from .._engine.logger import attributes, log_info, log_warning, logger
 from .._errors import WALClosedError, WALLockedError
 from .._options import integer
 from .attempts import Job
@@ -26,8 +26,6 @@ STANDBY_S = 1.0
 SIGNAL_POLL_S = 0.2
 """``run`` waits in slices, because on Windows Ctrl-C does not interrupt a wait for a lock."""
 
-_logger = logging.getLogger("wal")
-
 
 def check_run(handler: object, workers: int) -> int:
     """Validate the arguments of ``run``, and return the number of workers."""
@@ -38,11 +36,11 @@ def check_run(handler: object, workers: int) -> int:
 
 def log_failure(path: Path, job: int, attempt: int, delay_s: float | None, error: BaseException) -> None:
     """Log a failed attempt, and when the next one is due."""
-    extra = {"wal_event": "attempt_failed", "wal_path": str(path), "wal_job": job, "wal_attempt": attempt}
+    extra = attributes("attempt_failed", path, job=job, attempt=attempt)
     then = "" if delay_s is None else f", retrying in {delay_s:g} seconds"
     with suppress(Exception):  # the same outage may break a logging handler
         message = "%s: job %d failed on attempt %d%s: %r"
-        _logger.warning(message, path, job, attempt, then, error, exc_info=error, extra=extra)
+        logger.warning(message, path, job, attempt, then, error, exc_info=error, extra=extra)
 
 
 class Standby:
@@ -55,14 +53,13 @@ class Standby:
     def tolerate(self, error: OSError) -> float:
         """Log a temporary obstacle, and return how long to wait. Raise any other error."""
         if is_out_of_files(error):
-            extra = {"wal_event": "no_files", "wal_path": str(self._path), "wal_error": repr(error)}
-            _logger.warning("%s: cannot take a job because too many files are open. Retrying", self._path, extra=extra)
+            message = "cannot take a job because too many files are open. Retrying"
+            log_warning("no_files", self._path, message, error=error)
         elif not isinstance(error, WALLockedError):
             raise error
         elif not self._is_reported:
             self._is_reported = True
-            extra = {"wal_event": "standby", "wal_path": str(self._path)}
-            _logger.info("%s: %s. Standing by to take over", self._path, error.reason, extra=extra)
+            log_info("standby", self._path, "%s. Standing by to take over", error.reason)
         return STANDBY_S
 
 

@@ -12,7 +12,6 @@ carried out at any later time:
 
 from __future__ import annotations
 
-import logging
 import math
 import threading
 import time
@@ -23,6 +22,7 @@ from itertools import islice
 from typing import TypeVar
 
 from .._disk.clock import monotonic
+from .._engine.logger import attributes, logger
 from .._errors import StoreRefusedError, StoreUnavailableError
 from .store import ProbedSeries, Series
 
@@ -31,7 +31,6 @@ MAX_PAUSE_S = 1.0
 MAX_DISCARDED = 1000  # one page of a listing
 
 _T = TypeVar("_T")
-_logger = logging.getLogger("wal")
 _longest_s = ContextVar("longest_s", default=math.inf)
 
 
@@ -141,8 +140,8 @@ class RepeatedRequests:
                 oldest = islice(listed or self.series.numbers(), MAX_DISCARDED)
                 self.series.delete([old for old in oldest if old < number])
         except (StoreRefusedError, StoreUnavailableError) as error:
-            extra = {"wal_event": "not_removed", "wal_error": repr(error)}
-            _logger.warning("cannot delete obsolete bookkeeping objects: %s", error, extra=extra)
+            extra = attributes("not_removed", error=error)
+            logger.warning("cannot delete obsolete bookkeeping objects: %s", error, extra=extra)
 
     def check_vacant(self) -> None:
         """Raise if a store without objects holds a log in another format. Only the built-in stores can tell."""

@@ -7,7 +7,6 @@ If a write or a sync fails, memory and disk may disagree. The log then stops, an
 
 from __future__ import annotations
 
-import logging
 import os
 import time
 from contextlib import suppress
@@ -20,6 +19,7 @@ from .._engine.commit import GroupCommit, PendingSave, Report
 from .._engine.creation import seal
 from .._engine.directory import SegmentName, first_needed, list_segments
 from .._engine.live import LiveNumbers
+from .._engine.logger import log_warning
 from .._engine.observer import SLOW_SYNC_S, Commit, Rotation, notify, report_commit, report_failure
 from .._engine.removal import remove_before, warn_of_replicas
 from .._engine.sizing import fit_segment_bytes, max_file_bytes
@@ -42,8 +42,6 @@ _KEPT_SEGMENTS = 2
 
 _KEPT_SHORT_SEGMENTS = 62
 """A log that is emptied again and again also keeps the segments that this cuts short, up to ``segment_bytes``."""
-
-_logger = logging.getLogger("wal")
 
 
 class LocalBackend:
@@ -228,7 +226,7 @@ class LocalBackend:
                 raise
             first = self._recovered.first_index
             self._entries = self._recovered
-            self._warn("covered_unreadable", f"the entries before {first} cannot be read", error)
+            log_warning("covered_unreadable", self.path, "the entries before %d cannot be read: %s", first, error)
             return first
 
     def starts_before(self, index: int) -> bool:
@@ -277,7 +275,7 @@ class LocalBackend:
         except OSError as error:  # the truncation stands, and the next one tries again
             if is_from_handler(error):
                 raise
-            self._warn("not_reclaimed", "truncated, but old segments could not be removed", error)
+            log_warning("not_reclaimed", self.path, "truncated, but old segments could not be removed: %s", error)
         if removed and self.settings.observer is not None:
             notify(self.settings.observer.purged, removed)
 
@@ -294,17 +292,13 @@ class LocalBackend:
             if self._directory.is_open and self.commits.failure is None:
                 self._encoder.write_footer()
         except OSError as error:  # at worst, damage to the last saves will be taken for a torn write
-            self._warn("no_footer", "closed, but the footer could not be written", error)
+            log_warning("no_footer", self.path, "closed, but the footer could not be written: %s", error)
         finally:
             self.abandon()
 
     def abandon(self) -> None:
         self._live.close()
         self._directory.close()
-
-    def _warn(self, event: str, message: str, error: Exception) -> None:
-        extra = {"wal_event": event, "wal_path": str(self.path), "wal_error": repr(error)}
-        _logger.warning("%s: %s: %s", self.path, message, error, extra=extra)
 
 
 def _count_records(records: Records) -> int:

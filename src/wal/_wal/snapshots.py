@@ -16,7 +16,6 @@ room that it expects to need, and moves the data if it was wrong: for one large 
 
 from __future__ import annotations
 
-import logging
 import os
 import re
 import time
@@ -41,6 +40,7 @@ from .._disk.files import (
     sync_parent,
 )
 from .._engine.calls import raise_interrupt
+from .._engine.logger import attributes, logger
 from .._engine.observer import Observer, SnapshotSave, notify
 from .._errors import CorruptionError, RecordTypeError, WALClosedError
 from .._locations import local_path
@@ -60,8 +60,6 @@ _SYNC_BYTES = 32 << 20
 _ONES = 0xFFFFFFFF
 
 _NAME = re.compile(r"([0-9a-f]{16})\.snap(\.tmp)?", re.ASCII)
-
-_logger = logging.getLogger("wal")
 
 
 class _Unloaded:
@@ -391,5 +389,5 @@ def check_snapshot(file: File, index: int) -> tuple[range, range, Callable[[], P
 
 def log_damage(error: CorruptionError) -> None:
     """Report a snapshot that is passed over."""
-    extra = {"wal_event": "damaged_snapshot", "wal_path": str(error.path), "wal_offset": error.offset}
-    _logger.error("%s. The snapshot is ignored; save a new snapshot", error, extra=extra)
+    extra = attributes("damaged_snapshot", error.path, offset=error.offset)
+    logger.error("%s. The snapshot is ignored; save a new snapshot", error, extra=extra)

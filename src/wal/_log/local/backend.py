@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import logging
 import math
 import time
 from collections.abc import Callable, Sequence
@@ -17,7 +16,8 @@ from ..._engine.commit import GroupCommit
 from ..._engine.directory import SegmentName, list_segments, segment_size
 from ..._engine.kinds import value_before
 from ..._engine.locks import LOCK_POLL_S, retention_lock
-from ..._engine.observer import Observer, Rotation, log_afterwards, notify
+from ..._engine.logger import log_afterwards, log_warning
+from ..._engine.observer import Observer, Rotation, notify
 from ..._engine.removal import first_uncopied
 from ..._errors import WALError, WALFailedError
 from ..._segment.batch import QUEUE
@@ -37,8 +37,6 @@ MAX_REMOVED = 100
 
 DESCRIPTOR_WAIT_S = 10.0
 """How long an append waits if the process is out of file descriptors."""
-
-_logger = logging.getLogger("wal")
 
 
 class LocalLogBackend:
@@ -217,5 +215,4 @@ class LocalLogBackend:
             try:
                 writer.close()
             except (OSError, WALError) as error:  # the next writer recovers the last segment
-                extra = {"wal_event": "no_footer", "wal_path": str(self._path), "wal_error": repr(error)}
-                _logger.warning("%s: closed, but the footer could not be written: %s", self._path, error, extra=extra)
+                log_warning("no_footer", self._path, "closed, but the footer could not be written: %s", error)

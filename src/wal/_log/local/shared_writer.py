@@ -56,7 +56,6 @@ them. It does not know 12, 13, and 15 to 18.
 
 from __future__ import annotations
 
-import logging
 import math
 import time
 from collections.abc import Callable, Sequence
@@ -79,6 +78,7 @@ from ..._engine.directory import CHECK_S, check_not_moved, list_segments
 from ..._engine.findings import Use, find_closed_end, judge_start, raise_fatal
 from ..._engine.kinds import check_appendable, value_before
 from ..._engine.locks import LOCK_TIMEOUT_S, wait_for_lock
+from ..._engine.logger import log_warning
 from ..._engine.sizing import max_file_bytes
 from ..._engine.tail import CONSUMERS, FAILED, FULL, OWNED, TAIL_BYTES, decode_tail, has_shared_writer
 from ..._errors import CorruptionError, EntryTooLargeError, IndexOrderError, WALLockedError
@@ -106,8 +106,6 @@ BATCH_BYTES = 1 << 20
 _FRAMING_BYTES = 128  # an upper bound for each batch
 _HEAD_AND_FOOTER_BYTES = 8192
 _ENTRY = RecordType.ENTRY.value
-
-_logger = logging.getLogger("wal")
 
 
 Written = tuple[int, int, float, float]
@@ -392,8 +390,7 @@ class SharedWriter:
             if is_from_handler(error):
                 raise
             self._create_at = monotonic() + RETRY_S
-            extra = {"wal_event": "not_rotated", "wal_path": str(self.path), "wal_error": repr(error)}
-            _logger.warning("%s: cannot start a new segment: %s", self.path, error, extra=extra)
+            log_warning("not_rotated", self.path, "cannot start a new segment: %s", error)
         else:
             self._stop_on_error(self._active.rotate, new, self._active.value)
 

@@ -18,7 +18,7 @@ from ..._disk.clock import monotonic
 from ..._disk.threads import RLock
 from ..._engine.commit import GroupCommit, Rejected
 from ..._engine.expiry import ExpiryClock
-from ..._engine.observer import log_afterwards
+from ..._engine.logger import log_afterwards
 from ..._errors import IndexOrderError, WALError
 from ..._remote.store import Store
 from ..._remote.values import KINDS, Extent

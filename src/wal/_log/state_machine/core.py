@@ -16,7 +16,6 @@ Only events are logged, and the state is what ``apply`` makes of them. These rul
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable
 from contextlib import suppress
 from operator import eq
@@ -24,6 +23,7 @@ from typing import Any, Generic, TypeVar
 
 from ..._engine.calls import causes, find_interrupt, raise_interrupt
 from ..._engine.commit import PendingSave
+from ..._engine.logger import log_error
 from ..._errors import FencedError, WALClosedError, WALFailedError
 from ..._wal.snapshots import SnapshotData
 from .codec import StateCodec
@@ -47,8 +47,6 @@ CHECKED = 1, 10, 100, 1000
 After these events, the state is compared, too. So if it can have no snapshot, people learn that before the first one is
 due, which may be long after the program was tested.
 """
-
-_logger = logging.getLogger("wal")
 
 
 class Core(Generic[S]):
@@ -141,9 +139,8 @@ class Core(Generic[S]):
         """Log why there is no snapshot. If a signal handler has raised the exception, raise that again instead."""
         raise_interrupt(error)
         if not isinstance(error, (WALClosedError, WALFailedError, FencedError)):  # the next update raises these
-            extra = {"wal_event": "snapshot_failed", "wal_path": str(self.events.path), "wal_error": repr(error)}
-            message = "%s: cannot save a snapshot, so opening will replay all events since the last one: %s"
-            _logger.error(message, self.events.path, error, extra=extra)
+            message = "cannot save a snapshot, so opening will replay all events since the last one: %s"
+            log_error("snapshot_failed", self.events.path, message, error)
 
     def _encode(self) -> bytes:
         """Return the state as bytes. Raise an exception if it would come back changed, unless it is long."""
@@ -158,10 +155,8 @@ class Core(Generic[S]):
         is_same = codec.same if isinstance(codec, StateCodec) else eq
         if correct != data and not is_same(state, codec.decode(data)):
             reload()
-            message = (
-                "%s: apply has changed the state and then raised an exception. The state was reloaded from the log"
-            )
-            _logger.error(message, path, extra={"wal_event": "state_reloaded", "wal_path": str(path)})
+            message = "apply has changed the state and then raised an exception. The state was reloaded from the log"
+            log_error("state_reloaded", path, message)
         return correct
 
 

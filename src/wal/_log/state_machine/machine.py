@@ -16,7 +16,8 @@ from ..._disk.ownership import Uncopyable
 from ..._disk.threads import Lock, RLock
 from ..._engine.calls import Calls
 from ..._engine.locks import wait_for_owner
-from ..._engine.observer import Observer, log_afterwards
+from ..._engine.logger import log_afterwards
+from ..._engine.observer import Observer
 from ..._errors import IndexOrderError, RecordDecodeError, RecordTypeError, WALClosedError, WALError
 from ..._options import flag
 from ..._segment.batch import STATE_MACHINE

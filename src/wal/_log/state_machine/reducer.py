@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable, Iterable
 from inspect import iscoroutinefunction
 from typing import Any, Generic, TypeVar
@@ -11,6 +10,7 @@ from typing import Any, Generic, TypeVar
 from ..._codec.codec import Codec
 from ..._codec.messages import warn_caller
 from ..._engine.calls import raise_interrupt
+from ..._engine.logger import log_error
 from ..._errors import RecordTypeError, SnapshotNotFoundError, add_context
 from ..._options import integer
 from ..._wal.snapshots import SnapshotData
@@ -25,8 +25,6 @@ VERSION = b"wal.StateMachine version "
 """The metadata of a snapshot is this, followed by the version in decimal."""
 
 _REBUILD = "To rebuild the state from the events, pass a new version="
-
-_logger = logging.getLogger("wal")
 
 
 def replay_note(path: object, index: int) -> str:
@@ -74,9 +72,8 @@ class Reducer(Generic[S]):
         expected, is_complete = start + 1, True
         for index, event in events:
             if index != expected:
-                extra = {"wal_event": "lost_events", "wal_path": str(path)}
-                message = "%s: events %d to %d were lost when the log was salvaged; replaying without them"
-                _logger.error(message, path, expected, index - 1, extra=extra)
+                message = "events %d to %d were lost when the log was salvaged; replaying without them"
+                log_error("lost_events", path, message, expected, index - 1)
                 is_complete = False
             expected = index + 1
             try:

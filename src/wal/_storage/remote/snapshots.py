@@ -16,7 +16,6 @@ durable, so it is as good as one of the new owner. A storage numbers its snapsho
 
 from __future__ import annotations
 
-import logging
 import struct
 from collections.abc import Container, Iterator
 from contextlib import contextmanager, suppress
@@ -24,6 +23,7 @@ from functools import partial
 from io import BytesIO
 from pathlib import Path
 
+from ..._engine.logger import log_warning
 from ..._errors import (
     CorruptionError,
     EntryTooLargeError,
@@ -45,8 +45,6 @@ PART_BYTES = 8 << 20
 """A part has at most this size. So reading a snapshot takes few requests, and little more memory than its data."""
 
 _END = struct.Struct("<III")
-
-_logger = logging.getLogger("wal")
 
 
 class StoredSnapshots(Snapshotter):
@@ -201,8 +199,7 @@ def deletion_errors_logged(path: Path, action: str) -> Iterator[None]:
     try:
         yield
     except (StoreUnavailableError, StoreRefusedError, WALClosedError) as error:
-        extra = {"wal_event": "not_reclaimed", "wal_path": str(path), "wal_error": repr(error)}
-        _logger.warning("%s: %s, but old objects could not be deleted: %s", path, action, error, extra=extra)
+        log_warning("not_reclaimed", path, "%s, but old objects could not be deleted: %s", action, error)
 
 
 def _first_crc(number: int, metadata_bytes: int) -> int:
