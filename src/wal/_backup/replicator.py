@@ -10,10 +10,10 @@ import time
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import ExitStack, suppress
-from typing import Any, Self
+from typing import Any
 
 from .._disk.files import OPERATING_SYSTEM
-from .._disk.ownership import Uncopyable
+from .._disk.ownership import Closing, Uncopyable
 from .._disk.probe import hold
 from .._disk.threads import Lock
 from .._engine.calls import Calls
@@ -41,7 +41,7 @@ _PERMANENT = FencedError, WALExistsError
 """The replica belongs to another replicator or another log, so retrying cannot help."""
 
 
-class Replicator(Uncopyable):
+class Replicator(Uncopyable, Closing):
     """
     Replicate a local log to a store in a background thread. Use ``wal.restore`` to get it back.
 
@@ -272,9 +272,3 @@ class Replicator(Uncopyable):
             if self._held:
                 self._held.close()
             self._store.close()
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()

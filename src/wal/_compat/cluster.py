@@ -17,12 +17,13 @@ from collections import deque
 from collections.abc import Iterable, Iterator
 from contextlib import closing, suppress
 from pathlib import Path
-from typing import Any, Protocol, Self
+from typing import Any, Protocol
 
 import wal
 from wal.stores import EtcdStore, Store
 
 from .._deprecation import LegacyFormatError, warn
+from .._disk.ownership import Closing
 from .._remote.requests import RepeatedRequests
 from .._remote.store import SubStore
 from .._remote.urls import locate
@@ -82,7 +83,7 @@ def follow(
         return EtcdFollower(wal.open_reader(_imported(store) or store, registry=registry), index)
 
 
-class EtcdFollower(Iterator[wal.LogRecord]):
+class EtcdFollower(Closing, Iterator[wal.LogRecord]):
     """Deprecated: iterates over the records of a storage until it is stopped."""
 
     def __init__(self, reader: Any, index: int | None) -> None:
@@ -115,12 +116,6 @@ class EtcdFollower(Iterator[wal.LogRecord]):
         self._reader.close()
 
     stop = close
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
 
 
 def _connect(endpoints: Iterable[str], name: str, options: dict[str, Any]) -> EtcdStore:

@@ -12,7 +12,7 @@ Descriptor ownership.
 
 from __future__ import annotations
 
-from typing import NoReturn
+from typing import NoReturn, Self
 
 
 class Uncopyable:
@@ -22,3 +22,18 @@ class Uncopyable:
 
     def __reduce__(self) -> NoReturn:
         raise TypeError(f"an open {type(self).__name__} cannot be pickled or copied; pass its path or its URL")
+
+
+class Closing:
+    """Base class of objects that close themselves as context managers."""
+
+    __slots__ = ()
+
+    def close(self) -> None:
+        raise NotImplementedError
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()

@@ -4,15 +4,15 @@
 from __future__ import annotations
 
 from collections import deque
-from typing import Self
 
+from .._disk.ownership import Closing
 from .._errors import CompactedError, CorruptionError, WALError
 
 ENOUGH_BYTES = 4_000_000
 """``read`` returns what it has once it has read this many bytes."""
 
 
-class ValueCursor:
+class ValueCursor(Closing):
     """
     One reader's position in a log. Not thread-safe.
 
@@ -81,9 +81,3 @@ class ValueCursor:
 
     def close(self) -> None:
         """Free everything."""
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()

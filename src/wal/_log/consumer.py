@@ -11,13 +11,13 @@ import zlib
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, Self, TypedDict, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Generic, TypedDict, TypeVar, Unpack, overload
 
 from .._codec.codec import Codec, Serializer, check_codec
 from .._codec.json import decode_run
 from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._disk.forks import current_process
-from .._disk.ownership import Uncopyable
+from .._disk.ownership import Closing, Uncopyable
 from .._disk.threads import Lock
 from .._engine.calls import raise_interrupt
 from .._engine.value_cursor import ValueCursor
@@ -44,7 +44,7 @@ class ConsumerOptions(TypedDict, total=False):
     fs: FileSystem
 
 
-class Consumer(Uncopyable, Generic[V]):
+class Consumer(Uncopyable, Closing, Generic[V]):
     """
     A named reader with a durable position, returned by ``wal.consumer``. Delivery is at-least-once.
 
@@ -264,12 +264,6 @@ class Consumer(Uncopyable, Generic[V]):
                     self._cursor.close()
                 self._position.close()
                 self._source.close()
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
 
     def __del__(self) -> None:
         if hasattr(self, "_position") and not self._waiter.is_closed and os.getpid() == self._process:

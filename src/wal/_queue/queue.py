@@ -10,14 +10,14 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
-from typing import Any, Generic, Self, TypedDict, TypeVar, Unpack, overload
+from typing import Any, Generic, TypedDict, TypeVar, Unpack, overload
 
 from .._codec.bulk import encode_run
 from .._codec.classes import check_not_a_class
 from .._codec.codec import Codec, Serializer, check_codec
 from .._codec.json import JSON
 from .._disk.files import OPERATING_SYSTEM, FileSystem
-from .._disk.ownership import Uncopyable
+from .._disk.ownership import Closing, Uncopyable
 from .._engine.observer import Observer
 from .._engine.tail import ATTEMPTS
 from .._errors import EntryTooLargeError
@@ -51,7 +51,7 @@ class QueueOptions(TypedDict, total=False):
     fs: FileSystem
 
 
-class Queue(Uncopyable, Generic[V]):
+class Queue(Uncopyable, Closing, Generic[V]):
     """
     A durable job queue with at-least-once delivery::
 
@@ -267,12 +267,6 @@ class Queue(Uncopyable, Generic[V]):
         for that, call it again later or leave the ``with`` block.
         """
         self._session.close()
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
 
 
 def _finish(dispatcher: Dispatcher, job: Job) -> None:

@@ -19,7 +19,7 @@ from typing import Generic, Self
 from .._deprecation import legacy
 from .._disk.clock import monotonic
 from .._disk.files import FileSystem
-from .._disk.ownership import Uncopyable
+from .._disk.ownership import Closing, Uncopyable
 from .._disk.watch import PAUSE_S, RECHECK_S, Watch
 from .._engine.directory import exists
 from .._engine.tail import LIVE, read_tail
@@ -38,7 +38,7 @@ CHECK_SHARE = 100
 BATCH_RECORDS, BATCH_BYTES = 1000, 1 << 20
 
 
-class BaseFollower(Uncopyable, ABC):
+class BaseFollower(Uncopyable, Closing, ABC):
     """Iterating and failing, which are the same in a directory and in a store."""
 
     def __init__(self, timeout_s: Duration | None) -> None:
@@ -97,12 +97,6 @@ class BaseFollower(Uncopyable, ABC):
     @abstractmethod
     def close(self) -> None:
         """End the iteration, from any thread."""
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
 
 
 @legacy

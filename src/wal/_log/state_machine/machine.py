@@ -8,11 +8,11 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Generic, Self, TypedDict, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Generic, TypedDict, TypeVar, Unpack, overload
 
 from ..._codec.codec import Codec, Serializer, check_codec
 from ..._disk.files import OPERATING_SYSTEM, FileSystem
-from ..._disk.ownership import Uncopyable
+from ..._disk.ownership import Closing, Uncopyable
 from ..._disk.threads import Lock, RLock
 from ..._engine.calls import Calls
 from ..._engine.locks import wait_for_owner
@@ -53,7 +53,7 @@ class MachineOptions(TypedDict, Generic[S], total=False):
     fs: FileSystem
 
 
-class StateMachine(Uncopyable, Generic[S, E]):
+class StateMachine(Uncopyable, Closing, Generic[S, E]):
     """
     An in-memory object that persists across crashes and restarts, by event sourcing::
 
@@ -299,12 +299,6 @@ class StateMachine(Uncopyable, Generic[S, E]):
         self._is_closed = True
         with self._snapshot_lock:
             self._core.events.close()
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
 
 
 def _rehearse(replay: Callable[..., None], *arguments: Any) -> None:

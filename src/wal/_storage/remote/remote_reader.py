@@ -4,9 +4,9 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Generic, Self
+from typing import Generic
 
-from ..._disk.ownership import Uncopyable
+from ..._disk.ownership import Closing, Uncopyable
 from ..._errors import CompactedError, CorruptionError, WALError
 from ..._remote.store import Store
 from ..._remote.values import StoredValues
@@ -19,7 +19,7 @@ from .recovery import Recovery
 from .snapshots import StoredSnapshots
 
 
-class RemoteReader(Uncopyable, Generic[EntryT, StateT]):
+class RemoteReader(Uncopyable, Closing, Generic[EntryT, StateT]):
     """
     Read-only access to a remote storage, from ``wal.open_reader``. It does not fence the writer.
 
@@ -72,9 +72,3 @@ class RemoteReader(Uncopyable, Generic[EntryT, StateT]):
     def close(self) -> None:
         """Close all connections."""
         self._values.close()
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
