@@ -9,7 +9,7 @@ from typing import Any
 
 from .._disk.files import OPERATING_SYSTEM, READ, READ_WRITE, File
 from .._engine.findings import LostSnapshotError
-from .._engine.inspection import Progress
+from .._engine.progress import ByteProgress, Progress
 from .._engine.saves import retry_if_purged
 from .._errors import WALExistsError
 from .._segment.decoder import Decoder, Position
@@ -18,7 +18,6 @@ from .._storage.log_start import LogStart
 from .._wal.records.registry import RecordRegistry
 from .capture import Capture, Image, read_chunks, snapshot_index
 from .check import check_with_any_classes
-from .progress import ByteProgress
 from .staging import new_directory, write_file, write_positions
 
 _FS = OPERATING_SYSTEM
@@ -41,7 +40,7 @@ def copy_log(
         Whether it is known to open. A ``WAL`` with its own record classes needs ``registry`` for that.
     """
     with new_directory(target, source) as staging:
-        capture, meter = Capture(_FS, source), ByteProgress(progress, 0)
+        capture, meter = Capture(_FS, source), ByteProgress(progress)
         copied: set[str] = set()  # the sealed segments of earlier attempts, so that each attempt has less to do
 
         def attempt() -> bool:

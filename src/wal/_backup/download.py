@@ -7,7 +7,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from .._engine.inspection import Progress
+from .._engine.progress import Progress
 from .._errors import CompactedError, WALExistsError
 from .._remote.store import Store
 from .._remote.values import KINDS, StoredValues

@@ -17,9 +17,9 @@ from pathlib import Path
 from .._disk.files import OPERATING_SYSTEM
 from .._engine.directory import SegmentName
 from .._engine.findings import LostSnapshotError
-from .._engine.inspection import Progress
 from .._engine.kinds import value_before
 from .._engine.logger import attributes, logger
+from .._engine.progress import ByteProgress, Progress
 from .._engine.tail import CONSUMERS
 from .._errors import CorruptionError
 from .._log.local.cursor import last_index
@@ -30,7 +30,6 @@ from .capture import snapshot_index
 from .check import check_opens
 from .cut import Cut, Limit, Reached, out_of_reach
 from .points import Manifest, Point, Points, StoredFile, unpack_text
-from .progress import ByteProgress
 from .staging import clear_directory, write_file, write_positions
 
 _FS = OPERATING_SYSTEM
@@ -46,7 +45,7 @@ class PointRestore:
 
     def __init__(self, points: Points, directory: Path, progress: Progress | None) -> None:
         self._points, self._directory = points, directory
-        self._meter = ByteProgress(progress, 0)
+        self._meter = ByteProgress(progress)
         self._manifest = lru_cache(3)(points.manifest)
         self.cut_at: tuple[str, int] | None = None
 

@@ -13,7 +13,7 @@ from .._deprecation import old_replicas
 from .._disk.files import OPERATING_SYSTEM
 from .._engine.directory import SegmentName
 from .._engine.findings import LostSnapshotError
-from .._engine.inspection import Progress
+from .._engine.progress import ByteProgress, Progress
 from .._engine.removal import Copied, file_of_copy, keep_uncopied
 from .._errors import CompactedError, CorruptionError, UnavailableError, WALNotFoundError
 from .._remote.objects import LogObject, LogObjects
@@ -23,7 +23,6 @@ from .._remote.values import Extent
 from .cut import Limit, Reached, out_of_reach
 from .point_restore import PointRestore
 from .points import BLOB_BITS, RESTORED_FROM, UNFINISHED, Point, Points, last_intact
-from .progress import ByteProgress
 from .staging import clear_directory
 
 _T = TypeVar("_T")

@@ -22,7 +22,7 @@ from pathlib import Path
 from .._deprecation import old_replicas
 from .._disk.files import File, FileSystem, sync_directory
 from .._engine.expiry import stored_cutoff
-from .._engine.inspection import Progress
+from .._engine.progress import ByteProgress, Progress
 from .._engine.removal import Copied, file_of_copy, keep_uncopied, read_copies
 from .._engine.saves import retry_if_purged
 from .._errors import FencedError, StoreUnavailableError, WALExistsError
@@ -34,7 +34,6 @@ from .._segment.checksum import extend
 from .capture import Capture, End, Image, read_chunks
 from .expiry import Expiry
 from .points import KIND, OLD_KIND, RESTORED_FROM, Blob, Manifest, Point, Points, StoredFile, pack_text
-from .progress import ByteProgress
 from .snapshot_uploads import SnapshotUploads, Spawn
 from .uploads import Uploads
 

@@ -17,8 +17,8 @@ from .._disk.ownership import Closing, Uncopyable
 from .._disk.probe import hold
 from .._disk.threads import Lock
 from .._engine.calls import Calls
-from .._engine.inspection import Progress
 from .._engine.logger import log_error, log_info, log_warning
+from .._engine.progress import Progress
 from .._engine.removal import OVERDUE_S, Copied, file_of_copy
 from .._errors import FencedError, StoreUnavailableError, WALClosedError, WALExistsError
 from .._locations import local_path

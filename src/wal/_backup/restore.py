@@ -9,8 +9,8 @@ from contextlib import closing
 from typing import Any
 
 from .._deprecation import legacy
-from .._engine.inspection import Progress
 from .._engine.logger import log_warning
+from .._engine.progress import Progress
 from .._locations import local_path
 from .._remote.store import Store
 from .._remote.urls import open_store

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from .._disk.files import CREATE, OPERATING_SYSTEM, File
 from .._engine.directory import SegmentName
-from .._engine.inspection import SegmentProgress
+from .._engine.progress import SegmentProgress
 from .._segment.encoder import Encoder, encode
 from .._segment.format import UNMARKED, Payload, RecordType
 from .._segment.truncation import Truncation, decode_truncation, encode_truncation

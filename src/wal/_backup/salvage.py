@@ -11,7 +11,8 @@ from pathlib import Path
 from typing import Any
 
 from .._engine.findings import LostSnapshotError
-from .._engine.inspection import RawRecord, SegmentProgress
+from .._engine.inspection import RawRecord
+from .._engine.progress import SegmentProgress
 from .._errors import CorruptionError, WALError
 from .._segment.batch import LOG, Batch
 from .._segment.entries import batch_records

@@ -10,8 +10,9 @@ from pathlib import Path
 
 from .._disk.files import OPERATING_SYSTEM
 from .._engine.directory import SegmentName
-from .._engine.inspection import Progress, RawRecord, SegmentProgress, remaining_segments, salvage_segments
+from .._engine.inspection import RawRecord, remaining_segments, salvage_segments
 from .._engine.kinds import read_metadata, value_before
+from .._engine.progress import Progress, SegmentProgress
 from .._engine.tail import TAIL, published, read_tail
 from .._errors import CorruptionError
 from .._locations import check_not_a_store

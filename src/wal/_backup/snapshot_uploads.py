@@ -21,12 +21,11 @@ from typing import Any, NamedTuple
 
 from .._disk.files import File
 from .._engine.directory import SegmentName
-from .._engine.inspection import Progress
 from .._engine.logger import attributes, log_warning, logger
+from .._engine.progress import ByteProgress, Progress
 from .._storage.log_start import LogStart
 from .capture import Capture, Image, fingerprint_of, read_chunks, snapshot_index
 from .points import UNFINISHED, Manifest, StoredFile
-from .progress import ByteProgress
 from .record_indexes import RecordIndexes
 from .uploads import Uploads
 
@@ -122,7 +121,7 @@ class SnapshotUploads:
 
         def upload() -> Files:
             with held:
-                unused, meter = iter(numbers), ByteProgress(progress, 0)
+                unused, meter = iter(numbers), ByteProgress(progress)
                 return dict(item for file in files for item in self._upload(file, image, unused, meter).items())
 
         assert self._spawn

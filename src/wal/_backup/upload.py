@@ -15,8 +15,8 @@ from pathlib import Path
 
 from .._disk.files import OPERATING_SYSTEM
 from .._engine.findings import segments_after
-from .._engine.inspection import Progress, SegmentProgress
 from .._engine.kinds import read_metadata, value_before
+from .._engine.progress import Progress, SegmentProgress
 from .._engine.saves import SaveReader, retry_if_purged
 from .._errors import EntryTooLargeError, WALExistsError
 from .._log.local.position import committed_positions

@@ -26,8 +26,8 @@ from .._backup.survey import Survey
 from .._deprecation import LegacyFormatError, warn
 from .._disk.files import OPERATING_SYSTEM
 from .._engine.directory import SegmentName
-from .._engine.inspection import Progress
 from .._engine.kinds import is_shared
+from .._engine.progress import Progress
 from .._engine.removal import file_of_copy
 from .._locations import local_path
 from .._log.local.cursor import last_index as last_value

@@ -20,7 +20,7 @@ from wal.stores import DirectoryStore
 
 from .._disk.files import OPERATING_SYSTEM, READ, File, list_if_present
 from .._engine.directory import SegmentName
-from .._engine.inspection import Progress
+from .._engine.progress import ByteProgress, Progress
 from .._remote.requests import RepeatedRequests
 from .._remote.stores.bucket import _request
 
@@ -63,15 +63,13 @@ class Archive:
 
     def fetch(self, objects: list[Any], progress: Progress | None) -> Iterator[tuple[str, bytes]]:
         """Yield the file name and verified content of each object."""
-        done, total = 0, sum(each["bytes"] for each in objects)
+        meter = ByteProgress(progress, sum(each["bytes"] for each in objects))
         for each in objects:
             data = self._read(_key(each))
             if sha256(data).hexdigest() != each["sha256"]:
                 raise self._damage(_key(each), "the object is missing or damaged")
             yield each["name"], data
-            done += len(data)
-            if progress:
-                progress(done, total)
+            meter.add(len(data))
 
     def _read_manifest(self, key: str) -> Any:
         data = self._read(key)

@@ -13,7 +13,7 @@ from .._deprecation import warn
 from .._disk.files import OPERATING_SYSTEM
 from .._engine.directory import SegmentName
 from .._engine.findings import LostSnapshotError
-from .._engine.inspection import Progress
+from .._engine.progress import Progress
 from .._locations import local_path
 from .._storage.layout import find_layout
 from .archive import connect, last_index_of

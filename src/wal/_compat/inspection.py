@@ -13,7 +13,7 @@ import wal
 from .._deprecation import warn
 from .._disk.files import OPERATING_SYSTEM, READ, File
 from .._engine.directory import first_needed, list_segments
-from .._engine.inspection import Progress
+from .._engine.progress import Progress
 from .._locations import local_path
 from .._segment.decoder import find_frames
 

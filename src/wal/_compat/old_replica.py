@@ -31,8 +31,8 @@ from .._backup.cut import Cut, Limit, Reached, out_of_reach
 from .._backup.points import OLD_KIND
 from .._backup.staging import write_file
 from .._engine.directory import SegmentName
-from .._engine.inspection import Progress
 from .._engine.kinds import Head
+from .._engine.progress import ByteProgress, Progress
 from .._errors import CompactedError, WALNotFoundError
 from .._log.local.cursor import last_index
 from .._remote.requests import RepeatedRequests
@@ -188,8 +188,8 @@ class OldReplica:
         end, newest, extent = self.look()
         first = self._first_needed(extent, includes)
         merged = self._merged.cursor_at(first.number)
-        done, total = 0, extent.written_bytes - first.bytes_before + newest.written_bytes - newest.trimmed_bytes
-        name, size = "", 0
+        total = extent.written_bytes - first.bytes_before + newest.written_bytes - newest.trimmed_bytes
+        name, size, meter = "", 0, ByteProgress(progress, total)
         parts: list[bytes] = []
         while (name, size) < end[:2]:
             before = name, size
@@ -199,9 +199,7 @@ class OldReplica:
                 if (piece.segment.name, piece.offset) == (name, size):
                     yield piece
                     size += len(piece.records)
-                    done += len(piece.records)
-                    if progress:
-                        progress(min(done, total), total)
+                    meter.add(len(piece.records))
                     if (name, size) >= end[:2]:  # the log may grow faster than it is read
                         return
             if (name, size) == before:

@@ -18,7 +18,7 @@ What can be trusted after damage
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Generator, Iterator, Sequence
+from collections.abc import Generator, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise
 from pathlib import Path
@@ -37,12 +37,8 @@ from .._segment.truncation import decode_truncation
 from .directory import SegmentName, list_segments, segment_size
 from .findings import Use, is_fatal, judge_end, judge_gap, judge_start, segments_after
 from .kinds import metadata_differs
+from .progress import Progress, SegmentProgress
 from .tail import has_shared_writer
-
-Progress = Callable[[int, int], None]
-"""``progress(bytes_done, bytes_total)``"""
-
-PROGRESS_BYTES = 1 << 20
 
 _MAX_READS = 16
 """A search reads no more than this many times the length of the segment, whatever bytes are there."""
@@ -177,30 +173,6 @@ def inspect_segments(fs: FileSystem, directory: Path, progress: Progress | None)
     meter.finish()
     report.segments = [segment for segment in segments.values() if segment.size or segment.damage]  # others were purged
     return report
-
-
-class SegmentProgress:
-    """Translates positions in segments into calls of ``progress(bytes_done, bytes_total)``, about one per MiB."""
-
-    def __init__(
-        self, directory: Path, names: list[SegmentName], progress: Progress | None, fs: FileSystem = OPERATING_SYSTEM
-    ) -> None:
-        self._progress = progress
-        self._starts: dict[str, int] = {}
-        self._total = self._next = 0
-        for name in names if progress else ():
-            self._starts[str(name)] = self._total
-            self._total += segment_size(fs, directory, name)
-
-    def advance(self, segment: Path, offset: int) -> None:
-        """Note that everything before this position is done."""
-        if self._progress and (done := self._starts.get(segment.name, self._total) + offset) >= self._next:
-            self._next = done + PROGRESS_BYTES
-            self._progress(min(done, self._total), self._total)
-
-    def finish(self) -> None:
-        if self._progress:
-            self._progress(self._total, self._total)
 
 
 def salvage(

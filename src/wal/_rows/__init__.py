@@ -6,7 +6,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from .._engine.inspection import Progress
+from .._engine.progress import Progress
 from .._locations import is_url
 from .._wal.records.registry import RecordRegistry
 from .local import LocalRows

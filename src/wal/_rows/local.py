@@ -19,8 +19,9 @@ from .._backup.scan import LogScan
 from .._disk.files import OPERATING_SYSTEM
 from .._engine.directory import first_needed
 from .._engine.findings import segments_after
-from .._engine.inspection import Progress, RawRecord
+from .._engine.inspection import RawRecord
 from .._engine.kinds import value_before
+from .._engine.progress import Progress
 from .._engine.saves import SaveReader
 from .._engine.tail import published
 from .._errors import CompactedError, CorruptionError, WALNotFoundError

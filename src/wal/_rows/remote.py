@@ -18,8 +18,9 @@ from .._backup.points import OLD_KIND
 from .._backup.record_indexes import RecordIndexes
 from .._backup.replica import Replica, read_around_damage
 from .._disk.shell import shell_quote
-from .._engine.inspection import Progress, RawRecord
+from .._engine.inspection import RawRecord
 from .._engine.kinds import unknown_type
+from .._engine.progress import Progress
 from .._errors import CompactedError, CorruptionError, WALError, WALExistsError, WALNotFoundError
 from .._log.remote.registry import Registry
 from .._remote.objects import LogObject, LogObjects

@@ -10,7 +10,8 @@ from .._deprecation import legacy
 from .._disk.files import OPERATING_SYSTEM, FileSystem, sync_directory
 from .._engine.directory import SegmentName, exists
 from .._engine.findings import DamagedSnapshotError, Use, find_closed_end, raise_fatal, segments_after
-from .._engine.inspection import LogReport, Progress, inspect_segments, list_findings
+from .._engine.inspection import LogReport, inspect_segments, list_findings
+from .._engine.progress import Progress
 from .._engine.repair import RepairReport, repair_end
 from .._engine.saves import SaveReader
 from .._errors import CorruptionError

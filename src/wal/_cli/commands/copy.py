@@ -11,7 +11,7 @@ from ..._backup.copy import NeedsReplicaError, copy_log
 from ..._backup.download import copy_from_store
 from ..._backup.upload import copy_to_store
 from ..._disk.shell import shell_quote
-from ..._engine.inspection import Progress
+from ..._engine.progress import Progress
 from ..._locations import is_url, local_path
 from ..._remote.urls import open_store
 from ..._rows.read_only_store import ReadOnlyStore
