@@ -29,8 +29,8 @@ from .._segment.batch import MAX_HEADER_BYTES, read_header
 from .._segment.decoder import FRAME_START_BYTES, Frame, Position, parse_frame
 from .._segment.format import RecordType
 from .._segment.truncation import decode_truncation
-from .._storage.layout import find_backup_layout
-from .._wal.snapshots import Snapshotter, check_snapshot
+from .._storage.layout import find_files
+from .._wal.snapshots import check_snapshot
 
 MAX_OPEN = 16
 """How many of the newest segments, and of the newest snapshots, are held open so that the log can delete them."""
@@ -135,8 +135,7 @@ class Capture:
 
     def __init__(self, fs: FileSystem, path: Path) -> None:
         self.fs = fs
-        self.path, snapshots = find_backup_layout(path, fs)
-        self.snapshots = Snapshotter(snapshots, fs=fs)
+        self.path, self.snapshots = find_files(path, fs)
         self.first_segment = segments_after(fs, self.path, None)[0]
         self.has_values = is_shared(self.path, fs=fs)
         self.first_entry = 0

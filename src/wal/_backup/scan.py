@@ -20,8 +20,7 @@ from .._log.local.position import committed_positions
 from .._queue.jobs import is_record
 from .._segment.batch import LOG, MAKERS, QUEUE, STATE_MACHINE, Batch, unpack
 from .._segment.format import RecordType
-from .._storage.layout import find_backup_layout
-from .._wal.snapshots import Snapshotter
+from .._storage.layout import find_files
 
 _FS = OPERATING_SYSTEM
 
@@ -38,8 +37,7 @@ class LogScan:
     """
 
     def __init__(self, path: Path, progress: Progress | None = None) -> None:
-        self.path, snapshots = find_backup_layout(path, _FS)
-        self.snapshots = Snapshotter(snapshots)
+        self.path, self.snapshots = find_files(path)
         check_not_a_store(path)
         self.names = remaining_segments(_FS, self.path)
         self.progress = progress

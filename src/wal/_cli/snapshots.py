@@ -6,9 +6,8 @@ from __future__ import annotations
 from pathlib import Path
 
 from .._locations import local_path
-from .._storage.layout import find_backup_layout
+from .._storage.layout import find_files
 from .._storage.log_start import LogStart
-from .._wal.snapshots import Snapshotter
 from .output import complain, explain
 
 
@@ -17,8 +16,8 @@ def explain_external_snapshots(path: str | Path, *, is_checked: bool = True, as_
     Return whether a log may need a snapshot, and has no file of any. That is normal for a ``WAL``, but a storage
     without its files looks the same. If it has some and ``is_checked`` is false, say whether they are in doubt.
     """
-    segments, snapshots = find_backup_layout(local_path(path))
-    start, indexes = LogStart.read(segments), Snapshotter(snapshots).indexes()
+    segments, snapshots = find_files(local_path(path))
+    start, indexes = LogStart.read(segments), snapshots.indexes()
     write = complain if as_json else explain
     if is_external := not indexes and bool(start.needed or start.is_in_doubt(indexes)):
         need = f"needs a snapshot at index {start.needed:,} or later. It" if start.needed else "if it ever had any, it"

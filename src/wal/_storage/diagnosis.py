@@ -18,7 +18,7 @@ from .._errors import CorruptionError
 from .._locations import local_path
 from .._options import flag
 from .._wal.snapshots import Snapshotter
-from .layout import find_backup_layout, find_layout
+from .layout import find_files, find_layout
 from .log_start import LogStart
 
 
@@ -109,7 +109,7 @@ def check_quickly(fs: FileSystem, path: Path) -> None:
 
 
 def _find(fs: FileSystem, path: Path) -> tuple[Path, Snapshotter]:
-    return find_layout(path, fs).segments, Snapshotter(find_backup_layout(path, fs).snapshots, fs=fs)
+    return find_layout(path, fs).segments, find_files(path, fs)[1]
 
 
 def _find_damaged(snapshots: Snapshotter, indexes: list[int]) -> list[CorruptionError]:

@@ -32,11 +32,16 @@ def find_layout(path: Path, fs: FileSystem = OPERATING_SYSTEM) -> Layout:
     return Layout(path, path)
 
 
-def find_backup_layout(path: Path, fs: FileSystem = OPERATING_SYSTEM) -> Layout:
-    """Like ``find_layout``, but ``DIR/wal`` also names a split storage, so that its backup includes the snapshots."""
+def find_files(path: Path, fs: FileSystem = OPERATING_SYSTEM) -> tuple[Path, Snapshotter]:
+    """
+    Return the directory of the segments and the snapshots, for tools that read a log of any kind.
+
+    Unlike in ``find_layout``, ``DIR/wal`` also names a split storage, so that its backup includes the snapshots.
+    """
     with suppress(NotADirectoryError):
         if path.name == "wal" and Snapshotter(path.parent / "snap", fs=fs).indexes():
             parent = find_layout(path.parent, fs)
             if parent.segments == path.resolve() and not Snapshotter(path, fs=fs).indexes():
-                return parent
-    return find_layout(path, fs)
+                path = path.parent
+    segments, snapshots = find_layout(path, fs)
+    return segments, Snapshotter(snapshots, fs=fs)

@@ -20,7 +20,7 @@ from .._wal.records import RecordRegistry
 from .._wal.replay import Replay
 from .._wal.runs import EntryList
 from .._wal.snapshots import SnapshotData, Snapshotter, log_damage
-from .layout import find_backup_layout
+from .layout import find_files
 from .recovered import Recovered
 
 Scan = Callable[[int | None, EntryList | None], Replay]
@@ -78,8 +78,8 @@ def read_file_storage(
     path: Path, registry: RecordRegistry[Any, Any] | None, fs: FileSystem = OPERATING_SYSTEM
 ) -> Recovered[Any, Any, Any]:
     """Return what ``open_storage`` would recover, without a lock or a write. A large snapshot is not loaded."""
-    segments, snapshots = find_backup_layout(path, fs)
-    snapshotter, scan = Snapshotter(snapshots, fs=fs), partial(scan_log, fs, segments, registry)
+    segments, snapshotter = find_files(path, fs)
+    scan = partial(scan_log, fs, segments, registry)
     return retry_if_purged(partial(recover, snapshotter, scan, lazy_entries=False, lazy_snapshot=True))[0]
 
 

@@ -23,9 +23,8 @@ from ..._engine.inspection import list_findings
 from ..._engine.kinds import check_not_shared
 from ..._locations import check_not_a_store, is_url, local_path
 from ..._rows.remote import RemoteRows
-from ..._storage.layout import find_backup_layout
+from ..._storage.layout import find_files
 from ..._storage.recovery import read_file_storage
-from ..._wal.snapshots import Snapshotter
 from ..arguments import AsJson, LogLocations, RegistryOption
 from ..exits import ArgumentsError, Exit, for_each, report_damage
 from ..monitoring.monitor import find_logs
@@ -130,9 +129,9 @@ def _recover(location: str, registry: wal.RecordRegistry[Any]) -> Any:
     if is_url(location):
         with wal.open_reader(location, registry=registry) as reader:
             return reader.read_all().entries
-    segments, snapshots = find_backup_layout(local_path(location))
+    segments, snapshots = find_files(local_path(location))
     check_not_shared(OPERATING_SYSTEM, segments)
-    if Snapshotter(snapshots).indexes():
+    if snapshots.indexes():
         return read_file_storage(local_path(location), registry).entries
     return wal.WALReader(segments, registry=registry).read_all().entries
 

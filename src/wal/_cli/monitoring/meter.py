@@ -33,7 +33,7 @@ from ..._queue.attempts import AttemptsFile
 from ..._queue.jobs import JobCounts
 from ..._segment.batch import QUEUE
 from ..._storage.diagnosis import check_quickly
-from ..._storage.layout import find_backup_layout
+from ..._storage.layout import find_files
 from .processes import OpenFiles, describe_processes
 from .status import ConsumerStatus, LogStatus, QueueStatus, ReplicaStatus
 
@@ -200,7 +200,7 @@ def queue_status(path: Path, counts: JobCounts, locks: dict[str, int] | None = N
 
 def _snapshot_bytes(path: Path) -> int:
     size = 0
-    for file in find_backup_layout(path).snapshots.glob("*.snap"):
+    for file in find_files(path)[1].path.glob("*.snap"):
         with suppress(FileNotFoundError):  # it has just been released
             size += file.stat().st_size
     return size
