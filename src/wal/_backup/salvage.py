@@ -11,11 +11,10 @@ from pathlib import Path
 from typing import Any
 
 from .._engine.findings import LostSnapshotError
-from .._engine.inspection import RawRecord
+from .._engine.inspection import RawRecord, expand_batches
 from .._engine.progress import SegmentProgress
 from .._errors import CorruptionError, WALError
 from .._segment.batch import LOG, Batch
-from .._segment.entries import batch_records
 from .._segment.format import RecordType
 from .._storage.log_start import LogStart
 from .._wal.records.defaults import Entry
@@ -66,23 +65,14 @@ class UnsalvageableError(WALError):
 
 def salvage_values(scan: LogScan, target: Path) -> Salvaged:
     """Salvage a log of values, a queue or a state machine. Lost values leave gaps."""
-    damage: list[CorruptionError] = []
-
-    def intact() -> Iterator[Batch]:
-        for found in scan.batches():
-            if isinstance(found, CorruptionError):
-                damage.append(found)
-            else:
-                yield found
-
     expected = scan.expected_values()
     if lost_snapshot := LogStart.of_values(scan.kind or LOG, expected.start).find_loss(scan.snapshots):
-        damage.append(lost_snapshot)  # the events that it covered become a gap, which replay skips
+        scan.damage.append(lost_snapshot)  # the events that it covered become a gap, which replay skips
         expected = range(next(filter(scan.snapshots.is_intact, scan.snapshots.indexes()), 0) + 1, expected.stop)
-    saved = write_local_log(target, scan.kind or LOG, expected, intact())
+    saved = write_local_log(target, scan.kind or LOG, expected, scan.batches())
     copy_snapshots(scan.snapshots.path, target)
     write_positions(target, read_positions(scan.path))
-    return Salvaged(damage, sum(map(len, saved)), saved, missing_ranges(saved, expected))
+    return Salvaged(scan.damage, sum(map(len, saved)), saved, missing_ranges(saved, expected))
 
 
 def salvage_wal(scan: LogScan, target: Path, registry: RecordRegistry[Any] | None) -> Salvaged:
@@ -173,18 +163,11 @@ def _survey(scan: LogScan, registry: RecordRegistry[Any] | None) -> Survey:
 
 
 def _current_entries(scan: LogScan, survey: Survey) -> Iterator[tuple[int, bytes]]:
-    entries, position = _entries(scan), 0
+    records = (found for found in expand_batches(scan.records()) if isinstance(found, RawRecord))
+    entries, position = (record.data for record in records if record.type is RecordType.ENTRY), 0
     for ordinal, run in survey.current:
         yield from zip(run, islice(entries, ordinal - position, None), strict=False)
         position = ordinal + len(run)
-
-
-def _entries(scan: LogScan) -> Iterator[bytes]:
-    for found in scan.records():
-        if isinstance(found, RawRecord) and found.type is RecordType.ENTRY:
-            yield found.data
-        elif isinstance(found, RawRecord) and found.type is RecordType.BATCH:
-            yield from batch_records(found.data)
 
 
 def _payload(record: bytes) -> bytes:

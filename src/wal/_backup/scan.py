@@ -27,13 +27,14 @@ _FS = OPERATING_SYSTEM
 
 class LogScan:
     """
-    A log that may be damaged. Each method that reads it yields a ``CorruptionError`` in place of a gap.
+    A log that may be damaged.
 
     Attributes:
         path: The directory of the segments.
         snapshots: The snapshot files.
         names: The segments.
         kind: The metadata of a log of values, as in ``MAKERS``, or ``None`` for a ``WAL`` or a storage.
+        damage: The gaps that ``batches`` has passed.
     """
 
     def __init__(self, path: Path, progress: Progress | None = None) -> None:
@@ -41,6 +42,7 @@ class LogScan:
         check_not_a_store(path)
         self.names = remaining_segments(_FS, self.path)
         self.progress = progress
+        self.damage: list[CorruptionError] = []
         self.kind = self._find_kind()
 
     def _find_kind(self) -> bytes | None:
@@ -55,7 +57,7 @@ class LogScan:
         return None
 
     def records(self, names: list[SegmentName] | None = None) -> Iterator[RawRecord | CorruptionError]:
-        """Yield the records of all segments, or of some."""
+        """Yield the records of all segments, or of some, and a ``CorruptionError`` in place of each gap."""
         names = names or self.names
         meter, tail = SegmentProgress(self.path, names, self.progress), published(self.path)
         for path, records in groupby(salvage_segments(_FS, self.path, names), attrgetter("path")):
@@ -66,7 +68,7 @@ class LogScan:
                 meter.advance(path, found.offset)
                 yield found
 
-    def batches(self) -> Iterator[Batch | CorruptionError]:
+    def batches(self) -> Iterator[Batch]:
         """
         Yield the batches of a log of values, in index order.
 
@@ -79,7 +81,7 @@ class LogScan:
             batches: dict[int, Batch] = {}
             for found in records:
                 if isinstance(found, CorruptionError):
-                    yield found
+                    self.damage.append(found)
                 elif found.type is RecordType.ENTRY and (batch := unpack(found.data)).entry in entries:
                     batches[batch.entry] = batch
             for entry in sorted(batches):

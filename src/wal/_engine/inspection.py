@@ -188,10 +188,10 @@ def salvage(
         WALNotFoundError: There is no log.
     """
     directory = local_path(path)
-    return _expand_batches(salvage_segments(fs, directory, remaining_segments(fs, directory)))
+    return expand_batches(salvage_segments(fs, directory, remaining_segments(fs, directory)))
 
 
-def _expand_batches(records: Iterator[RawRecord | CorruptionError]) -> Iterator[RawRecord | CorruptionError]:
+def expand_batches(records: Iterator[RawRecord | CorruptionError]) -> Iterator[RawRecord | CorruptionError]:
     for found in records:
         if isinstance(found, RawRecord) and found.type is RecordType.BATCH:
             for data in batch_records(found.data):

@@ -156,8 +156,7 @@ def _explain_loss(path: Path) -> None:
             return
         expected = scan.expected_values()  # first, since a writer may append during the scan
         for batch in scan.batches():
-            if not isinstance(batch, wal.CorruptionError):
-                add_range(intact, range(batch.first, batch.first + len(batch.values)))
+            add_range(intact, range(batch.first, batch.first + len(batch.values)))
     if lost := missing_ranges(intact, expected):
         shown = ", ".join(map(index_range, lost[:_MAX_GAPS])) + (", ..." if len(lost) > _MAX_GAPS else "")
         kept, missing = sum(map(len, intact)), sum(map(len, lost))
