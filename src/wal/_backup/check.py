@@ -26,7 +26,7 @@ def check_opens(directory: Path, registry: RecordRegistry[Any] | None, *, needs_
 
     Args:
         directory: The log.
-        registry: Its record classes. If they are missing or do not fit, only the segment heads are checked.
+        registry: Its record classes; default ones are recognized. If none fit, only the segment heads are checked.
         needs_file: Whether the log is known to keep its snapshots in files, even if it has none here.
 
     Returns:
@@ -40,8 +40,14 @@ def check_opens(directory: Path, registry: RecordRegistry[Any] | None, *, needs_
     files = snapshots.indexes()
     if needs_file and not files and start.needed:
         raise lost_snapshot(directory, start.needed)
-    if (has_values := is_shared(directory)) or registry is None:
-        return has_values
+    if is_shared(directory):
+        return True
+    if registry is None:
+        indexes = RecordIndexes()
+        indexes.calibrate(salvage_segments(OPERATING_SYSTEM, directory, list_segments(OPERATING_SYSTEM, directory)))
+        if not indexes.has_default_entries:
+            return False
+        registry = indexes.stand_ins()
     scan = partial(scan_log, OPERATING_SYSTEM, directory, registry)
     try:
         if files or needs_file:
@@ -55,12 +61,3 @@ def check_opens(directory: Path, registry: RecordRegistry[Any] | None, *, needs_
             raise LostSnapshotError(error.path, error.offset, error.reason) from None
         return False  # the segments are intact, so the classes do not fit
     return True
-
-
-def check_with_any_classes(directory: Path, registry: RecordRegistry[Any] | None, *, needs_file: bool = False) -> bool:
-    """Like ``check_opens``. Without a registry, a ``WAL`` is replayed if its records are of the default classes."""
-    if registry is None and not is_shared(directory):
-        indexes = RecordIndexes()
-        indexes.calibrate(salvage_segments(OPERATING_SYSTEM, directory, list_segments(OPERATING_SYSTEM, directory)))
-        registry = indexes.stand_ins() if indexes.has_default_entries else None
-    return check_opens(directory, registry, needs_file=needs_file)

@@ -17,7 +17,7 @@ from .._segment.encoder import Encoder
 from .._storage.log_start import LogStart
 from .._wal.records.registry import RecordRegistry
 from .capture import Capture, Image, read_chunks, snapshot_index
-from .check import check_with_any_classes
+from .check import check_opens
 from .staging import new_directory, write_file, write_positions
 
 _FS = OPERATING_SYSTEM
@@ -52,7 +52,7 @@ def copy_log(
         copy_snapshots(capture.snapshots.path, staging, ".snap.db")
         meter.finish()
         try:
-            return check_with_any_classes(staging, registry, needs_file=has_snapshots)
+            return check_opens(staging, registry, needs_file=has_snapshots)
         except LostSnapshotError as error:  # it must name the source
             directory = capture.snapshots.path if error.path.suffix == ".snap" else capture.path
             reason = error.reason.replace(str(staging), str(capture.path))

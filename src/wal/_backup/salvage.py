@@ -20,7 +20,7 @@ from .._storage.log_start import LogStart
 from .._wal.records.defaults import Entry
 from .._wal.records.registry import RecordRegistry
 from .capture import read_positions
-from .check import check_with_any_classes
+from .check import check_opens
 from .copy import copy_snapshots
 from .indexed import missing_ranges, write_local_log
 from .record_indexes import RecordIndexes, empty_marker
@@ -79,7 +79,7 @@ def salvage_wal(scan: LogScan, target: Path, registry: RecordRegistry[Any] | Non
     """Salvage a ``WAL`` or a storage. ``survey`` explains what survives."""
     result = _salvage_wal(scan, target, registry)
     try:
-        return replace(result, is_checked=check_with_any_classes(target, registry))
+        return replace(result, is_checked=check_opens(target, registry))
     except LostSnapshotError as error:
         raise UnsalvageableError(f"{scan.path}: the intact data would not open: {error.reason}") from error
 
