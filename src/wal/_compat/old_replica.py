@@ -39,7 +39,6 @@ from .._remote.requests import RepeatedRequests
 from .._remote.store import Store, SubStore
 from .._remote.values import Extent, StoredCursor, StoredValues, ValueWriter
 from .._segment.batch import QUEUE, STATE_MACHINE
-from .._segment.decoder import START, Block, Decoder, Position
 from .._storage.log_start import LogStart
 from .._storage.remote.snapshots import PART_BITS, StoredSnapshots
 from .._wal.snapshots import SnapshotData, Snapshotter
@@ -292,9 +291,7 @@ class OldReplica:
 
 
 def _head_of(piece: Piece) -> Head | None:
-    data = piece.records
-    blocks = Decoder(lambda at, length: data[at : at + length], len(data), Position(0, None)).blocks()
-    return Head.parse(list(next(blocks, Block.at(START)).frames()))
+    return Head.parse(lambda at, length: piece.records[at : at + length], len(piece.records))
 
 
 def _read(cursor: StoredCursor, parts: list[bytes], last: int = 1 << 62) -> Iterator[Piece]:

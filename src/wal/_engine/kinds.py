@@ -17,7 +17,7 @@ from .._disk.files import OPERATING_SYSTEM, READ, File, FileSystem
 from .._errors import CorruptionError, WALExistsError
 from .._segment.advice import salvage_advice
 from .._segment.batch import LOG, MAKERS, QUEUE, STATE_MACHINE
-from .._segment.decoder import HEAD, Block, Frame, Position, read_into
+from .._segment.decoder import HEAD, Block, Frame, Position, Read, read_into
 from .._segment.format import UNMARKED, RecordType
 from .._segment.protobuf import read_varint
 from .directory import SegmentName, list_segments
@@ -42,8 +42,11 @@ class Head(NamedTuple):
     truncation: bytes | None
 
     @classmethod
-    def parse(cls, frames: Sequence[Frame]) -> Head | None:
-        """Return the head in the first intact frames of a segment, or ``None`` if they do not start like one."""
+    def parse(cls, read: Read, size: int) -> Head | None:
+        """Return the head of a segment, or ``None`` if its intact frames do not start like one."""
+        block = Block.at(Position(0, None))
+        while not _count_head(frames := list(block.frames())) and read_into(block, read, size, _HEAD_BYTES):
+            pass
         if tuple(frame.type for frame in frames[:2]) != HEAD:
             return None
         data = {frame.type: frame.data for frame in frames[: _count_head(frames)]}
@@ -64,13 +67,9 @@ def _count_head(frames: Sequence[Frame]) -> int | None:
 
 def read_head(fs: FileSystem, path: Path, name: SegmentName) -> Head:
     """Return the head of a segment. Raise ``CorruptionError`` if it is damaged."""
-    block = Block.at(Position(0, None))
     with File(fs, path / str(name), READ) as file:
-        size = file.size()
-        while not _count_head(frames := list(block.frames())) and read_into(block, file.read, size, _HEAD_BYTES):
-            pass
-    if head := Head.parse(frames):
-        return head
+        if head := Head.parse(file.read, file.size()):
+            return head
     raise _damaged_head(path, name)
 
 
