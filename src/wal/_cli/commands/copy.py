@@ -7,8 +7,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Annotated, Any
 
-from ..._backup.copy import NeedsReplicaError, copy_log
-from ..._backup.download import copy_from_store
+from ..._backup.copy import NeedsReplicaError, copy_from_store, copy_log
 from ..._backup.upload import copy_to_store
 from ..._disk.shell import shell_quote
 from ..._engine.progress import Progress
