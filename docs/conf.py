@@ -15,6 +15,7 @@ from sphinx.util.typing import stringify_annotation
 
 import wal
 import wal.aio
+from wal._storage.location import Location
 
 project = "wal"
 author = "the authors of wal"
@@ -61,6 +62,8 @@ class Simplifier(ast.NodeTransformer):
         value = self.names.get(node.id)
         if isinstance(value, TypeVar):
             return parse(value.__bound__.__name__ if value.__bound__ else PLACEHOLDERS.get(node.id, "Any"))
+        if value is Location:
+            return self.visit(parse(value))
         if get_args(value):
             return parse(re.sub(r"~?\b(\w+\.)+", "", stringify_annotation(value)))
         return node

@@ -3,23 +3,20 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, Unpack, overload
+from typing import Any, Generic, TypeVar, Unpack, overload
 
 from .._codec.codec import Codec, Serializer
 from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._log import consumer as blocking
 from .._log.bookmark import Start
+from .._storage.location import Location
 from .._times import Duration, timeout
 from .awaitable import Closable, Opening
 from .waiting import Waiting, changes_of
 from .worker import Worker, refuse_in_loop
-
-if TYPE_CHECKING:
-    from .._remote.store import Store
 
 V = TypeVar("V")
 
@@ -97,18 +94,14 @@ class Consumer(Closable, Generic[V]):
 
 @overload
 def consumer(
-    path: str | os.PathLike[str] | Store, name: str, *, codec: None = None, **options: Unpack[blocking.ConsumerOptions]
+    path: Location, name: str, *, codec: None = None, **options: Unpack[blocking.ConsumerOptions]
 ) -> Opening[Consumer[bytes]]: ...
 @overload
 def consumer(
-    path: str | os.PathLike[str] | Store,
-    name: str,
-    *,
-    codec: Codec[V] | Serializer[V],
-    **options: Unpack[blocking.ConsumerOptions],
+    path: Location, name: str, *, codec: Codec[V] | Serializer[V], **options: Unpack[blocking.ConsumerOptions]
 ) -> Opening[Consumer[V]]: ...
 def consumer(
-    path: str | os.PathLike[str] | Store,
+    path: Location,
     name: str,
     *,
     codec: Codec[Any] | Serializer[Any] | None = None,

@@ -5,29 +5,24 @@ from __future__ import annotations
 
 import asyncio
 import atexit
-import os
 from collections.abc import Callable, Coroutine, Iterable
 from functools import partial
-from typing import TYPE_CHECKING, Any, Literal, TypeVar, Unpack, overload
+from typing import Any, Literal, TypeVar, Unpack, overload
 
 from .._codec.codec import Codec, Serializer
 from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._engine.observer import Observer
-from .._locations import is_url
 from .._log import log as blocking
 from .._log.capacity import KEEP_ALL, Capacity
 from .._log.open import LogOptions
 from .._log.open import open as open_blocking
 from .._log.retention import Keep
+from .._storage.location import Location, is_local
 from .async_reader import LogReader
 from .awaitable import Opening
 from .batcher import Batcher
 from .groups import Append, append_group
 from .worker import Worker
-
-if TYPE_CHECKING:
-    from .._remote.store import Store
-
 
 V = TypeVar("V")
 
@@ -104,26 +99,22 @@ def _stop_waiting_for_space() -> None:
 
 @overload
 def open(
-    path: str | os.PathLike[str] | Store, mode: Literal["r"], *, codec: None = None, fs: FileSystem = ...
+    path: Location, mode: Literal["r"], *, codec: None = None, fs: FileSystem = ...
 ) -> Opening[LogReader[bytes]]: ...
 @overload
 def open(
-    path: str | os.PathLike[str] | Store, mode: Literal["r"], *, codec: Codec[V] | Serializer[V], fs: FileSystem = ...
+    path: Location, mode: Literal["r"], *, codec: Codec[V] | Serializer[V], fs: FileSystem = ...
 ) -> Opening[LogReader[V]]: ...
 @overload
 def open(
-    path: str | os.PathLike[str] | Store, mode: Literal["a"] = "a", *, codec: None = None, **options: Unpack[LogOptions]
+    path: Location, mode: Literal["a"] = "a", *, codec: None = None, **options: Unpack[LogOptions]
 ) -> Opening[Log[bytes]]: ...
 @overload
 def open(
-    path: str | os.PathLike[str] | Store,
-    mode: Literal["a"] = "a",
-    *,
-    codec: Codec[V] | Serializer[V],
-    **options: Unpack[LogOptions],
+    path: Location, mode: Literal["a"] = "a", *, codec: Codec[V] | Serializer[V], **options: Unpack[LogOptions]
 ) -> Opening[Log[V]]: ...
 def open(
-    path: str | os.PathLike[str] | Store,
+    path: Location,
     mode: Literal["a", "r"] = "a",
     *,
     codec: Codec[Any] | Serializer[Any] | None = None,
@@ -146,8 +137,8 @@ def open(
     return Opening(_open(path, mode, call))
 
 
-async def _open(path: str | os.PathLike[str] | Store, mode: str, call: Callable[[], Any]) -> LogReader[Any]:
-    if mode != "a" and isinstance(path, (str, os.PathLike)) and not is_url(path):
+async def _open(path: Location, mode: str, call: Callable[[], Any]) -> LogReader[Any]:
+    if mode != "a" and is_local(path):
         return LogReader(call())  # this takes no lock and makes no request, so it needs no thread
     worker = Worker(path)
     log = await worker.open(call, lambda log: log.close())

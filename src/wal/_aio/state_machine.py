@@ -9,11 +9,10 @@ saves. Another stores snapshots and reads the log, so that updates need not wait
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import Awaitable, Callable, Coroutine, Generator
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Self, Unpack
+from typing import Any, Generic, NamedTuple, Self, Unpack
 
 from .._codec.codec import Codec, Serializer
 from .._engine.calls import Calls
@@ -22,14 +21,12 @@ from .._errors import WALFailedError
 from .._log.state_machine import machine as blocking
 from .._log.state_machine.core import Core
 from .._log.state_machine.machine import E, MachineOptions, S
+from .._storage.location import Location
 from .._wal.records import RecordRegistry
 from .awaitable import Closable
 from .batcher import Batcher
 from .groups import wait_for
 from .worker import Worker
-
-if TYPE_CHECKING:
-    from .._remote.store import Store
 
 
 class _Opened(NamedTuple):
@@ -55,7 +52,7 @@ class StateMachine(Closable, Generic[S, E]):
 
     def __init__(
         self,
-        path: str | os.PathLike[str] | Store,
+        path: Location,
         apply: Callable[[S, E], S | None],
         initial: S,
         *,

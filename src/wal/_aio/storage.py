@@ -3,14 +3,14 @@
 
 from __future__ import annotations
 
-import os
 from asyncio import CancelledError
 from collections.abc import AsyncIterator, Sequence
 from contextlib import ExitStack, asynccontextmanager
 from functools import partial
-from typing import TYPE_CHECKING, BinaryIO, Literal, Unpack, overload
+from typing import BinaryIO, Literal, Unpack, overload
 
 from .._storage.base import BaseStorage
+from .._storage.location import Location
 from .._storage.open_storage import open_storage as _open_storage
 from .._storage.recovered import Recovered
 from .._storage.retention import DEFAULT_RETENTION, Retention
@@ -19,9 +19,6 @@ from .._wal.records import EntryT, NewEntryT, NewStateT, RecordRegistry, Snapsho
 from .._wal.snapshots import SnapshotData
 from .wal import AsyncWAL
 from .worker import Worker, refuse_in_loop
-
-if TYPE_CHECKING:
-    from .._remote.store import Store
 
 
 class AsyncStorage(AsyncWAL[EntryT, StateT]):
@@ -91,7 +88,7 @@ def _abandon(block: ExitStack) -> None:
 
 @overload
 async def open_storage(
-    path: str | os.PathLike[str] | Store,
+    path: Location,
     metadata: bytes = b"",
     *,
     registry: RecordRegistry[NewEntryT, NewStateT] | None = None,
@@ -101,7 +98,7 @@ async def open_storage(
 ) -> tuple[AsyncStorage[NewEntryT, NewStateT], Recovered[NewEntryT, NewStateT]]: ...
 @overload
 async def open_storage(
-    path: str | os.PathLike[str] | Store,
+    path: Location,
     metadata: bytes = b"",
     *,
     registry: RecordRegistry[NewEntryT, NewStateT] | None = None,
@@ -110,7 +107,7 @@ async def open_storage(
     **options: Unpack[Options],
 ) -> tuple[AsyncStorage[NewEntryT, NewStateT], Recovered[NewEntryT, NewStateT, Sequence[NewEntryT]]]: ...
 async def open_storage(
-    path: str | os.PathLike[str] | Store,
+    path: Location,
     metadata: bytes = b"",
     *,
     registry: RecordRegistry[NewEntryT, NewStateT] | None = None,

@@ -15,15 +15,12 @@ from collections.abc import Callable
 from concurrent.futures import Future as Job
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
+from typing import Any, ClassVar, TypeVar
 
 from .._disk.ownership import Uncopyable
 from .._disk.threads import SimpleQueue
 from .._errors import WALClosedError
-
-if TYPE_CHECKING:
-    from .._remote.store import Store
-
+from .._storage.location import Location
 
 _T = TypeVar("_T")
 
@@ -89,7 +86,7 @@ class Worker(Uncopyable):
         path: What is open, for messages: a path, a URL, or a store.
     """
 
-    def __init__(self, path: str | os.PathLike[str] | Store) -> None:
+    def __init__(self, path: Location) -> None:
         self._name = path if isinstance(path, (str, os.PathLike)) else getattr(path, "name", "the log")
         self._loop = asyncio.get_running_loop()
         self._release: Callable[[], object] = lambda: None

@@ -31,7 +31,7 @@ from .._engine.progress import Progress
 from .._engine.removal import file_of_copy
 from .._locations import local_path
 from .._log.local.cursor import last_index as last_value
-from .._remote.urls import locate
+from .._storage.location import locate
 from .._storage.log_start import LogStart
 from .archive_format import Archive
 from .history import History

@@ -26,7 +26,7 @@ from .._deprecation import LegacyFormatError, warn
 from .._disk.ownership import Closing
 from .._remote.requests import RepeatedRequests
 from .._remote.store import SubStore
-from .._remote.urls import locate
+from .._storage.location import locate
 from .._storage.remote.follower import find_start
 from .._storage.remote.format import read_records
 from .etcd_format import EtcdLog

@@ -11,7 +11,7 @@ import zlib
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, TypedDict, TypeVar, Unpack, overload
+from typing import Any, Generic, TypedDict, TypeVar, Unpack, overload
 
 from .._codec.codec import Codec, Serializer, check_codec
 from .._codec.json import decode_run
@@ -23,14 +23,12 @@ from .._engine.calls import raise_interrupt
 from .._engine.value_cursor import ValueCursor
 from .._errors import CompactedError, CorruptionError, UnavailableError, WALClosedError, WALNotFoundError, add_context
 from .._options import flag, integer
+from .._storage.location import Location
 from .._times import Duration, timeout
 from .backends import open_source
 from .bookmark import Start, check_name, check_start
 from .log_reader import Waiter
 from .protocols import Source
-
-if TYPE_CHECKING:
-    from .._remote.store import Store
 
 T = TypeVar("T")
 V = TypeVar("V")
@@ -57,7 +55,7 @@ class Consumer(Uncopyable, Closing, Generic[V]):
 
     def __init__(
         self,
-        path: str | os.PathLike[str] | Store,
+        path: Location,
         name: str,
         codec: Codec[V] | None,
         start: Start,
@@ -297,18 +295,14 @@ def _index_before(source: Source, missing_ok: bool, start: Start) -> int:
 
 @overload
 def consumer(
-    path: str | os.PathLike[str] | Store, name: str, *, codec: None = None, **options: Unpack[ConsumerOptions]
+    path: Location, name: str, *, codec: None = None, **options: Unpack[ConsumerOptions]
 ) -> Consumer[bytes]: ...
 @overload
 def consumer(
-    path: str | os.PathLike[str] | Store,
-    name: str,
-    *,
-    codec: Codec[V] | Serializer[V],
-    **options: Unpack[ConsumerOptions],
+    path: Location, name: str, *, codec: Codec[V] | Serializer[V], **options: Unpack[ConsumerOptions]
 ) -> Consumer[V]: ...
 def consumer(
-    path: str | os.PathLike[str] | Store,
+    path: Location,
     name: str,
     *,
     codec: Codec[Any] | Serializer[Any] | None = None,
@@ -341,7 +335,7 @@ def consumer(
     return Consumer(path, name, codec, start, missing_ok=missing_ok, fs=fs)
 
 
-def remove_consumer(path: str | os.PathLike[str] | Store, name: str, *, fs: FileSystem = OPERATING_SYSTEM) -> None:
+def remove_consumer(path: Location, name: str, *, fs: FileSystem = OPERATING_SYSTEM) -> None:
     """
     Delete a consumer's position, so that the log no longer retains values for it.
 

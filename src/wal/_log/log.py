@@ -8,11 +8,10 @@ one atomic save. Reads bypass all of this.
 
 from __future__ import annotations
 
-import os
 import warnings
 from collections.abc import Iterable
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TypeVar
 
 from .._codec.codec import Codec
 from .._disk.files import OPERATING_SYSTEM, FileSystem
@@ -24,14 +23,12 @@ from .._errors import WALClosedError
 from .._options import flag, integer
 from .._segment.batch import LOG
 from .._segment.values import LENGTH_BYTES
+from .._storage.location import Location
 from .backends import open_backend
 from .capacity import KEEP_ALL, Capacity
 from .encoding import ValueEncoder, save_size
 from .log_reader import LogReader
 from .retention import Keep
-
-if TYPE_CHECKING:
-    from .._remote.store import Store
 
 V = TypeVar("V")
 
@@ -67,7 +64,7 @@ class Log(Uncopyable, LogReader[V]):
 
     def __init__(
         self,
-        path: str | os.PathLike[str] | Store,
+        path: Location,
         codec: Codec[V] | None,
         *,
         keep: Keep = KEEP_ALL,

@@ -3,20 +3,17 @@
 
 from __future__ import annotations
 
-import os
-from typing import TYPE_CHECKING, Any, Literal, TypedDict, TypeVar, Unpack, overload
+from typing import Any, Literal, TypedDict, TypeVar, Unpack, overload
 
 from .._codec.codec import Codec, Serializer, check_codec
 from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._engine.observer import Observer
+from .._storage.location import Location
 from .backends import open_source
 from .capacity import KEEP_ALL
 from .log import Log
 from .log_reader import LogReader
 from .retention import Keep
-
-if TYPE_CHECKING:
-    from .._remote.store import Store
 
 V = TypeVar("V")
 
@@ -31,27 +28,21 @@ class LogOptions(TypedDict, total=False):
 
 
 @overload
-def open(
-    path: str | os.PathLike[str] | Store, mode: Literal["r"], *, codec: None = None, fs: FileSystem = ...
-) -> LogReader[bytes]: ...
+def open(path: Location, mode: Literal["r"], *, codec: None = None, fs: FileSystem = ...) -> LogReader[bytes]: ...
 @overload
 def open(
-    path: str | os.PathLike[str] | Store, mode: Literal["r"], *, codec: Codec[V] | Serializer[V], fs: FileSystem = ...
+    path: Location, mode: Literal["r"], *, codec: Codec[V] | Serializer[V], fs: FileSystem = ...
 ) -> LogReader[V]: ...
 @overload
 def open(
-    path: str | os.PathLike[str] | Store, mode: Literal["a"] = "a", *, codec: None = None, **options: Unpack[LogOptions]
+    path: Location, mode: Literal["a"] = "a", *, codec: None = None, **options: Unpack[LogOptions]
 ) -> Log[bytes]: ...
 @overload
 def open(
-    path: str | os.PathLike[str] | Store,
-    mode: Literal["a"] = "a",
-    *,
-    codec: Codec[V] | Serializer[V],
-    **options: Unpack[LogOptions],
+    path: Location, mode: Literal["a"] = "a", *, codec: Codec[V] | Serializer[V], **options: Unpack[LogOptions]
 ) -> Log[V]: ...
 def open(
-    path: str | os.PathLike[str] | Store,
+    path: Location,
     mode: Literal["a", "r"] = "a",
     *,
     codec: Codec[Any] | Serializer[Any] | None = None,

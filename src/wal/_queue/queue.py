@@ -24,8 +24,8 @@ from .._errors import EntryTooLargeError
 from .._log.encoding import save_size
 from .._log.log import Log
 from .._remote.store import Store
-from .._remote.urls import locate
 from .._segment.batch import QUEUE
+from .._storage.location import locate
 from .._times import Duration, timeout
 from .attempts import AttemptRecords, Attempts, AttemptsFile, Job
 from .dispatcher import Dispatcher

@@ -1,32 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Select a local directory or a store from a location. A store's client library is imported on first use."""
+"""Open the store at a URL. Its client library is imported on first use."""
 
 from __future__ import annotations
 
 import os
-from pathlib import Path
 from urllib.parse import quote, urlencode
 
-from .._locations import URL, check_not_a_store, is_url, local_path, parse_url
+from .._locations import URL, is_url, local_path, parse_url
 from .store import Store
-
-
-def resolve(location: str | os.PathLike[str] | Store, argument: str = "path") -> Path | Store:
-    """Return the directory or the store that a location names, whatever it contains."""
-    if isinstance(location, (str, os.PathLike)):
-        return open_store(location, argument) if is_url(location) else local_path(location, argument)
-    if not hasattr(location, "series"):
-        kind = type(location).__name__
-        raise TypeError(f"{argument} must be a directory, a URL, or a store from wal.stores, not {kind}")
-    return location
-
-
-def locate(location: str | os.PathLike[str] | Store) -> Path | Store:
-    """Resolve the location of a log that is about to be opened. Refuse the plain path of a ``file://`` store."""
-    resolved = resolve(location)
-    if isinstance(resolved, Path):
-        check_not_a_store(resolved)
-    return resolved
 
 
 def open_store(location: str | os.PathLike[str] | Store, argument: str = "store") -> Store:

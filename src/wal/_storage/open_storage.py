@@ -13,11 +13,11 @@ from .._deprecation import legacy
 from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._engine import directory
 from .._engine.locks import wait_for_owner
-from .._locations import check_not_a_store, is_url, local_path
 from .._options import flag
 from .._wal.options import Options, Settings
 from .._wal.records import NewEntryT, NewStateT, RecordRegistry, resolve_registry
 from .file_storage import FileStorage, open_file_storage
+from .location import Location, locate, resolve
 from .recovered import Recovered
 from .retention import DEFAULT_RETENTION, Retention
 
@@ -49,7 +49,7 @@ def open_storage(
 ) -> tuple[RemoteStorage[NewEntryT, NewStateT], Recovered[NewEntryT, NewStateT]]: ...
 @overload
 def open_storage(
-    path: str | os.PathLike[str] | Store,
+    path: Location,
     metadata: bytes = b"",
     *,
     registry: RecordRegistry[NewEntryT, NewStateT] | None = None,
@@ -61,7 +61,7 @@ def open_storage(
 ]: ...
 @overload
 def open_storage(
-    path: str | os.PathLike[str] | Store,
+    path: Location,
     metadata: bytes = b"",
     *,
     registry: RecordRegistry[NewEntryT, NewStateT] | None = None,
@@ -74,7 +74,7 @@ def open_storage(
 ]: ...
 @legacy
 def open_storage(
-    path: str | os.PathLike[str] | Store,
+    path: Location,
     metadata: bytes = b"",
     *,
     registry: RecordRegistry[NewEntryT, NewStateT] | None = None,
@@ -118,9 +118,8 @@ def open_storage(
     if not isinstance(retention, Retention | None):
         raise TypeError(f"retention must be a wal.Retention or None, not {retention!r:.80}")
     registry, settings = resolve_registry(registry).copy(), Settings(**options)
-    lazy, location = flag("lazy", lazy, default=False), _resolve(path)
+    lazy, location = flag("lazy", lazy, default=False), locate(path)
     if isinstance(location, Path):
-        check_not_a_store(location)
         begin = partial(open_file_storage, location, metadata, registry, retention, settings, lazy=lazy)
         return wait_for_owner(begin, settings.lock_timeout_s)
 
@@ -134,9 +133,9 @@ def open_storage(
     return open_remote_storage(location, metadata, registry, retention, settings, lazy=lazy)
 
 
-def exists(path: str | os.PathLike[str] | Store, *, fs: FileSystem = OPERATING_SYSTEM) -> bool:
+def exists(path: Location, *, fs: FileSystem = OPERATING_SYSTEM) -> bool:
     """Return whether there is a log in a directory, at a URL, or in a store from ``wal.stores``."""
-    location = _resolve(path)
+    location = resolve(path)
     if isinstance(location, Path):
         return directory.exists(location, fs=fs)
 
@@ -162,12 +161,3 @@ def open_reader(
     from .remote.remote_reader import RemoteReader
 
     return RemoteReader(open_store(path, "path"), registry=registry)
-
-
-def _resolve(path: str | os.PathLike[str] | Store) -> Path | Store:
-    if isinstance(path, (str, os.PathLike)) and not is_url(path):
-        return local_path(path)
-
-    from .._remote.urls import resolve
-
-    return resolve(path)

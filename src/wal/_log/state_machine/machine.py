@@ -3,12 +3,11 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Generic, TypedDict, TypeVar, Unpack, overload
+from typing import Any, Generic, TypedDict, TypeVar, Unpack, overload
 
 from ..._codec.codec import Codec, Serializer, check_codec
 from ..._disk.files import OPERATING_SYSTEM, FileSystem
@@ -21,7 +20,8 @@ from ..._engine.observer import Observer
 from ..._errors import IndexOrderError, RecordDecodeError, RecordTypeError, WALClosedError, WALError
 from ..._options import flag
 from ..._segment.batch import STATE_MACHINE
-from ..._storage.open_storage import _resolve, open_storage
+from ..._storage.location import Location, resolve
+from ..._storage.open_storage import open_storage
 from ..._storage.retention import Retention
 from ..._times import Duration, timeout
 from ..._wal.options import Options
@@ -32,9 +32,6 @@ from .core import Core
 from .records import RecordEvents
 from .reducer import Reducer
 from .values import ValueEvents, rehearse_values
-
-if TYPE_CHECKING:
-    from ..._remote.store import Store
 
 S = TypeVar("S")
 E = TypeVar("E")
@@ -113,7 +110,7 @@ class StateMachine(Uncopyable, Closing, Generic[S, E]):
     @overload
     def __init__(
         self: StateMachine[S, bytes],
-        path: str | os.PathLike[str] | Store,
+        path: Location,
         apply: Callable[[S, bytes], S | None],
         initial: S,
         *,
@@ -123,7 +120,7 @@ class StateMachine(Uncopyable, Closing, Generic[S, E]):
     @overload
     def __init__(
         self,
-        path: str | os.PathLike[str] | Store,
+        path: Location,
         apply: Callable[[S, E], S | None],
         initial: S,
         *,
@@ -133,7 +130,7 @@ class StateMachine(Uncopyable, Closing, Generic[S, E]):
     @overload
     def __init__(
         self: StateMachine[S, R],
-        path: str | os.PathLike[str] | Store,
+        path: Location,
         apply: Callable[[S, R], S | None],
         initial: S,
         *,
@@ -142,7 +139,7 @@ class StateMachine(Uncopyable, Closing, Generic[S, E]):
     ) -> None: ...
     def __init__(
         self,
-        path: str | os.PathLike[str] | Store,
+        path: Location,
         apply: Callable[[S, Any], S | None],
         initial: S,
         *,
@@ -176,7 +173,7 @@ class StateMachine(Uncopyable, Closing, Generic[S, E]):
                 open_log = partial(Log, path, None, observer=observer, owned=True, metadata=STATE_MACHINE, fs=fs)
                 events = ValueEvents(undo.enter_context(wait_for_owner(open_log, wait_s)), codec, keep_events)
             else:
-                registry, resolved = resolve_registry(registry), _resolve(path)
+                registry, resolved = resolve_registry(registry), resolve(path)
                 retention = None if keep_events else Retention(1)  # the core releases the older of its two
                 if isinstance(resolved, Path):
                     options: Options = {"lock_timeout_s": lock_timeout_s, "observer": observer, "fs": fs}
