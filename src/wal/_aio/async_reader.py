@@ -96,13 +96,7 @@ class LogReader(Closable, Generic[V]):
             raise TypeError("use async for: `async for index, value in log`")
 
     def follow(self, start: int | None = None, *, timeout_s: Duration | None = None) -> AsyncFollower[tuple[int, V]]:
-        """
-        Yield pairs as ``read`` does, then wait for new ones until the log is closed.
-
-        Args:
-            start: The first index. Defaults to ``first_index``.
-            timeout_s: Stop after this long without a new value. By default, wait forever.
-        """
+        """Yield pairs as ``read`` does, then wait for more until the log is closed. See ``wal.LogReader.follow``."""
         if self._is_closed:
             raise WALClosedError(f"{self.path} is closed")
         if self._changes is None:

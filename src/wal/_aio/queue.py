@@ -122,16 +122,8 @@ class Queue(Closable, Generic[V]):
         """
         Take the next job, and acknowledge it when the ``async with`` block ends normally.
 
-        If the block raises or the process dies, the job is redelivered and the attempt is counted.
-        Cancelling the task redelivers it without counting.
-
-        Args:
-            timeout_s: How long to wait for a job. ``None`` waits forever.
-
-        Raises:
-            TimeoutError: No job became due in time.
-            WALLockedError: Another process takes the jobs.
-            FencedError: Another process has taken over the remote queue, and will redeliver the job.
+        Cancelling the task redelivers the job without counting an attempt. See ``wal.Queue.take`` for other failures of
+        the block, the timeout, and the errors.
         """
         queue, _, saves = self._get()
         with self._use():
@@ -170,18 +162,12 @@ class Queue(Closable, Generic[V]):
         """
         Call ``handler`` with each job until the queue is closed. Jobs in progress are finished first.
 
-        Cancelling this call cancels the handlers. Their jobs are redelivered without losing an attempt.
-
-        An exception from ``handler`` is logged as a warning, and the job is retried. While another process takes the
-        jobs, this call stands by to take over. If it fails, it logs an error, and ``put`` raises ``WALFailedError``
-        from then on.
+        Cancelling this call cancels the handlers. Their jobs are redelivered without losing an attempt. See
+        ``wal.Queue.run`` for retries, standing by for another process, and the errors.
 
         Args:
             handler: Processes one job: an async function, or a plain one that does not block.
             workers: The number of tasks.
-
-        Raises:
-            WALFailedError: A write or a sync failed. Close and reopen the queue.
         """
         workers = check_run(handler, workers)
         session = self._get()[0]._session
