@@ -20,8 +20,7 @@ from .._log.retention import Keep
 from .._storage.location import Location, is_local
 from .async_reader import LogReader
 from .awaitable import Opening
-from .batcher import Batcher
-from .groups import Append, append_group
+from .batcher import Append, Batcher, append_group
 from .worker import Worker
 
 V = TypeVar("V")

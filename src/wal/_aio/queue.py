@@ -29,9 +29,8 @@ from .._queue.workers import Standby, check_run, log_failure
 from .._remote.store import Store
 from .._times import Duration, timeout
 from .awaitable import Closable
-from .batcher import Batcher
+from .batcher import Append, Batcher, append_group
 from .dispatcher import AsyncDispatcher, TaskPool
-from .groups import Append, append_group
 from .worker import Worker, refuse_in_loop
 
 V = TypeVar("V")

@@ -24,8 +24,7 @@ from .._log.state_machine.machine import E, MachineOptions, S
 from .._storage.location import Location
 from .._wal.records import RecordRegistry
 from .awaitable import Closable
-from .batcher import Batcher
-from .groups import wait_for
+from .batcher import Batcher, wait_for
 from .worker import Worker
 
 
