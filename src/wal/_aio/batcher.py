@@ -30,8 +30,7 @@ class Batcher(Generic[_Item]):
     Passes the saves of all tasks to a worker, in call order.
 
     Args:
-        worker: The thread.
-        write: Commits a group in that thread, and returns a result or an exception for each item.
+        write: Commits a group in the worker, and returns a result or an exception for each item.
     """
 
     def __init__(self, worker: Worker, write: Callable[[list[_Item]], Sequence[Any]]) -> None:

@@ -34,10 +34,7 @@ class Dispatcher:
     ``was_interrupted`` after that, and the next call requeues such orphans.
 
     Args:
-        log: The queue.
         attempts: Where attempts are recorded. The dispatcher closes it.
-        policy: The retry policy.
-        segment_bytes: The size of the log's segments.
         users: The active calls of ``Queue.take`` and ``run``, and their threads.
     """
 
@@ -182,7 +179,6 @@ class Dispatcher:
         End an unsuccessful attempt: schedule a retry, or dead-letter the job.
 
         Args:
-            job: The job.
             error: What the attempt raised, or ``None`` if it was interrupted and does not count.
 
         Returns:

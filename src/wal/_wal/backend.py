@@ -18,10 +18,7 @@ class Backend(Protocol):
     The storage behind a ``WAL``. The ``WAL`` validates saves; the backend makes them durable, and reads them back.
 
     Attributes:
-        path: Identifies the log in messages.
-        metadata: The bytes that the log was created with.
-        repaired: What recovery removed, or ``None``.
-        packed: Whether the log is in the packed format.
+        path, metadata, repaired, packed: As in ``WAL``.
         marshaller: Validates saves, and turns them into records.
         commits: Writes them. Its state is a ``LogState``.
         owner: The ``WAL``, which sets this.

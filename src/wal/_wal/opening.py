@@ -27,10 +27,7 @@ class Opened(NamedTuple):
     A log that is locked and ready for appending. If building its ``WAL`` fails, close ``directory``.
 
     Attributes:
-        directory: Its directory, with the locks.
         encoder: Appends to the last segment.
-        state: What the log holds.
-        metadata: The bytes that it was created with.
         snapshots: The markers of the snapshots at which it can be opened.
         full_at: The size at which the last segment is full. 0 if it has no save marks, like one from a Go program: a
             torn write after such records would look like damage, so the log continues in a new segment.

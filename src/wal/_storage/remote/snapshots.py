@@ -48,13 +48,7 @@ _END = struct.Struct("<III")
 
 
 class StoredSnapshots(Snapshotter):
-    """
-    The snapshots in a store.
-
-    Args:
-        store: The store.
-        log: The log. To save snapshots, this process must own it.
-    """
+    """The snapshots in a store. To save any, this process must own ``log``."""
 
     def __init__(self, store: Store, log: StoredValues) -> None:
         self.path = log.objects.path.with_name("snapshots")
