@@ -1,14 +1,18 @@
 """A class with converters or validators reads back the same, wherever it is nested and whatever its neighbors are."""
 
 import dataclasses
+from collections import Counter, OrderedDict
+from collections.abc import Sequence
 from collections.abc import Set as AbstractSet
 from decimal import Decimal
+from enum import StrEnum
 from pathlib import Path
 from typing import Annotated, Any, NamedTuple, TypedDict
 
 import attrs
 import pydantic
 import pytest
+from pydantic_core import core_schema
 
 import wal
 from support.random_classes import assert_same
@@ -147,3 +151,101 @@ def test_a_record_that_lacks_a_required_field_is_an_error_within_a_run():
 
     with pytest.raises(wal.RecordTypeError, match="count"):
         wal.JSON(Stock).decode_many([b'{"Stock":{"count":1}}', b'{"Stock":{}}', b'{"Stock":{"count":1}}'])
+
+
+class Color(StrEnum):
+    RED = "red"
+    BLUE = "blue"
+
+
+class Email(str):
+    """Like ``pydantic.EmailStr``, it annotates a plain ``str``."""
+
+    @classmethod
+    def __get_pydantic_core_schema__(cls, source, handler):
+        return core_schema.no_info_after_validator_function(str.lower, core_schema.str_schema())
+
+
+def with_pydantic(annotation):
+    return pydantic.dataclasses.dataclass(type("Record", (), {"__annotations__": {"value": annotation}}))
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value"),
+    [
+        (Email, "ada@example.org"),
+        (list[Email] | None, ["ada@example.org"]),
+        (pydantic.NaiveDatetime, "2025-01-01T00:00:00"),
+        (OrderedDict[str, int], OrderedDict(a=1)),
+        (Counter[str], Counter(a=1)),
+    ],
+)
+def test_a_pydantic_dataclass_without_validators_can_have_types_that_msgspec_lacks(annotation, value, tmp_path):
+    record = with_pydantic(annotation)(value)
+    assert_round_trip([record] * 3)
+    assert_round_trip([dataclasses.make_dataclass("Outer", [("inner", type(record))])(record)] * 3)
+    with wal.StateMachine(tmp_path, lambda state, event: state, record, snapshot_every=1) as machine:
+        machine.update(b"event")
+    with wal.StateMachine(tmp_path, lambda state, event: pytest.fail("replayed"), record) as machine:
+        assert_same(record, machine.state)
+
+
+def test_a_pydantic_dataclass_can_have_an_init_var():
+    @pydantic.dataclasses.dataclass
+    class Price:
+        cents: int
+        tip: dataclasses.InitVar[int] = 0
+
+        def __post_init__(self, tip):
+            self.cents += tip
+
+    assert assert_round_trip([Price(5, 1)] * 3)[0].cents == 6
+
+
+def drop_last(items):
+    del items[-1:]
+    return items
+
+
+@pytest.mark.parametrize("annotation", [list[int], Sequence[int], list[int] | None, Any])
+def test_a_stored_value_is_not_changed_in_place(annotation):
+    converted = attrs.make_class("Record", {"value": attrs.field(type=annotation, converter=drop_last)})
+    for cls in converted, with_pydantic(Annotated[annotation, pydantic.BeforeValidator(drop_last)]):
+        assert_round_trip([cls([]), cls([1, 2, 3]), cls([])])
+
+
+def test_a_validator_does_not_change_a_stored_inner_instance():
+    inner = dataclasses.make_dataclass("Inner", [("name", str)])
+
+    def strip_suffix(file):
+        file.name = Path(file.name).stem
+        return file
+
+    cls = with_pydantic(Annotated[inner, pydantic.AfterValidator(strip_suffix)])
+    assert_round_trip([cls(inner(name)) for name in ("a", "a.old.tar.gz", "a")])
+
+
+def test_a_converter_can_rebuild_the_items_of_a_set():
+    @attrs.define
+    class Palette:
+        colors: set[str] = attrs.field(converter=lambda colors: {*map(Color, colors)})
+
+    assert [*map(type, assert_round_trip([Palette([]), Palette(["red"]), Palette([])])[1].colors)] == [Color]
+
+
+def test_a_converter_that_drops_keys_has_rebuilt_nothing():
+    @attrs.define
+    class Rest:
+        counts: dict[Color, int] = attrs.field(converter=lambda counts: dict([*counts.items()][1:]))
+
+    assert assert_round_trip([Rest({Color.RED: 1, Color.BLUE: 2})] * 3)[0].counts == {Color.BLUE: 2}
+
+
+def test_a_converter_that_raises_stop_iteration_does_not_end_the_run():
+    names = {"old": "gone", "red": Color.RED}
+
+    @attrs.define
+    class Paint:
+        color: str = attrs.field(converter=lambda name: next(new for old, new in names.items() if old == name))
+
+    assert assert_round_trip([Paint("old"), Paint("red"), Paint("old")])[1].color is Color.RED

@@ -15,18 +15,20 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterable, Iterator
+from copy import deepcopy
 from functools import lru_cache, partial
 from itertools import chain, repeat
 from operator import attrgetter, is_not
+from pathlib import PurePath
 from typing import Any
 
 from .._engine.calls import raise_interrupt
 from .bulk import convert_run
-from .classes import JSON_TYPES, field_names, import_msgspec, is_model, is_pydantic
+from .classes import JSON_TYPES, field_names, import_msgspec, is_model, is_pydantic, why_unsupported
 from .comparison import SIMPLE, extra_slots, find_difference, same
 from .drift import checks_all, make_probe
 from .messages import warn_once
-from .serializers import find_in, reads_names
+from .serializers import encoder, find_in, reads_names
 from .shapes import Field, Shape
 
 _CACHED_HASH = "_attrs_cached_hash"
@@ -75,17 +77,20 @@ class Adapter:
         """Complete what msgspec has decoded from records with all ``own_defaults``, unless that is not enough."""
         values = [*decoded]
         for shape, instances in self._gather(values):
-            if not (_is_left_alone if is_pydantic(shape.origin) else self._finish_attrs)(shape, instances):
+            check = _is_left_alone if is_pydantic(shape.origin) else self._finish_attrs
+            exposed = [[*map(attrgetter(name), instances)] for name in _steps(shape)[1]]
+            before = exposed and encoder().encode(exposed)  # which is much cheaper than a copy
+            if not check(shape, instances) or (exposed and encoder().encode(exposed) != before):
                 return None
         return values
 
     def _finish_attrs(self, shape: Shape, instances: list[Any]) -> bool:
-        _, converted, caches_hash = _steps(shape)
+        converted, _, caches_hash = _steps(shape)
         for field in converted:
             stored = [*map(attrgetter(field.name), instances)]
-            if (results := convert_run(list, map(field.converter, stored))) is None or _is_retyped(stored, results):
+            if _is_retyped(stored, convert_run(list, map(field.converter, stored)) or []):
                 for instance, value in zip(instances, stored, strict=True):
-                    if (result := _convert_again(field, value, instance)) is not value:
+                    if (result := _convert_again(field, value, value, instance)) is not value:
                         if self._ways or shape is not self._root or hasattr(instance, "__attrs_post_init__"):
                             return False  # other code may have seen the stored value
                         object.__setattr__(instance, field.name, result)
@@ -118,9 +123,7 @@ class Adapter:
             return shape.origin(json.dumps(stored, separators=(",", ":"), ensure_ascii=False))
         for field in shape.fields:
             if (key := field.key_in(stored)) is None and field.is_foreign:
-                if field.default is None:
-                    raise ValueError(f"{shape.origin.__name__} is missing required field `{field.name}`")
-                stored[field.key] = self._lower(field.default())
+                stored[field.key] = self._lower(_default(shape, field, None))
             elif key is not None and field.aliases and (new_key := self._key_to_decode(field, key, in_model)) != key:
                 stored[new_key] = stored.pop(key)
         return self._build(shape, stored) if shape in self.built and not in_model else stored
@@ -142,9 +145,11 @@ class Adapter:
                     unfit[field.name] = stored[field.key]
             else:  # an AliasPath
                 unfit |= {key: stored[key] for key in field.aliases if key in stored}
-        return (_validate if is_pydantic(shape.origin) else _assemble)(shape, values, unfit)
+        copies = {name: deepcopy(values[name]) for name in _steps(shape)[1] if name in values}
+        return (_validate if is_pydantic(shape.origin) else _assemble)(shape, values, values | copies | unfit)
 
 
+@lru_cache(maxsize=1024)
 def _has_own_code(shape: Shape) -> bool:
     if hasattr(cls := shape.origin, "__attrs_attrs__"):
         return any(field.converter or field.takes_self for field in shape.fields) or _caches_hash(cls)
@@ -154,7 +159,9 @@ def _has_own_code(shape: Shape) -> bool:
     has_validators = own.model_validators or own.field_validators or own.root_validators or own.validators
     has_declarations = any(hasattr(each.default, "validation_alias") for each in cls.__dataclass_fields__.values())
     has_options = getattr(cls, "__pydantic_config__", None) or any(each.metadata for each in shape.walk())
-    return bool(has_validators or has_declarations or has_options)
+    kinds = {each.origin for each in shape.walk() if isinstance(each.origin, type) and not is_model(each.origin)}
+    has_own_types = any(why_unsupported(kind) for kind in kinds - {object} if PurePath not in kind.__mro__)
+    return bool(has_validators or has_declarations or has_options or has_own_types)
 
 
 def own_defaults(shape: Shape) -> list[Field]:
@@ -203,20 +210,20 @@ def _is_left_alone(shape: Shape, instances: list[Any]) -> bool:
     return attributes <= columns.keys() and not extra_slots(shape.origin) and not any(is_retyped)
 
 
-def _validate(shape: Shape, values: dict[str, Any], unfit: dict[str, Any]) -> Any:
+def _validate(shape: Shape, values: dict[str, Any], inputs: dict[str, Any]) -> Any:
     """Have pydantic build one of its dataclasses, and put back the stored values that its validators have changed."""
     from pydantic_core import ArgsKwargs, ValidationError
 
     cls, instance, (_, aliases, options, _) = shape.origin, object.__new__(shape.origin), _pydantic(shape)
     later = {f.name: values[f.name] for f in shape.fields if not f.is_argument and f.name in values}
-    keywords = {aliases.get(name, name): value for name, value in (values | unfit).items() if name not in later}
+    keywords = {aliases.get(name, name): value for name, value in inputs.items() if name not in later}
     for name, value in later.items():  # __post_init__ may need it, or compute it
         object.__setattr__(instance, name, value)
     try:
         cls.__pydantic_validator__.validate_python(ArgsKwargs((), keywords), self_instance=instance, **options)
     except Exception as error:  # validators need not take their own results
         raise_interrupt(error)
-        if unfit:
+        if inputs.keys() - values.keys():  # some do not fit their types
             raise
         instance = _assemble(shape, values, {})
         if isinstance(error, ValidationError):  # assignments are not validated, so such a record can exist
@@ -231,19 +238,20 @@ def _validate(shape: Shape, values: dict[str, Any], unfit: dict[str, Any]) -> An
     return instance if all(same(kept[name], results[name]) for name in kept) else _assemble(shape, results | kept, {})
 
 
-def _assemble(shape: Shape, values: dict[str, Any], unfit: dict[str, Any]) -> Any:
+def _assemble(shape: Shape, values: dict[str, Any], inputs: dict[str, Any]) -> Any:
     """Do what the generated ``__init__`` does. The class may have another one, and some fields are no arguments."""
-    instance, (validated, _, caches_hash) = object.__new__(shape.origin), _steps(shape)
+    instance, (_, _, caches_hash) = object.__new__(shape.origin), _steps(shape)
     if hook := getattr(instance, "__attrs_pre_init__", None):
         hook()
     for field in shape.fields:
         if (name := field.name) in values:
-            value = _convert_again(field, values[name], instance) if field.converter else values[name]
+            value = _convert_again(field, values[name], inputs[name], instance) if field.converter else values[name]
         else:
-            value = _convert(field, unfit[name] if name in unfit else _default(field, instance), instance)
+            value = _convert(field, inputs[name] if name in inputs else _default(shape, field, instance), instance)
         object.__setattr__(instance, name, value)
-    for each in validated:
-        each.validator(instance, each, getattr(instance, each.name))
+    for field in shape.fields:
+        if validator := getattr(field.declaration, "validator", None):
+            validator(instance, field.declaration, getattr(instance, field.name))
     if caches_hash:
         object.__setattr__(instance, _CACHED_HASH, None)
     if hook := getattr(instance, "__post_init__" if is_pydantic(shape.origin) else "__attrs_post_init__", None):
@@ -252,11 +260,11 @@ def _assemble(shape: Shape, values: dict[str, Any], unfit: dict[str, Any]) -> An
 
 
 @lru_cache(maxsize=1024)
-def _steps(shape: Shape) -> tuple[list[Any], list[Field], bool]:
-    """Return the declarations with validators, the fields that a converter may retype, and if a hash is cached."""
-    validated = [each.declaration for each in shape.fields if getattr(each.declaration, "validator", None)]
+def _steps(shape: Shape) -> tuple[list[Field], set[str], bool]:
+    """Return the fields that a converter may retype, those that code may change in place, and if a hash is cached."""
     converted = [each for each in shape.fields if each.converter not in (None, each.shape.origin)]
-    return validated, converted, _caches_hash(shape.origin)
+    exposed = shape.fields if is_pydantic(shape.origin) and not _pydantic(shape)[-1] else converted
+    return converted, {each.name for each in exposed if each.shape.is_mutable}, _caches_hash(shape.origin)
 
 
 def _convert(field: Field, value: Any, instance: Any) -> Any:
@@ -265,32 +273,34 @@ def _convert(field: Field, value: Any, instance: Any) -> Any:
     return field.converter(value) if field.converter else value
 
 
-def _convert_again(field: Field, value: Any, instance: Any) -> Any:
-    """Return a stored value, unless its converter rebuilds a type, and would leave that result alone."""
+def _convert_again(field: Field, value: Any, copy: Any, instance: Any) -> Any:
+    """Return a stored value, unless its converter rebuilds a type from a copy, and would leave that result alone."""
     try:
-        result = _keep(value, _convert(field, value, instance))
+        result = _keep(value, _convert(field, copy, instance))
         return result if result is value or same(result, _convert(field, result, instance)) else value
     except Exception as error:  # a converter need not take its own results
         raise_interrupt(error)
         return value
 
 
-def _default(field: Field, instance: Any) -> Any:
+def _default(shape: Shape, field: Field, instance: Any) -> Any:
     if not field.default:
-        raise ValueError(f"{type(instance).__name__} is missing required field `{field.name}`")
+        raise ValueError(f"{shape.origin.__name__} is missing required field `{field.name}`")
     return field.default(instance) if field.takes_self else field.default()
 
 
 def _is_retyped(stored: list[Any], results: list[Any]) -> bool:
     kinds = [*map(type, results)]
     is_simple = SIMPLE.issuperset(kinds) and kinds == [*map(type, stored)]
-    return not is_simple and any(map(is_not, stored, map(_keep, stored, results)))
+    return not is_simple and (len(results) < len(stored) or any(map(is_not, stored, map(_keep, stored, results))))
 
 
 def _keep(stored: Any, result: Any) -> Any:
     """Return a stored value, unless a converter's result has rebuilt a type that JSON lacks."""
     if result is not stored and (found := find_difference(stored, result)):
-        kinds = [{type(each), *map(type, each if isinstance(each, dict) else ())} for each in found[1:]]
-        has_other_keys = type(found.back) is dict and kinds[0] != kinds[1] and found.value and found.back
-        return result if has_other_keys or not kinds[0] ^ kinds[1] <= JSON_TYPES else stored
+        _, old, new = found
+        if type(old) is not type(new):
+            return stored if {type(old), type(new)} <= JSON_TYPES else result
+        if isinstance(old, (dict, set, frozenset)) and len(old) == len(new):  # their keys are not compared one by one
+            return stored if {*map(type, old)} == {*map(type, new)} else result
     return stored

@@ -16,7 +16,6 @@ JSON_TYPES: frozenset[type] = frozenset((str, int, float, bool, type(None), list
 
 @lru_cache
 def import_msgspec(user: str = "wal.JSON") -> Any:
-    """Import msgspec, an optional dependency."""
     try:
         import msgspec.inspect
     except ModuleNotFoundError as missing:
@@ -25,7 +24,6 @@ def import_msgspec(user: str = "wal.JSON") -> Any:
 
 
 def is_model(cls: Any) -> bool:
-    """Return whether a class is a pydantic model."""
     return hasattr(cls, "model_validate_json") and hasattr(cls, "__pydantic_serializer__")
 
 
@@ -60,8 +58,8 @@ def parts(value: Any) -> Iterator[tuple[str, Any]]:
         yield from ((f"[{number}]", item) for number, item in enumerate(value))
 
 
-def check_class(cls: type) -> None:
-    """Raise ``RecordTypeError`` unless msgspec supports a class."""
+def why_unsupported(cls: type) -> str | None:
+    """Return the message for a class that msgspec does not support."""
     inspect = import_msgspec().inspect
     try:
         info = inspect.type_info(cls)
@@ -69,13 +67,11 @@ def check_class(cls: type) -> None:
         advice = (
             f"Serialize it yourself, make any union's members Structs with tag=True, or {cls.__name__} a pydantic model"
         )
-        raise RecordTypeError(f"{cls.__name__} cannot be stored: {str(error).rstrip('.')}. {advice}") from error
-    if isinstance(info, inspect.CustomType):
-        advice = "Use a dict" if issubclass(cls, dict) else "Make it a dataclass or a msgspec Struct"
-        raise RecordTypeError(f"{cls.__name__} cannot be stored. {advice}")
+        return f"{cls.__name__} cannot be stored: {str(error).rstrip('.')}. {advice}"
+    advice = "Use a dict" if issubclass(cls, dict) else "Make it a dataclass or a msgspec Struct"
+    return f"{cls.__name__} cannot be stored. {advice}" if isinstance(info, inspect.CustomType) else None
 
 
 def check_not_a_class(value: object) -> None:
-    """Raise ``RecordTypeError`` if a class was passed in place of an instance."""
     if isinstance(value, type):
         raise RecordTypeError(f"{value.__name__} is a class. Pass an instance of it: {value.__name__}(...)")

@@ -81,11 +81,8 @@ def find_difference(value: Any, back: Any) -> Difference | None:
         # The order of a dict comes back, too.
         if len(value) != len(back) or (isinstance(back, dict) and _compare_items([*value], [*back])):
             return Difference("", value, back)
-        found = (
-            _compare_items([*value.values()], [*back.values()])
-            if isinstance(back, dict)
-            else _compare_items(value, back)
-        )
+        items = ([*value.values()], [*back.values()]) if isinstance(back, dict) else (value, back)
+        found = _compare_items(*items)
         return found and found[1].below([step for step, _ in parts(value)][found[0]])
     if isinstance(back, (set, frozenset)):
         originals = {each: each for each in value}

@@ -8,7 +8,7 @@ import typing
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import cached_property
-from inspect import get_annotations
+from inspect import get_annotations, isabstract
 from itertools import chain, repeat
 from types import NoneType, UnionType
 from typing import Annotated, Any, Literal, TypeVar, Union, get_args, get_origin, get_type_hints
@@ -96,12 +96,15 @@ class Shape:
 
     @property
     def is_raw(self) -> bool:
-        """Whether it is ``msgspec.Raw``."""
         return bool(self.origin.__name__ == "Raw" and self.origin.__module__ == "msgspec")
 
     @property
+    def is_mutable(self) -> bool:
+        """Whether a part of a decoded value may be changed in place."""
+        return any(s.fields or s.origin in (Any, object, list, dict, set) or isabstract(s.origin) for s in self.walk())
+
+    @property
     def parts(self) -> list[Shape]:
-        """The shapes that it directly contains."""
         return [*self.args, *(each.shape for each in self.fields)]
 
     @cached_property

@@ -10,7 +10,7 @@ from math import inf
 from typing import Any, Generic, TypeVar
 
 from ..._codec.adapting import Adapter
-from ..._codec.classes import check_class, import_msgspec, is_model
+from ..._codec.classes import import_msgspec, is_model, why_unsupported
 from ..._codec.comparison import SIMPLE, fields_of, find_difference, same
 from ..._codec.serializers import expose_fields, model_functions
 from ..._codec.shapes import shape_of
@@ -30,11 +30,8 @@ class StateCodec(Generic[S]):
         msgpack = msgspec.msgpack
         if isinstance(initial, type):
             raise TypeError(f"the initial state is the class {initial.__name__}. Write {initial.__name__}()")
-        try:
-            if not is_model(type(initial)):
-                check_class(type(initial))
-        except RecordTypeError as error:
-            raise RecordTypeError(f"{error}, or pass state_codec=") from error
+        if not is_model(type(initial)) and (why := why_unsupported(type(initial))):
+            raise RecordTypeError(f"{why}, or pass state_codec=")
         self._encode: Callable[[S], bytes] = msgpack.Encoder(enc_hook=_lower_model).encode
         self.decode: Callable[[bytes], S] = msgpack.Decoder(type(initial), dec_hook=_build_model).decode
         self.same = same
