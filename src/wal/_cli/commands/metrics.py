@@ -83,22 +83,19 @@ class Collector:
 
         with self._lock:
             statuses = self._monitor.measure(0, 1)
-        logs = [(str(log.path).encode(errors="replace").decode(), log) for log in statuses]
-        metrics: list[Metric] = []
-        for name, (text, value) in GAUGES.items():
-            gauge = GaugeMetricFamily(name, text, labels=["log"])
-            for path, log in logs:
-                gauge.add_metric([path], value(log))
-            metrics.append(gauge)
-        for name, (text, figure) in REPLICA_GAUGES.items():
-            metrics.append(gauge := GaugeMetricFamily(name, text, labels=["log", "replica"]))
-            for path, log in logs:
-                for replica in log.replicas:
-                    gauge.add_metric([path, replica.store], figure(replica))
+        gauges = {name: GaugeMetricFamily(name, text, labels=["log"]) for name, (text, _) in GAUGES.items()}
+        for name, (text, _) in REPLICA_GAUGES.items():
+            gauges[name] = GaugeMetricFamily(name, text, labels=["log", "replica"])
         syncs = HistogramMetricFamily("wal_fsync_duration_seconds", "Duration of syncs.", labels=["log"])
         lag = GaugeMetricFamily("wal_consumer_lag", "Values still to read.", labels=["log", "consumer"])
         jobs = GaugeMetricFamily("wal_jobs", "Jobs of a queue.", labels=["log", "state"])
-        for path, log in logs:
+        for log in statuses:
+            path = str(log.path).encode(errors="replace").decode()
+            for name, (_, value) in GAUGES.items():
+                gauges[name].add_metric([path], value(log))
+            for replica in log.replicas:
+                for name, (_, figure) in REPLICA_GAUGES.items():
+                    gauges[name].add_metric([path, replica.store], figure(replica))
             if log.queue:
                 for state in ("waiting", "in_progress", "failed"):
                     jobs.add_metric([path, state], getattr(log.queue, state))
@@ -108,4 +105,4 @@ class Collector:
                 syncs.add_metric([path], list(zip(bounds, counts, strict=True)), None)
             for consumer in log.consumers:
                 lag.add_metric([path, consumer.name], consumer.lag)
-        return [*metrics, syncs, lag, jobs]
+        return [*gauges.values(), syncs, lag, jobs]
