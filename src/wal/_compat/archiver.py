@@ -4,13 +4,14 @@
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Self
+from typing import Any
 
 import wal
 
 from .._backup.replica import Replica
 from .._deprecation import warn
 from .._disk.files import OPERATING_SYSTEM
+from .._disk.ownership import Closing
 from .._engine.directory import SegmentName
 from .._engine.findings import LostSnapshotError
 from .._engine.progress import Progress
@@ -39,7 +40,7 @@ class _Uploader(wal.Replicator):
     _retains = False
 
 
-class Archiver:
+class Archiver(Closing):
     """Deprecated: use ``wal.Replicator``."""
 
     orphans: tuple[str, ...] = ()
@@ -105,12 +106,6 @@ class Archiver:
     def close(self) -> None:
         with suppress(wal.FencedError, LostSnapshotError):
             self._replicator.close()
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
 
     def _contents(self) -> tuple[str, set[str]]:
         try:
