@@ -184,13 +184,14 @@ def _caches_hash(cls: type) -> bool:
 
 @lru_cache(maxsize=1024)
 def _pydantic(shape: Shape) -> tuple[Any, dict[str, str], dict[str, Any], bool]:
-    """Return a validator for lists of a dataclass, the aliases that it needs, further options, and if it is plain."""
+    """Return a dataclass's validator for lists (pydantic 2.0 may make none), aliases, options, and if it is plain."""
     from pydantic import BaseModel, TypeAdapter
 
-    adapter, by_name = TypeAdapter[Any](list[shape.origin]), reads_names(BaseModel)  # type: ignore[name-defined]
-    aliases = {f.name: f.choices[0] for f in shape.fields if not by_name and isinstance(f.choices[0], str)}
-    is_plain = all(each in _PLAIN_SCHEMAS for each in find_in(adapter.core_schema, "type"))
-    return adapter, aliases, {"by_name": True} if by_name else {}, is_plain
+    (adapter,) = convert_run(list, map(TypeAdapter, [list[shape.origin]])) or [None]  # type: ignore[name-defined]
+    options = {"by_name": True} if reads_names(BaseModel) else {}
+    aliases = {f.name: f.choices[0] for f in shape.fields if not options and isinstance(f.choices[0], str)}
+    is_plain = adapter is not None and all(each in _PLAIN_SCHEMAS for each in find_in(adapter.core_schema, "type"))
+    return adapter, aliases, options, is_plain
 
 
 def _revalidate(shape: Shape, columns: dict[str, list[Any]]) -> list[Any]:

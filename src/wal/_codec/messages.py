@@ -40,7 +40,6 @@ class Difference(NamedTuple):
 
 
 def describe(value: object) -> str:
-    """Return a short ``repr``."""
     try:
         return f"{value!r:.200}"
     except (RecursionError, ValueError, AttributeError):  # deep nesting, an int with too many digits, a missing field
