@@ -54,6 +54,7 @@ class Rules:
         self.first_entry = 0
         self.last_entry = self.last_snapshot = max(first_segment.first_index - 1, 0)
         self.newest_marker = -1, b""
+        self.marked = range(0)  # spans the markers since the last restart, also those that a storage has passed over
         self._state_at = Path(), 0
         self._complete_after = complete_after
         self._missing = 0  # the last entry that the log lacks because a snapshot covers it
@@ -94,7 +95,7 @@ class Rules:
             kept = Truncation(marker.index + 1, marker.index)
             self.first_entry = marker.index + 1 if self.first_entry else 0
             self.last_entry = self.last_snapshot = self._missing = marker.index
-            self._oldest_snapshot, self.newest_marker = None, (-1, b"")
+            self._oldest_snapshot, self.newest_marker, self.marked = None, (-1, b""), range(0)
         self._add_marker(marker.index, data)
         return Effect(marker, kept, marker)
 
@@ -110,7 +111,8 @@ class Rules:
         marker = unmarshal_record(self.registry.snapshot_codec, marker_data, path, offset)
         is_repeated = truncation == (self.first_entry, self.last_entry)  # every head repeats the bounds
         self.first_entry, self.last_entry, self.last_snapshot, self._is_in_head = first, last, marker.index, False
-        if is_new := marker.index > self.newest_marker[0]:
+        self.newest_marker = marker.index, marker_data  # a lower one, if a storage passed over an uncommitted marker
+        if is_new := not self.marked.start <= marker.index < self.marked.stop:
             self._add_marker(marker.index, marker_data)
         return Effect(None if is_repeated else truncation, Truncation(first, last), marker if is_new else None)
 
@@ -118,6 +120,7 @@ class Rules:
         self.last_snapshot = max(self.last_snapshot, index)
         if index >= self.newest_marker[0]:
             self.newest_marker = index, data
+        self.marked = range(min(self.marked.start, index) if self.marked else index, max(self.marked.stop, index + 1))
         self._has_start = self._has_start or index == self.start
         if index >= self.coverage.complete_after and (self._oldest_snapshot is None or index < self._oldest_snapshot):
             self._oldest_snapshot = index
