@@ -143,6 +143,7 @@ def test_a_failed_job_is_delivered_again_and_then_dead_lettered(backend) -> None
     run(main)
 
 
+@pytest.mark.slow
 def test_a_job_whose_task_is_cancelled_is_delivered_again_without_counting(path: Path) -> None:
     async def main() -> None:
         async with wal.aio.Queue(path, attempts=1) as queue:

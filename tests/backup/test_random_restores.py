@@ -260,6 +260,7 @@ def _small_and_repeatable(monkeypatch):
 
 
 @pytest.mark.parametrize("seed", [374, 399], ids=["no entries", "only replacements"])
+@pytest.mark.slow
 def test_json_entries_are_recognized_whatever_the_first_segment_holds(memory, clock, monkeypatch, seed):
     trial = Trial(seed, memory / "trial", clock, monkeypatch)
     trial.run()

@@ -130,6 +130,7 @@ class Small(MemoryStore):
         return MemorySeries.create(series, number, data, after)
 
 
+@pytest.mark.slow
 def test_a_store_may_accept_only_small_objects(memory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("wal._backup.replica_writer.CHAIN_POINTS", 3)
     store, path = Small(), memory / "events"

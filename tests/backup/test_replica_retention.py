@@ -214,6 +214,7 @@ def test_a_restored_log_waits_for_its_copy(tmp_path: Path) -> None:
     assert not list((tmp_path / "part").glob("copied-*"))  # this one has another history now
 
 
+@pytest.mark.slow
 def test_old_files_are_removed_from_the_copy(tmp_path: Path, clock: Clock) -> None:
     store, path, known = MemoryStore(), tmp_path / "events", []
     with open_log(path) as log, replicator(path, store, keep_s=300) as copier:

@@ -13,6 +13,7 @@ from wal.stores import MemoryStore
 
 
 @pytest.mark.parametrize(("first_upload", "keep_s"), [(0, None), (0, 50), (50, None)])
+@pytest.mark.slow
 def test_a_point_is_restored_with_all_its_jobs_or_refused(memory, monkeypatch, clock, first_upload, keep_s):
     monkeypatch.setattr(wal.Queue, "_segment_bytes", SMALL)
     store, times, restored = MemoryStore(), [], []

@@ -43,6 +43,7 @@ def test_a_lost_replacement_is_reported(path, tmp_path, index):
 
 @pytest.mark.parametrize("packed", [False, True])
 @pytest.mark.parametrize("last", [3, 4, 7])
+@pytest.mark.slow
 def test_entries_replaced_after_the_damage_are_not_reported_as_saved(path, tmp_path, packed, last):
     with wal.WAL.create(path, packed=packed) as log:
         for index in range(1, 7):

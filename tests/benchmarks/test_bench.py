@@ -10,6 +10,7 @@ BENCH = Path(__file__).with_name("bench.py")
 
 
 @pytest.mark.linux("the baseline is pwrite and fdatasync")
+@pytest.mark.slow
 def test_the_benchmark_prints_figures_and_their_ratios(tmp_path):
     options = ["--only=save 100 Entry", "--rounds=1", f"--directory={tmp_path}", f"--against={BENCH.parents[2]}"]
     command = [sys.executable, BENCH, *options, "--subjects", "WAL", "sqlite3"]

@@ -190,6 +190,7 @@ def test_values_of_wal_open_are_shown_one_by_one(tmp_path: Path) -> None:
     assert "VALUE" not in run("dump", tmp_path / "other")[1]
 
 
+@pytest.mark.slow
 def test_nothing_reaches_the_terminal_unescaped(tmp_path: Path) -> None:
     """Neither from records nor from the names of files, also in errors."""
     evil = "\x1b[31m\u202e\udcff"
@@ -258,6 +259,7 @@ def test_follow_continues_if_a_segment_is_removed_before_it_was_read(tmp_path: P
     ],
 )
 @pytest.mark.posix("bash")
+@pytest.mark.slow
 def test_output_that_cannot_be_written(log: Path, redirection: str, code: Exit, error: str) -> None:
     with wal.WAL.open(log, sync=False) as writer:
         writer.save_entry([wal.Entry(index) for index in range(8, 5000)])  # more than a pipe holds
@@ -272,6 +274,7 @@ def test_without_the_extra_the_error_says_what_to_install(missing: str, monkeypa
     assert run("dump") == (5, "wal: the command line needs typer and rich: pip install typer rich\n")
 
 
+@pytest.mark.slow
 def test_top_prints_to_a_pipe_until_it_is_closed(tmp_path):
     wal.open(tmp_path).close()
     with subprocess.Popen([*PROGRAM, "top", tmp_path], stdout=subprocess.PIPE, stderr=subprocess.PIPE) as top:

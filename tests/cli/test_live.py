@@ -91,6 +91,7 @@ while True:
 """
 
 
+@pytest.mark.slow
 def test_slow_syncs_are_noticed(tmp_path: Path, start: Start, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("wal._cli.commands.ls.MEASURED_S", 1.0)
     process = start(SLOW)
@@ -147,6 +148,7 @@ def test_damage_to_the_last_value_of_a_killed_program_is_reported(tmp_path: Path
 
 
 @pytest.mark.posix("pseudo-terminals")
+@pytest.mark.slow
 def test_top_shows_the_worst_problem_on_a_small_screen(tmp_path: Path, start: Start) -> None:
     """Although many logs with lesser problems come before it by name."""
     for number in range(12):

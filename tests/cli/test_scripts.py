@@ -160,6 +160,7 @@ main(["follow", "--last", "1", *paths])
 
 
 @pytest.mark.posix("RLIMIT_NOFILE")
+@pytest.mark.slow
 def test_descriptors_do_not_grow_with_the_number_of_logs():
     for number in range(20):
         with wal.open(f"log{number}") as log, wal.Queue(f"queue{number}") as queue:

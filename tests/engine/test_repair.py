@@ -230,6 +230,7 @@ def test_the_copy_is_durable_before_the_log_is_truncated(path: Path) -> None:
         ]
 
 
+@pytest.mark.slow
 def test_a_repair_that_fails_at_any_call_can_be_repeated(path: Path) -> None:
     """A call fails once, or the disk is gone from there on. No save is lost, and the copy is complete or not there."""
     log = make(path)

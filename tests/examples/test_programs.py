@@ -23,6 +23,7 @@ EXAMPLES = Path(__file__).parents[2] / "examples"
         ("kvstore", r"(.*: truncated at byte .*\n)*"),
     ],
 )
+@pytest.mark.slow
 def test_a_program_runs(program: str, messages: str, tmp_path: Path) -> None:
     """It ends without other messages than these, and leaves no files."""
     if program == "etcd_cluster" and shutil.which("etcd") is None:

@@ -54,6 +54,7 @@ def until(function, *arguments):
     return result
 
 
+@pytest.mark.slow
 def test_three_nodes_lose_no_acknowledged_write(nodes):
     acknowledged, numbers = set(), count()
 

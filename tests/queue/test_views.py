@@ -21,6 +21,7 @@ class CountingDisk(OperatingSystem):
 
 
 @pytest.mark.parametrize("seed", range(3))
+@pytest.mark.slow
 def test_views_match_a_model_while_the_log_is_compacted(backend, monkeypatch, seed):
     monkeypatch.setattr(wal.Queue, "_segment_bytes", 2000 if backend.is_local else 200_000)
     rng, numbers, waiting, dead = random.Random(seed), {}, set(), []

@@ -178,6 +178,7 @@ def test_no_lost_bytes_give_a_wrong_record_or_lose_acknowledged_saves() -> None:
         assert outcomes["error"] > outcomes["torn"]
 
 
+@pytest.mark.slow
 def test_no_range_of_zeros_is_taken_for_the_end_if_later_saves_are_intact() -> None:
     for log in samples():
         outcomes: Counter[str] = Counter()

@@ -201,6 +201,7 @@ save_snap = FileStorage.save_snap
         pytest.param(SimulatedDisk, FileStorage, "save_snap", state_first, id="the state comes first"),
     ],
 )
+@pytest.mark.slow
 def test_the_crashes_find_planted_bugs(
     disk: type[SimulatedDisk], owner: type, name: str, bug: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:

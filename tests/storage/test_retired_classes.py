@@ -89,6 +89,7 @@ def live(storage, make, rng, *, replaces):
 
 
 @pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.slow
 def test_recovery_is_right_or_raises_and_raises_only_if_it_must(new_storage, kind, effort):
     before, after, make = KINDS[kind]
     recovered_without_class = 0

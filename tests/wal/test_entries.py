@@ -328,6 +328,7 @@ def test_a_cached_entry_is_compacted_once_it_is_purged(path):
 
 @pytest.mark.parametrize("seed", range(4))
 @REPLACES_COMMITTED
+@pytest.mark.slow
 def test_a_writer_that_caches_and_skips_finds_what_a_full_read_does(path, monkeypatch, seed):
     for module in "wal._wal.index", "wal._wal.replay":
         monkeypatch.setattr(f"{module}.CHECKPOINT_BYTES", 300)

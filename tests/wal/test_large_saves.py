@@ -44,6 +44,7 @@ def test_pieces_add_up_to_the_same_bytes(tmp_path, monkeypatch, state, sizes):
     assert written("pieces") == whole
 
 
+@pytest.mark.slow
 def test_a_crash_between_pieces_leaves_all_of_a_save_or_nothing(monkeypatch, caplog):
     caplog.set_level("CRITICAL", "wal")
     write_in_pieces_above(1000, monkeypatch)
@@ -90,6 +91,7 @@ with wal.WAL.create(sys.argv[1], registry=wal.RecordRegistry(entry=Blob)) as log
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="limits the address space")
+@pytest.mark.slow
 def test_a_save_past_the_limits_is_refused_before_it_fills_the_memory(path):
     done = subprocess.run([sys.executable, "-c", OVERSIZED, path], capture_output=True, text=True)
     assert (done.stdout, done.returncode) == ("refused\n" * 6 + "range(1, 2)\n", 0), done.stderr

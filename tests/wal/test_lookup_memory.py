@@ -30,6 +30,7 @@ def growth_per_cycle(cycle, count=100):
 
 
 @pytest.mark.parametrize("user", ["nobody", "writer", "reader", "follower"])
+@pytest.mark.slow
 def test_released_segments_of_a_storage_leave_nothing_in_memory(path, user):
     with ExitStack() as stack:
         storage = stack.enter_context(wal.open_storage(path, fs=UNSYNCED)[0])

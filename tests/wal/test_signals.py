@@ -72,6 +72,7 @@ def at_each_place(
 
 
 @each_call
+@pytest.mark.slow
 def test_a_signal_handler_can_close_the_log_in_the_middle_of_a_call(
     memory: Path, call: Callable[[wal.WAL], object]
 ) -> None:
@@ -84,6 +85,7 @@ def test_a_signal_handler_can_close_the_log_in_the_middle_of_a_call(
 
 
 @each_call
+@pytest.mark.slow
 def test_a_signal_handler_that_saves_gets_an_error_or_succeeds(memory: Path, call: Callable[[wal.WAL], object]) -> None:
     outcomes = []
 
@@ -130,6 +132,7 @@ def test_close_in_a_signal_handler_returns_immediately_and_the_save_is_completed
 
 
 @pytest.mark.parametrize("size", [10, SMALL], ids=["in one segment", "with a rotation"])
+@pytest.mark.slow
 def test_after_an_interrupt_a_log_knows_what_it_has_or_has_stopped(memory: Path, size: int) -> None:
     """Ctrl-C at each place of a save. The log can be closed right away, and what it says is what it has."""
     continued = stopped = 0
@@ -165,6 +168,7 @@ def test_after_an_interrupt_a_log_knows_what_it_has_or_has_stopped(memory: Path,
 
 @pytest.mark.filterwarnings("ignore:.*was not closed:ResourceWarning")
 @pytest.mark.filterwarnings("ignore:Exception ignored.*<generator")  # Python loses an interrupt while it frees one
+@pytest.mark.slow
 def test_an_interrupted_open_or_close_leaves_no_lock(memory: Path) -> None:
     """At the latest when the log is dropped. A torn write makes opening as long as it can be."""
     log = create(memory / "log")

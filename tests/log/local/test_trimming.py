@@ -131,6 +131,7 @@ def test_a_clock_that_was_behind_removes_nothing_new(path: Path, monkeypatch: py
         assert log.first_index == 1
 
 
+@pytest.mark.slow
 def test_a_long_trim_does_not_hold_up_appends_and_consumers(path: Path) -> None:
     class Slow(Unsynced):
         def unlink(self, path: Path) -> None:

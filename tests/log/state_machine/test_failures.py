@@ -215,6 +215,7 @@ def test_after_a_failed_sync_the_state_is_what_the_log_has(path: Path, monkeypat
 @pytest.mark.filterwarnings(
     "ignore::pytest.PytestUnraisableExceptionWarning"
 )  # Python loses some while it frees objects
+@pytest.mark.slow
 def test_ctrl_c_at_any_place_leaves_the_state_equal_to_the_log(memory: Path) -> None:
     with wal.StateMachine(memory / "log", count, 0, snapshot_every=2) as counter:
         with Interrupt(0) as calls:
