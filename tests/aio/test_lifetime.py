@@ -160,6 +160,7 @@ asyncio.run(main())
 """
 
 
+@pytest.mark.slow
 def test_a_program_ends_although_an_append_waits_for_room(path: Path) -> None:
     command = [sys.executable, "-c", FULL_AT_THE_END, str(path)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=HANG)

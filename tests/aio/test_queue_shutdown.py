@@ -173,6 +173,7 @@ asyncio.run(main())
     ids=["SIGTERM", "Ctrl-C", "SIGTERM and Ctrl-C"],
 )
 @pytest.mark.posix("sending signals")
+@pytest.mark.slow
 def test_a_service_can_be_stopped(path: Path, signals: list[signal.Signals], seconds: bytes, output: str) -> None:
     """A job in progress is completed, or delivered again without losing its only attempt."""
     with wal.Queue(path) as queue:

@@ -187,6 +187,7 @@ def test_a_foreign_snapshot_does_not_count_if_the_new_primary_has_released_its_o
 
 
 @pytest.mark.parametrize("how", ["release", "truncate", "receive"])
+@pytest.mark.slow
 def test_a_storage_is_restored_whole_after_any_part_of_a_backlog(memory, monkeypatch, how):
     def prepare(store):
         upload(memory / "early", store)

@@ -236,6 +236,7 @@ def test_ls_shows_the_oldest_and_the_newest_point(memory, clock):
     assert [(line.split()[0], line.split()[-1]) for line in lines] == [("oldest", "22"), ("newest", "31")]
 
 
+@pytest.mark.slow
 def test_a_capture_finishes_under_a_writer_that_never_pauses(memory):
     def work():
         while not stop.is_set():

@@ -277,6 +277,7 @@ class Chaos:
 
 
 @pytest.mark.usefixtures("short_chains")
+@pytest.mark.slow
 def test_a_failing_store_and_killed_replicators_lose_nothing(
     tmp_path: Path, effort: Callable[..., int], count: Callable[..., None]
 ) -> None:
@@ -348,6 +349,7 @@ def test_whatever_ends_the_thread_reaches_the_caller(memory, caplog):
 
 @pytest.mark.posix("signals")
 @pytest.mark.parametrize("name", ["SIGTERM", pytest.param("process 1", marks=pytest.mark.linux("namespaces"))])
+@pytest.mark.slow
 def test_sigterm_uploads_the_last_interval(tmp_path, commands, name):
     path, url = tmp_path / "events", (tmp_path / "replica").as_uri()
     namespace = ["unshare", "--pid", "--kill-child"] if name == "process 1" else []

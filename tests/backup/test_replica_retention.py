@@ -37,6 +37,7 @@ def state_of(path: Path) -> tuple[int, int]:
 
 @pytest.mark.usefixtures("short_chains")
 @BOTH_FORMATS
+@pytest.mark.slow
 def test_every_state_of_a_storage_can_be_restored(memory: Path, clock: Clock, effort: Callable[..., int]) -> None:
     """Whenever it was copied, by whichever replicator, and whatever it has released since."""
     for seed in range(effort(quick=2, full=50, deep=500)):
@@ -238,6 +239,7 @@ def test_old_files_are_removed_from_the_copy(tmp_path: Path, clock: Clock) -> No
         wal.restore(store, tmp_path / "new", to_index=5)
 
 
+@pytest.mark.slow
 def test_each_state_that_is_restored_can_be_opened(memory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Also one from before the time that is kept. It has no snapshot any more, and lacks its first events."""
     monkeypatch.setattr("wal._log.state_machine.machine.Log", partial(Log, segment_bytes=SMALL))

@@ -34,6 +34,7 @@ def test_a_snapshot_without_a_hard_state_covers_damage_before_a_truncation(path,
 
 
 @pytest.mark.parametrize("index", [2, 3])
+@pytest.mark.slow
 def test_a_lost_replacement_is_reported(path, tmp_path, index):
     with wal.WAL.create(path) as log:
         log.save_entry([Entry(1), Entry(2), Entry(3)])

@@ -218,6 +218,7 @@ def test_a_bug_has_its_own_exit_code(log: Path, monkeypatch: pytest.MonkeyPatch)
 
 
 @pytest.mark.posix("sending signals")
+@pytest.mark.slow
 def test_follow_shows_records_as_they_are_written(log: Path) -> None:
     with wal.WAL.open(log) as writer:
         for options, first in (["--last", "1"], 7), ([], 8):

@@ -130,6 +130,7 @@ def test_rotation_waits_for_a_scanner_that_has_mapped_the_segment(ntfs, monkeypa
 
 
 @pytest.mark.parametrize("code", [windows.ACCESS_DENIED, windows.SHARING_VIOLATION])
+@pytest.mark.slow
 def test_a_log_outlasts_a_passing_refusal_of_every_access(ntfs, code, caplog):
     ntfs.refusals, fs = cycle([code, code, 0]), ModelledWindows()
     with wal.Log(PATH, None, keep=wal.Keep(consumed=True), segment_bytes=2000, fs=fs) as log:
@@ -157,6 +158,7 @@ def test_a_denial_with_a_known_cause_is_not_waited_for(ntfs, monkeypatch):
 
 
 @pytest.mark.parametrize("action", ["rename", "remove"])
+@pytest.mark.slow
 def test_a_directory_waits_for_a_scanner_that_has_a_file_in_it_open(fs, top, monkeypatch, action):
     fs.mkdir(top / "old")
     scanner = File(fs, top / "old" / "file", CREATE)

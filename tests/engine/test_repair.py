@@ -263,6 +263,7 @@ def test_a_repair_that_fails_at_any_call_can_be_repeated(path: Path) -> None:
 
 
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
+@pytest.mark.slow
 def test_ctrl_c_at_any_point_of_a_repair_releases_the_lock(path: Path) -> None:
     log = make(path)
     keep(100)(log)

@@ -35,6 +35,7 @@ def test_values_that_never_fit_into_the_log_are_rejected_at_once(backend) -> Non
         assert log.append(bytes(740_000)) == 1
 
 
+@pytest.mark.slow
 def test_a_full_log_can_wait_for_its_consumers(backend, caplog: pytest.LogCaptureFixture) -> None:
     keep = wal.Keep(consumed=True, bytes=1_000_000, wait_s=None)
     with wal.open(backend(), keep=keep) as log, wal.consumer(backend(), "shipper") as shipper:

@@ -71,6 +71,7 @@ def measure(location, size):
     }
 
 
+@pytest.mark.slow
 def test_no_call_grows_with_the_log(backend, memory, monkeypatch):
     monkeypatch.setattr("wal._remote.log.OWNER_CHECK_S", 0.0)  # as for a log that was written over some time
     small, large = (measure(memory / str(size) if backend.is_local else MemoryStore(), size) for size in (500, 5500))

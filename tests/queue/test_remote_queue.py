@@ -85,6 +85,7 @@ def last_object(store: Store) -> int:
     return max(store.series("log").numbers())
 
 
+@pytest.mark.slow
 def test_threads_share_saves(monkeypatch: pytest.MonkeyPatch) -> None:
     store = MemoryStore()
     create = type(store.series("log")).create

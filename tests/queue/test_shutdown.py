@@ -224,6 +224,7 @@ queue.run(work, workers=2)
     ids=["SIGTERM", "Ctrl-C", "Ctrl-C twice"],
 )
 @pytest.mark.posix("sending signals")
+@pytest.mark.slow
 def test_a_service_can_be_stopped(path: Path, signals: list[signal.Signals], seconds: bytes, output: str) -> None:
     """A job in progress is completed, or delivered again without losing its only attempt."""
     with wal.Queue(path) as queue:

@@ -32,6 +32,7 @@ def test_a_store_that_goes_back_in_time_leaves_no_gap() -> None:
         assert not steps, "\n".join(steps)
 
 
+@pytest.mark.slow
 def test_each_rule_is_needed() -> None:
     for rule, reason in BROKEN_RULES.items():
         sizes = SMALLEST.get(rule, ((1, 1), (1, 0)))

@@ -166,6 +166,7 @@ class Interrupted(Unsynced):
         return super().__getattribute__(name)
 
 
+@pytest.mark.slow
 def test_a_purge_can_happen_during_any_other_call(original: Path, tmp_path: Path) -> None:
     """Readers find what is left, an open is not disturbed, and each removed segment is returned by one purge only."""
     names = names_in(original)

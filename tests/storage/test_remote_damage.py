@@ -29,6 +29,7 @@ def damaged_store(directory: Path) -> Path:
     return directory / "log"
 
 
+@pytest.mark.slow
 def test_every_damaged_byte_is_noticed(memory: Path, effort: Callable[..., int]) -> None:
     log = damaged_store(memory)
     recovered = wal.open_reader(DirectoryStore(memory)).read_all()

@@ -94,6 +94,7 @@ def test_a_snapshot_from_another_node_cannot_be_replaced_by_an_older_one(locatio
         location()
 
 
+@pytest.mark.slow
 def test_threads_can_call_everything_at_once(location):
     storage, _ = location()
     done = threading.Event()

@@ -253,6 +253,7 @@ def test_the_lock_is_never_dropped_in_a_rotation(path: Path, effort: Effort) -> 
 
 
 @pytest.mark.posix("fork")
+@pytest.mark.slow
 def test_children_forked_while_threads_save_do_no_harm(path: Path, effort: Effort) -> None:
     """Wherever the threads of the parent are, a child neither hangs, nor writes, nor unlocks."""
     done = threading.Event()

@@ -264,6 +264,7 @@ def test_on_a_disk_that_stays_broken_there_is_no_half_log(memory: Path) -> None:
 
 
 @pytest.mark.filterwarnings("ignore:.*was not closed:ResourceWarning")
+@pytest.mark.slow
 def test_an_interrupted_create_leaves_no_half_log(memory: Path) -> None:
     """Ctrl-C at each place. There is no log, or at the very end an empty one, and no lock."""
     for number in count(1):

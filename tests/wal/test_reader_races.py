@@ -43,6 +43,7 @@ def assert_prefix(contents: wal.LogContents[Any]) -> int:
     return saves
 
 
+@pytest.mark.slow
 def test_a_reader_next_to_a_writer_sees_whole_saves(path: Path) -> None:
     """Whenever it reads, also while a segment is started, and it never gets an error."""
     with create(path, sync=False) as log:

@@ -148,6 +148,7 @@ def test_a_time_limit_while_the_snapshot_is_read_is_not_an_error_of_its_class(pa
 
 
 @pytest.mark.linux("/proc/locks")
+@pytest.mark.slow
 def test_a_second_process_learns_who_has_the_state_machine(path: Path) -> None:
     with wal.StateMachine(path, count, 0) as counter:
         code = "import sys, wal; wal.StateMachine(sys.argv[1], max, 0)"

@@ -220,6 +220,7 @@ def compete(seed: int) -> None:
         assert len(machine.state) == wal.open(memory, "r").last_index
 
 
+@pytest.mark.slow
 def test_several_owners_lose_no_event_and_apply_none_twice(effort: Callable[..., int]) -> None:
     for seed in range(effort(quick=2, full=100, deep=2000)):
         compete(seed)
