@@ -11,9 +11,9 @@ from __future__ import annotations
 import json
 import re
 from ast import literal_eval
-from collections.abc import Callable, Iterator
+from collections.abc import Iterable, Iterator
 from functools import lru_cache
-from operator import attrgetter, itemgetter
+from operator import attrgetter
 from typing import Any
 
 from .classes import field_names, parts
@@ -23,6 +23,7 @@ KEY = "__unset__"
 MARK = b'"__unset__"'
 
 _STEP = re.compile(r"""\.([^.[]+)|\[#(\d+)\]|\[(-?\d+|'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*")\]""")
+_parse_at = json.JSONDecoder().raw_decode
 _fields_set = attrgetter("__pydantic_fields_set__")
 
 
@@ -49,11 +50,12 @@ def split_unset(body: bytes) -> tuple[bytes, frozenset[str]]:
     return json.dumps(fields).encode(), frozenset(paths)
 
 
-@lru_cache(maxsize=1024)
 def _parse_ending(ending: bytes) -> frozenset[str] | None:
+    """Return the paths in what follows the key, unless the key is that of something nested."""
     try:
-        return frozenset(json.loads(ending[1:-1])) if ending[:2] == b":[" and ending[-1:] == b"}" else None
-    except (ValueError, TypeError):  # the key is that of something nested
+        paths, end = _parse_at(text := ending.decode(), 1)
+        return frozenset(paths) if text[:2] == ":[" and text[end:] == "}" else None
+    except (ValueError, TypeError):
         return None
 
 
@@ -62,40 +64,45 @@ def steps_of(path: str) -> list[tuple[str, str, str]]:
     return _STEP.findall(path if path.startswith("[") else f".{path}")
 
 
-def restore_unset(value: Any, paths: frozenset[str]) -> None:
+def restore_unset(value: Any, paths: Iterable[str]) -> None:
     """Mark fields of a decoded value as unset."""
-    for getters, keys in _by_model(paths):
-        model = value
+    found = {"": value}
+    for path in paths:
+        owner, _, key = path.rpartition(".")
         try:
-            for get in getters:
-                model = get(model)
+            model = found[owner] if owner in found else _find(owner, found)
             given = model.__pydantic_fields_set__
-            given -= keys if keys <= given else _names(model.__class__, keys)
-        except (AttributeError, LookupError, TypeError):  # the class has changed
+            given.remove(key if key in given else _names_by_alias(model.__class__)[key])
+        except (AttributeError, LookupError, TypeError, ValueError):  # the class has changed
             pass
 
 
+def _find(path: str, found: dict[str, Any]) -> Any:
+    """Return the part of a value at a path. ``found`` collects the parts by their paths, so no step is taken twice."""
+    key: Any
+    if path[-1] != "]":
+        start, _, name = path.rpartition(".")
+        parent = found[start] if start in found else _find(start, found)
+        part = found[path] = [*parent.values()] if name == "#" else getattr(parent, name)
+        return part
+    if path[-2] in "'\"":  # inside the literal, a backslash precedes any such quote
+        start, _, key = path[:-2].rpartition("[" + path[-2])
+        key = literal_eval(path[len(start) + 1 : -1]) if "\\" in key else key
+    else:
+        start, _, key = path[:-1].rpartition("[")
+        if key[0] == "#":  # the number of a dict's item: list them first, in a step of its own
+            start, key = start + ".#", key[1:]
+        key = int(key)
+    part = found[path] = (found[start] if start in found else _find(start, found))[key]
+    return part
+
+
 @lru_cache(maxsize=1024)
-def _by_model(paths: frozenset[str]) -> list[tuple[list[Callable[[Any], Any]], frozenset[str]]]:
-    keys: dict[str, set[str]] = {}
-    for path in paths:
-        model, _, key = path.rpartition(".")
-        keys.setdefault(model, set()).add(key)
-    return [([_getter(*step) for step in steps_of(model)], frozenset(each)) for model, each in keys.items()]
-
-
-def _getter(name: str, number: str, key: str) -> Callable[[Any], Any]:
-    if number:
-        return lambda value: [*value.values()][int(number)]
-    return attrgetter(name) if name else itemgetter(literal_eval(key))
-
-
-@lru_cache(maxsize=1024)
-def _names(cls: Any, keys: frozenset[str]) -> set[str]:
-    """Return the fields for some stored keys. One that was renamed is found by its alias."""
+def _names_by_alias(cls: Any) -> dict[str, str]:
+    """Return the fields that may have been renamed, by the keys under which they were stored."""
     aliases = ((each.validation_alias, name) for name, each in cls.model_fields.items())
     names = {key: name for alias, name in aliases for key in getattr(alias, "choices", [alias]) if isinstance(key, str)}
-    return {key if key in cls.model_fields else names.get(key, "") for key in keys}
+    return {key: name for key, name in names.items() if key not in cls.model_fields}
 
 
 def copy_unset(value: Any, back: Any) -> None:
