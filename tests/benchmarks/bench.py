@@ -26,10 +26,16 @@ ROOT = Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(ROOT / "tests"))
 
 from benchmarks import ours, peers, report  # noqa: E402
-from benchmarks.rows import HEADLINES, ROWS, TABLES  # noqa: E402
+from benchmarks.rows import HEADLINES, TABLES  # noqa: E402
 
 OURS = {"WAL": ours.WAL, "WAL, packed": ours.PackedWAL, "wal.open": ours.Log}
-PEERS = {"Go": peers.Go, "sqlite3": peers.Sqlite, "LMDB": peers.LMDB, "RocksDB": peers.RocksDB}
+PEERS = {
+    "sqlite3": peers.Sqlite,
+    "sqlite3, grouped": peers.GroupedSqlite,
+    "Go": peers.Go,
+    "LMDB": peers.LMDB,
+    "RocksDB": peers.RocksDB,
+}
 SUBJECTS = OURS | PEERS | {"disk": peers.Disk, "persist-queue": peers.PersistQueue}
 OTHER = "other "
 
@@ -97,20 +103,22 @@ def installed_subjects():
     return [name for name in SUBJECTS if name not in missing]
 
 
-def write_documents(medians):
+def write_documents(medians, tables):
     system = f"{platform.system()} {platform.release().partition('-')[0]}, {os.cpu_count()} {platform.machine()} cores"
     method = f"Measured on {system}, Python {platform.python_version()}."
-    for name, rows in TABLES.items():
-        table = report.figure_table(medians, SUBJECTS, rows)
+    for name in tables:
+        table = report.figure_table(medians, SUBJECTS, TABLES[name])
         text = f"{table}\n\n{method}" if name == "records" else table
         report.write(ROOT / "docs" / "performance.md", text, report.START.replace(": -->", f" ({name}): -->"))
-    report.write(ROOT / "README.md", report.figure_table(medians, OURS | PEERS, HEADLINES))
-    report.draw_chart(medians, OURS, PEERS, [*HEADLINES[:3], HEADLINES[-1]], ROOT / "docs" / "performance.svg")
+    if "records" in tables:
+        report.write(ROOT / "README.md", report.figure_table(medians, OURS | PEERS, HEADLINES))
+        report.draw_chart(medians, OURS, PEERS, HEADLINES, ROOT / "docs" / "performance.svg")
 
 
 def main():
     parser = argparse.ArgumentParser(description="Measure durable saves, reads and queues beside other libraries.")
-    parser.add_argument("--rounds", type=int, help="default: from 1 to 9, depending on the row")
+    parser.add_argument("--rounds", type=int, help="default: from 1 to 7, depending on the row")
+    parser.add_argument("--tables", nargs="+", choices=TABLES, default=[*TABLES], help="only these tables")
     parser.add_argument("--only", nargs="+", help="only rows whose title contains one of these texts")
     parser.add_argument("--subjects", nargs="+", choices=SUBJECTS, help="only these columns")
     parser.add_argument("--against", type=Path, metavar="PATH", help="also measure another checkout")
@@ -122,13 +130,14 @@ def main():
         serve()
         return
     if options.write and (options.only or options.subjects or options.rounds):
-        parser.error("--write needs the whole table, so it excludes --only, --subjects and --rounds")
+        parser.error("--write needs whole tables, so it excludes --only, --subjects and --rounds")
     checkouts = dict.fromkeys(options.subjects or installed_subjects(), ROOT)
     baselines = [name for name in PEERS if name in checkouts]
     if options.against:
         checkouts |= {OTHER + name: options.against.resolve() for name in OURS if name in checkouts}
         baselines.append(OTHER + "{}")
-    rows = [row for row in ROWS if any(text in row.title.replace("`", "") for text in options.only or [""])]
+    rows = [row for name in options.tables for row in TABLES[name]]
+    rows = [row for row in rows if any(text in row.title.replace("`", "") for text in options.only or [""])]
     names_by_row = {
         row: [
             name
@@ -142,7 +151,7 @@ def main():
         medians = measure_all(checkouts, names_by_row, options.rounds, Path(directory))
     print(report.figure_table(medians, checkouts, rows), report.ratio_table(medians, OURS, baselines, rows), sep="\n\n")
     if options.write:
-        write_documents(medians)
+        write_documents(medians, options.tables)
 
 
 if __name__ == "__main__":

@@ -7,11 +7,12 @@ import os
 import sqlite3
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from functools import partial
 from itertools import count, repeat
 from operator import itemgetter
 from pathlib import Path
+from queue import SimpleQueue
 
 from benchmarks.records import Progress, Put, batches, decoder, encoder, put
 from benchmarks.timing import (
@@ -131,13 +132,13 @@ class Sqlite(Database, Lookups):
 
     def commit(self, indexes, values, state):
         execute = self._database.execute
-        if len(values) == 1 and state is None:
-            execute("INSERT INTO log (value) VALUES (?)", values)
+        insert = "INSERT INTO log (value) VALUES (?)" + ",(?)" * (len(values) - 1)  # faster than executemany
+        if state is None:
+            execute(insert, values)
             return
         execute("BEGIN")
-        self._database.executemany("INSERT INTO log (value) VALUES (?)", zip(values))
-        if state is not None:
-            execute("UPDATE state SET value = ?", (state,))
+        execute(insert, values)
+        execute("UPDATE state SET value = ?", (state,))
         execute("COMMIT")
 
     def values(self):
@@ -149,6 +150,76 @@ class Sqlite(Database, Lookups):
         self.connect()
         execute, decode = self._database.execute, decoder(Put)
         yield lambda index: decode(execute("SELECT value FROM log WHERE number = ?", (index,)).fetchone()[0])
+
+
+class GroupedSqlite:
+    """
+    The same sqlite3 with a group commit, as an application would write it.
+
+    One writer commits all values that have arrived in one transaction, and then wakes their callers. There is no
+    handling of errors, which a real program would have to add.
+    """
+
+    def __init__(self, path):
+        self._sqlite, self._encode, self._record = Sqlite(path), encoder(Put), put(1)
+        self._sqlite.connect()
+
+    def _commit(self, group):
+        self._sqlite.commit(None, [value for value, _ in group], None)
+
+    def save_in_threads(self, threads):
+        waiting = SimpleQueue()
+
+        def save():
+            done = threading.Lock()
+            done.acquire()
+            waiting.put((self._encode(self._record), done))
+            done.acquire()
+
+        def write():
+            while first := waiting.get():
+                group = [first, *(waiting.get() for _ in range(waiting.qsize()))]
+                self._commit(group)
+                for _, done in group:
+                    done.release()
+
+        with closing(self._sqlite), ThreadPoolExecutor(1) as writer:
+            writer.submit(write)
+            self._fill_write_ahead_file()
+            rate = steady_rate_of_threads(save, threads, 12_800)
+            waiting.put(None)
+        return rate
+
+    def save_in_tasks(self, tasks):
+        waiting = asyncio.Queue()
+
+        async def save():
+            done = asyncio.get_running_loop().create_future()
+            waiting.put_nowait((self._encode(self._record), done))
+            await done
+
+        async def write():
+            while first := await waiting.get():
+                group = [first, *(waiting.get_nowait() for _ in range(waiting.qsize()))]
+                await asyncio.to_thread(self._commit, group)
+                for _, done in group:
+                    done.set_result(None)
+
+        async def measure():
+            writer = asyncio.create_task(write())
+            rate = await steady_rate_of_tasks(save, tasks, 25_600)
+            waiting.put_nowait(None)
+            await writer
+            return rate
+
+        with closing(self._sqlite):
+            self._fill_write_ahead_file()
+            return asyncio.run(measure())
+
+    def _fill_write_ahead_file(self):
+        """The grouped warm-up has too few transactions to bring that file to its full size."""
+        for _ in range(SAVES[1000][0]):
+            self._sqlite.commit(None, [VALUE] * 1000, None)
 
 
 STATE_KEY, FIRST_KEY = bytes(8), (1).to_bytes(8)

@@ -3,8 +3,8 @@
 START, END = "<!-- Written by `make bench OPTIONS=--write`: -->", "<!-- End of the tables. -->"
 
 
-def markdown(head, lines):
-    rule = ["---", "---", *["---:"] * (len(head) - 2)]
+def markdown(head, lines, labels=2):
+    rule = ["---"] * labels + ["---:"] * (len(head) - labels)
     return "\n".join(f"| {' | '.join(line)} |" for line in [head, rule, *lines])
 
 
@@ -15,8 +15,11 @@ def cell(figure):
 def figure_table(medians, names, rows):
     """Return the figures, with a column for each subject that has any."""
     names = [name for name in names if any((row, name) in medians for row in rows)]
-    lines = [[row.title, row.unit, *(cell(medians.get((row, name))) for name in names)] for row in rows]
-    return markdown(["workload", "unit", *names], lines)
+    lines = [
+        [row.title, row.unit, "lower" if row.is_cost else "higher", *(cell(medians.get((row, name))) for name in names)]
+        for row in rows
+    ]
+    return markdown(["workload", "unit", "better", *names], lines, labels=3)
 
 
 def ratio_table(medians, ours, peers, rows):
@@ -38,8 +41,8 @@ def draw_chart(medians, ours, peers, rows, path):
     from matplotlib.figure import Figure
 
     matplotlib.rcParams.update({"svg.fonttype": "none", "svg.hashsalt": "wal", "font.size": 9})
-    figure = Figure(figsize=(8, 4.4), layout="constrained")
-    for axes, row in zip(figure.subplots(2, 2).flat, rows, strict=True):
+    figure = Figure(figsize=(8, 6.6), layout="constrained")
+    for axes, row in zip(figure.subplots(3, 2).flat, rows, strict=True):
         names = [name for name in [*ours, *peers] if (row, name) in medians]
         figures = [medians[row, name] for name in names]
         bars = axes.barh(names, figures, color=["#2563eb" if name in ours else "#9ca3af" for name in names])

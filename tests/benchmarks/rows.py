@@ -18,14 +18,20 @@ class Row(NamedTuple):
     subjects: tuple[str, ...] = ()
     """If given, the only subjects that take part, unless others are asked for."""
 
+    @property
+    def is_cost(self):
+        """Whether a lower figure is better."""
+        return self.unit in ("µs", "ms", "MB")
+
     def speed(self, ours, theirs):
         """Return how many times better the first figure is."""
-        return theirs / ours if self.unit in ("µs", "ms", "MB") else ours / theirs
+        return theirs / ours if self.is_cost else ours / theirs
 
 
 HEADLINES = [
     Row("save 1 `Put` and a hard state", "µs", "save_with_state", 1, 7),
     Row("save 1,000 `Put`", "µs", "save_puts", 1000, 5),
+    Row("save 1,000 nested `Order`", "µs", "save_class", "Order"),
     Row("64 threads, 1 `Put` each", "saves/s", "save_in_threads", 64),
     Row("256 asyncio tasks, 1 `Put` each", "saves/s", "save_in_tasks", 256),
     Row("replay 20,000 single saves", "ms", "replay_single_saves", 20_000, 5),
@@ -43,7 +49,7 @@ _CLASS_NAMES = "Put", "Order", "Model", "Event", "Customer", "Upload", "Kit", "S
 CLASSES = [
     *(
         Row(f"encode and save 1,000 `{name}`", "µs", "save_class", name, subjects=("WAL", "sqlite3"))
-        for name in _CLASS_NAMES
+        for name in _CLASS_NAMES[2:]  # the first two are among the headlines
     ),
     *(
         Row(f"replay and decode 20,000 `{name}`", "ms", "replay_class", name, subjects=("WAL", "sqlite3"))
@@ -64,7 +70,5 @@ BYTES = [
     Row("peak memory to replay 100 MB", "MB", "replay_memory", 100, 1),
 ]
 QUEUES = [Row("put and take jobs, 64 threads", "jobs/s", "put_and_take", 64)]
-WARM_UP = [Row(f"save 1 `Entry` after {count:,} saves", "µs", "save_after", count) for count in (0, 1500, 4000)]
 
-TABLES = {"records": RECORDS, "classes": CLASSES, "bytes": BYTES, "queues": QUEUES, "warm-up": WARM_UP}
-ROWS = [row for table in TABLES.values() for row in table]
+TABLES = {"records": RECORDS, "classes": CLASSES, "bytes": BYTES, "queues": QUEUES}

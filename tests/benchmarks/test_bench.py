@@ -1,10 +1,14 @@
 """The benchmark runs, and compares with another checkout."""
 
+import sqlite3
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
 
 import pytest
+
+from benchmarks import peers, timing
 
 BENCH = Path(__file__).with_name("bench.py")
 
@@ -18,7 +22,19 @@ def test_the_benchmark_prints_figures_and_their_ratios(tmp_path):
 
     lines = [line.strip("| ").replace(",", "").split(" | ") for line in done.stdout.splitlines() if line]
     head, _, figures, ratio_head, _, ratios = lines
-    assert head == ["workload", "unit", "WAL", "sqlite3", "other WAL"]
+    assert head == ["workload", "unit", "better", "WAL", "sqlite3", "other WAL"]
     assert ratio_head == ["workload", "speed of", "/ sqlite3", "/ other checkout"]
-    ours, *theirs = map(float, figures[2:])
+    ours, *theirs = map(float, figures[3:])
     assert list(map(float, ratios[2:])) == pytest.approx([figure / ours for figure in theirs], rel=0.1, abs=0.01)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("method", "saves"), [("save_in_threads", 12_800), ("save_in_tasks", 8 + 25_600)])
+def test_grouped_sqlite_has_committed_every_save_that_it_counts(memory, monkeypatch, method, saves):
+    monkeypatch.setitem(timing.SAVES, 1, (0, 0))  # leaves a warm-up of one save for each task
+    monkeypatch.setitem(timing.SAVES, 1000, (0, 0))
+    getattr(peers.GroupedSqlite(memory / "db"), method)(8)
+
+    with closing(sqlite3.connect(memory / "db")) as database:
+        [(rows,)] = database.execute("SELECT count(*) FROM log")
+    assert rows == saves

@@ -95,9 +95,6 @@ class Writer:
     def save(self, size):
         return steady_us(partial(self.time_saves, [VALUE] * size), size)
 
-    def save_after(self, earlier):
-        return mean(self.time_saves([VALUE], earlier + 300)[earlier:]) * 1e6
-
     def save_p99(self, number):
         return quantiles(self.time_saves([VALUE], SAVES[1][0] + number)[-number:], n=100)[-1] * 1e6
 
@@ -133,10 +130,10 @@ class PutWriter:
 
 
 class RecordWriter(PutWriter):
-    """A subject that can also save the classes that only Python has. Indexes are explicit, as release 0.2 needs."""
+    """A subject that can also save the classes that only Python has."""
 
     def save_class(self, name):
-        return steady_us(partial(self.time_records, getattr(records, name), 1000, explicit=True), 1000)
+        return steady_us(partial(self.time_records, getattr(records, name), 1000), 1000)
 
     def replay_class(self, name):
         return self._replay(getattr(records, name), 20_000)
