@@ -4,10 +4,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import lru_cache
 from types import GenericAlias
 from typing import Any
 
 from ..._codec.classes import field_names, import_msgspec
+from ..._codec.shapes import shape_of
 from ..._codec.unset import KEY
 
 _ARRAYS = {*range(0x90, 0xA0), 0xDC, 0xDD}
@@ -20,7 +22,7 @@ def changed_fields(stored: bytes, current: bytes, value: Any) -> Iterator[str]:
     if stored == current:
         return
     cls: type = type(value)
-    old, new, fields = _split(stored), _split(current), field_names(cls)
+    old, new, fields = split(stored), split(current), field_names(cls)
     if isinstance(old, list) and isinstance(new, list):
         if fields := fields or getattr(cls, "_fields", None):  # it is stored as an array
             if len(old) != len(new):
@@ -45,11 +47,17 @@ def changed_fields(stored: bytes, current: bytes, value: Any) -> Iterator[str]:
                 yield from changed_fields(old[old_key], new[new_key], item)
 
 
-def _split(data: bytes) -> Any:
+@lru_cache(maxsize=1024)
+def attributes_by_key(cls: type) -> dict[str, str]:
+    """Return the attribute for each key that a class reads."""
+    return {key: field.name for field in shape_of(cls, []).fields for key in (*field.aliases, field.key)}
+
+
+def split(data: bytes) -> Any:
     """Return an array or a map with its items still encoded. A key may be an instance, which needs its class."""
     if (size := _MAPS.get(data[0])) is not None:
         count = int.from_bytes(data[1 : 1 + size]) if size else data[0] & 0x0F
-        items = _split(b"\xdd" + (2 * count).to_bytes(4) + data[1 + size :])  # keys and values, as one array
+        items = split(b"\xdd" + (2 * count).to_bytes(4) + data[1 + size :])  # keys and values, as one array
         return dict(zip(items[::2], items[1::2], strict=True))
     if data[0] in _ARRAYS:
         msgspec = import_msgspec()

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Iterable
 from dataclasses import is_dataclass
 from functools import partial
@@ -12,12 +13,14 @@ from typing import Any, Generic, TypeVar
 from ..._codec.adapting import Adapter
 from ..._codec.classes import import_msgspec, is_model, why_unsupported
 from ..._codec.comparison import SIMPLE, fields_of, find_difference, same
+from ..._codec.messages import LOST, explain_error
 from ..._codec.serializers import expose_fields, model_functions
 from ..._codec.shapes import shape_of
 from ..._codec.unset import MARK, add_unset, restore_unset, split_unset
 from ..._engine.calls import raise_interrupt
 from ..._errors import RecordTypeError
 from .changes import changed_fields
+from .plain import decode_plain, reconcile
 
 S = TypeVar("S")
 
@@ -27,24 +30,63 @@ class StateCodec(Generic[S]):
 
     def __init__(self, initial: S) -> None:
         msgspec = import_msgspec("wal.StateMachine")
-        msgpack = msgspec.msgpack
         if isinstance(initial, type):
             raise TypeError(f"the initial state is the class {initial.__name__}. Write {initial.__name__}()")
         if not is_model(type(initial)) and (why := why_unsupported(type(initial))):
             raise RecordTypeError(f"{why}, or pass state_codec=")
-        self._encode: Callable[[S], bytes] = msgpack.Encoder(enc_hook=_lower_model).encode
-        self.decode: Callable[[bytes], S] = msgpack.Decoder(type(initial), dec_hook=_build_model).decode
         self.same = same
-        shape = shape_of(type(initial), [])
-        fields = [(each.origin, field) for each in shape.walk() for field in each.fields]
+        self._shape = shape = shape_of(type(initial), [])
+        self._fields = fields = [(each.origin, field) for each in shape.walk() for field in each.fields]
         # msgspec leaves the default of a missing field on its dataclass, and would then omit that field.
         self._may_lack_defaults = any(is_dataclass(cls) and hasattr(cls, field.name) for cls, field in fields)
-        if any(hasattr(cls, "__attrs_attrs__") and field.name.startswith("_") for cls, field in fields):
-            encode = self._encode
-            self._encode = lambda state: encode(expose_fields(state))
-        adapter = Adapter(shape, partial(msgspec.convert, dec_hook=_build_model), lambda default: default)
-        if adapter.built or any(field.is_foreign for _, field in fields):
-            self.decode = lambda data: adapter.build(msgpack.decode(data))
+        self._encode = self._encoder(_lower_model)
+        self.decode = self._decoder(partial(_build_model, msgspec.json.encode))
+
+    def _encoder(self, hook: Callable[[Any], Any]) -> Callable[[Any], bytes]:
+        encode: Callable[[Any], bytes] = import_msgspec().msgpack.Encoder(enc_hook=hook).encode
+        if any(hasattr(cls, "__attrs_attrs__") and field.name.startswith("_") for cls, field in self._fields):
+            return lambda state: encode(expose_fields(state))
+        return encode
+
+    def _decoder(self, hook: Callable[[Any, Any], Any]) -> Callable[[bytes], S]:
+        msgspec = import_msgspec()
+        adapter = Adapter(self._shape, partial(msgspec.convert, dec_hook=hook), lambda default: default)
+        if adapter.built or any(field.is_foreign for _, field in self._fields):
+            return lambda data: adapter.build(msgspec.msgpack.decode(data))
+        decode: Callable[[bytes], S] = msgspec.msgpack.Decoder(self._shape.annotation, dec_hook=hook).decode
+        return decode
+
+    def decode_plain(self, data: bytes) -> Any:
+        """
+        Decode a snapshot of any class to dicts, lists and scalars.
+
+        Bytes, keys that are numbers, and datetimes with a time zone keep their types. Other times, UUIDs and decimals
+        are strings. A key that was an instance is a hashable dict. A pydantic model is its JSON, with strings as keys.
+        """
+        return decode_plain(data, {field.name for cls, field in self._fields if is_model(cls)})
+
+    def convert(self, value: Any) -> S:
+        """
+        Return the state for what an upgrade has returned: plain data, instances of today's classes, or a mix of them.
+
+        Raises:
+            RecordTypeError: It does not fit the class, or a part of it would be lost or changed.
+        """
+        name = self._shape.origin.__name__
+        try:
+            data = self._encoder(_lower_given)(value)
+            state = self._decoder(partial(_build_model, _pydantic_json))(data)
+            difference = reconcile(value, state)
+        except Exception as error:
+            raise_interrupt(error)
+            raise RecordTypeError(f"the upgraded state does not fit {name}: {explain_error(error)}") from error
+        if difference:
+            is_unknown = difference.back is LOST
+            reason = f"{name}{difference.path} is not a field" if is_unknown else difference.explain(state)
+            raise RecordTypeError(f"the upgraded state does not fit {name}: {reason}")
+        if self._may_lack_defaults:
+            _set_defaults(state)
+        return self.decode(self.encode(state))
 
     def load(self, data: bytes) -> tuple[S, list[str]]:
         """Decode a snapshot that an earlier class may have written. Also return the fields that differ."""
@@ -107,10 +149,26 @@ def _lower_model(value: Any) -> Any:
     return import_msgspec().json.decode(add_unset(model_functions(cls)[0](value), value, True))
 
 
-def _build_model(cls: Any, stored: Any) -> Any:
+def _lower_given(value: Any) -> Any:
+    """Lower a part of an upgraded state. It may end up inside a model, where there is no place for unset fields."""
+    if is_model(cls := value.__class__):
+        return import_msgspec().json.decode(model_functions(cls)[0](value))
+    if "pydantic_core" not in sys.modules:
+        raise TypeError(f"Encoding objects of type {cls.__name__} is unsupported")
+    return import_msgspec().json.decode(_pydantic_json(value))
+
+
+def _pydantic_json(value: Any) -> bytes:
+    """Return JSON in which bytes and infinite numbers are as pydantic reads them."""
+    from pydantic_core import to_json
+
+    return to_json(value)
+
+
+def _build_model(to_json: Callable[[Any], bytes], cls: Any, stored: Any) -> Any:
     if not is_model(cls):
         return stored  # msgspec checks its type
-    body, unset = import_msgspec().json.encode(stored), frozenset[str]()
+    body, unset = to_json(stored), frozenset[str]()
     if MARK in body:
         body, unset = split_unset(body)
     restore_unset(model := model_functions(cls)[1](body), unset)
