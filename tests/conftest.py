@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import os
 import signal
 import sys
-import tempfile
 from collections import Counter
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -15,6 +13,7 @@ import pytest
 from hypothesis import settings
 
 from support.backends import any_backend, backend, etcd, open_store, postgres, s3  # noqa: F401  # fixtures
+from support.directories import in_memory
 from support.formats import packed  # noqa: F401  # a fixture
 from wal._wal.records.registry import DEFAULT_REGISTRY
 
@@ -93,11 +92,8 @@ def path(tmp_path: Path) -> Path:
 @pytest.fixture
 def memory(tmp_path: Path) -> Iterator[Path]:
     """An empty directory, in memory where the system has one: for tests that do not depend on the disk."""
-    shm = Path("/dev/shm")
-    parent = shm if os.access(shm, os.W_OK) else tmp_path
-    # Windows cannot delete what is still open, as after a simulated crash.
-    with tempfile.TemporaryDirectory(prefix="wal-", dir=parent, ignore_cleanup_errors=os.name == "nt") as path:
-        yield Path(path)
+    with in_memory(tmp_path) as path:
+        yield path
 
 
 @pytest.fixture(autouse=True)

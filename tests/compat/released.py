@@ -5,7 +5,7 @@ import json
 import pkgutil
 import re
 import tarfile
-from contextlib import redirect_stdout
+from contextlib import chdir, contextmanager, redirect_stdout
 from enum import EnumType
 from functools import cache
 from io import StringIO
@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 import wal
+from support.directories import in_memory
 from wal.__main__ import main
 
 DATA = Path(__file__).parent / "data"
@@ -31,6 +32,15 @@ def unpack(sample, directory, folder=""):
     with tarfile.open(DATA / sample) as archive:
         archive.extraction_filter = getattr(tarfile, "data_filter", None)
         archive.extractall(directory, takewhile(is_wanted, dropwhile(lambda each: not is_wanted(each), archive)))
+
+
+@contextmanager
+def working_in(sample, folder):
+    """Work in a temporary copy of one folder of an archive."""
+    with in_memory() as directory:
+        unpack(sample, directory, folder)
+        with chdir(directory / folder):
+            yield
 
 
 def api(commit):

@@ -1,4 +1,4 @@
-"""JSON records, packed and truncated logs, and their replicas, as 622676c and 8c986e0 wrote them, open whole."""
+"""JSON records, packed and truncated logs, and their replicas, as 622676c and later releases wrote them, open whole."""
 
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -82,7 +82,7 @@ def check_log(path: str, first: int, last: int) -> None:
 both_formats = pytest.mark.parametrize("kind", ["plain", "packed"])
 
 
-@pytest.fixture(autouse=True, params=["622676c", "8c986e0"])
+@pytest.fixture(autouse=True, params=["622676c", "8c986e0", "b042370"])
 def _samples(request, memory, monkeypatch):
     unpack(f"{request.param}/logs.tar.xz", memory, "format3")
     with monkeypatch.context() as patch:

@@ -1,4 +1,4 @@
-"""Stored names, streamed snapshots and restore points, as commit 8c986e0 wrote them, open whole."""
+"""Stored names, streamed snapshots and restore points, as 8c986e0 and later releases wrote them, open whole."""
 
 import json
 import os
@@ -15,7 +15,7 @@ import pytest
 
 import wal
 from compat import test_data_622676c as format3
-from compat.released import unpack
+from compat.released import working_in
 from compat.test_data_622676c import REGISTRY, Delete, Marker, Vote, both_formats, entries, fill, url
 from compat.test_data_kinds import CODEC, VALUES, Bank, apply
 
@@ -23,11 +23,12 @@ T = TypeVar("T")
 LARGE = 17_000_000  # three objects in a store, and five blobs in a replica
 
 
-@pytest.fixture(autouse=True)
-def _samples(memory, monkeypatch):
-    unpack("8c986e0/logs.tar.xz", memory, "format4")
-    with monkeypatch.context() as patch:
-        patch.chdir(memory / "format4")
+@pytest.fixture(autouse=True, scope="module", params=["8c986e0", "b042370"])
+def _samples(request):
+    """The samples are large, so they are unpacked once. No two tests open the same one."""
+    with working_in(f"{request.param}/logs.tar.xz", "format4"):
+        for kind in "plain", "packed":
+            shutil.copytree(f"{kind}-upgrades", f"{kind}-lost")
         yield
 
 
@@ -221,7 +222,7 @@ def test_queue():
 
 @both_formats
 def test_lost_end(kind):
-    max(Path(shutil.copytree(f"{kind}-upgrades", f"{kind}-lost")).glob("*.wal")).unlink()
+    max(Path(f"{kind}-lost").glob("*.wal")).unlink()
     with pytest.raises(wal.CorruptionError):
         wal.open_storage(f"{kind}-lost", registry=wal.RecordRegistry(entry=Deposit2))
 

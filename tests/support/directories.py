@@ -1,0 +1,15 @@
+"""Directories for tests that do not depend on the disk."""
+
+import os
+import tempfile
+from contextlib import contextmanager
+from pathlib import Path
+
+
+@contextmanager
+def in_memory(otherwise=None):
+    """Yield an empty directory: in memory where the system has that, or else below ``otherwise``."""
+    parent = "/dev/shm" if os.access("/dev/shm", os.W_OK) else otherwise
+    # Windows cannot delete what is still open, as after a simulated crash.
+    with tempfile.TemporaryDirectory(prefix="wal-", dir=parent, ignore_cleanup_errors=os.name == "nt") as path:
+        yield Path(path)
