@@ -6,6 +6,7 @@ import subprocess
 import sys
 import threading
 import time
+from types import SimpleNamespace
 
 import pytest
 
@@ -144,6 +145,37 @@ def test_a_writer_without_retention_warns_of_an_overdue_replica(memory, caplog, 
         for _ in range(5):
             log.append(bytes(SMALL)) if kind == "values" else log.save(None, [wal.Entry(wal.NEXT, bytes(SMALL))])
     assert events(caplog) == ["replica_behind"]
+
+
+@pytest.mark.parametrize("kind", ["values", "storage"])
+@pytest.mark.parametrize("age_s", [0, 600])
+def test_a_writer_never_sleeps_beside_a_running_replicator(memory, caplog, monkeypatch, kind, age_s):
+    """Neither for a new segment, nor for one that it cannot delete yet."""
+    path, sleeps = memory / "log", []
+    with open_log(path) if kind == "values" else wal.open_storage(path, segment_bytes=SMALL)[0] as log:
+        with (
+            wal.Replicator(path, MemoryStore(), interval_s=3600) as copier,
+            copier._lock,
+            monkeypatch.context() as patch,
+        ):
+            age(path, age_s)
+            patch.setattr("wal._disk.probe.time", SimpleNamespace(sleep=sleeps.append))
+            for _ in range(4):
+                if kind == "values":
+                    log.trim(log.append(bytes(SMALL)))
+                else:
+                    log.save(wal.CommitState(wal.NEXT), [wal.Entry(wal.NEXT, bytes(SMALL))])
+                    log.save_snap(snapshot := wal.SnapshotData(log.last_index, b"state"))
+                    log.release(snapshot)
+    assert (sleeps, events(caplog)) == ([], [])
+
+
+def test_a_writer_warns_of_a_running_replicator_that_is_overdue(memory, caplog):
+    with open_log(memory / "log") as log, replicator(log.path, MemoryStore()) as copier, copier._lock:
+        age(log.path)
+        for _ in range(3):
+            log.append(bytes(SMALL))
+        assert events(caplog) == ["replica_behind"] and "Its replicator is running" in caplog.text
 
 
 def test_a_full_log_names_the_replica(memory):
