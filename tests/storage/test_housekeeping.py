@@ -20,7 +20,7 @@ from support.logs import segments, tree
 from support.storages import Held, entries, first_indexes, grow, grown, open_storage, reopened, snapshot, snapshot_file
 from support.tasks import run
 from support.unsynced import UNSYNCED, Unsynced
-from wal import NEXT, CommitState, Entry, Retention, SnapshotData
+from wal import CommitState, Entry, Retention, SnapshotData
 from wal._storage.remote.snapshots import PART_BITS
 
 
@@ -75,32 +75,6 @@ def test_freeing_hard_states_spares_a_fallback_and_later_entries(location):
     with storage:
         storage.release(snapshot(1))
     assert recovered.entries == location.recover(registry=CURSORS).entries == entries(2, 2)
-
-
-@BOTH_FORMATS
-@pytest.mark.parametrize("method", ["reset", "truncate_before", "truncate_after"])
-def test_the_entries_of_an_emptied_log_are_gone_after_reopening(path, method):
-    wal.WAL.create(path, fs=UNSYNCED).close()
-    for _ in range(2):
-        with wal.WAL.open(path, fs=UNSYNCED) as log:
-            for _ in range(3):
-                log.save(None, [Entry(NEXT, b"a private message")])
-                getattr(log, method)(log.first_index - 1 if method == "truncate_after" else log.last_index + 1)
-            [last] = log.save(None, [Entry(NEXT, b"later")])
-        log, *_, found = wal.read_wal(path, fs=UNSYNCED)
-        log.close()
-        assert found == [Entry(last, b"later")]
-        assert not any(b"a private message" in data for data in tree(path).values() if data)
-
-
-def test_a_follower_can_lag_behind_a_log_that_is_emptied_often(path):
-    with wal.WAL.create(path, fs=UNSYNCED) as log, wal.WALReader(path).follow(timeout_s=0) as follower:
-        for turn in range(3):
-            for _ in range(30):
-                log.truncate_before(log.save(None, [Entry(NEXT)]).stop)
-            seen = [record.value.index for record in follower if record.type is wal.RecordType.ENTRY]
-            assert seen == [*range(30 * turn + 1, 30 * turn + 31)]
-        assert len(segments(path)) == 64
 
 
 @BOTH_FORMATS

@@ -23,10 +23,12 @@ from typing import TypeVar
 
 from .._disk.files import READ, File, FileSystem
 from .._errors import CorruptionError, TornWriteError, WALNotFoundError
+from .._segment.checksum import extend
 from .._segment.decoder import FIRST_HEAD, HEAD, Block, Decoder, Frame, Position, read_into
 from .._segment.ending import classify
 from .directory import SegmentName, list_segments
 from .findings import Use, judge_end, raise_fatal, segments_after
+from .kinds import Head
 
 _T = TypeVar("_T")
 
@@ -138,17 +140,25 @@ class SaveReader:
             self.names, self._current = self.names[self._current :], 0
 
     def leave_removed_segment(self) -> bool:
-        """Move on if the current segment was removed after all of it had been read, which the CRC chain shows."""
+        """
+        Move on if the current segment was removed after all of it had been read, which the CRC chain shows.
+
+        A final truncation need not have been read, since the next head repeats it. Opening an emptied log removes such
+        a segment.
+        """
         names, end = list_segments(self.fs, self.directory), self.segment.end
         if not end.offset or not names or names[0].sequence != self.name.sequence + 1:
             return False
-        block = Block.at(Position(0, end.crc))
         with suppress(FileNotFoundError), File(self.fs, self.directory / str(names[0]), READ) as file:
-            read_into(block, file.read, file.size(), 1)
-        if block.data:
-            self.names[self._current + 1 :] = names[:1]
-            self._enter(self._current + 1, Position(0, end.crc))
-        return bool(block.data)
+            crcs, head = [end.crc], Head.parse(file.read, file.size())
+            if head is not None and head.truncation is not None and end.crc is not None:
+                crcs.append(extend(end.crc, head.truncation))
+            for crc in crcs:
+                if read_into(Block.at(Position(0, crc)), file.read, file.size(), 1):
+                    self.names[self._current + 1 :] = names[:1]
+                    self._enter(self._current + 1, Position(0, crc))
+                    return True
+        return False
 
     def judge_end(self, *, is_current: bool = False) -> CorruptionError | None:
         """Return what is wrong after the last save that was read, or ``None``. See ``findings.judge_end``."""

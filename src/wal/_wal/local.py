@@ -33,15 +33,13 @@ from .entries import EntryReader, Writer
 from .head import extensions, starts_empty
 from .lazy import LazyEntries
 from .opening import Opened
+from .replay import Replay
 from .snapshots import SnapshotData, Snapshotter
 from .state import MAX_INDEX, LogState
 from .stretches import Stretches
 
 _KEPT_SEGMENTS = 2
 """Truncation keeps this many segments. It may have started the newest, while followers are still in the one before."""
-
-_KEPT_SHORT_SEGMENTS = 62
-"""A log that is emptied again and again also keeps the segments that this cuts short, up to ``segment_bytes``."""
 
 
 class LocalBackend:
@@ -66,7 +64,6 @@ class LocalBackend:
         self._large_write = max_file_bytes(settings.fs) // 8
         self._max_zeros = min(max(self._large_write, 2 * PAGE_BYTES), MAX_ZEROS_AHEAD)
         self._snapshot_lock = Lock()
-        self._short: list[int] = []  # the sizes of those short segments, newest last
         self._process = os.getpid()
         segment, _ = self._directory.newest
         self._readable_end = segment.sequence, self._encoder.offset
@@ -82,9 +79,33 @@ class LocalBackend:
         if self.repaired and settings.observer is not None:
             notify(settings.observer.repaired, self.repaired)
         if opened.replay is not None:
-            Snapshotter(self.path, fs=settings.fs)._remove_abandoned_files()
-        if opened.state.first_entry:
-            self.reclaim(opened.state.first_entry, is_opening=True)
+            try:
+                Snapshotter(self.path, fs=settings.fs)._remove_abandoned_files()
+                self._erase_dropped_entries(opened.replay)
+            except BaseException:
+                self._live.close()
+                raise
+
+    def _erase_dropped_entries(self, replay: Replay) -> None:
+        """
+        Delete the segments that truncation has made unnecessary, when the log is opened.
+
+        Emptying a log usually leaves the dropped entries in the newest segment: starting another each time would cost
+        three more syncs, and soon delete what followers have yet to read. So a log that is still empty starts it now.
+        """
+        state: LogState = self.commits.state
+        if not state.first_entry:
+            return
+        if state.is_emptied:
+            newest, _ = self._directory.newest
+            is_named_as_empty = newest.first_index <= state.last_index
+            has_entries = replay.last_entry_segment == newest
+            if has_entries or not is_named_as_empty or not starts_empty(self.settings.fs, self.path, newest):
+                rotation = self._rotate(state.last_index, state)
+                self._live.commit(self._encoder.offset, state.last_index, None)
+                if self.settings.observer is not None:
+                    notify(self.settings.observer.rotated, rotation)
+        self.reclaim(state.first_entry, is_opening=True)
 
     # ---------------------------------------------------------------- writing, by one thread at a time
 
@@ -161,15 +182,12 @@ class LocalBackend:
             self._directory.unlock_before(after.restarted_at)
             return rotation
         if type == RecordType.TRUNCATE:
-            # An empty log needs no earlier segment. As after a restart, the name says so, and they can be removed.
-            is_empty = after.first_entry > after.last_index
-            if not before.first_entry or is_empty:
-                short = [*self._short, self._encoder.offset][-_KEPT_SHORT_SEGMENTS:] if before.first_entry else []
-                rotation = self._rotate(after.last_index if is_empty else after.last_index + 1, after)
-                while sum(short) > self.settings.segment_bytes:
-                    del short[0]
-                self._short = short
-                return rotation
+            is_first = not before.first_entry  # the head of its segment must have such a record, too (see ``head``)
+            # An empty log needs no earlier segment. They can be removed once a name says so, as after a restart.
+            if after.is_emptied and (is_first or self._directory.newest[0].first_index > after.last_index):
+                return self._rotate(after.last_index, after)
+            if is_first:
+                return self._rotate(after.last_index + 1, after)
         return None
 
     def _rotate(self, first_index: int, state: LogState, *markers: Payload) -> Rotation:
@@ -177,7 +195,6 @@ class LocalBackend:
         started, old = time.perf_counter(), self._encoder
         warn_of_replicas(self.settings.fs, self.path, old.file.path.name, is_kept=False)
         seal(old)
-        self._short = []
         self._mark(self.commits.state)
         name = SegmentName(self._directory.newest[0].sequence + 1, first_index)
         head: list[Payload] = [(RecordType.STATE, state.state_data)] if state.state_data is not None else []
@@ -267,7 +284,7 @@ class LocalBackend:
             names = list_segments(fs, self.path)
             needed = first_needed(names, first_index - 1) or 0
             erases = is_opening and needed and starts_empty(fs, self.path, names[needed])  # what emptying has dropped
-            if (count := needed if erases else min(needed, len(names) - _KEPT_SEGMENTS - len(self._short))) > 0:
+            if (count := needed if erases else min(needed, len(names) - _KEPT_SEGMENTS)) > 0:
                 self.release(first_index - 1)
                 removed = remove_before(fs, self.path, names[count])
         except WALClosedError:
