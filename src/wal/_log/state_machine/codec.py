@@ -4,22 +4,24 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterable
-from dataclasses import is_dataclass
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from functools import partial
+from inspect import get_annotations
 from math import inf
 from typing import Any, Generic, TypeVar
 
 from ..._codec.adapting import Adapter
 from ..._codec.classes import import_msgspec, is_model, why_unsupported
-from ..._codec.comparison import SIMPLE, fields_of, find_difference, same
+from ..._codec.comparison import find_difference, same
 from ..._codec.messages import LOST, explain_error
 from ..._codec.serializers import expose_fields, model_functions
-from ..._codec.shapes import shape_of
+from ..._codec.shapes import Shape, shape_of
 from ..._codec.unset import MARK, add_unset, restore_unset, split_unset
 from ..._engine.calls import raise_interrupt
 from ..._errors import RecordTypeError
-from .changes import changed_fields
+from .changes import changed_fields, has_same_fields
+from .objects import class_defaults, find_shared, set_defaults
 from .plain import decode_plain, reconcile
 
 S = TypeVar("S")
@@ -32,15 +34,15 @@ class StateCodec(Generic[S]):
         msgspec = import_msgspec("wal.StateMachine")
         if isinstance(initial, type):
             raise TypeError(f"the initial state is the class {initial.__name__}. Write {initial.__name__}()")
-        if not is_model(type(initial)) and (why := why_unsupported(type(initial))):
-            raise RecordTypeError(f"{why}, or pass state_codec=")
         self.same = same
         self._shape = shape = shape_of(type(initial), [])
-        self._fields = fields = [(each.origin, field) for each in shape.walk() for field in each.fields]
-        # msgspec leaves the default of a missing field on its dataclass, and would then omit that field.
-        self._may_lack_defaults = any(is_dataclass(cls) and hasattr(cls, field.name) for cls, field in fields)
+        self._fields = [(each.origin, field) for each in shape.walk() for field in each.fields]
+        self._may_lack_defaults = any(class_defaults(each.origin) for each in shape.walk())
         self._encode = self._encoder(_lower_model)
-        self.decode = self._decoder(partial(_build_model, msgspec.json.encode))
+        with _annotated(shape):
+            if not is_model(type(initial)) and (why := why_unsupported(type(initial))):
+                raise RecordTypeError(f"{why}, or pass state_codec=")
+            self._decode = self._decoder(partial(_build_model, msgspec.json.encode))
 
     def _encoder(self, hook: Callable[[Any], Any]) -> Callable[[Any], bytes]:
         encode: Callable[[Any], bytes] = import_msgspec().msgpack.Encoder(enc_hook=hook).encode
@@ -50,11 +52,32 @@ class StateCodec(Generic[S]):
 
     def _decoder(self, hook: Callable[[Any, Any], Any]) -> Callable[[bytes], S]:
         msgspec = import_msgspec()
+        decode: Callable[[bytes], S] = msgspec.msgpack.Decoder(self._shape.annotation, dec_hook=hook).decode
         adapter = Adapter(self._shape, partial(msgspec.convert, dec_hook=hook), lambda default: default)
         if adapter.built or any(field.is_foreign for _, field in self._fields):
             return lambda data: adapter.build(msgspec.msgpack.decode(data))
-        decode: Callable[[bytes], S] = msgspec.msgpack.Decoder(self._shape.annotation, dec_hook=hook).decode
         return decode
+
+    def load(self, data: bytes) -> tuple[S, list[str]]:
+        """Decode a snapshot that an earlier class may have written. Also return the fields that differ."""
+        if has_same_fields(data, self._shape):
+            return self._decode(data), []
+        state = self.decode(data)
+        try:
+            return state, sorted({*changed_fields(data, self._encode(state), state)})
+        except Exception as error:  # the next snapshot reports it
+            raise_interrupt(error)
+            return state, []
+
+    def decode(self, data: bytes) -> S:
+        """Decode a snapshot that an earlier class may have written."""
+        state = self._decode(data)
+        try:
+            if self._may_lack_defaults and set_defaults(state):
+                return self._decode(self._encode(state))  # so that no two instances share a default
+        except Exception as error:  # the next snapshot reports it
+            raise_interrupt(error)
+        return state
 
     def decode_plain(self, data: bytes) -> Any:
         """
@@ -84,22 +107,7 @@ class StateCodec(Generic[S]):
             is_unknown = difference.back is LOST
             reason = f"{name}{difference.path} is not a field" if is_unknown else difference.explain(state)
             raise RecordTypeError(f"the upgraded state does not fit {name}: {reason}")
-        if self._may_lack_defaults:
-            _set_defaults(state)
-        return self.decode(self.encode(state))
-
-    def load(self, data: bytes) -> tuple[S, list[str]]:
-        """Decode a snapshot that an earlier class may have written. Also return the fields that differ."""
-        state = self.decode(data)
-        try:
-            if self._may_lack_defaults:
-                _set_defaults(state)
-            current = self._encode(state)
-            changes = sorted({*changed_fields(data, current, state)})
-            return self.decode(current) if changes and self._may_lack_defaults else state, changes
-        except Exception as error:  # the next snapshot reports it
-            raise_interrupt(error)
-            return state, []
+        return self._decode(self.encode(state))
 
     def encode(self, state: S, /, max_checked: float = inf, expected: bytes = b"") -> bytes:
         """
@@ -110,13 +118,15 @@ class StateCodec(Generic[S]):
                 this was not checked.
         """
         try:
+            if self._may_lack_defaults:
+                set_defaults(state)
             data = self._encode(state)
             if data == expected:
                 data = expected
             if len(data) > max_checked:
                 return data
-            difference = find_difference(state, self.decode(data))
-            shared = _find_shared(state, set())
+            difference = find_difference(state, self._decode(data))
+            shared = None if difference else find_shared(state)
         except Exception as error:
             raise_interrupt(error)
             raise RecordTypeError(f"the state cannot be stored: {error}") from error
@@ -128,18 +138,22 @@ class StateCodec(Generic[S]):
         return data
 
 
-def _set_defaults(value: Any) -> None:
-    """Give each dataclass in a value its own attribute for every field, also where it is the key of a dict."""
-    items: Iterable[Any] = ()
-    kind: type = type(value)
-    if fields := fields_of(kind):
-        items = fields.get(value)
-        if is_dataclass(value) and hasattr(value, "__dict__"):
-            vars(value).update(zip(fields.names, items, strict=True))
-    elif isinstance(value, (dict, list, tuple, set, frozenset)):
-        items = value.items() if isinstance(value, dict) else value
-    for item in items:
-        _set_defaults(item)
+@contextmanager
+def _annotated(root: Shape) -> Iterator[None]:
+    """
+    Annotate the fields that are declared with a bare ``attr.ib()`` for a while, if msgspec needs that, as 0.19 does.
+
+    msgspec remembers the fields of a class once it has made a decoder for it.
+    """
+    with ExitStack() as undo:
+        for shape in root.walk():
+            if not hasattr(cls := shape.origin, "__attrs_attrs__") or not why_unsupported(cls):
+                continue
+            inherited = {name for base in cls.__mro__ for name in get_annotations(base)}
+            if lacking := {each.name: each.shape.annotation for each in shape.fields if each.name not in inherited}:
+                undo.callback(setattr, cls, "__annotations__", own := cls.__annotations__)
+                cls.__annotations__ = own | lacking
+        yield
 
 
 def _lower_model(value: Any) -> Any:
@@ -173,30 +187,3 @@ def _build_model(to_json: Callable[[Any], bytes], cls: Any, stored: Any) -> Any:
         body, unset = split_unset(body)
     restore_unset(model := model_functions(cls)[1](body), unset)
     return model
-
-
-def _find_shared(value: Any, seen: set[int]) -> Any:
-    """Return a mutable object that a value references twice, or ``None``. It would be restored as two."""
-    items: Iterable[Any]
-    kind: type = type(value)
-    if fields := fields_of(kind):
-        items = fields.get(value)
-    elif isinstance(value, dict):
-        items = value.values()
-    elif isinstance(value, (list, tuple, set)):
-        items = value
-    elif isinstance(value, bytearray):
-        items = ()
-    else:
-        return None
-    settings = getattr(kind, "__dataclass_params__", None) or getattr(kind, "__struct_config__", None)
-    is_frozen = getattr(settings, "frozen", False) or kind.__setattr__.__name__ == "_frozen_setattrs"  # attrs
-    if not (isinstance(value, tuple) or is_frozen or getattr(kind, "model_config", {}).get("frozen")):
-        if id(value) in seen:
-            return value
-        seen.add(id(value))
-    if not SIMPLE.issuperset(map(type, items)):
-        for item in items:
-            if (found := _find_shared(item, seen)) is not None:
-                return found
-    return None
