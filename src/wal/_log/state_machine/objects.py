@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import is_dataclass
+from functools import lru_cache
 from inspect import getattr_static, isdatadescriptor
 from itertools import chain, repeat
 from operator import attrgetter, contains
@@ -18,6 +19,7 @@ Level = dict[type, list[Any]]
 """The objects at one depth of a state, by class."""
 
 
+@lru_cache(maxsize=1024)
 def class_defaults(cls: Any) -> list[str]:
     """Return the fields of a dataclass that an instance may leave to its class. msgspec does not encode those."""
     if not (isinstance(cls, type) and is_dataclass(cls) and cls.__dictoffset__):
