@@ -28,6 +28,8 @@ from statistics import median
 from typing import Any
 from unittest.mock import patch
 
+import pydantic
+
 import wal
 from wal._disk.files import OperatingSystem
 
@@ -53,11 +55,30 @@ class Table:
     rows: dict[int, str] = field(default_factory=dict)
 
 
+class Order(pydantic.BaseModel):
+    item: str
+    paid: bool = False
+
+
+class Shop(pydantic.BaseModel, cache_strings=False):
+    """Otherwise pydantic would slowly fill its own table of 16,384 strings, which is no leak."""
+
+    placed: int = 0
+    orders: dict[str, Order] = {}
+
+
 REGISTRY = wal.RecordRegistry(entry=Put)
 
 
 def apply(table: Table, put: Put) -> None:
     table.rows[put.key] = put.value
+
+
+def place_order(shop: Shop, put: Put) -> None:
+    """Replace the oldest order with one under a new key."""
+    shop.placed += 1
+    shop.orders[f"order {shop.placed:09}"] = Order(item=put.value)
+    shop.orders.pop(f"order {shop.placed - SAVES:09}", None)
 
 
 class Disk(OperatingSystem):
@@ -139,12 +160,15 @@ class Machine(Service):
 
     index = 0
 
+    def definition(self) -> tuple[Any, Any]:
+        return apply, Table()
+
     def events(self) -> dict[str, Any]:
         return {"codec": wal.JSON(Put)}
 
     def open(self) -> Any:
         options = {"snapshot_every": SAVES, "keep_events": False, "fs": self.fs, **self.events()}
-        return wal.StateMachine(self.path, apply, Table(), **options)
+        return wal.StateMachine(self.path, *self.definition(), **options)
 
     def save(self, key: int) -> None:
         self.log.update(Put(self.index, key, TEXT))
@@ -157,6 +181,13 @@ class RecordMachine(Machine):
 
     def events(self) -> dict[str, Any]:
         return {"registry": REGISTRY}
+
+
+class ModelMachine(Machine):
+    """A state machine whose state is a pydantic model with unset fields, and has other keys in each snapshot."""
+
+    def definition(self) -> tuple[Any, Any]:
+        return place_order, Shop()
 
 
 class ValueLog(Service):
@@ -197,6 +228,7 @@ SERVICES = {
     "storage": Storage,
     "state machine": Machine,
     "state machine on records": RecordMachine,
+    "state machine with pydantic": ModelMachine,
     "value log": ValueLog,
     "queue": Jobs,
 }

@@ -260,5 +260,5 @@ def test_a_cycle_or_an_object_at_two_depths_is_refused():
     with pytest.raises(wal.RecordTypeError, match="referenced twice"):
         codec.encode(Node([leaf, Node([leaf])]))
     leaf.children += [leaf, leaf]
-    with pytest.raises(wal.RecordTypeError, match="recursion"):
+    with pytest.raises(wal.RecordTypeError, match="cannot be stored"):
         codec.encode(leaf)
