@@ -22,6 +22,11 @@ The manual of 0.1 imitated a crash by taking a few bytes off the last record, an
 
 Nor can segments show that their start is gone: that looks like a trim. For a queue, the tail is the witness of that too
 (rule 18 of ``shared_writer``). An outdated one may predate a trim, so it does not count.
+
+A copy that is put over another one leaves files of two times. A segment loses its zeros and its footer when it gets a
+successor, so one that still has them is from the earlier time. The witness is from the copy that came last. If it names
+a later segment, the old ones are *leftovers* that the log has purged since, as in a directory for daily backups.
+Otherwise a backup was put over its log, and to open that at its newest state would ignore the backup.
 """
 
 from __future__ import annotations
@@ -33,13 +38,14 @@ from itertools import pairwise
 from pathlib import Path
 
 from .._disk import processes
-from .._disk.files import OPERATING_SYSTEM, READ, File, FileSystem, is_from_handler, sync_directory
+from .._disk.files import CREATE, OPERATING_SYSTEM, READ, File, FileSystem, is_from_handler, sync_directory
 from .._errors import CorruptionError, SnapshotNotFoundError, TornWriteError, WALError, WALNotFoundError
+from .._segment.batch import LOG, QUEUE, STATE_MACHINE
 from .._segment.decoder import Decoder, Position
 from .._segment.ending import classify, ends_with_footer, was_closed
 from .._segment.format import ALIGNMENT
 from .directory import SegmentName, exists, first_needed, list_segments
-from .kinds import is_shared, value_before
+from .kinds import is_shared, read_head, read_metadata, value_before
 from .live import is_original
 from .tail import ATTEMPTS, FAILED, LIVE, NOTHING, TAIL, UNSYNCED, Tail, is_from_this_boot, is_latest, read_tail
 
@@ -206,22 +212,45 @@ def judge_gap(path: Path, before: SegmentName, after: SegmentName) -> Corruption
 
 
 def _judge_skipped(fs: FileSystem, path: Path, names: list[SegmentName]) -> CorruptionError | None:
-    """
-    Return a finding if the log ended in a segment that recovery may skip. An older copy was put over the log.
-
-    A segment loses its zeros and its footer before it gets a successor, and these show it without reading the records.
-    """
+    """Return a finding if the segments that recovery may skip show a backup over its log. This reads no records."""
     live = _read_live(fs, path) if names else None
     for name in names:
         with suppress(FileNotFoundError), File(fs, path / str(name), READ) as file:
             is_open = live and live[:2] == name and file.read(live.end, ALIGNMENT) == bytes(ALIGNMENT)
-            if is_open or ends_with_footer(file.read, file.size()):
+            is_passed = live and live[:2] > name
+            if is_open or (not is_passed and ends_with_footer(file.read, file.size())):
                 reason = (
                     "the log ended in this segment, but later ones exist. If a backup was copied over the log, put it"
                     " in an empty directory instead"
                 )
                 return CorruptionError(file.path, 0, reason)
     return None
+
+
+def _without_leftovers(fs: FileSystem, path: Path, names: list[SegmentName]) -> list[SegmentName]:
+    """
+    Drop the segments before the last gap if they are leftovers.
+
+    That takes a state machine or a truncated log, whose recovery checks that it needs none of them. A storage is read
+    from its snapshot on, and never sees the gap.
+    """
+    gaps = [position for position in range(1, len(names)) if judge_gap(path, names[position - 1], names[position])]
+    if gaps and (witness := read_tail(path / TAIL, fs) or _read_live(fs, path)):
+        with suppress(CorruptionError, FileNotFoundError):
+            head, before = read_head(fs, path, names[-1]), names[gaps[-1] - 1]
+            knows_start = head.metadata == STATE_MACHINE or head.truncation
+            if knows_start and witness[:2] > before and _was_last(fs, path, before):
+                return names[gaps[-1] :]
+    return names
+
+
+def _was_last(fs: FileSystem, path: Path, name: SegmentName) -> bool:
+    """Return whether a segment is intact, and still has its zeros or its footer."""
+    with File(fs, path / str(name), READ) as file:
+        segment = Decoder(file.read, file.size(), Position(0, None))
+        for _ in segment.blocks():
+            pass
+        return segment.end.offset < segment.size and classify(segment, file.path, is_last=False) is None
 
 
 def segments_after(fs: FileSystem, path: Path, start: int | SegmentName | None) -> list[SegmentName]:
@@ -250,12 +279,22 @@ def segments_after(fs: FileSystem, path: Path, start: int | SegmentName | None) 
                 raise SnapshotNotFoundError(start, reason)
             raise_fatal([_judge_skipped(fs, path, names[:-1][: position + 1])], Use.OPEN)
             names = names[position:]
+        else:
+            names = _without_leftovers(fs, path, names)
         gap = next(filter(None, (judge_gap(path, *pair) for pair in pairwise(names))), None)
         if not gap:
             return names
         if names == last:  # otherwise, the directory has changed while it was listed
             raise gap
         last = names
+
+
+def add_empty_witness(fs: FileSystem, path: Path) -> None:
+    """Give a backup an empty witness. If the backup is put over its log, that replaces the log's own."""
+    metadata = read_metadata(fs, path)
+    if metadata not in (None, LOG, QUEUE):  # in the last two, leftovers are an error anyway
+        with suppress(FileExistsError):
+            File(fs, path / (TAIL if metadata == STATE_MACHINE else LIVE), CREATE).close()
 
 
 def forget_witness(fs: FileSystem, path: Path) -> None:
