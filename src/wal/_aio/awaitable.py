@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Coroutine, Generator
+from functools import wraps
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from .._disk.ownership import Uncopyable
@@ -22,6 +23,43 @@ class Closable(Uncopyable, ABC):
 
     async def __aexit__(self, *_: object) -> None:
         await self.close()
+
+
+class Openable(Closable):
+    """
+    Is opened by ``async with`` or by ``await``, and either runs the ``__aenter__`` of a subclass.
+
+    That method may itself open the object with ``await self``, which must not run it again.
+    """
+
+    __entering = 0
+
+    @abstractmethod
+    async def _ensure_open(self) -> Self:
+        """Open this, unless it is open."""
+
+    async def __aenter__(self) -> Self:
+        return await self._ensure_open()
+
+    def __await__(self) -> Generator[Any, Any, Self]:
+        return (self._ensure_open() if self.__entering else self.__aenter__()).__await__()
+
+    def __init_subclass__(cls, **options: Any) -> None:
+        super().__init_subclass__(**options)
+        definer = next(base for base in cls.__mro__ if "__aenter__" in vars(base))
+        if definer is not cls and issubclass(definer, Openable):  # and not a mixin
+            return
+        own = vars(cls).get("__aenter__")
+
+        @wraps(cls.__aenter__)
+        async def enter(self: Any) -> Any:
+            self.__entering += 1
+            try:
+                return await (super(cls, self).__aenter__() if own is None else own.__get__(self)())
+            finally:
+                self.__entering -= 1
+
+        cls.__aenter__ = enter  # type: ignore[method-assign]
 
 
 _ClosableT = TypeVar("_ClosableT", bound=Closable)

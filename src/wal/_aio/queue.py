@@ -7,7 +7,7 @@ import asyncio
 import inspect
 import os
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Iterator
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -28,7 +28,7 @@ from .._queue.session import DRAIN_POLL_S, Session
 from .._queue.workers import Standby, check_run, log_failure
 from .._remote.store import Store
 from .._times import Duration, timeout
-from .awaitable import Closable
+from .awaitable import Openable
 from .batcher import Append, Batcher, append_group
 from .dispatcher import AsyncDispatcher, TaskPool
 from .worker import Worker, refuse_in_loop
@@ -36,7 +36,7 @@ from .worker import Worker, refuse_in_loop
 V = TypeVar("V")
 
 
-class Queue(Closable, Generic[V]):
+class Queue(Openable, Generic[V]):
     """
     A durable job queue for asyncio::
 
@@ -78,10 +78,7 @@ class Queue(Closable, Generic[V]):
         self._is_closing = False  # no more jobs are taken
         self._closing: asyncio.Task[None] | None = None
 
-    def __await__(self) -> Generator[Any, Any, Self]:
-        return self.__aenter__().__await__()
-
-    async def __aenter__(self) -> Self:
+    async def _ensure_open(self) -> Self:
         if self._opened is None:
             worker = Worker(self._path)
             queue = await worker.open(self._new_queue, SyncQueue.close)
