@@ -16,7 +16,7 @@ from importlib import import_module
 from importlib.machinery import ModuleSpec
 from inspect import iscoroutinefunction
 from types import GenericAlias, ModuleType
-from typing import Any, NamedTuple, TypeVar, cast
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
 
 from ._errors import OperationalError, StoreRefusedError, UsageError
 
@@ -259,6 +259,13 @@ def run_legacy_command(arguments: Sequence[str]) -> int | None:
     if command in ("archive", "stat") or has_flag or (names_archive and not has_options):
         return int(_resolve("commands.run")(arguments))
     return None
+
+
+if not TYPE_CHECKING:  # to a type checker, these imports would make one cycle of the whole library
+
+    def _name_adapters() -> None:
+        """Never called. Freezers such as PyInstaller include only the modules that an import statement names."""
+        from ._compat import archive, cluster, inspection, names, old_replica, options, retention, snapshots  # noqa: F401
 
 
 def old_replicas() -> Any:

@@ -17,7 +17,6 @@ import re
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
-from importlib import import_module
 from itertools import islice
 from typing import Any, NamedTuple, TypeVar
 
@@ -30,7 +29,7 @@ from ..store import Series, Store
 
 obstore: Any = None
 with suppress(ModuleNotFoundError):
-    obstore = import_module("obstore")
+    import obstore
 
 REQUESTS = 32
 """How many objects are read or deleted at the same time."""

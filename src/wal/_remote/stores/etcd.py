@@ -14,7 +14,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import partial
-from importlib import import_module
 from typing import Any
 
 from ..._deprecation import LegacyFormatError
@@ -27,7 +26,7 @@ from ..store import Series, Store
 
 grpc: Any = None
 with suppress(ModuleNotFoundError):
-    grpc = import_module("grpc")
+    import grpc  # type: ignore[no-redef]
 
 MAX_REQUEST_BYTES = 3 << 19
 """etcd's default of ``--max-request-bytes``."""

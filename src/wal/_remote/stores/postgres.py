@@ -15,7 +15,6 @@ import os
 import re
 from collections.abc import Generator, Iterator, Sequence
 from contextlib import suppress
-from importlib import import_module
 from typing import Any
 
 from ..._disk.clock import monotonic
@@ -26,7 +25,7 @@ from ..store import Series, Store
 
 psycopg: Any = None
 with suppress(ModuleNotFoundError):
-    psycopg = import_module("psycopg")
+    import psycopg
 
 REQUEST_S = 10.0
 """
