@@ -81,6 +81,73 @@ def test_an_error_for_one_key_of_a_delete_is_classified(failing, code, error):
         failing(200, code).delete([1])
 
 
+@pytest.fixture
+def stopping(monkeypatch):
+    """A series of 900 objects, which deletes a list only up to the first missing or ``failing`` key, as GCS does."""
+    import obstore
+
+    def delete_until_error(bucket, paths):
+        for path in paths:
+            sent.append(path)
+            obstore.head(bucket, path)
+            if failing(len(sent)):
+                raise obstore.exceptions.GenericError("status code: 503 Service Unavailable")
+            delete(bucket, path)
+
+    def series(fails):
+        nonlocal failing
+        failing = fails
+        return stored, sent
+
+    stored, delete, sent, failing = ObjectStore("memory:///").series("log"), obstore.delete, [], None
+    for number in range(1, 901):
+        stored.create(number, b"")
+    monkeypatch.setattr(obstore, "delete", delete_until_error)
+    return series
+
+
+def test_a_delete_gets_past_missing_and_failing_keys_without_starting_over(stopping):
+    series, sent = stopping(lambda count: count % 150 == 0)
+    for _ in range(2):
+        series.delete([7])
+    series.delete([number for number in range(1, 601) if number != 300])
+    assert list(series.numbers()) == [300, *range(601, 901)]
+    assert len(sent) < 620
+
+
+def test_a_delete_that_makes_no_progress_raises(stopping):
+    series, sent = stopping(lambda count: count > 3)
+    with pytest.raises(wal.StoreUnavailableError, match="503"):
+        series.delete(range(1, 11))
+    assert (next(series.numbers()), len(sent)) == (4, 5)
+
+
+def test_a_delete_misses_no_key_if_the_server_does_not_sort(stopping, monkeypatch):
+    series, _ = stopping(lambda count: count == 2)
+    listed = series._list
+    with monkeypatch.context() as patch:
+        patch.setattr(series, "_list", lambda start: reversed(list(listed(start))))
+        series.delete(range(1, 11))
+    assert next(series.numbers()) == 11
+
+
+@pytest.mark.parametrize("server", ["s3", "azure"])
+@pytest.mark.server
+@pytest.mark.slow
+def test_a_bulk_delete_ignores_missing_objects(request, server):
+    series = request.getfixturevalue(server).store("gaps").series("log")
+    for number in 2, 300, 599, 600:
+        series.create(number, b"")
+    series.delete(range(1, 600))
+    assert list(series.numbers()) == [600]
+
+
+def test_an_old_obstore_is_refused_with_advice(monkeypatch):
+    monkeypatch.setattr("obstore.__version__", "0.10.1")
+    with pytest.raises(ModuleNotFoundError, match="pip install -U obstore"):
+        ObjectStore("memory:///")
+
+
 @pytest.mark.parametrize(
     ("raised", "error"),
     [

@@ -14,6 +14,7 @@ Upload restore points of a local log. See ``points`` for the format. These rules
 from __future__ import annotations
 
 import json
+import threading
 import time
 from contextlib import suppress
 from dataclasses import replace
@@ -72,6 +73,7 @@ class ReplicaWriter:
         retains: Whether the log must keep its segments until they are replicated.
         spawn: Runs large snapshot uploads and deletions beside the points. By default, ``copy`` does all of them.
         interval_s: How often ``copy`` will be called, for monitoring.
+        closing: Is set when the replicator starts to close, which cuts the deletions short.
     """
 
     def __init__(
@@ -85,6 +87,7 @@ class ReplicaWriter:
         retains: bool = True,
         spawn: Spawn | None = None,
         interval_s: float = 0.0,
+        closing: threading.Event | None = None,
     ) -> None:
         self._fs, self._store, self._retains = fs, store, retains
         self._capture = Capture(fs, path)
@@ -124,7 +127,9 @@ class ReplicaWriter:
             self._chain_bytes = self._points.extent.written_bytes - base.written_bytes
         self.uploads = Uploads(store, self._points, self._manifest, self._blob_bytes)
         self.snapshots = SnapshotUploads(self._capture, self.uploads, spawn, is_in_doubt=newest.is_in_doubt)
-        self.expiry = Expiry(self._capture, store, self._points, self.uploads, keep_s, spawn)
+        self.expiry = Expiry(
+            self._capture, store, self._points, self.uploads, keep_s, spawn, closing or threading.Event()
+        )
 
     def _take_over(self, owner: str) -> None:
         store = self._store

@@ -110,6 +110,7 @@ class Replicator(Uncopyable, Closing):
 
     def _open(self) -> ReplicaWriter:
         options: dict[str, Any] = {"retains": self._retains, "spawn": self._spawn, "interval_s": self._interval_s or 0}
+        options["closing"] = self._closing
         writer = ReplicaWriter(OPERATING_SYSTEM, self.path, self._store, self._keep_s, self._owner, **options)
         self._owner, self._copied = writer.owner, writer.copied
         return writer
@@ -173,6 +174,7 @@ class Replicator(Uncopyable, Closing):
             if (error := upload.done.exception()) is not None:  # this waits without the lock, so that points go on
                 with self._lock:
                     self._writer = None if self._writer is writer else self._writer
+                    writer.uploads.failure = error
                 raise error
         self._copy()
 
@@ -247,6 +249,8 @@ class Replicator(Uncopyable, Closing):
         """
         Replicate what is left, then stop. Closing twice has no effect.
 
+        This waits for the deletion of at most about 1,000 expired objects. The next replicator deletes the rest.
+
         If this raises, the replica may be incomplete; the replicator is closed regardless.
 
         Safe to call from a signal handler. If the handler interrupted ``sync``, closing is deferred until it ends.
@@ -262,7 +266,7 @@ class Replicator(Uncopyable, Closing):
             self._sync()
             with self._lock:
                 if self._writer:
-                    self._writer.expiry.tidy(to_the_end=True)
+                    self._writer.expiry.tidy(is_last=True)
         finally:
             self._is_closed = True
             if self._writer:

@@ -52,6 +52,7 @@ from .._errors import (
 )
 from .objects import WENT_BACK, LogObject, LogObjects
 from .store import Store
+from .trimming import Trimming
 
 HEAD_BYTES = 16 << 10
 """An object has at most this many bytes besides its records."""
@@ -99,7 +100,7 @@ def open_log(store: Store, new: LogObject, check: Callable[[LogObject], object])
         if fence:
             _check_conditional_writes(objects, fence)
             if _is_last(objects, fence):
-                return LogOwner(objects, fence, claim)
+                return LogOwner(store, objects, fence, claim)
 
 
 def create_claim(objects: LogObjects, claims: list[int], last: LogObject | None) -> int:
@@ -175,7 +176,7 @@ class LogOwner:
     If ``append`` raises, the log must be opened again. Only one thread may call it at a time.
     """
 
-    def __init__(self, objects: LogObjects, fence: LogObject, claim: int) -> None:
+    def __init__(self, store: Store, objects: LogObjects, fence: LogObject, claim: int) -> None:
         self.objects = objects
         self.max_bytes = self.objects.requests.max_bytes - HEAD_BYTES
         """The most bytes of records in an object."""
@@ -186,8 +187,7 @@ class LogOwner:
         self._claimed = fence.number  # the last object when that was created
         self._claims = objects.claims.series  # nobody waits for these requests
         self._next_check = monotonic() + OWNER_CHECK_S
-        self._trimmed = fence.trimmed or 1
-        self._fences: set[int] = set()  # those that ``trim`` must keep; it looks for them when it is first called
+        self.trimming = Trimming(store, objects, fence)
 
     @property
     def next_number(self) -> int:
@@ -211,7 +211,7 @@ class LogOwner:
         if monotonic() >= self._next_check:
             with suppress(StoreUnavailableError, StoreRefusedError):  # the next request will tell
                 self._look_for_claims()
-        made = LogObject(number, fence.owner, fence.kind, "", fence.number, self._trimmed, data, records)
+        made = LogObject(number, fence.owner, fence.kind, "", fence.number, self.trimming.done, data, records)
         is_created, found = self.objects.requests.create(number, made.encode(), self.last.start)
         if not is_created:
             if found is None and not self.objects.requests.numbers(number):
@@ -258,19 +258,3 @@ class LogOwner:
             # If the answer is lost, or another process is faster, the next look finds out.
             self._claims.create(self._claim + 1, LogObject(self._claim + 1, self.fence.owner, data=last).encode())
         self._next_check = monotonic() + OWNER_CHECK_S
-
-    def trim(self, before: int) -> None:
-        """Delete all objects before a number, except fences. The last object must say that the log starts there."""
-        if before <= self._trimmed:
-            return
-        self._fences = self._fences or self._find_fences()
-        self.objects.requests.delete([number for number in range(self._trimmed, before) if number not in self._fences])
-        self._trimmed = before
-
-    def _find_fences(self) -> set[int]:
-        """Find all fences since the last object that was deleted. Each one refers to the one before."""
-        number, fences = self.fence.number, set()
-        while number >= self._trimmed:
-            fences.add(number)
-            number = self.objects.read(number).opened
-        return fences

@@ -18,6 +18,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
+from functools import partial
 from itertools import islice
 from typing import TypeVar
 
@@ -28,7 +29,9 @@ from .store import ProbedSeries, Series
 
 FIRST_PAUSE_S = 0.02
 MAX_PAUSE_S = 1.0
-MAX_DISCARDED = 1000  # one page of a listing
+
+SLICE = 1000
+"""How many objects are deleted at a time: one page of a listing, and one bulk delete of S3."""
 
 _T = TypeVar("_T")
 _longest_s = ContextVar("longest_s", default=math.inf)
@@ -127,7 +130,9 @@ class RepeatedRequests:
                 backoff.pause(error)
 
     def delete(self, numbers: Sequence[int]) -> None:
-        self._repeat(lambda: self.series.delete(numbers))
+        """Delete objects in slices, so that a failure repeats only one of them."""
+        for first in range(0, len(numbers), SLICE):
+            self._repeat(partial(self.series.delete, numbers[first : first + SLICE]))
 
     def discard_before(self, number: int, listed: Sequence[int] = ()) -> None:
         """
@@ -137,7 +142,7 @@ class RepeatedRequests:
         """
         try:
             if number > 1:
-                oldest = islice(listed or self.series.numbers(), MAX_DISCARDED)
+                oldest = islice(listed or self.series.numbers(), SLICE)
                 self.series.delete([old for old in oldest if old < number])
         except (StoreRefusedError, StoreUnavailableError) as error:
             extra = attributes("not_removed", error=error)

@@ -32,7 +32,10 @@ with suppress(ModuleNotFoundError):
     import obstore
 
 REQUESTS = 32
-"""How many objects are read or deleted at the same time."""
+"""How many objects are read at the same time."""
+
+SORTED_KEYS = 100
+"""Some servers list in no particular order. This many ascending keys in a row show that a server sorts."""
 
 FEW, MUCH_BYTES = 4, 4 << 20
 """If as many bytes were read at the same time, read only a few objects, or they may not arrive before the timeout."""
@@ -227,12 +230,35 @@ class ObjectSeries(Series):
                 raise LegacyFormatError(self._name)
 
     def delete(self, numbers: Sequence[int]) -> None:
-        with ThreadPoolExecutor(REQUESTS, "wal-delete") as pool:
-            list(_map(pool, self._delete, numbers))
+        # obstore reports only the first key that fails, and may drop the rest of the list. On Azure and Google Cloud
+        # Storage a missing key is such a failure, so sending the same list again would never get any further.
+        while numbers:
+            try:
+                self._delete_listed(numbers)
+                return
+            except StoreUnavailableError:
+                left = self._existing(numbers) if len(numbers) > 1 else numbers
+                if len(left) == len(numbers):
+                    raise
+                numbers = left
 
-    def _delete(self, number: int) -> None:
-        with _request(self._name), suppress(FileNotFoundError):
-            obstore.delete(self._bucket, self._path(number))
+    def _delete_listed(self, numbers: Sequence[int]) -> None:
+        with _request(self._name):
+            try:
+                obstore.delete(self._bucket, [self._path(number) for number in numbers])
+            except FileNotFoundError as error:
+                if len(numbers) > 1:
+                    raise StoreUnavailableError(f"{self._name}: {_Failure.of(error).reason}") from error
+
+    def _existing(self, numbers: Sequence[int]) -> list[int]:
+        """Return those of the numbers that have an object, without listing the rest of the series."""
+        wanted, last = set(numbers), max(numbers)
+        listed, found = self._list(min(numbers)), set()
+        while some := list(islice(listed, SORTED_KEYS)):
+            found |= wanted.intersection(some)
+            if some[0] > last and some == sorted(some):
+                break
+        return sorted(found)
 
 
 class ObjectStore(Store):
@@ -260,6 +286,8 @@ class ObjectStore(Store):
     ) -> None:
         if obstore is None:
             raise ModuleNotFoundError("object storage needs obstore: pip install obstore", name="obstore")
+        if [*map(int, obstore.__version__.split(".")[:2])] < [0, 11]:  # it would reject ``read_timeout`` obscurely
+            raise ModuleNotFoundError("object storage needs obstore 0.11: pip install -U obstore", name="obstore")
         self.name = _without_secrets(url).rstrip("/")
         self.timeout_s = seconds("timeout_s", timeout_s)
         self._poll_s = seconds("poll_s", poll_s)
@@ -272,8 +300,6 @@ class ObjectStore(Store):
         def connect(silence_s: float) -> Any:
             silence_ms = math.ceil(1000 * silence_s)
             timeouts = {"read_timeout": f"{silence_ms}ms", "timeout": f"{100 * silence_ms}ms"}
-            if [*map(int, obstore.__version__.split(".")[:2])] < [0, 11]:  # it limits only whole requests
-                timeouts = {"timeout": f"{silence_ms}ms"}
             defaults = {"allow_http": True} | ({} if "timeout" in client_options else timeouts)
             with _translated_errors(self.name):
                 return obstore.store.from_url(url, client_options=defaults | client_options, **options)

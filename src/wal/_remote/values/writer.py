@@ -18,6 +18,7 @@ from ..._errors import (
 from ..._segment.batch import LOG, STATE_MACHINE, pack
 from ..log import open_log
 from ..objects import LogObject, LogObjects
+from ..requests import SLICE
 from ..store import Store
 from .extent import KINDS, Extent
 from .stored_values import StoredValues
@@ -168,4 +169,9 @@ class ValueWriter(StoredValues):
 
     def delete_trimmed(self) -> None:
         """Delete the objects before the start of the log. One thread at a time may call this, also during a commit."""
-        self.log.trim(self._extent.start)
+        while self.delete_slice(SLICE):
+            pass
+
+    def delete_slice(self, count: int) -> int:
+        """Do a part of ``delete_trimmed``, for up to ``count`` objects. Return how many it has passed; 0 at the end."""
+        return self.log.trimming.advance(self._extent.start, count, self.log.last)

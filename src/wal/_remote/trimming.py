@@ -1,0 +1,71 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+Deleting the objects before the start of a log, in slices. Fences stay: see rule 3 of ``log``.
+
+Each new object of the log says how far the deletion has got. But an idle log gets none, and neither does one that is
+about to be closed. So a deletion that is unfinished, or a whole slice ahead of the last object, leaves a *bookmark*: an
+object in the series ``trimmed``, whose number is that of the next object to delete. A bookmark stays true whoever owns
+the log, and losing one only makes the next owner delete some objects again.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from .._errors import StoreRefusedError, StoreUnavailableError
+from .objects import LogObject, LogObjects
+from .requests import SLICE, RepeatedRequests
+from .store import Store
+
+
+class Trimming:
+    """
+    The deletions of a log's owner. Only one thread may call it at a time.
+
+    Attributes:
+        done: All objects before this one were deleted, except fences.
+    """
+
+    def __init__(self, store: Store, objects: LogObjects, fence: LogObject) -> None:
+        self._store, self._objects, self._fence = store, objects, fence
+        self.done = fence.trimmed or 1
+        self._fences: set[int] | None = None
+
+    def advance(self, start: int, count: int, last: LogObject) -> int:
+        """
+        Delete up to ``count`` objects, and return how many were passed. That is 0 if none is left.
+
+        Args:
+            start: Where the log starts. An object must say so.
+            count: At most ``SLICE``.
+            last: The last object of the log.
+        """
+        if self.done >= start:
+            return 0
+        if self._fences is None:
+            if start - self.done >= SLICE:
+                self.done = max([self.done, *(each for each in self._bookmarks().numbers() if each <= start)])
+            self._fences = self._find_fences()
+        numbers = range(self.done, min(self.done + count, start))
+        self._objects.requests.delete([number for number in numbers if number not in self._fences])
+        self.done = numbers.stop
+        if numbers and (self.done < start or self.done - (last.trimmed or 1) >= SLICE):
+            self._leave_bookmark()
+        return len(numbers)
+
+    def _bookmarks(self) -> RepeatedRequests:
+        return RepeatedRequests(self._store.series("trimmed"), self._store.timeout_s)
+
+    def _leave_bookmark(self) -> None:
+        bookmarks = self._bookmarks()
+        with suppress(StoreRefusedError, StoreUnavailableError):  # a full store must still be able to delete
+            bookmarks.series.create(self.done, LogObject(self.done, self._fence.owner).encode())
+            bookmarks.discard_before(self.done)
+
+    def _find_fences(self) -> set[int]:
+        """Find all fences since the last object that was deleted. Each one refers to the one before."""
+        number, fences = self._fence.number, set()
+        while number >= self.done:
+            fences.add(number)
+            number = self._objects.read(number).opened
+        return fences
