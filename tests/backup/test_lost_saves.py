@@ -72,6 +72,23 @@ def test_saves_that_were_never_synced_are_not_reported_as_lost(memory, caplog):
     assert (run("verify", memory)[0], last_index(memory), events(caplog)) == (Exit.OK, 4, [])
 
 
+@pytest.mark.posix("writing to a segment that is locked")
+@pytest.mark.parametrize("kind", ["values", "wal"])
+@pytest.mark.parametrize("has_boot_id", [False, True])
+def test_a_damaged_open_log_without_syncs_is_not_copied_as_a_shorter_one(memory, monkeypatch, kind, has_boot_id):
+    monkeypatch.setattr("wal._disk.processes.boot_id", lambda: 7 * has_boot_id)
+    path = memory / "log"
+    with wal.open(path, sync=False) if kind == "values" else wal.WAL.create(path, sync=False) as log:
+        for index in range(1, 21):
+            log.append(b"x" * 1000) if kind == "values" else log.save(None, [Entry(index, b"x" * 1000)])
+        with segments(path)[-1].open("r+b") as file:
+            file.seek(5500)
+            file.write(b"?")
+        with pytest.raises(wal.CorruptionError):
+            wal.Replicator(path, MemoryStore()).close()
+        assert run("copy", path, memory / "copy")[0] == Exit.FOUND
+
+
 @pytest.mark.parametrize("size", [0, 200])
 def test_a_value_log_that_has_lost_its_end_is_not_replicated_silently(memory, size):
     with wal.open(memory) as log:

@@ -21,8 +21,9 @@ from .._disk.files import OPERATING_SYSTEM, READ, File, FileSystem
 from .._engine.directory import SegmentName
 from .._engine.findings import Use, segments_after
 from .._engine.kinds import is_shared, read_head, value_before
+from .._engine.locks import has_writer
 from .._engine.saves import SaveReader, retry_if_purged
-from .._engine.tail import CONSUMERS, FAILED, LIVE, TAIL, PublishedEnd, is_from_this_boot, read_tail
+from .._engine.tail import CONSUMERS, FAILED, LIVE, TAIL, PublishedEnd, Tail, is_from_this_boot, read_tail
 from .._errors import CorruptionError
 from .._log.local.position import position_files
 from .._segment.batch import MAX_HEADER_BYTES, read_header
@@ -100,8 +101,14 @@ def check_whole(reader: SaveReader, fs: FileSystem = OPERATING_SYSTEM) -> None:
     Without syncs, a power cut may cost acknowledged saves. But if there was none since they were written, it is damage.
     """
     tail = read_tail(reader.directory / (TAIL if reader.limit else LIVE), fs)
-    is_current = tail and not tail.flags & FAILED and is_from_this_boot(tail)
+    is_current = tail and not tail.flags & FAILED and (is_from_this_boot(tail) or _is_ahead_and_open(reader, tail, fs))
     reader.check_end(Use.COPY, is_current=bool(is_current))
+
+
+def _is_ahead_and_open(reader: SaveReader, tail: Tail, fs: FileSystem) -> bool:
+    """Without a boot id, as on macOS and Windows, a live writer shows that there was no power cut since its tail."""
+    is_ahead = (tail.sequence, tail.end) > (reader.name.sequence, reader.segment.end.offset)
+    return not tail.boot and is_ahead and has_writer(reader.directory, fs=fs)  # last, since probing a lock takes time
 
 
 def read_durable(
