@@ -146,6 +146,24 @@ def test_a_storage_in_a_store(tmp_path: Path) -> None:
         assert run("verify", url)[0] == Exit.FOUND
 
 
+@pytest.mark.parametrize("is_released", [False, True])
+def test_verify_reads_every_retained_object_of_a_storage(memory, is_released):
+    """Also those that the newest snapshot covers: a fallback or a new version of a state machine needs them."""
+    url = (memory / "node").as_uri()
+    with wal.open_storage(url, retention=wal.Retention(snapshots=2))[0] as storage:
+        for index in range(1, 8):
+            storage.save(wal.CommitState(index), [wal.Entry(index)])
+            if index % 2 == 0:
+                storage.save_snap(snapshot := wal.SnapshotData(index, b"state"))
+        if is_released:
+            storage.release(snapshot)
+    assert run("verify", url)[0] == Exit.OK
+    for file in sorted((memory / "node" / "log").iterdir())[:-1]:
+        file.rename(memory / "aside")
+        assert run("verify", url)[0] == Exit.FOUND, file
+        (memory / "aside").rename(file)
+
+
 def test_a_guessed_index_selects_no_rows(tmp_path: Path) -> None:
     @dataclass
     class Order(wal.LogEntry):

@@ -255,7 +255,9 @@ class RemoteRows:
 
     def verify(self) -> int:
         """
-        Read everything, and return how many values or records there are; of a copy, how many files.
+        Read all that is retained, and return how many values or records there are.
+
+        Of a replica, read and count the files of the latest state.
 
         Raises:
             CorruptionError: Something is damaged or missing.
@@ -265,4 +267,8 @@ class RemoteRows:
             self.is_in_doubt = replica.points.newest.is_in_doubt
             return replica.verify()
         StoredSnapshots(self._store, self._values).verify()
-        return sum(1 for _ in self.read())
+        self._objects.read(1)  # never deleted: it has the metadata, and marks the store as being in use
+        while True:
+            # Unlike ``read``, this includes what a snapshot covers. A state machine with a new version replays that.
+            with suppress(CompactedError):
+                return sum(1 for _ in self._rows(self._values.cursor(self._values.first_index)))
