@@ -14,7 +14,7 @@ from ..._rows.remote import RemoteRows, StoredStatus, restorable_status
 from ..arguments import SEARCH_HELP, AsJson, argument, location
 from ..exits import Exit, for_each
 from ..monitoring.findings import findings
-from ..monitoring.monitor import SAMPLES, Monitor
+from ..monitoring.monitor import SAMPLES, Monitor, report_denied
 from ..monitoring.table import table_lines
 from ..output import complain, say, say_json
 from ..progress import progress_bar
@@ -50,7 +50,7 @@ def ls(
                 if status := restorable_status(path):
                     stored.append(status)
                 raise
-        elif Path(path).exists():
+        elif _exists(path):
             check_not_a_store(local_path(path))
             directories.append(Path(path))
         else:
@@ -59,10 +59,12 @@ def ls(
         return Exit.OK
 
     code = for_each(paths, find) if paths else Exit.OK
+    monitor = Monitor(directories)
     with progress_bar("Measuring"):
-        statuses = Monitor(directories).measure(MEASURED_S / (SAMPLES - 1), SAMPLES) if directories or not paths else []
+        statuses = monitor.measure(MEASURED_S / (SAMPLES - 1), SAMPLES) if directories or not paths else []
+    report_denied(monitor.denied.values())
     if not statuses and not stored:
-        if code is Exit.OK:
+        if code is Exit.OK and not monitor.denied:
             if paths:
                 complain(f"There is no log in {', '.join(paths)}.")
             else:
@@ -81,3 +83,12 @@ def ls(
         say()
         say("This is a quick check. Use wal verify to scan a whole log for damage.")
     return Exit.FOUND if any(map(findings, statuses)) else code
+
+
+def _exists(path: str) -> bool:
+    """Raise ``PermissionError`` if that is unknown, which ``Path.exists`` no longer does in Python 3.14."""
+    try:
+        Path(path).stat()
+    except (FileNotFoundError, NotADirectoryError):
+        return False
+    return True

@@ -14,7 +14,7 @@ import typer
 from ..arguments import SearchPaths
 from ..exits import Exit
 from ..monitoring.findings import findings
-from ..monitoring.monitor import Monitor
+from ..monitoring.monitor import Monitor, report_denied
 from ..monitoring.status import LogStatus, ReplicaStatus
 from ..output import complain, say, write_output
 
@@ -82,7 +82,12 @@ class Collector:
         from prometheus_client.core import GaugeMetricFamily, HistogramMetricFamily
 
         with self._lock:
-            statuses = self._monitor.measure(0, 1)
+            known = self._monitor.denied
+            statuses, denied = self._monitor.measure(0, 1), self._monitor.denied
+            report_denied(error for path, error in denied.items() if path not in known)
+        unreadable = GaugeMetricFamily("wal_unreadable", "A directory that the exporter may not read.", labels=["log"])
+        for directory in denied:
+            unreadable.add_metric([_label(directory)], 1)
         gauges = {name: GaugeMetricFamily(name, text, labels=["log"]) for name, (text, _) in GAUGES.items()}
         for name, (text, _) in REPLICA_GAUGES.items():
             gauges[name] = GaugeMetricFamily(name, text, labels=["log", "replica"])
@@ -90,7 +95,7 @@ class Collector:
         lag = GaugeMetricFamily("wal_consumer_lag", "Values still to read.", labels=["log", "consumer"])
         jobs = GaugeMetricFamily("wal_jobs", "Jobs of a queue.", labels=["log", "state"])
         for log in statuses:
-            path = str(log.path).encode(errors="replace").decode()
+            path = _label(log.path)
             for name, (_, value) in GAUGES.items():
                 gauges[name].add_metric([path], value(log))
             for replica in log.replicas:
@@ -105,4 +110,8 @@ class Collector:
                 syncs.add_metric([path], list(zip(bounds, counts, strict=True)), None)
             for consumer in log.consumers:
                 lag.add_metric([path, consumer.name], consumer.lag)
-        return [*gauges.values(), syncs, lag, jobs]
+        return [*gauges.values(), syncs, lag, jobs, unreadable]
+
+
+def _label(path: Path) -> str:
+    return str(path).encode(errors="replace").decode()

@@ -9,12 +9,12 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 from ..arguments import SearchPaths
-from ..exits import Exit
+from ..exits import Exit, describe
 from ..monitoring.findings import Severity, findings
 from ..monitoring.monitor import SAMPLES, Monitor
 from ..monitoring.status import LogStatus
 from ..monitoring.table import fit_height, table_lines
-from ..output import write_output
+from ..output import visible, write_output
 
 
 def top(paths: SearchPaths = None) -> Exit:
@@ -32,7 +32,8 @@ def top(paths: SearchPaths = None) -> Exit:
         while True:
             statuses = sorted(monitor.measure(0.1, samples), key=_severity)
             title = time.strftime("wal top   %H:%M:%S   Ctrl-C to quit")
-            draw([title, "", *table_lines(statuses)])
+            denied = [visible(describe(error)) for error in monitor.denied.values()]
+            draw([title, "", *table_lines(statuses), *denied])
             samples = 1
             time.sleep(1)
 

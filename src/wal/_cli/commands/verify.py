@@ -27,7 +27,7 @@ from ..._storage.layout import find_files
 from ..._storage.recovery import read_file_storage
 from ..arguments import AsJson, LogLocations, RegistryOption
 from ..exits import ArgumentsError, Exit, for_each, report_damage
-from ..monitoring.monitor import find_logs
+from ..monitoring.monitor import Denied, find_logs, report_denied
 from ..output import complain, explain, say, say_json
 from ..progress import progress_bar
 from ..snapshots import explain_external_snapshots, explain_unchecked
@@ -60,7 +60,9 @@ def verify(paths: LogLocations, registry: RegistryOption = None, as_json: AsJson
         if is_url(location):
             return _verify_remote(location, registry, as_json=as_json)
         path = Path(location)
-        logs = [path] if wal.exists(path) else find_logs([path]) or [path]
+        denied: Denied = {}
+        logs = [path] if wal.exists(path) else find_logs([path], denied) or [path]
+        report_denied(denied.values())
         return for_each(logs, partial(_verify_local, registry=registry, as_json=as_json))
 
     return for_each(paths, check)

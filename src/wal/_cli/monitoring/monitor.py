@@ -5,14 +5,16 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from ..._disk.files import OPERATING_SYSTEM
 from ..._disk.processes import lock_table, open_files
 from ..._engine.findings import had_log
 from ..._engine.tail import LIVE, TAIL
+from ..exits import describe, next_step
+from ..output import complain
 from .meter import Meter
 from .status import LogStatus
 
@@ -20,47 +22,85 @@ SAMPLES = 9
 """Rates and latencies are computed over this many samples."""
 
 
-def find_logs(paths: Sequence[Path]) -> list[Path]:
-    """Return the logs in and below some directories; by default those that a process has open for appending."""
-    found = [Path(name) for name in (() if paths else open_files()) if os.path.isdir(name) and _is_log(Path(name))]
+Denied = dict[Path, PermissionError]
+"""The directories that this user may not read. Each is a log, or may have some."""
+
+
+def find_logs(paths: Sequence[Path], denied: Denied) -> list[Path]:
+    """
+    Return the logs in and below some directories; by default those that a process has open for appending.
+
+    What cannot be searched is added to ``denied``.
+    """
+
+    def note(error: OSError) -> None:
+        # Most mount points have a lost+found, which only root can read.
+        if isinstance(error, PermissionError) and Path(error.filename).name != "lost+found":
+            denied[Path(error.filename)] = error
+
+    opened = () if paths else map(Path, open_files())
+    found = [path for path in opened if os.path.isdir(path) and _is_log(path, {})]
     for path in paths:
-        for name, directories, _ in os.walk(path.resolve()):
-            if _is_log(Path(name)):
+        for name, directories, _ in os.walk(path.resolve(), onerror=note):
+            if _is_log(Path(name), denied):
                 found.append(Path(name))
                 directories.clear()
     return sorted(set(found))
 
 
-def _is_log(path: Path) -> bool:
-    with suppress(OSError):  # it may be unreadable
+def _is_log(path: Path, denied: Denied) -> bool:
+    with suppress(OSError), _unless_gone_or_denied(path, denied):
         is_pipe = (path / TAIL).is_fifo() or (path / LIVE).is_fifo()  # of another program; opening it would block
         return not is_pipe and had_log(OPERATING_SYSTEM, path)
     return False
 
 
+@contextmanager
+def _unless_gone_or_denied(path: Path, denied: Denied) -> Iterator[None]:
+    try:
+        yield
+    except FileNotFoundError:
+        pass
+    except PermissionError as error:
+        denied[path] = error
+
+
+def report_denied(errors: Iterable[PermissionError]) -> None:
+    """Say what was left out for lack of permission."""
+    for error in errors:
+        complain(describe(error), next_step(error))
+
+
 class Monitor:
-    """The state of some logs, as it changes."""
+    """
+    The state of some logs, as it changes.
+
+    Attributes:
+        denied: What the last measurement has left out.
+    """
 
     def __init__(self, paths: list[Path] | None) -> None:
         self._paths = paths or []
         self._meters: dict[Path, Meter] = {}
+        self.denied: Denied = {}
 
     def measure(self, pause_s: float, looks: int) -> list[LogStatus]:
         """Look at all logs several times, and return how they are doing."""
-        logs = find_logs(self._paths)
+        self.denied = {}
+        logs = find_logs(self._paths, self.denied)
         self._meters = {path: self._meters.get(path) or Meter(path, SAMPLES) for path in logs}
         for look in range(looks):
             if look:
                 time.sleep(pause_s)
             locks = lock_table()
-            for path in list(self._meters):
-                try:
-                    self._meters[path].look(locks)
-                except (FileNotFoundError, PermissionError):
-                    del self._meters[path]  # it was removed, or belongs to another user
+            meters, self._meters = self._meters, {}
+            for path, meter in meters.items():
+                with _unless_gone_or_denied(path, self.denied):
+                    meter.look(locks)
+                    self._meters[path] = meter
         files, statuses = open_files(), []
         for meter in self._meters.values():
-            with suppress(FileNotFoundError, PermissionError):
-                if _is_log(meter.path):
+            with _unless_gone_or_denied(meter.path, self.denied):
+                if _is_log(meter.path, self.denied):
                     statuses.append(meter.status(files))
         return statuses
