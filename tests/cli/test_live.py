@@ -320,6 +320,7 @@ def test_a_worker_process_has_the_name_of_its_program(tmp_path: Path, method: st
 def test_prometheus_gets_the_live_numbers(tmp_path: Path) -> None:
     with wal.open(tmp_path / ('a "log"\n' if os.name == "posix" else "a log")) as log, wal.consumer(log.path, "mail"):
         log.extend([b"value"] * 3)
+        wal.Replicator(log.path, wal.stores.MemoryStore()).close()
         program = [sys.executable, "-m", "wal", "metrics", str(tmp_path), "--port", "0"]
         with subprocess.Popen(
             program, stdout=subprocess.PIPE, text=True, env={**os.environ, "PYTHONUNBUFFERED": "1"}
