@@ -62,6 +62,7 @@ def find_difference(value: Any, back: Any) -> Difference | None:
     Compare a decoded value with the original: in all fields, at any depth, and with their types.
 
     An ``int`` may become a ``float``, which is common in Python programs, and a frozen clock's date a real one.
+    A generic model without type arguments may get them.
     """
     kind: type = type(back)
     if kind in SIMPLE and type(value) is kind and value == back:
@@ -69,7 +70,7 @@ def find_difference(value: Any, back: Any) -> Difference | None:
     if type(value) is not kind:
         if kind is float and type(value) is int and value == back:
             return None
-        if real_class(type(value)) is not real_class(kind):
+        if real_class(type(value)) is not real_class(kind) and not _is_unbound(type(value), kind):
             return Difference("", value, back)
     if fields := fields_of(kind):
         if found := _compare_items(fields.get(value), fields.get(back)):
@@ -91,7 +92,8 @@ def find_difference(value: Any, back: Any) -> Difference | None:
         # In the hour that a change of clocks repeats, datetimes of different time zones are never equal.
         # Without a time zone, only `fold` says which hour it is. A `time` loses a zone that changes its clocks.
         is_same_hour = back.tzinfo or (not value.tzinfo and value.fold == back.fold)
-        is_same = value.isoformat() == back.isoformat() and is_same_hour
+        is_equal = value == back and value.utcoffset() == back.utcoffset()
+        is_same = (is_equal or value.isoformat() == back.isoformat()) and is_same_hour
     else:
         is_same = value == back or (value != value and back != back)  # NaN is not equal to itself
     return None if is_same else Difference("", value, back)
@@ -102,26 +104,38 @@ def real_class(cls: type) -> type:
     return next(base for base in cls.__mro__ if not base.__module__.startswith("freezegun."))
 
 
+def _is_unbound(cls: type, bound: type) -> bool:
+    """Return whether a class is a generic pydantic model, and the other one is the same with type arguments."""
+    one, other = (getattr(each, "__pydantic_generic_metadata__", {}) for each in (cls, bound))
+    return bool(one.get("parameters")) and (one["origin"] or cls) is other.get("origin")
+
+
 def _compare_items(values: Sequence[Any], back: Sequence[Any]) -> tuple[int, Difference] | None:
-    types = [*map(type, back)]
-    if not (SIMPLE.issuperset(types) and types == [*map(type, values)] and values == back):
-        for number, found in enumerate(map(find_difference, values, back)):
-            if found:
-                return number, found
+    if SIMPLE.issuperset(map(type, back)) and values == back and [*map(type, back)] == [*map(type, values)]:
+        return None
+    for number, (value, other) in enumerate(zip(values, back, strict=False)):
+        if (value is not other or type(value) not in SIMPLE) and (found := find_difference(value, other)):
+            return number, found
     return None
 
 
 def _compare_attributes(value: Any, back: Any, fields: _Fields) -> Difference | None:
     """Compare what is not a field. It comes back only if the class computes it again."""
     if not fields.known.issuperset(attributes := getattr(value, "__dict__", ())):
-        for name in sorted({*attributes} - fields.known):
-            if not same(getattr(value, name), getattr(back, name, LOST)):
+        others = sorted({*attributes} - fields.known)
+        lost = [name for name in others if not same(getattr(value, name), getattr(back, name, LOST))]
+        for name in lost:
+            # Libraries set private attributes on their models, where the user cannot declare them.
+            if not fields.is_model or not name.startswith("_"):
                 return Difference(f".{name}", getattr(value, name), LOST)
+        if lost:
+            message = f" is stored without {', '.join(lost)}. To keep an attribute that is not a field, copy it to one"
+            warn_once(type(value), "private", message)
     # Earlier versions have accepted these two losses, so programs may rely on that.
     for name in fields.slots:
         if not same(getattr(value, name, None), getattr(back, name, None)):
             warn_once(type(value), name, f".{name} is not a field, so it is not stored. Give it an annotation")
-    if fields.is_model and (names := (value.model_fields_set ^ back.model_fields_set) & fields.known):
+    if fields.is_model and (names := (value.__pydantic_fields_set__ ^ back.__pydantic_fields_set__) & fields.known):
         warn_once(type(value), "unset", f" will not remember whether these fields were set: {', '.join(sorted(names))}")
     return None
 
