@@ -1,10 +1,10 @@
 """pydantic models in ``wal.JSON``."""
 
 from contextvars import copy_context
-from dataclasses import dataclass
+from dataclasses import dataclass, make_dataclass
 from datetime import UTC, datetime
 from enum import Enum, auto
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Generic, Literal, TypeVar
 
 import pytest
 from pydantic import BaseModel, Field, RootModel, SecretStr, computed_field, create_model
@@ -122,8 +122,8 @@ def paid():
     return wal.JSON(cls), lambda key: b'{"Paid":{"method":{"kind":"card","%b":"1"}}}' % key
 
 
-@pytest.mark.parametrize("position", [0, -1])
-def test_without_a_probe_the_oldest_and_the_newest_value_are_checked(paid, position):
+@pytest.mark.parametrize("position", [0, 2, -1])
+def test_a_renamed_field_in_a_union_is_found_anywhere_in_a_run(paid, position):
     codec, stored = paid
     datas = [stored(b"digits")] * 5
     datas[position] = stored(b"number")
@@ -134,7 +134,6 @@ def test_without_a_probe_the_oldest_and_the_newest_value_are_checked(paid, posit
 def test_a_thorough_check_finds_a_renamed_field_in_the_middle(paid):
     codec, stored = paid
     datas = [stored(b"digits"), stored(b"number"), stored(b"digits")]
-    codec.decode_many(datas)
     context = copy_context()
     context.run(checks_all.set, True)
     with pytest.warns(RuntimeWarning, match="Card was stored with number"):
@@ -154,3 +153,35 @@ def test_a_warning_that_is_an_error_is_raised_again_for_its_value(paid):
     for decode in lambda data: codec.decode_many([data]), codec.decode, codec.decode:
         with pytest.raises(RuntimeWarning, match="Card was stored with number"):
             decode(stored(b"number"))
+
+
+@pytest.mark.parametrize("is_nested", [False, True])
+def test_a_model_with_undeclared_private_attributes_is_saved_with_one_warning(is_nested):
+    cls = create_model("Reply", __base__=Loose, text=(str, ...))
+    value = reply = cls(text="Rain.")
+    reply._request_id, reply._workspace_id = "req_1", "w_1"
+    if is_nested:
+        value = make_dataclass("Answered", [("reply", cls)])(reply)
+    codec = wal.JSON(type(value))
+    with pytest.warns(RuntimeWarning, match="Reply is stored without _request_id, _workspace_id") as caught:
+        datas = [codec.encode(value), *codec.encode_many([value] * 3)]
+    assert len(caught) == 1
+    assert {(back.reply if is_nested else back).text for back in codec.decode_many(datas)} == {"Rain."}
+
+    vars(reply)["public"] = 1
+    with pytest.raises(wal.RecordTypeError, match="public is not a field"):
+        codec.encode(value)
+
+
+def test_a_generic_model_may_get_its_type_arguments_from_the_annotation():
+    item = TypeVar("item")
+
+    class Parsed(BaseModel, Generic[item]):
+        value: item
+
+    cls = make_dataclass("Answered", [("reply", Parsed[int])])
+    codec = wal.JSON(cls)
+    assert codec.decode(codec.encode(cls(Parsed(value=1)))) == cls(Parsed[int](value=1))
+    for other in Parsed(value="1"), Parsed[Any](value=1):
+        with pytest.raises(wal.RecordTypeError, match=r"Answered\.reply"):
+            codec.encode(cls(other))

@@ -13,6 +13,8 @@ from .._errors import RecordTypeError
 
 JSON_TYPES: frozenset[type] = frozenset((str, int, float, bool, type(None), list, dict))
 
+IMPORT_ADVICE = "Import or define that name at the top level of its module, and not under TYPE_CHECKING"
+
 
 @lru_cache
 def import_msgspec(user: str = "wal.JSON") -> Any:
@@ -63,7 +65,9 @@ def why_unsupported(cls: type) -> str | None:
     inspect = import_msgspec().inspect
     try:
         info = inspect.type_info(cls)
-    except (TypeError, NameError, KeyError, NotImplementedError) as error:
+    except NameError as error:
+        return f"{cls.__name__} cannot be stored: an annotation cannot be resolved ({error}). {IMPORT_ADVICE}"
+    except (TypeError, KeyError, NotImplementedError) as error:
         advice = (
             f"Serialize it yourself, make any union's members Structs with tag=True, or {cls.__name__} a pydantic model"
         )

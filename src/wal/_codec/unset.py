@@ -11,9 +11,10 @@ from __future__ import annotations
 import json
 import re
 from ast import literal_eval
-from collections.abc import Iterable, Iterator
+from collections import deque
+from collections.abc import Callable, Iterable
 from functools import lru_cache
-from operator import attrgetter
+from operator import attrgetter, getitem
 from typing import Any
 
 from .classes import field_names, parts
@@ -21,6 +22,9 @@ from .comparison import SIMPLE
 
 KEY = "__unset__"
 MARK = b'"__unset__"'
+
+Endings = dict[bytes, "_Unset"]
+"""What follows the key in the records of one run, parsed. Most records of a class leave the same fields unset."""
 
 _STEP = re.compile(r"""\.([^.[]+)|\[#(\d+)\]|\[(-?\d+|'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*")\]""")
 _parse_at = json.JSONDecoder().raw_decode
@@ -30,9 +34,11 @@ _fields_set = attrgetter("__pydantic_fields_set__")
 def add_unset(body: bytes, value: Any, is_nested: bool) -> bytes:
     """Return the JSON of a value with its unset fields. ``is_nested`` says whether it may contain other models."""
     paths: list[str] = []
-    for path, model in _models(value, "") if is_nested else [("", value)]:
+    for path, model in _models(value) if is_nested else [("", value)]:
         given = _fields_set(model)
-        paths += [path + name for name in field_names(model.__class__) or () if name not in given]
+        for name in field_names(model.__class__) or ():
+            if name not in given:
+                paths.append(path + name)
     if not paths or body[-1:] != b"}":
         return body
     ending = b"%b:%b}" % (MARK, json.dumps(paths, separators=(",", ":")).encode())
@@ -48,6 +54,22 @@ def split_unset(body: bytes) -> tuple[bytes, frozenset[str]]:
     if not isinstance(fields, dict) or not isinstance(paths := fields.pop(KEY, None), list):
         return body, frozenset()
     return json.dumps(fields).encode(), frozenset(paths)
+
+
+def read_unset(decode: Callable[[bytes], Any], body: bytes, endings: Endings) -> Any:
+    """Decode what ``add_unset`` has returned."""
+    start, mark, ending = body.rpartition(MARK)
+    if not mark:
+        return decode(body)
+    if (unset := endings.get(ending)) is None and (paths := _parse_ending(ending)) is not None:
+        unset = endings[ending] = _Unset(paths)
+    if unset is not None and start[-1] == 44:  # a comma
+        body = start[:-1] + b"}"
+    else:
+        body, paths = split_unset(body)
+        unset = _Unset(paths)
+    unset.restore(value := decode(body))
+    return value
 
 
 def _parse_ending(ending: bytes) -> frozenset[str] | None:
@@ -66,35 +88,63 @@ def steps_of(path: str) -> list[tuple[str, str, str]]:
 
 def restore_unset(value: Any, paths: Iterable[str]) -> None:
     """Mark fields of a decoded value as unset."""
-    found = {"": value}
-    for path in paths:
-        owner, _, key = path.rpartition(".")
-        try:
-            model = found[owner] if owner in found else _find(owner, found)
-            given = model.__pydantic_fields_set__
-            given.remove(key if key in given else _names_by_alias(model.__class__)[key])
-        except (AttributeError, LookupError, TypeError, ValueError):  # the class has changed
-            pass
+    _Unset(paths).restore(value)
 
 
-def _find(path: str, found: dict[str, Any]) -> Any:
-    """Return the part of a value at a path. ``found`` collects the parts by their paths, so no step is taken twice."""
-    key: Any
+class _Unset:
+    """The paths of unset fields as a list of steps, in which no part of a value is looked up twice."""
+
+    def __init__(self, paths: Iterable[str]) -> None:
+        self._numbers = {"": 0}  # of the parts, by their paths. Part 0 is the value, and each step finds another.
+        self._steps: list[tuple[int, Callable[[Any, Any], Any], Any]] = []
+        self._fields: list[tuple[int, str]] = []
+        for path in paths:
+            owner, _, key = path.rpartition(".")
+            try:
+                self._fields.append((self._number(owner), key))
+            except (IndexError, ValueError, SyntaxError):  # a dot in the name of the field
+                continue
+
+    def _number(self, path: str) -> int:
+        if (number := self._numbers.get(path)) is None:
+            start, get, key = _last_step(path)
+            self._steps.append((self._number(start), get, key))
+            number = self._numbers[path] = len(self._steps)
+        return number
+
+    def restore(self, value: Any) -> None:
+        """Mark the fields of a decoded value as unset. Skip those that its class no longer has."""
+        found = [value]
+        for number, get, key in self._steps:
+            try:
+                found.append(get(found[number], key))
+            except (AttributeError, LookupError, TypeError):
+                found.append(None)
+        for number, key in self._fields:
+            try:
+                found[number].__pydantic_fields_set__.remove(key)
+            except KeyError:
+                _fields_set(found[number]).discard(_names_by_alias(found[number].__class__).get(key))
+            except AttributeError:
+                pass
+
+
+def _last_step(path: str) -> tuple[str, Callable[[Any, Any], Any], Any]:
+    """Return the path of a part's parent, and the function and the argument that get the part from its parent."""
     if path[-1] != "]":
         start, _, name = path.rpartition(".")
-        parent = found[start] if start in found else _find(start, found)
-        part = found[path] = [*parent.values()] if name == "#" else getattr(parent, name)
-        return part
+        return start, _list_values if name == "#" else getattr, name
     if path[-2] in "'\"":  # inside the literal, a backslash precedes any such quote
         start, _, key = path[:-2].rpartition("[" + path[-2])
-        key = literal_eval(path[len(start) + 1 : -1]) if "\\" in key else key
-    else:
-        start, _, key = path[:-1].rpartition("[")
-        if key[0] == "#":  # the number of a dict's item: list them first, in a step of its own
-            start, key = start + ".#", key[1:]
-        key = int(key)
-    part = found[path] = (found[start] if start in found else _find(start, found))[key]
-    return part
+        return start, getitem, literal_eval(path[len(start) + 1 : -1]) if "\\" in key else key
+    start, _, key = path[:-1].rpartition("[")
+    if key[0] == "#":  # the number of a dict's item: list them first, in a step of its own
+        return start + ".#", getitem, int(key[1:])
+    return start, getitem, int(key)
+
+
+def _list_values(mapping: Any, _: str) -> list[Any]:
+    return [*mapping.values()]
 
 
 @lru_cache(maxsize=1024)
@@ -107,14 +157,28 @@ def _names_by_alias(cls: Any) -> dict[str, str]:
 
 def copy_unset(value: Any, back: Any) -> None:
     """Mark the fields of a decoded value as unset that are unset in the original."""
-    for (_, model), (_, decoded) in zip(_models(value, ""), _models(back, ""), strict=False):
+    for (_, model), (_, decoded) in zip(_models(value), _models(back), strict=False):
         _fields_set(decoded).intersection_update(_fields_set(model))
 
 
-def _models(value: Any, path: str) -> Iterator[tuple[str, Any]]:
-    if hasattr(value, "__pydantic_fields_set__"):
-        yield f"{path}.".lstrip("."), value
-    if not isinstance(value, (set, frozenset)):  # their items have no path
-        for step, part in parts(value):
-            if type(part) not in SIMPLE:
-                yield from _models(part, path + step)
+def _models(value: Any) -> list[tuple[str, Any]]:
+    """Return the models in a value, each with what the paths of its fields start with. Sets have no paths."""
+    found: list[tuple[str, Any]] = []
+    _collect_models(value, "", found)
+    return found
+
+
+def _collect_models(value: Any, path: str, found: list[tuple[str, Any]]) -> None:
+    kind: type = type(value)
+    if (names := field_names(kind)) is not None:
+        start = f"{path}." if path else ""
+        if hasattr(value, "__pydantic_fields_set__"):
+            found.append((start, value))
+        for name in names:
+            if type(part := getattr(value, name, None)) not in SIMPLE:
+                _collect_models(part, start + name, found)
+    elif isinstance(value, (dict, list, tuple, deque)):
+        items = value.values() if isinstance(value, dict) else value
+        if not SIMPLE.issuperset(map(type, items)):
+            for step, part in parts(value):
+                _collect_models(part, path + step, found)
