@@ -6,10 +6,9 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property, partial
-from inspect import isclass
-from operator import methodcaller
+from inspect import isclass, isfunction, signature
 from types import UnionType
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, Union, get_args, get_origin, overload
+from typing import TYPE_CHECKING, Any, Generic, NoReturn, TypeVar, Union, get_args, get_origin, overload
 
 from ..._codec.classes import field_names
 from ..._codec.messages import redefinition
@@ -35,6 +34,8 @@ INITIAL = b"\n"
 """Follows a JSON hard state that was the empty one when it was saved. A later version may have other defaults."""
 
 SAVE_ADVICE = "the hard state comes first, and the entries in a list, as in save(state, [entry]) or save(None, [entry])"
+
+_NO_RETURN = "unmarshal has returned None. Make it return the record"
 
 _JSON_RECORD = re.compile(rb'\{"([^"]+)":[{\[]')
 
@@ -99,11 +100,24 @@ class RecordCodec:
 
     @cached_property
     def marshal(self) -> Callable[[Any], bytes]:
-        return json_codec(*self.classes).encode if self.checks_round_trip else methodcaller("marshal")
+        return json_codec(*self.classes).encode if self.checks_round_trip else _marshal
 
     @cached_property
     def unmarshal(self) -> Callable[[bytes], Any]:
-        return json_codec(*self.classes).decode if self.checks_round_trip else find_method(self.classes[0], "unmarshal")
+        if self.checks_round_trip:
+            return json_codec(*self.classes).decode
+        method: Callable[[bytes], Any] = find_method(self.classes[0], "unmarshal")
+        if _lacks_classmethod(method):
+            return _refuse_undecorated
+        if self._base is not LogEntry:  # a reader that ignores these may have a stub for the method
+            return method
+
+        def unmarshal(data: bytes) -> Any:
+            if (entry := method(data)) is None:
+                raise TypeError(_NO_RETURN)
+            return entry
+
+        return unmarshal
 
     def unmarshal_many(self, datas: Sequence[bytes]) -> list[Any]:
         """Deserialize a run of records. Raise what ``unmarshal`` raises for the first one that it rejects."""
@@ -249,6 +263,24 @@ class RecordRegistry(Generic[EntryT, StateT]):
     def __repr__(self) -> str:
         entry, state, snapshot = self.entry_codec.name, self.state_codec.name, self.snapshot_codec.name
         return f"RecordRegistry(entry={entry}, state={state}, snapshot={snapshot})"
+
+
+def _marshal(record: Any) -> Any:
+    if record is None:  # ``check`` has rejected the caller's, so it is what a record was read back as
+        raise TypeError(_NO_RETURN)
+    return record.marshal()
+
+
+def _lacks_classmethod(method: Any) -> bool:
+    """Return whether ``unmarshal`` needs a class before the data, but is not bound to one."""
+    if not isfunction(method):
+        return False
+    parameters = signature(method, follow_wrapped=False).parameters.values()
+    return sum(each.default is each.empty and each.kind <= each.POSITIONAL_OR_KEYWORD for each in parameters) == 2
+
+
+def _refuse_undecorated(data: bytes) -> NoReturn:
+    raise TypeError("unmarshal is not a class method. Decorate it with @classmethod")
 
 
 def has_committed(state: object) -> bool:
