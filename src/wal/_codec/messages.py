@@ -33,6 +33,8 @@ class Difference(NamedTuple):
         place = type(record).__name__ + mask(self.path, hidden) if self.path else "it"
         if self.back is LOST:
             return f"{place} is not a field, so it would be lost. Give it an annotation"
+        if is_redefined(type(self.value), type(self.back)):
+            return redefined_part(place, type(self.value), type(record))
         if not hidden:
             return f"{place} would be read back as {describe(self.back)}, not as {describe(self.value)}"
         before, after = type(self.value).__name__, type(self.back).__name__
@@ -93,6 +95,20 @@ def redefinition(value: object, classes: Iterable[type]) -> str | None:
     if all(cls.__name__ != type(value).__name__ for cls in classes):
         return None
     return "reopen the log. It has another class of the same name, which was defined again, as in a notebook"
+
+
+def is_redefined(cls: type, other: Any) -> bool:
+    """Return whether two classes come from the same ``class`` statement, or from one that has replaced it."""
+    is_other = isinstance(other, type) and cls is not other
+    return is_other and (cls.__module__, cls.__qualname__) == (other.__module__, other.__qualname__)
+
+
+def redefined_part(place: str, cls: type, outer: type) -> str:
+    """Return the advice for a nested value whose class is not the one in the annotation, but has the same name."""
+    return (
+        f"{place} is not of the annotated class, because {cls.__name__} was defined again, as in a notebook. Run the"
+        f" definitions up to that of {outer.__name__} again, reopen the log, and create the value again"
+    )
 
 
 def warn_once(cls: type, topic: str, message: str) -> None:

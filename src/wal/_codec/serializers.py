@@ -4,15 +4,19 @@
 from __future__ import annotations
 
 import copy
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from datetime import date
+from enum import Enum
 from functools import lru_cache, partial
 from inspect import signature
 from pathlib import PurePath
 from typing import Any
 
 from .classes import field_names, import_msgspec, is_model, parts
-from .comparison import real_class
+from .comparison import SIMPLE, real_class
+from .non_arguments import read_with_non_arguments
+
+FieldNames = Container[tuple[type, str]]
 
 
 @lru_cache(maxsize=1024)
@@ -23,12 +27,15 @@ def model_functions(cls: Any) -> tuple[Callable[[Any], bytes], Callable[[bytes],
         data: bytes = cls.__pydantic_serializer__.to_json(model, by_alias=not by_name, round_trip=True, warnings=False)
         return data
 
-    decode = cls.model_validate_json
-    if cls.__pydantic_complete__ and decode.__module__.startswith("pydantic."):  # skip a call, and an argument
+    decode, schema = cls.model_validate_json, cls.__pydantic_core_schema__ if cls.__pydantic_complete__ else None
+    is_direct = schema is not None and decode.__module__.startswith("pydantic.")  # skip a call, and an argument
+    if is_direct:
         decode = cls.__pydantic_validator__.validate_json
-        if not find_in(cls.__pydantic_core_schema__, "validation_alias"):
-            return encode, decode
-    return encode, partial(decode, by_name=True) if by_name else decode
+    if by_name and (not is_direct or find_in(schema, "validation_alias")):
+        decode = partial(decode, by_name=True)
+    if any(each is False for each in find_in(schema, "init")):
+        decode = partial(read_with_non_arguments, decode, encode)
+    return encode, decode
 
 
 def find_in(schema: Any, key: str) -> list[Any]:
@@ -78,25 +85,38 @@ def convert(stored: Any, annotation: Any) -> Any:
     return import_msgspec().convert(stored, annotation, str_keys=True, dec_hook=decode_other)
 
 
-def expose_fields(value: Any) -> Any:
-    """Replace instances with dicts at any depth, because msgspec would omit the private fields of attrs classes."""
+def expose_fields(value: Any, omitted: FieldNames = ()) -> Any:
+    """
+    Replace instances with dicts at any depth, because msgspec would omit some fields.
+
+    Those are the private fields of attrs classes, and the ones that ``lacks_default`` finds, except the ``omitted``.
+    """
     kind, msgspec = value.__class__, import_msgspec()
+    if kind in SIMPLE or isinstance(value, Enum):
+        return value
     if isinstance(value, msgspec.Struct):
         value = copy.copy(value)
         for name in kind.__struct_fields__:
-            msgspec.structs.force_setattr(value, name, expose_fields(getattr(value, name)))
+            msgspec.structs.force_setattr(value, name, expose_fields(getattr(value, name), omitted))
     elif isinstance(value, dict):
-        return {key: expose_fields(item) for key, item in value.items()}
+        return {key: expose_fields(item, omitted) for key, item in value.items()}
     elif isinstance(value, (list, tuple, set, frozenset)):
-        return [*map(expose_fields, value)]
+        return [expose_fields(item, omitted) for item in value]
     elif not is_model(kind) and (names := field_names(kind)) is not None:
-        return {name: expose_fields(item) for name in names if (item := getattr(value, name)) is not msgspec.UNSET}
+        items = {name: getattr(value, name) for name in names if (kind, name) not in omitted or name in vars(value)}
+        return {name: expose_fields(item, omitted) for name, item in items.items() if item is not msgspec.UNSET}
     return value
 
 
-def lacks_default(value: Any) -> bool:
-    """msgspec leaves a default on the class when it decodes an old record, and would then omit that field."""
-    fields = getattr(value, "__dataclass_fields__", {})
-    absent = fields.keys() - getattr(value, "__dict__", fields).keys()
-    is_lacking = any(fields[name].init and name in (field_names(value.__class__) or ()) for name in absent)
-    return is_lacking or any(lacks_default(part) for _, part in parts(value))
+def lacks_default(value: Any, omitted: FieldNames) -> bool:
+    """
+    Return whether a dataclass in a value has a field only on its class, where msgspec does not look.
+
+    ``__init__`` leaves the default of a field with ``init=False`` there, and msgspec that of one which a record lacks.
+    """
+    kind = value.__class__
+    if hasattr(kind, "__dataclass_fields__") and hasattr(value, "__dict__"):
+        for name in field_names(kind) or ():
+            if name not in value.__dict__ and (kind, name) not in omitted:
+                return True
+    return any(lacks_default(part, omitted) for _, part in parts(value) if type(part) not in SIMPLE)
