@@ -49,7 +49,7 @@ def test_an_unreadable_log_is_not_called_missing(secret, command):
     for path in secret, secret.parent:
         code, output = run(command, path)
         assert code == Exit.SYSTEM
-        assert str(secret) in output and "Permission denied" in output and "There is no log" not in output
+        assert str(secret) in output and "Permission denied" in output and "is no log" not in output
 
 
 def test_an_unreadable_log_beside_others_keeps_the_exit_code(secret):

@@ -61,9 +61,11 @@ def verify(paths: LogLocations, registry: RegistryOption = None, as_json: AsJson
             return _verify_remote(location, registry, as_json=as_json)
         path = Path(location)
         denied: Denied = {}
-        logs = [path] if wal.exists(path) else find_logs([path], denied) or [path]
+        logs = [path] if wal.exists(path) else find_logs([path], denied)
         report_denied(denied.values())
-        return for_each(logs, partial(_verify_local, registry=registry, as_json=as_json))
+        if denied and not logs:
+            return Exit.SYSTEM
+        return for_each(logs or [path], partial(_verify_local, registry=registry, as_json=as_json))
 
     return for_each(paths, check)
 
