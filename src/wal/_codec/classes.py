@@ -50,14 +50,16 @@ def parts(value: Any) -> Iterator[tuple[str, Any]]:
     """Yield what a value directly contains, each with the step that leads to it, such as ``.name`` or ``[0]``."""
     kind: type = type(value)
     if (names := field_names(kind)) is not None:
-        yield from ((f".{name}", getattr(value, name, None)) for name in names)
+        for name in names:
+            yield f".{name}", getattr(value, name, None)
     elif isinstance(value, dict):  # the repr of other keys may not survive a round trip
         for number, (key, item) in enumerate(value.items()):
             key = int(key) if type(key) is float and key.is_integer() else key  # an int may come back as a float
             is_plain = type(key) is str or (type(key) is int and abs(key) < 2**64)
             yield f"[{key!r}]" if is_plain else f"[#{number}]", item
     elif isinstance(value, (list, tuple, deque, set, frozenset)):
-        yield from ((f"[{number}]", item) for number, item in enumerate(value))
+        for number, item in enumerate(value):
+            yield f"[{number}]", item
 
 
 def why_unsupported(cls: type) -> str | None:

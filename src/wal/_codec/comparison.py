@@ -111,10 +111,15 @@ def _is_unbound(cls: type, bound: type) -> bool:
 
 
 def _compare_items(values: Sequence[Any], back: Sequence[Any]) -> tuple[int, Difference] | None:
-    if SIMPLE.issuperset(map(type, back)) and values == back and [*map(type, back)] == [*map(type, values)]:
+    types = [*map(type, back)] if len(back) > 8 else None  # fewer items are compared faster one by one
+    if types and SIMPLE.issuperset(types) and types == [*map(type, values)] and values == back:
         return None
-    for number, (value, other) in enumerate(zip(values, back, strict=False)):
-        if (value is not other or type(value) not in SIMPLE) and (found := find_difference(value, other)):
+    others = iter(back)
+    for number, value in enumerate(values):
+        kind, other = type(value), next(others)
+        if kind in SIMPLE and type(other) is kind and value == other:
+            continue
+        if found := find_difference(value, other):
             return number, found
     return None
 

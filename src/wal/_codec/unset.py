@@ -14,6 +14,7 @@ from ast import literal_eval
 from collections import deque
 from collections.abc import Callable, Iterable
 from functools import lru_cache
+from json.encoder import encode_basestring_ascii
 from operator import attrgetter, getitem
 from typing import Any
 
@@ -41,7 +42,7 @@ def add_unset(body: bytes, value: Any, is_nested: bool) -> bytes:
                 paths.append(path + name)
     if not paths or body[-1:] != b"}":
         return body
-    ending = b"%b:%b}" % (MARK, json.dumps(paths, separators=(",", ":")).encode())
+    ending = b"%b:[%b]}" % (MARK, ",".join(map(encode_basestring_ascii, paths)).encode())
     return body[:-1] + (b"" if body == b"{}" else b",") + ending
 
 
