@@ -138,6 +138,7 @@ __all__ = [
     "StoreRefusedError",
     "StoreUnavailableError",
     "TornWriteError",
+    "Transaction",
     "Truncation",
     "UnavailableError",
     "WALClosedError",
@@ -188,6 +189,7 @@ if TYPE_CHECKING:
     from ._log.open import open
     from ._log.retention import Keep
     from ._log.state_machine.machine import StateMachine
+    from ._log.state_machine.transaction import Transaction
     from ._queue.jobs import FailedJob
     from ._queue.queue import Queue
     from ._storage.diagnosis import inspect, repair, verify
@@ -221,6 +223,7 @@ else:
         "_log.log_reader": ["LogReader"],
         "_log.retention": ["Keep"],
         "_log.state_machine.machine": ["StateMachine"],
+        "_log.state_machine.transaction": ["Transaction"],
         "_queue.jobs": ["FailedJob"],
         "_queue.queue": ["Queue"],
         "_storage.diagnosis": ["inspect", "repair", "verify"],

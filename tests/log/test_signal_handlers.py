@@ -126,7 +126,7 @@ def test_a_signal_handler_can_close_a_state_machine(path: Path, monkeypatch: pyt
 
     def save_snapshot() -> None:
         with machine._snapshot_lock:
-            machine._save_snapshot()
+            machine._store(machine._capture())
 
     signal = SignalDuringSync(monkeypatch, machine._core.events._log, save_snapshot, machine.close)
     assert comes_to_its_end(partial(machine.update, b"one"))

@@ -30,10 +30,31 @@ def apply(hall: Hall, entry: Book | Cancel) -> None:
 REGISTRY = wal.RecordRegistry(entry=Book | Cancel)
 
 
+def book(tx: wal.Transaction[Hall, Book | Cancel], seat: str, *, twice: bool = False) -> list[int]:
+    assert_type(tx.state, Hall)
+    tx.update("A7")  # type: ignore[arg-type]
+    return [tx.update(Book(wal.NEXT, seat)) for _ in range(1 + twice)]
+
+
+def of_another_machine(tx: wal.Transaction[int, bytes]) -> None:
+    tx.update(b"")
+
+
+def from_1(old: dict[str, list[str]]) -> Hall:
+    return Hall(len(old["seats"]))
+
+
 def blocking(path: Path) -> None:
-    with wal.StateMachine(path, apply, Hall(), registry=REGISTRY, version=2, lock_timeout_s=5) as hall:
+    with wal.StateMachine(
+        path, apply, Hall(), registry=REGISTRY, version=2, upgrades={1: from_1}, lock_timeout_s=5
+    ) as hall:
         assert_type(hall.state, Hall)
         assert_type(hall.update(Cancel(wal.NEXT)), int)
+        assert_type(hall.transact(book, "A7", twice=True), list[int])
+        assert_type(hall.transact(lambda tx: tx.state.taken), int)
+        hall.transact(book, 7)  # type: ignore[arg-type]
+        hall.transact(book)  # type: ignore[call-arg]
+        hall.transact(of_another_machine)  # type: ignore[arg-type]
         hall.update("A7")  # type: ignore[arg-type]
 
 
@@ -41,6 +62,9 @@ async def in_asyncio(path: Path) -> None:
     async with wal.aio.StateMachine(path, apply, Hall(), registry=REGISTRY) as hall:
         assert_type(hall.state, Hall)
         assert_type(await hall.update(Book(wal.NEXT, "A8")), int)
+        assert_type(await hall.transact(book, "A7", twice=True), list[int])
+        await hall.transact(book, "A7", thrice=True)  # type: ignore[call-arg]
+        await hall.verify()
         await hall.update("A7")  # type: ignore[arg-type]
     assert_type(
         await wal.aio.StateMachine(path, apply, Hall(), registry=REGISTRY), wal.aio.StateMachine[Hall, Book | Cancel]

@@ -48,8 +48,14 @@ class Batcher(Generic[_Item]):
             self.check()
             future = self.add(prepare(argument))
         except Exception as error:
-            _fail(future := asyncio.Future(loop=self._loop), error)
+            future = self.refuse(error)
         return _result(future)
+
+    def refuse(self, error: Exception) -> asyncio.Future[Any]:
+        """Return the future of an item that could not be queued."""
+        future: asyncio.Future[Any] = asyncio.Future(loop=self._loop)
+        _fail(future, error)
+        return future
 
     def check(self) -> None:
         """Raise unless an item can be added."""

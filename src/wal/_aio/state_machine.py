@@ -2,36 +2,43 @@
 """
 ``StateMachine`` for asyncio.
 
-The state changes only in the event loop, which takes the place of the blocking machine's lock. One thread completes the
-saves. Another stores snapshots and reads the log, so that updates need not wait for it.
+Transactions run in the event loop, which takes the place of the blocking machine's lock. One thread, the writer,
+completes the saves. It also replays the log for a rollback or a check, while further transactions wait for their turn.
+Another thread stores snapshots, so that nothing waits for those.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Coroutine, Generator
+import threading
+from collections.abc import Callable, Coroutine, Generator
+from concurrent.futures import Future as Job
+from contextlib import suppress
+from copy import deepcopy
 from functools import partial
 from pathlib import Path
-from typing import Any, Generic, NamedTuple, Self, Unpack
+from typing import Any, Concatenate, Generic, NamedTuple, Self, Unpack
 
 from .._codec.codec import Codec, Serializer
 from .._engine.calls import Calls
-from .._engine.commit import PendingSave
 from .._errors import WALFailedError
 from .._log.state_machine import machine as blocking
-from .._log.state_machine.core import Core
-from .._log.state_machine.machine import E, MachineOptions, S
+from .._log.state_machine.core import Answer, Core, check_function
+from .._log.state_machine.machine import E, MachineOptions, P, S, T
+from .._log.state_machine.transaction import Transaction
 from .._storage.location import Location
 from .._wal.records import RecordRegistry
 from .awaitable import Closable
 from .batcher import Batcher, wait_for
-from .worker import Worker
+from .turns import Turns
+from .worker import Worker, WorkerThread, result_of
 
 
 class _Opened(NamedTuple):
     core: Core[Any]
     calls: Calls
-    saves: Batcher[tuple[int, PendingSave]]
+    answers: Batcher[Answer]
+    turns: Turns
     writer: Worker
     helper: Worker
 
@@ -41,12 +48,12 @@ class StateMachine(Closable, Generic[S, E]):
     An in-memory object that persists across crashes and restarts, for asyncio::
 
         async with wal.aio.StateMachine("hall", apply, Hall(), registry=REGISTRY) as hall:
-            booking = await hall.update(Book(wal.NEXT, "A8"))
+            booking = await hall.transact(book, "A8")
 
     You can also open it with ``await``, and close it yourself. The arguments are those of ``wal.StateMachine``.
 
-    ``apply`` runs in the event loop for updates, so the state does not change between two awaits. Replay runs in a
-    thread, on a state of its own.
+    Transactions and updates run in the event loop, in the order of the calls, so the state does not change between two
+    awaits. Replay runs in a thread, on a state of its own.
     """
 
     def __init__(
@@ -63,9 +70,8 @@ class StateMachine(Closable, Generic[S, E]):
         self._new_machine = partial(new, path, apply, initial, registry=registry, codec=codec, **options)
         self._path = path
         self._opened: _Opened | None = None
-        self._reloading: asyncio.Future[Any] | None = None
+        self._reloading: Job[None] | None = None  # the last reload
         self._storing: asyncio.Future[None] | None = None
-        self._is_stale = False  # until a reload succeeds. Other threads see ``Core.is_unknown`` in every update
 
     def __await__(self) -> Generator[Any, Any, Self]:
         return self.__aenter__().__await__()
@@ -83,8 +89,9 @@ class StateMachine(Closable, Generic[S, E]):
             except BaseException:
                 helper.finish()
                 raise
-            self._opened = _Opened(machine._core, machine._calls, Batcher(writer, _complete), writer, helper)
-            self._is_stale = False
+            answers = Batcher(writer, partial(_complete, machine._core))
+            self._opened = _Opened(machine._core, machine._calls, answers, Turns(), writer, helper)
+            self._reloading = None
         return self
 
     def _get(self) -> _Opened:
@@ -102,122 +109,221 @@ class StateMachine(Closable, Generic[S, E]):
         """
         The state after the last update, without any I/O. This is the live object: do not mutate it.
 
-        It may include updates that are still being synced. To reveal only what is durable, read it, and then await
-        ``sync``.
+        It may include updates that are still being synced. To reveal only what is durable, read it in ``transact``.
+        During a rollback, this blocks until the state has been reloaded.
 
         Raises:
             WALFailedError, FencedError: The log has stopped, so the state may have events that the log has not.
         """
-        state: S = self._usable().state
-        return state
-
-    def _usable(self) -> Core[Any]:
-        """Return the core, unless its state differs from the log for good."""
         core = self._get().core
         if core.events.commits.failure is not None:
             core.events.commits.check_open()
-        if self._is_stale and self._reloading is None:
-            raise WALFailedError(self.path, "the state could not be reloaded from the log. Open it again")
-        return core
+        if self._reloading is not None and not isinstance(threading.current_thread(), WorkerThread):
+            self._check_reloaded()  # not for an observer, for which the reload may be waiting
+        state: S = core.state
+        return state
+
+    def _check_reloaded(self) -> None:
+        """Wait for the last reload, and raise if it has failed."""
+        if self._reloading is not None and (error := self._reloading.exception()) is not None:
+            raise WALFailedError(self.path, "the state could not be reloaded from the log. Open it again") from error
+
+    def _check_usable(self) -> None:
+        """Raise if the state differs from the log for good."""
+        commits = self._get().core.events.commits
+        if commits.failure is not None:
+            commits.check_open()
+        self._check_reloaded()
+
+    # ------------------------------------------------------------------------------------------ transactions
+
+    def transact(
+        self, function: Callable[Concatenate[Transaction[S, E], P], T], /, *args: P.args, **kwargs: P.kwargs
+    ) -> Coroutine[Any, Any, T]:
+        """
+        Call ``function(tx, *args, **kwargs)`` as a transaction. Awaiting the result returns that of the function.
+
+        It is an ordinary function, and runs in the event loop. Transactions run in call order, whenever they are
+        awaited. Cancelling a task ends its wait, not its transaction. See ``wal.StateMachine.transact`` for the rules
+        and the errors. Misuse raises at the call, and all other errors are raised by ``await``.
+        """
+        check_function(function)
+        core = self._get().core
+        core.check_outside_transaction()
+        return _result(self._enter(core.transact, function, args, kwargs))
 
     def update(self, event: E) -> Coroutine[Any, Any, int]:
         """
-        Apply and log an event. Awaiting the result returns its index once it is durable.
+        Apply and log one event. Awaiting the result returns its index once it is durable.
 
         Events are applied in call order, whenever they are awaited. Cancelling a task ends its wait, not its update.
         See ``wal.StateMachine.update`` for the errors, which are raised by ``await``.
         """
-        _, calls, saves, _, _ = self._get()
-        if self._reloading is None:
-            update = saves.save(partial(calls.call, self._submit), event)
-            return update if self._reloading is None else self._then_settle(update)
-        outcome = self._reloading.get_loop().create_future()
-        self._reloading.add_done_callback(partial(self._update_later, event, outcome))
-        return _await(outcome)
+        opened = self._get()
+        opened.core.check_outside_transaction()
+        if opened.turns.is_paused:
+            with suppress(Exception):  # the caller may change the event before its turn. Validating it comes then
+                event = deepcopy(event)
+        return _result(self._enter(self._update, event))
 
-    def _submit(self, event: E) -> tuple[int, PendingSave]:
-        core = self._usable()
+    def _update(self, event: E) -> Answer:
+        core = self._get().core
+        return core.update(core.events.encode(event))
+
+    def _enter(self, step: Callable[..., Answer], *arguments: Any) -> asyncio.Future[Answer]:
+        """Run a step in its turn. The future is resolved when its answer is durable."""
+        opened = self._get()
         try:
-            submitted = core.submit(core.events.encode(event))
-        finally:
-            if core.is_unknown:
-                self._reload()
-        if core.is_snapshot_due and (self._storing is None or self._storing.done()):
-            try:
-                self._start_snapshot().add_done_callback(self._report)
-            except Exception as error:
-                core.report_no_snapshot(error)
-        return submitted
+            if opened.turns.is_paused:
+                opened.writer.check()
+            return opened.turns.enter(partial(self._start, step, arguments))
+        except Exception as error:
+            return opened.answers.refuse(error)
 
-    def _update_later(self, event: E, outcome: asyncio.Future[Any], _: object) -> None:
-        update = asyncio.ensure_future(self.update(event))
-        if not outcome.cancelled():
-            outcome.set_result(update)
+    def _start(self, step: Callable[..., Answer], arguments: tuple[Any, ...]) -> asyncio.Future[Answer]:
+        opened = self._get()
+        opened.answers.check()
+        return opened.answers.add(opened.calls.call(self._run, step, arguments))
 
-    def _reload(self) -> None:
-        """Replace the state with one from the log. Updates that come meanwhile follow, in their order."""
-        core, _, _, writer, helper = self._get()
-
-        def restore(rebuilt: asyncio.Future[Any]) -> None:
-            if rebuilt.exception() is None:
-                core.restore(rebuilt.result())
-                self._is_stale = False
-            self._reloading = None
-
-        if self._reloading is None and not writer.is_closed:
-            self._is_stale = True
-            self._reloading = helper.start(core.rebuild)
-            self._reloading.add_done_callback(restore)
-
-    async def _settle(self) -> None:
-        while self._reloading is not None:
-            await asyncio.wait([self._reloading])
-
-    async def _then_settle(self, call: Awaitable[Any]) -> Any:
+    def _run(self, step: Callable[..., Answer], arguments: tuple[Any, ...]) -> Answer:
+        """Run a step, and start what it has made necessary. The writer does that before it completes the answer."""
+        core = self._get().core
+        self._check_usable()
         try:
-            return await call
+            return step(*arguments)
+        except Exception as error:
+            return Answer(None, error, None)
         finally:
-            await self._settle()
+            if core.needs_reloading:
+                self._reloading = self._pause(core.reload)
+            elif core.needs_checking:
+                self._pause(core.check_refusal)
+            elif core.snapshots.is_due and (self._storing is None or self._storing.done()):
+                self._snapshot_automatically()
+
+    def _pause(self, work: Callable[[], None]) -> Job[None]:
+        """Hand the core to the writer. Calls that come meanwhile follow, in their order."""
+        opened = self._get()
+        opened.answers.flush()  # the earlier answers need not wait
+        job = opened.writer.submit(work)
+        opened.turns.pause(job)
+        return job
+
+    async def _wait_for_turn(self) -> None:
+        """Wait until all earlier calls have started, and the rollbacks that they have caused are done."""
+        opened = self._get()
+        if opened.turns.is_paused:
+            opened.writer.check()
+            await opened.turns.enter(_nothing)
 
     async def sync(self) -> None:
         """Wait until all updates so far are durable. See ``wal.StateMachine.update`` for the errors."""
-        core, _, saves, _, _ = self._get()
-        await self._settle()
-        saves.check()
-        if core.pending is not None and (not core.pending.done or core.events.commits.failure is not None):
-            await saves.add((0, core.pending))
+        opened = self._get()
+        await self._wait_for_turn()
+        opened.answers.check()
+        pending = opened.core.pending
+        if pending is not None and (not pending.done or opened.core.events.commits.failure is not None):
+            await opened.answers.add(Answer(None, None, pending))
+
+    async def verify(self) -> None:
+        """Raise unless a restart would give this state, which a thread computes. See ``wal.StateMachine.verify``."""
+        opened = self._get()
+        opened.writer.check()
+        await opened.turns.enter(self._start_verifying)
+
+    def _start_verifying(self) -> asyncio.Future[None]:
+        core = self._get().core
+        core.check_outside_transaction()
+        self._check_usable()
+        return result_of(self._pause(core.verify))
+
+    # --------------------------------------------------------------------------------------------- snapshots
 
     async def snapshot(self) -> None:
         """Save a snapshot now, unless there has been no event since the last one. See ``wal.StateMachine.snapshot``."""
-        await self._settle()
-        self._get().writer.check()
-        await self._then_settle(asyncio.shield(self._start_snapshot()))
+        opened = self._get()
+        opened.writer.check()
+        await asyncio.shield(opened.turns.enter(self._start_snapshot))
+        if not opened.writer.is_closed:
+            await self._wait_for_turn()  # the snapshot may have found that the state needs reloading
+
+    def _snapshot_automatically(self) -> None:
+        snapshots = self._get().core.snapshots
+
+        def report(storing: asyncio.Future[None]) -> None:
+            if (error := storing.exception()) is not None:
+                snapshots.report_failure(error)
+
+        try:
+            self._start_snapshot().add_done_callback(report)
+        except Exception as error:
+            snapshots.report_failure(error)
 
     def _start_snapshot(self) -> asyncio.Future[None]:
-        core, helper = self._usable(), self._get().helper
-        capture, reload = core.capture(), partial(asyncio.get_running_loop().call_soon_threadsafe, self._reload)
-        self._storing = helper.start(lambda: core.store(capture, reload) if capture else None)
+        opened = self._get()
+        opened.core.check_outside_transaction()
+        opened.writer.check()
+        self._check_usable()
+        capture = opened.core.capture()
+        reload = partial(asyncio.get_running_loop().call_soon_threadsafe, opened.turns.enter, self._start_reloading)
+        self._storing = opened.helper.start(lambda: opened.core.snapshots.store(capture, reload) if capture else None)
         return self._storing
 
-    def _report(self, storing: asyncio.Future[None]) -> None:
-        if (error := storing.exception()) is not None:
-            self._get().core.report_no_snapshot(error)
+    def _start_reloading(self) -> asyncio.Future[None]:
+        opened = self._get()
+        if not opened.writer.is_closed:
+            self._reloading = self._pause(opened.core.reload)
+        return _nothing()
+
+    # ----------------------------------------------------------------------------------------------- closing
 
     async def close(self) -> None:
         """Complete pending updates and snapshots, and close the log, even if cancelled. Idempotent."""
-        if self._opened is not None:
+        opened = self._opened
+        if opened is None:
+            return
+        if opened.turns.is_paused and opened.writer.is_alive and opened.turns.loop is asyncio.get_running_loop():
             try:
-                await self._settle()
-            finally:
-                self._opened.saves.flush()
-                self._opened.writer.start_closing()
-            await self._opened.writer.close()
+                await opened.turns.enter(self._start_closing)
+            except asyncio.CancelledError:
+                opened.turns.finish()  # the event loop may be about to end
+                raise
+        self._start_closing()
+        await opened.writer.close()
+
+    def _start_closing(self) -> asyncio.Future[None]:
+        opened = self._get()
+        opened.answers.flush()
+        opened.writer.start_closing()
+        return _nothing()
 
 
-def _complete(updates: list[tuple[int, PendingSave]]) -> list[int | Exception]:
-    errors = wait_for([pending for _, pending in updates])
-    return [index if error is None else error for (index, _), error in zip(updates, errors, strict=True)]
+def _complete(core: Core[Any], answers: list[Answer]) -> list[Answer | Exception]:
+    """Wait until answers are durable. Return the error of each, or else the answer."""
+    saves = [answer.pending for answer in answers if answer.pending is not None]
+    failures = iter(wait_for(saves) if saves else ())
+    unconfirmed = None
+    if any(answer.needs_confirming for answer in answers):
+        try:
+            core.events.confirm_owner()
+        except Exception as error:
+            unconfirmed = error
+    outcomes: list[Answer | Exception] = []
+    for answer in answers:
+        failure = None if answer.pending is None else next(failures)
+        if failure is None and answer.needs_confirming:
+            failure = unconfirmed
+        if failure is None:
+            failure = answer.error
+        outcomes.append(answer if failure is None else failure)
+    return outcomes
 
 
-async def _await(started: asyncio.Future[asyncio.Future[int]]) -> int:
-    return await (await started)
+async def _result(answer: asyncio.Future[Answer]) -> Any:
+    return (await answer).result
+
+
+def _nothing() -> asyncio.Future[None]:
+    done = asyncio.get_running_loop().create_future()
+    done.set_result(None)
+    return done

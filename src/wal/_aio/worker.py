@@ -122,9 +122,13 @@ class Worker(Uncopyable):
 
     def start(self, function: Callable[..., _T], *arguments: Any) -> asyncio.Future[_T]:
         """The same without checks. Nobody needs to wait for the result."""
+        return result_of(self.submit(function, *arguments))
+
+    def submit(self, function: Callable[..., _T], *arguments: Any) -> Job[_T]:
+        """Like ``start``, but any thread can wait for the result."""
         if self._closing is not None:
             raise WALClosedError(f"{self._name} is closed")
-        return _result_of(self._thread.submit(function, *arguments))
+        return self._thread.submit(function, *arguments)
 
     def start_beside(self, function: Callable[..., _T], *arguments: Any) -> asyncio.Future[_T]:
         """Like ``start``, but in a thread of its own, so that of the later calls only ``close`` waits for it."""
@@ -134,7 +138,7 @@ class Worker(Uncopyable):
         thread.stop()
         thread.start()
         self._beside = [*filter(WorkerThread.is_alive, self._beside), thread]
-        return _result_of(job)
+        return result_of(job)
 
     def post(self, call: Callable[[], None]) -> None:
         """Like ``start``, for a call that reports its own outcome and never raises."""
@@ -162,7 +166,7 @@ class Worker(Uncopyable):
         If this is cancelled, it happens anyway. Another event loop can do it, too.
         """
         if os.getpid() == self._process:  # a forked child does not have the thread, and the log belongs to its parent
-            await _result_of(self.start_closing())
+            await result_of(self.start_closing())
             self._thread.join()
 
     def start_closing(self) -> Job[object]:
@@ -191,7 +195,7 @@ def check_loop(loop: asyncio.AbstractEventLoop, name: object) -> None:
         raise RuntimeError(f"{name} was opened in another event loop. Close it and reopen it in this one")
 
 
-def _result_of(job: Job[_T]) -> asyncio.Future[_T]:
+def result_of(job: Job[_T]) -> asyncio.Future[_T]:
     """Return a future for what a thread does. Unlike that of ``asyncio.wrap_future``, it never cancels the job."""
     loop = asyncio.get_running_loop()
     future: asyncio.Future[_T] = loop.create_future()

@@ -70,15 +70,16 @@ class ValueEncoder(Generic[V]):
             if size > self._max_save_bytes:
                 raise self._too_large(size)
             if count > MAX_SAVE_VALUES:
-                reason = f"a save is limited to {MAX_SAVE_VALUES:,} values; split them"
-                raise EntryTooLargeError(count, MAX_SAVE_VALUES, reason)
+                raise _too_many(count)
             data.append(encoded)
         return data, size
 
-    def check_size(self, size: int) -> None:
-        """Raise ``EntryTooLargeError`` if this is too much for one save."""
+    def check_size(self, size: int, count: int) -> None:
+        """Raise ``EntryTooLargeError`` if so many bytes or values are too much for one save."""
         if size > self._max_save_bytes:
             raise self._too_large(size)
+        if count > MAX_SAVE_VALUES:
+            raise _too_many(count)
 
     def _reject(self, data: object) -> NoReturn:
         if type(data) is not bytes:
@@ -99,3 +100,7 @@ class ValueEncoder(Generic[V]):
     def _too_large(self, size: int) -> EntryTooLargeError:
         reason = f"{size:,} bytes of values exceed {self._limit_name}; split them"
         return EntryTooLargeError(size, self._max_save_bytes, reason)
+
+
+def _too_many(count: int) -> EntryTooLargeError:
+    return EntryTooLargeError(count, MAX_SAVE_VALUES, f"a save is limited to {MAX_SAVE_VALUES:,} values; split them")

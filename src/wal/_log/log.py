@@ -211,7 +211,7 @@ class Log(Uncopyable, LogReader[V]):
         if expected_index is not None:
             expected_index = integer("expected_index", expected_index)
         size = save_size(data)
-        self._encoder.check_size(size)
+        self._encoder.check_size(size, len(data))
         current_process()
         if self._capacity is not None:
             self._capacity.admit(size)

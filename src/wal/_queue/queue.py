@@ -132,7 +132,7 @@ class Queue(Uncopyable, Closing, Generic[V]):
         codec, limit = self._codec, self._max_job_bytes
         run = encode_run(codec.encode_many, jobs, limit, sys.maxsize) if type(codec) is JSON else None
         records = [pack(JOB, 0, data) for data in (run[0] if run else [self._encode(job) for job in jobs])]
-        self._log._encoder.check_size(save_size(records))
+        self._log._encoder.check_size(save_size(records), len(records))
         self._reserve.admit(records)
         return records
 

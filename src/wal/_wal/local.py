@@ -259,10 +259,11 @@ class LocalBackend:
         """What follows the snapshot must not depend on the segments that it covers."""
         return self._recovered if index > self._covered else self._entries
 
-    def lazy_entries(self, start: int) -> LazyEntries[Any]:
-        """Return the recovered entries after index ``start``."""
-        call, indexes = self.commits.call, range(start + 1, self.commits.state.last_entry + 1)
-        return LazyEntries(partial(call, self._recovered.entries), indexes, partial(call, self._recovered.page))
+    def lazy_entries(self, start: int, last: int | None = None) -> LazyEntries[Any]:
+        """Return the entries after index ``start``, by default up to the last one."""
+        call, reader = self.commits.call, self._reader_from(start + 1)
+        indexes = range(start + 1, (self.commits.state.last_entry if last is None else last) + 1)
+        return LazyEntries(partial(call, reader.entries), indexes, partial(call, reader.page))
 
     def rewrite(self, index: int) -> Records:
         data = self._reader_from(index).marshalled(index)

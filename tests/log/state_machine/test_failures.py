@@ -120,7 +120,7 @@ def test_a_time_limit_during_a_snapshot_ends_the_update(path: Path, monkeypatch:
             if step == "save":
                 monkeypatch.setattr(counter._core.events._snapshots, "save", interrupted)
             else:
-                monkeypatch.setattr(counter._core._codec, "_encode", interrupted)
+                monkeypatch.setattr(counter._core.snapshots._codec, "_encode", interrupted)
             with pytest.raises(TimeLimit):
                 counter.update(b"1")
             assert counter.state == 1

@@ -167,7 +167,7 @@ def test_a_state_that_would_come_back_changed_keeps_its_events(path: Path, small
     for first in b"lamp", b"grow":
         empty: dict[str, Any] = {}
         log = path / first.decode()
-        with wal.StateMachine(log, change, empty, snapshot_every=1) as machine, logged() as messages:
+        with logged() as messages, wal.StateMachine(log, change, empty, snapshot_every=1) as machine:
             machine.update(first)
             for _ in range(4):
                 machine.update(b"lamp")

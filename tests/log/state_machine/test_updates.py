@@ -8,7 +8,6 @@ from typing import Any
 import pytest
 
 import wal
-from support.logs import logged
 from support.machines import EVENTS, Bank, Deposit, careless, count, deposit, nothing, tally
 
 
@@ -46,29 +45,6 @@ def test_an_event_that_cannot_be_logged_is_not_in_the_state(backend) -> None:
                 machine.update(event)
             assert machine.state == 3
         assert machine.update(b"4") == 2
-
-
-def test_a_change_that_apply_made_before_it_raised_does_not_last(backend) -> None:
-    nothing_yet: dict[str, int] = {}
-    with wal.StateMachine(backend(), careless, nothing_yet, snapshot_every=2) as machine:
-        machine.update(b"a")
-        with pytest.raises(ValueError, match="too late"):
-            machine.update(b"bad")
-        with logged() as messages:
-            machine.update(b"b")  # saves a snapshot
-        assert machine.state == {"a": 1, "b": 1}
-        assert "apply has changed the state" in messages[0]
-    with wal.StateMachine(backend(), careless, nothing_yet) as machine:
-        assert machine.state == {"a": 1, "b": 1}
-
-
-def test_refusing_events_does_not_read_the_log_again(backend, monkeypatch: pytest.MonkeyPatch) -> None:
-    with wal.StateMachine(backend(), deposit, Bank(), codec=EVENTS) as bank:
-        monkeypatch.setattr(bank._core, "rebuild", None)
-        for number in range(1, 4):
-            with pytest.raises(ValueError, match="no money"):
-                bank.update(Deposit("alice", -100))
-            assert bank.update(Deposit("alice", 1)) == number
 
 
 def test_apply_must_return_a_state(backend) -> None:

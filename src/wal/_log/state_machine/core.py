@@ -1,166 +1,232 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-The steps of updates and snapshots, which ``StateMachine`` orders with a lock, and its asyncio form with the event loop.
+The steps of a transaction, which ``StateMachine`` orders with a lock, and its asyncio form with the event loop.
 
 Only events are logged, and the state is what ``apply`` makes of them. These rules keep memory and log consistent:
 
-1.  An event is validated, applied and submitted in one step, so memory and log have the same order. Updates wait for
-    the disk afterwards, and share syncs. ``apply`` gets the event as it will come back from the log.
-2.  If a signal handler raises in the middle of ``apply``, the state is reloaded before its next use.
-3.  ``apply`` must not mutate the state and then reject the event, but that cannot be detected cheaply. So after a
-    rejection, the next snapshot is rebuilt from the log and compared with memory.
-4.  A snapshot must decode to the same state, since the events before it may be removed. The default codec verifies
-    that. Verifying blocks updates, so a large snapshot is rebuilt from the log and verified there.
-5.  Two snapshots of this version are kept, with all events after the older one. Damage to the newer one loses nothing.
+1.  A transaction runs and is submitted in one step, so memory and log have the same order. Its events are one save.
+    ``apply`` gets each event as it will come back from the log. An ``update`` is a transaction of one event.
+2.  The caller waits for the disk afterwards, so that transactions share syncs. Every answer waits, also a read or a
+    refusal, since it may rest on events that a crash could still undo.
+3.  If a transaction fails once ``apply`` has been called, the state is reloaded from the log before its next use.
+4.  An ``update`` that ``apply`` refuses is the exception to rule 3, because refusals are common there, and a reload is
+    slow. ``apply`` must not have changed the state, but that cannot be detected cheaply. So the state is compared with
+    the log: at once for the first refusals in a short log, such as that of a test, and otherwise at the next snapshot.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
-from operator import eq
+from dataclasses import dataclass
+from inspect import iscoroutinefunction, isgeneratorfunction
+from threading import get_ident
+from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any, Generic, TypeVar
 
 from ..._engine.calls import causes, find_interrupt, raise_interrupt
 from ..._engine.commit import PendingSave
-from ..._engine.logger import log_error
-from ..._errors import FencedError, WALClosedError, WALFailedError
-from ..._wal.snapshots import SnapshotData
-from .codec import StateCodec
+from ..._errors import WALClosedError, WALError
+from .differences import describe_difference
 from .records import RecordEvents
-from .reducer import Reducer
+from .reducer import Reducer, WrongResultError
+from .snapshots import Capture, Snapshots
+from .transaction import Transaction
 from .values import ValueEvents
 
 S = TypeVar("S")
 
-Capture = tuple[int, bytes, bool]
-"""The index of the last event, the encoded state after it, and whether that must be checked against the log."""
+CHECKED_REFUSALS = 3
+SHORT_LOG_EVENTS = 1000
+"""While a log has at most this many events, so many refusals after opening it are checked at once (rule 4)."""
 
-QUICK_BYTES = 1_000_000
-"""
-Up to this length, a snapshot is decoded and compared with the state while updates wait. Longer ones are made from the
-disk, and updates need not wait for the comparison.
-"""
 
-CHECKED = 1, 10, 100, 1000
-"""
-After these events, the state is compared, too. So if it can have no snapshot, people learn that before the first one is
-due, which may be long after the program was tested.
-"""
+@dataclass(slots=True)
+class Answer:
+    """How a transaction has ended. Its caller must not learn that before it is durable (rule 2)."""
+
+    result: Any
+    error: Exception | None
+    pending: PendingSave | None
+    """The save of the last event that it could have seen."""
+    needs_confirming: bool = False
+    """Whether ``confirm_owner`` must follow the save. Only a write would reveal a takeover otherwise."""
 
 
 class Core(Generic[S]):
     """
     A state and the log of its events.
 
-    ``submit``, ``capture`` and ``restore`` do no I/O, and must not overlap. ``store`` may run beside them.
+    Its methods must not overlap. Only ``snapshots.store`` may run beside them. ``update``, ``transact`` and ``capture``
+    do no I/O, and require that the state needs no reloading.
 
     Attributes:
         pending: The save of the last event in the state.
-        is_unknown: Whether the state may lack events, or have others than the log. It must then be restored.
+        needs_reloading: Whether the state may lack events, or have others than the log.
+        needs_checking: Whether ``check_refusal`` is due.
     """
 
-    state: S
-    pending: PendingSave | None
+    def __init__(self, events: ValueEvents | RecordEvents, reducer: Reducer[S], snapshot_every: int | None) -> None:
+        self.events = events
+        self._reducer = reducer
+        self._last_index = events.last_index
+        opened = reducer.replay(events.path, events.starts(self._last_index), warns=True)
+        self.state = opened.state
+        self.snapshots = Snapshots(events, reducer, snapshot_every, opened)
+        self.pending: PendingSave | None = None
+        self.needs_reloading = False
+        self.needs_checking = False
+        self._running: tuple[int, Callable[..., Any]] | None = None  # the thread and the function of a transaction
 
-    def __init__(self, events: ValueEvents | RecordEvents, reducer: Reducer[S], snapshot_every: int) -> None:
-        self.events, self._reducer, self._snapshot_every = events, reducer, snapshot_every
-        self._codec = reducer.state_codec
-        self._applied = events.last_index
-        self.restore(reducer.replay(events.path, events.starts(self._applied), warns=True))
+    # ------------------------------------------------------------------------------------------ transactions
 
-    # ----------------------------------------------------------------------------------------------- updates
-
-    def submit(self, encoded: Any) -> tuple[int, PendingSave]:
-        """Apply and queue what ``events.encode`` has returned. Return its index, and its save."""
-        index, events = self._applied + 1, self.events
-        event, prepared = events.prepare(encoded, index)
-        self.is_unknown = True
+    def transact(self, function: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> Answer:
+        """Call a function with a transaction, and submit its events."""
+        self.events.commits.check_open()
+        transaction = self._begin()
         try:
-            state = self._reducer.apply(self.state, event)
+            self._running = get_ident(), function
+            result = function(transaction, *args, **kwargs)
+            if isinstance(result, (CoroutineType, AsyncGeneratorType, GeneratorType)):
+                _check_has_run(function, result)
+            transaction._check_usable()  # the function may have caught an exception from apply
         except Exception as error:
-            self._is_doubtful = True
-            self.is_unknown = _is_interrupt(error)
-            raise
-        self.state = self._reducer.next_state(self.state, state)
-        self.pending = pending = events.submit(prepared)
-        self._applied, self.is_unknown = index, False
-        self.is_snapshot_due = index >= self._next_snapshot
-        if index in CHECKED and not self.is_snapshot_due:
-            try:
-                self._encode()
-            except Exception as error:
-                self.report_no_snapshot(error)
-        return index, pending
+            if not _has_applied(transaction):
+                self.needs_reloading = False
+            elif find_interrupt(error) is not None:
+                raise  # the signal handler wants this call to end, so the next one reloads the state
+            return Answer(None, error, self.pending, needs_confirming=True)
+        finally:
+            self._running = None
+            transaction._end()
+        self._commit(transaction)
+        return Answer(result, None, self.pending, needs_confirming=not transaction._prepared)
 
-    def rebuild(self) -> tuple[S, int]:
-        """Complete all saves, and read the state from the disk, for ``restore``."""
-        with suppress(WALClosedError):  # then everything is on the disk
-            self.events.commits.flush()
-            self.events.commits.check_open()
-        self._applied = self.events.last_index
-        return self._reducer.replay(self.events.path, self.events.starts(self._applied))
+    def update(self, encoded: Any) -> Answer:
+        """Apply and submit what ``events.encode`` has returned. The result is its index."""
+        transaction = self._begin()
+        try:
+            index = transaction._add(encoded)
+        except Exception as error:
+            if not _has_applied(transaction):
+                self.needs_reloading = False
+                raise
+            if not _is_refusal(error):
+                raise
+            self.snapshots.refusals += 1
+            self.needs_checking = self.snapshots.refusals <= CHECKED_REFUSALS and self._last_index <= SHORT_LOG_EVENTS
+            self.needs_reloading = False
+            return Answer(None, error, self.pending)
+        finally:
+            transaction._end()
+        self._commit(transaction)
+        return Answer(index, None, self.pending)
 
-    def restore(self, rebuilt: tuple[S, int]) -> None:
-        """Replace the state with a replayed one."""
-        self.state, self._last_snapshot = rebuilt
-        self._next_snapshot = self._last_snapshot + self._snapshot_every
-        self.pending = None
-        self.is_unknown = self.is_snapshot_due = self._is_doubtful = False
+    def _begin(self) -> Transaction[S, Any]:
+        self.needs_reloading = True  # until the outcome is known, since a signal handler can raise anywhere
+        return Transaction(self.events, self._reducer, self.state, self._last_index)
 
-    # --------------------------------------------------------------------------------------------- snapshots
+    def _commit(self, transaction: Transaction[S, Any]) -> None:
+        before = self._last_index
+        if transaction._prepared:
+            self.pending = self.events.submit(transaction._prepared)
+            self.state = transaction._state
+            self._last_index = transaction._last_index
+        self.needs_reloading = False
+        self.snapshots.note_events(self.state, before, self._last_index)
+
+    def check_outside_transaction(self) -> None:
+        """Raise if this thread is running the function of a transaction."""
+        running = self._running
+        if running is not None and running[0] == get_ident():
+            raise RuntimeError(
+                f"{self.events.path} was called in the middle of another call, the transaction {_name(running[1])}. In"
+                " there, use the update and the state of the wal.Transaction that the function gets"
+            )
 
     def capture(self) -> Capture | None:
-        """Encode the state for ``store``, unless there has been no event since the last snapshot."""
-        self._next_snapshot, self.is_snapshot_due = self._applied + self._snapshot_every, False
-        if self._applied == self._last_snapshot:
-            return None
-        data = self._encode()
-        is_doubtful, self._is_doubtful = self._is_doubtful, False
-        return self._applied, data, is_doubtful or (isinstance(self._codec, StateCodec) and len(data) > QUICK_BYTES)
+        """Encode the state for ``snapshots.store``, unless there has been no event since the last snapshot."""
+        return self.snapshots.capture(self.state, self._last_index)
 
-    def store(self, capture: Capture, reload: Callable[[], object]) -> None:
-        """Save a snapshot, and remove what it replaces. Call ``reload`` if the state in memory is found to be wrong."""
-        (index, data, is_doubtful), events, previous = capture, self.events, self._last_snapshot
+    # ----------------------------------------------------------------------------------- memory and the log
+
+    def reload(self) -> None:
+        """Complete all saves, and replace the state with one from the log."""
+        self.needs_reloading = True
+        with suppress(WALClosedError):  # then everything is on the disk
+            self._flush()
+        self._last_index = self.events.last_index
+        self.state = self.snapshots.replay(self._last_index)
+        self.snapshots.verified_refusals = self.snapshots.refusals
+        self.pending = None
+        self.needs_reloading = self.needs_checking = False
+
+    def check_refusal(self) -> None:
+        """Reload the state if a refusal has changed it. If this fails, the next snapshot finds that out."""
+        self.needs_checking = False
+        self._flush()
+        replayed = self.snapshots.replay(self._last_index)
+        if not self.snapshots.is_same(replayed, self.state):
+            self.state = replayed
+            self.snapshots.report_reload()
+        self.snapshots.verified_refusals = self.snapshots.refusals
+
+    def verify(self) -> None:
+        """Raise unless a restart would give the state that is in memory."""
+        self._flush()
+        path = self.events.path
         try:
-            events.commits.flush()  # otherwise the snapshot could have events that the log has not
-            if is_doubtful:
-                data = self._encode_from_disk(index, data, reload)
-            if index != previous:  # in asyncio, two calls can capture the same state
-                events.save_snapshot(SnapshotData(index, data, self._reducer.metadata))
-                self._last_snapshot = index
-                if previous:
-                    events.release(previous)
-        except BaseException:
-            self._is_doubtful = True  # the comparison may not have taken place
+            replayed = self.snapshots.replay(self._last_index)
+        except (WALError, OSError):
             raise
+        except Exception as error:
+            raise_interrupt(error)
+            reason = ". ".join([repr(error), *getattr(error, "__notes__", ())])
+            raise WALError(f"{path}: a restart would fail with {reason}") from error
+        if difference := describe_difference(self.state, replayed, self._reducer.state_codec):
+            raise WALError(
+                f"{path}: a restart would give another state: {difference}. Only apply may change the state. It must be"
+                " deterministic, and must not raise after a change"
+            )
 
-    def report_no_snapshot(self, error: BaseException) -> None:
-        """Log why there is no snapshot. If a signal handler has raised the exception, raise that again instead."""
-        raise_interrupt(error)
-        if not isinstance(error, (WALClosedError, WALFailedError, FencedError)):  # the next update raises these
-            message = "cannot save a snapshot, so opening will replay all events since the last one: %s"
-            log_error("snapshot_failed", self.events.path, message, error)
-
-    def _encode(self) -> bytes:
-        """Return the state as bytes. Raise an exception if it would come back changed, unless it is long."""
-        codec = self._codec
-        return codec.encode(self.state, QUICK_BYTES) if isinstance(codec, StateCodec) else codec.encode(self.state)
-
-    def _encode_from_disk(self, index: int, data: bytes, reload: Callable[[], object]) -> bytes:
-        """Return the state after an event, encoded. If it is not what was in memory, forget that."""
-        codec, path = self._codec, self.events.path
-        state, _ = self._reducer.replay(path, self.events.starts(index))
-        correct = codec.encode(state, expected=data) if isinstance(codec, StateCodec) else codec.encode(state)
-        is_same = codec.same if isinstance(codec, StateCodec) else eq
-        if correct != data and not is_same(state, codec.decode(data)):
-            reload()
-            message = "apply has changed the state and then raised an exception. The state was reloaded from the log"
-            log_error("state_reloaded", path, message)
-        return correct
+    def _flush(self) -> None:
+        self.events.commits.flush()
+        self.events.commits.check_open()
 
 
-def _is_interrupt(error: BaseException) -> bool:
-    """Return whether an exception may have ended ``apply`` anywhere, and not where it refuses an event."""
+def check_function(function: Callable[..., Any]) -> None:
+    """Raise if a function is known not to run when it is called."""
+    if iscoroutinefunction(function):
+        raise _not_ordinary(function)
+
+
+def _check_has_run(function: Callable[..., Any], result: Any) -> None:
+    """Raise if a function has returned its work undone, as a lambda around a coroutine function does."""
+    if isinstance(result, CoroutineType):
+        result.close()  # Python would warn that it was never awaited
+    if isgeneratorfunction(function) or not isinstance(result, GeneratorType):
+        raise _not_ordinary(function)
+
+
+def _not_ordinary(function: Callable[..., Any]) -> TypeError:
+    return TypeError(
+        f"the transaction {_name(function)} must be an ordinary function, without await or yield, because nothing else"
+        " can run while it has the state"
+    )
+
+
+def _name(function: Callable[..., Any]) -> str:
+    function = getattr(function, "func", function)  # the repr of a partial would show its arguments
+    return getattr(function, "__qualname__", type(function).__qualname__)
+
+
+def _has_applied(transaction: Transaction[Any, Any]) -> bool:
+    return transaction._is_applying or bool(transaction._prepared)
+
+
+def _is_refusal(error: Exception) -> bool:
+    """Return whether ``apply`` has raised an exception where it refuses an event, and was not cut off anywhere."""
+    if isinstance(error, WrongResultError):
+        return False
     is_cut_off = any(isinstance(cause, (MemoryError, RecursionError)) for cause in causes(error))
-    return is_cut_off or find_interrupt(error) is not None
+    return not is_cut_off and find_interrupt(error) is None

@@ -3,17 +3,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import threading
+from collections.abc import Callable, Mapping
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
-from typing import Any, Generic, TypedDict, TypeVar, Unpack, overload
+from typing import Any, Concatenate, Generic, ParamSpec, TypedDict, TypeVar, Unpack, overload
 
 from ..._codec.codec import Codec, Serializer, check_codec
 from ..._disk.files import OPERATING_SYSTEM, FileSystem
 from ..._disk.ownership import Closing, Uncopyable
 from ..._disk.threads import Lock, RLock
-from ..._engine.calls import Calls
+from ..._engine.calls import Calls, raise_interrupt
 from ..._engine.locks import wait_for_owner
 from ..._engine.logger import log_afterwards
 from ..._engine.observer import Observer
@@ -28,14 +29,18 @@ from ..._wal.options import Options
 from ..._wal.records import LogEntry, RecordRegistry, resolve_registry
 from ..backends import open_source
 from ..log import Log
-from .core import Core
+from .core import Answer, Core, check_function
 from .records import RecordEvents
 from .reducer import Reducer
+from .snapshots import Capture
+from .transaction import Transaction
 from .values import ValueEvents, rehearse_values
 
 S = TypeVar("S")
 E = TypeVar("E")
 R = TypeVar("R", bound=LogEntry)
+T = TypeVar("T")
+P = ParamSpec("P")
 
 
 class MachineOptions(TypedDict, Generic[S], total=False):
@@ -43,7 +48,8 @@ class MachineOptions(TypedDict, Generic[S], total=False):
 
     state_codec: Codec[S] | Serializer[S] | None
     version: int
-    snapshot_every: int
+    upgrades: Mapping[int, Callable[[Any], S | dict[str, Any]]] | None
+    snapshot_every: int | None
     keep_events: bool
     lock_timeout_s: Duration | None
     observer: Observer | None
@@ -61,9 +67,14 @@ class StateMachine(Uncopyable, Closing, Generic[S, E]):
         def apply(bank: Bank, event: Deposit) -> None:
             bank.balances[event.account] = bank.balances.get(event.account, 0) + event.amount
 
+        def deposit(tx: wal.Transaction[Bank, Deposit], account: str, amount: int) -> int:
+            if amount <= 0:
+                raise ValueError("the amount must be positive")
+            tx.update(Deposit(account, amount))
+            return tx.state.balances[account]
+
         with wal.StateMachine("bank", apply, Bank(), codec=wal.JSON(Deposit)) as bank:
-            bank.update(Deposit("alice", 5))
-            print(bank.state.balances["alice"])
+            print(bank.transact(deposit, "alice", 5))
 
     With ``registry=``, the events are entries in an ordinary storage, which ``read_wal`` and ``open_storage`` can open
     too. Otherwise they are values, which others can read with ``wal.open(path, "r")`` or a consumer. Either kind adopts
@@ -75,9 +86,9 @@ class StateMachine(Uncopyable, Closing, Generic[S, E]):
 
     Args:
         path: A directory, a URL or a store, as for ``wal.open``. In a store, opening fences the previous owner.
-        apply: Called with the state and an event. It mutates the state or returns a new one. To reject an event, it
-            raises before changing anything. It must be deterministic and free of side effects, because events are
-            replayed on opening, and for some snapshots.
+        apply: Called with the state and an event. It mutates the state or returns a new one. It must be deterministic
+            and free of side effects, because events are replayed on opening, for rollbacks and for some snapshots,
+            possibly in another thread.
         initial: The state before the first event: a dataclass, an attrs class, a pydantic model, a msgspec Struct, or
             a built-in such as a ``dict``. It is copied.
         registry: The record classes, if the events are entries. If the log has a hard state, each update saves it again
@@ -85,9 +96,13 @@ class StateMachine(Uncopyable, Closing, Generic[S, E]):
         codec: Converts events to bytes and back. By default, events are ``bytes``. It does not apply to snapshots.
         state_codec: Converts the state to bytes and back, for other classes or to encrypt snapshots. The default is
             MessagePack, which needs ``msgspec``.
-        version: Stored with each snapshot. Snapshots of another version are ignored, and the state is rebuilt from the
-            events. Change it when the state's class or the meaning of ``apply`` changes.
-        snapshot_every: The number of events between snapshots.
+        version: Stored with each snapshot. Change it when the state's class or the meaning of ``apply`` changes.
+            Snapshots of another version are ignored, and the state is rebuilt from the events.
+        upgrades: Functions that load snapshots of other versions instead, as in ``{1: from_1}``. Each gets the old
+            state as plain data, or as ``state_codec`` decodes it, and returns a dict or the new state. It must be
+            deterministic. The events after the snapshot go through the new ``apply``.
+        snapshot_every: The number of events between snapshots. The default is 10,000 for each MB of the last snapshot,
+            and at least 10,000. In a store, it is 10,000.
         keep_events: With ``False``, events are removed once two snapshots cover them and all consumers have committed
             them.
         lock_timeout_s: How long to wait for the previous owner of a directory to close it.
@@ -99,8 +114,8 @@ class StateMachine(Uncopyable, Closing, Generic[S, E]):
         FencedError: Another process opened it in its store at the same time.
         StoreUnavailableError, StoreRefusedError: The store is unreachable, or refused the request.
         CorruptionError: The log is damaged, or all snapshots are and old events have been removed.
-        RecordTypeError: The state cannot be stored; its class does not match the snapshot; or the snapshots have
-            another version, and old events have been removed.
+        RecordTypeError: The state cannot be stored; its class does not match the snapshot; an upgrade has failed; or
+            the snapshots have another version, and old events have been removed.
         IndexOrderError: The hard state leaves entries uncommitted.
 
     Warns:
@@ -147,7 +162,8 @@ class StateMachine(Uncopyable, Closing, Generic[S, E]):
         codec: Codec[Any] | Serializer[Any] | None = None,
         state_codec: Codec[S] | Serializer[S] | None = None,
         version: int = 0,
-        snapshot_every: int = 10_000,
+        upgrades: Mapping[int, Callable[[Any], S | dict[str, Any]]] | None = None,
+        snapshot_every: int | None = None,
         keep_events: bool = True,
         lock_timeout_s: Duration | None = 0,
         observer: Observer | None = None,
@@ -158,11 +174,11 @@ class StateMachine(Uncopyable, Closing, Generic[S, E]):
         if isinstance(codec, RecordRegistry):
             raise TypeError("a RecordRegistry is not a codec. Pass it as registry=")
         codec, state_codec = check_codec(codec), check_codec(state_codec)
-        if not hasattr(snapshot_every, "__float__"):
+        if snapshot_every is not None and not hasattr(snapshot_every, "__float__"):
             raise TypeError(f"snapshot_every must be a number of events, not {snapshot_every!r:.80}")
-        if not snapshot_every >= 1:
+        if snapshot_every is not None and not snapshot_every >= 1:
             raise ValueError(f"snapshot_every must be at least 1, not {snapshot_every}")
-        reducer = Reducer(apply, initial, state_codec, version)
+        reducer = Reducer(apply, initial, state_codec, version, upgrades)
         keep_events = flag("keep_events", keep_events, default=True)
         wait_s = timeout("lock_timeout_s", 0 if lock_timeout_s is None else lock_timeout_s)
         with ExitStack() as undo:
@@ -192,15 +208,45 @@ class StateMachine(Uncopyable, Closing, Generic[S, E]):
             self.path = events.path
             self._calls = Calls(self.path)
             self._lock = Lock()  # guards the state
-            self._snapshot_lock = RLock()
+            self._snapshot_lock = RLock()  # one snapshot runs at a time
+            self._snapshot_thread: threading.Thread | None = None
             self._is_closed = False
             undo.pop_all()
 
+    # ------------------------------------------------------------------------------------------ transactions
+
+    def transact(
+        self, function: Callable[Concatenate[Transaction[S, E], P], T], /, *args: P.args, **kwargs: P.kwargs
+    ) -> T:
+        """
+        Call ``function(tx, *args, **kwargs)`` as a transaction, and return its result.
+
+        The function runs once, while no other transaction or update does. It reads ``tx.state``, decides, and calls
+        ``tx.update`` for each event. Those events are one atomic save. This returns, or raises, only once they and all
+        earlier events are durable. In a store, a transaction without events confirms that this is still the owner.
+
+        If the function raises, nothing is logged. If it has already applied an event, the state is reloaded from the
+        log, which is slow. So check first, and update afterwards.
+
+        Raises:
+            TypeError: The function is a coroutine function.
+            RuntimeError: This was called inside a transaction.
+            WALClosedError, WALFailedError, FencedError: As for ``update``.
+            StoreUnavailableError, StoreRefusedError: The owner could not be confirmed. Nothing has changed.
+            Exception: Whatever the function or ``apply`` raised. No event was logged.
+        """
+        check_function(function)
+        result: T = self._call(self._run, self._core.transact, function, args, kwargs)
+        return result
+
     def update(self, event: E) -> int:
         """
-        Apply and log an event, and return its index. The event is durable on return.
+        Apply and log one event, and return its index. The event is durable on return.
 
         An entry must have the index ``wal.NEXT``. ``apply`` gets a numbered copy, as replay will.
+
+        Here, ``apply`` may refuse the event by raising, but only before it has changed the state: unlike ``transact``,
+        this does not roll back. The exception is raised once all earlier events are durable.
 
         Raises:
             WALClosedError: The state machine is closed.
@@ -208,43 +254,91 @@ class StateMachine(Uncopyable, Closing, Generic[S, E]):
             FencedError: Another process has opened it at the same URL.
             Exception: Whatever ``apply`` or validating the event raised. The event was not logged.
         """
-        index: int = self._calls.call(log_afterwards, self._update, event)
+        index: int = self._call(self._update, event)
         return index
 
-    def _update(self, event: E) -> int:
+    def _call(self, function: Callable[..., Any], *arguments: Any) -> Any:
+        self._core.check_outside_transaction()
+        return self._calls.call(log_afterwards, function, *arguments)
+
+    def _update(self, event: E) -> Any:
+        return self._run(self._core.update, self._core.events.encode(event))
+
+    def _run(self, step: Callable[..., Answer], *arguments: Any) -> Any:
+        """Run a step of the core under the lock. Then wait until its answer is durable, and give it."""
         core = self._core
-        encoded = core.events.encode(event)
         with self._lock:
             self._check_open()
-            index, pending = self._known().submit(encoded)
-        pending.wait()
-        if core.is_snapshot_due and self._snapshot_lock.acquire(blocking=False):
+            self._reload_if_needed()
+            answer = step(*arguments)
+            if answer.error is not None:
+                self._remove_traces()
+        if answer.pending is not None:
+            answer.pending.wait()
+        if answer.needs_confirming:
+            core.events.confirm_owner()
+        if answer.error is not None:
             try:
-                if core.is_snapshot_due:  # otherwise another thread has just done it
-                    self._save_snapshot()
-            except Exception as error:  # the event is durable anyway
-                core.report_no_snapshot(error)
+                raise answer.error
             finally:
-                self._snapshot_lock.release()
-        return index
+                del answer  # or the error would refer to itself, and keep the state from before a rollback alive
+        if core.snapshots.is_due:
+            self._snapshot_automatically()
+        return answer.result
+
+    def _remove_traces(self) -> None:
+        """Roll back a failed transaction, or check a refused update."""
+        try:
+            self._reload_if_needed()
+            if self._core.needs_checking:
+                self._core.check_refusal()
+        except Exception as error:  # the caller gets its own error, and the next call tries to reload again
+            raise_interrupt(error)
+
+    def _reload_if_needed(self) -> None:
+        if self._core.needs_reloading:
+            self._core.reload()
+
+    # ----------------------------------------------------------------------------------------------- reading
 
     @property
     def state(self) -> S:
         """
         The state after the last event. All events that it includes are durable.
 
-        This is the live object, not a copy: do not mutate it. For consistent reads during concurrent updates, have
-        ``apply`` return a new state instead of mutating the old one.
+        This is the live object, not a copy: do not mutate it. While other threads update it, read it in ``transact``.
         """
-        state: S = self._calls.call(log_afterwards, self._read_state)
+        state: S = self._call(self._read_state)
         return state
 
     def _read_state(self) -> S:
         with self._lock:
-            state, pending = self._known().state, self._core.pending
+            self._reload_if_needed()
+            state, pending = self._core.state, self._core.pending
         if pending:
             pending.wait()
         return state
+
+    def verify(self) -> None:
+        """
+        Compute the state that a restart would give, and compare it with the one in memory. This changes nothing.
+
+        Call it at the end of a test. It exposes an ``apply`` that is not deterministic or that raises after a change,
+        and other code that mutates the state. Transactions wait meanwhile.
+
+        Raises:
+            WALError: The states differ, or a restart would fail. The message names the first difference.
+            WALClosedError, WALFailedError, FencedError: As for ``update``.
+        """
+        self._call(self._verify)
+
+    def _verify(self) -> None:
+        with self._lock:
+            self._check_open()
+            self._reload_if_needed()
+            self._core.verify()
+
+    # --------------------------------------------------------------------------------------------- snapshots
 
     def snapshot(self) -> None:
         """
@@ -255,29 +349,64 @@ class StateMachine(Uncopyable, Closing, Generic[S, E]):
             OSError: The snapshot could not be written. The log is intact.
             WALClosedError, WALFailedError, FencedError: As for ``update``.
         """
-        self._calls.call(log_afterwards, self._snapshot_now)
+        self._call(self._snapshot_now)
 
     def _snapshot_now(self) -> None:
         with self._snapshot_lock:
             self._check_open()
-            self._save_snapshot()
+            self._store(self._capture())
 
-    def _save_snapshot(self) -> None:
+    def _snapshot_automatically(self) -> None:
+        """Take the snapshot that is due, unless one is running. A large one is stored in a thread."""
+        if self._is_thread_running() or not self._snapshot_lock.acquire(blocking=False):
+            return
+        try:
+            # Another thread may have just taken it.
+            if self._core.snapshots.is_due and not self._is_thread_running() and not self._is_closed:
+                capture = self._capture()
+                if capture is not None and capture.is_large:
+                    self._start_thread(capture)
+                else:
+                    self._store(capture)
+        except Exception as error:  # the events are durable anyway
+            self._core.snapshots.report_failure(error)
+        finally:
+            self._snapshot_lock.release()
+
+    def _is_thread_running(self) -> bool:
+        return self._snapshot_thread is not None and self._snapshot_thread.is_alive()
+
+    def _start_thread(self, capture: Capture) -> None:
+        # It is no daemon, so a program that exits without closing the machine still gets its snapshot.
+        arguments = self._store_in_thread, capture
+        self._snapshot_thread = threading.Thread(target=self._call, args=arguments, name="wal", daemon=False)
+        try:
+            self._snapshot_thread.start()
+        except RuntimeError as error:  # the system has no thread left, or the interpreter is exiting
+            raise_interrupt(error)
+            self._store(capture)
+
+    def _store_in_thread(self, capture: Capture) -> None:
+        with self._snapshot_lock:
+            try:
+                self._store(capture)
+            except Exception as error:
+                self._core.snapshots.report_failure(error)
+
+    def _capture(self) -> Capture | None:
         with self._lock:
-            capture = self._known().capture()
-        if capture:
-            self._core.store(capture, self._reload)
+            self._reload_if_needed()
+            return self._core.capture()
 
-    def _known(self) -> Core[S]:
-        """Return the core, after reloading its state if that is unknown."""
-        if self._core.is_unknown:
-            self._core.restore(self._core.rebuild())
-        return self._core
+    def _store(self, capture: Capture | None) -> None:
+        if capture is not None:
+            self._core.snapshots.store(capture, self._reload)
 
     def _reload(self) -> None:
         with self._lock:
-            self._core.is_unknown = True
-            self._known()
+            self._core.reload()
+
+    # ----------------------------------------------------------------------------------------------- closing
 
     def _check_open(self) -> None:
         if self._is_closed:
@@ -294,8 +423,24 @@ class StateMachine(Uncopyable, Closing, Generic[S, E]):
 
     def _close(self) -> None:
         self._is_closed = True
+        with self._snapshot_lock:  # from now on, no thread is started
+            thread = self._snapshot_thread
+        if thread is not None and thread.is_alive() and thread is not threading.current_thread():
+            thread.join()
         with self._snapshot_lock:
-            self._core.events.close()
+            try:
+                if thread is not None:
+                    log_afterwards(self._take_postponed_snapshot)
+            finally:
+                self._core.events.close()
+
+    def _take_postponed_snapshot(self) -> None:
+        """Take a snapshot that became due while the thread was storing the previous one."""
+        try:
+            if self._core.snapshots.is_due:
+                self._store(self._capture())
+        except Exception as error:
+            self._core.snapshots.report_failure(error)
 
 
 def _rehearse(replay: Callable[..., None], *arguments: Any) -> None:

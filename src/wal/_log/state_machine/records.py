@@ -14,7 +14,6 @@ from ..._segment.format import RecordType
 from ..._storage.base import BaseStorage
 from ..._storage.file_storage import FileStorage
 from ..._storage.recovered import Recovered
-from ..._wal.lazy import LazyEntries
 from ..._wal.numbering import NEXT, copy_with, is_next
 from ..._wal.records import RecordRegistry
 from ..._wal.saving import Draft
@@ -25,6 +24,8 @@ from .reducer import Start
 
 class RecordEvents:
     """Like ``ValueEvents``, for a storage in a directory. Its retention is one snapshot, or ``None`` to keep events."""
+
+    is_remote = False
 
     def __init__(self, storage: BaseStorage[Any, Any], recovered: Recovered[Any, Any, Any]) -> None:
         self.path, self.commits, self.close = storage.path, storage._commits, storage.close
@@ -47,15 +48,25 @@ class RecordEvents:
             raise IndexOrderError(event.index, NEXT, f"the index of an update must be wal.NEXT, not {event.index!r}")
         return event
 
-    def prepare(self, encoded: Any, index: int) -> tuple[Any, Any]:
+    def prepare(self, encoded: Any, index: int, earlier: list[Draft]) -> tuple[Any, Draft]:
         draft = Draft(None, None, None, *self._marshaller.marshal_save(self._hard_state, [encoded], index - 1))
+        if earlier:  # each draft has the size of the save so far
+            last = earlier[-1]
+            draft.size += last.size - self._marshaller.save_overhead(last.state_data)
+            self._marshaller.check_size(draft.size, len(earlier) + 1)
         [(type, data)] = draft.records
         assert isinstance(data, bytes)
         data = batch_record(data, index) if type == RecordType.BATCH else data
         return self._registry.entry_codec.unmarshal(data), draft
 
-    def submit(self, prepared: Draft) -> PendingSave:
-        return self._storage._saver.submit(prepared)
+    def submit(self, prepared: list[Draft]) -> PendingSave:
+        save = prepared[-1]  # its hard state commits them all
+        save.records = [draft.records[0] for draft in prepared]
+        save.indexes = range(prepared[0].indexes.start, save.indexes.stop)
+        return self._storage._saver.submit(save)
+
+    def confirm_owner(self) -> None:
+        pass
 
     def starts(self, last: int) -> Iterator[Start]:
         storage = self._storage
@@ -64,15 +75,14 @@ class RecordEvents:
             yield from recovered_start(self._recovered.pop(), last)
         self._recovered.clear()
         for index in filter(storage._can_fall_back_to, storage.snapshotter.indexes()):
-            entries = LazyEntries(storage.entries, range(index + 1, last + 1))
-            yield storage.snapshotter.read(index), enumerate(entries, index + 1)
+            yield storage.snapshotter.read(index), enumerate(storage._backend.lazy_entries(index, last), index + 1)
         if storage._outdated and (storage.first_index > 1 or self.commits.state.last_entry < last):
             index = max(storage._outdated)
             reason = f"entries that snapshot {index} covers were replaced, and too few are left to rebuild the state"
             raise SnapshotNotFoundError(index, f"{self.path}: {reason}")
         if storage.first_index > 1:
             raise first_entries_missing(self.path)
-        yield None, enumerate(LazyEntries(storage.entries, range(1, last + 1)), 1)
+        yield None, enumerate(storage._backend.lazy_entries(0, last), 1)
 
     def save_snapshot(self, snapshot: SnapshotData) -> None:
         try:

@@ -10,6 +10,7 @@ from typing import Any
 
 from ..._engine.observer import Observer
 from ..._errors import CorruptionError
+from ..._options import check_range
 from ..._remote.store import Store
 from ..._remote.values import Extent, StoredValues
 from ..._storage.remote.format import KIND, Marker, find_markers
@@ -17,7 +18,6 @@ from ..._storage.remote.recovery import Recovery
 from ..._storage.remote.snapshots import PART_BITS, StoredSnapshots
 from ..._storage.remote.storage import RemoteStorage, open_remote_storage
 from ..._storage.retention import Retention
-from ..._wal.lazy import LazyEntries
 from ..._wal.options import Settings
 from ..._wal.records import RecordRegistry
 from ..._wal.snapshots import SnapshotData, log_damage
@@ -29,6 +29,10 @@ class RemoteRecordEvents(RecordEvents):
     """``RecordEvents`` in a store."""
 
     _storage: RemoteStorage[Any, Any]
+    is_remote = True
+
+    def confirm_owner(self) -> None:
+        self._storage._values.confirm_owner(self.commits)
 
     def starts(self, last: int) -> Iterator[Start]:
         if self._recovered:
@@ -91,9 +95,12 @@ def _find_starts(
             def _find_snapshot(self, *_: object) -> tuple[Marker, None]:
                 return marker, None
 
-        entries = FromMarker(values, extent, snapshots, registry, lazy=True).index
         first = marker.last_entry + 1
-        yield from enumerate(LazyEntries(entries.read, range(first, last + 1)), first)
+        if first <= last:
+            # A later object can replace entries, so all are read first. Reading lazily would fetch each one twice.
+            recovery = FromMarker(values, extent, snapshots, registry)
+            check_range(first, last + 1, recovery.index.first_index, recovery.index.last_index)
+            yield from zip(range(first, last + 1), recovery.entries, strict=False)
 
     extent = values.extent()
     for _, same_index in groupby(find_markers(values, extent), lambda marker: marker.last_entry):

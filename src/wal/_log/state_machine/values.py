@@ -11,6 +11,7 @@ from typing import Any
 from ..._codec.codec import Codec
 from ..._engine.commit import PendingSave
 from ..._errors import CorruptionError, SnapshotNotFoundError, WALExistsError
+from ..._segment.values import LENGTH_BYTES
 from ..._wal.snapshots import SnapshotData, Snapshotter
 from ..log import Log
 from ..log_reader import LogReader, decode_values
@@ -26,6 +27,7 @@ class ValueEvents:
         self._log, self._codec, self._keep_events = log, codec, keep_events
         self._snapshots = log._source.open_snapshots(log._observer)
         self._snapshots.remove_temporary_files()
+        self.is_remote = log._source.takes_over
 
     @property
     def last_index(self) -> int:
@@ -35,12 +37,27 @@ class ValueEvents:
         """Do the part of validating an event that needs no lock."""
         return self._log._encoder.encode(event if self._codec is None else self._codec.encode(event))
 
-    def prepare(self, encoded: bytes, index: int) -> tuple[Any, Any]:
-        """Finish validating an event. Return it as replay will see it, and the argument for ``submit``."""
-        return encoded if self._codec is None else self._codec.decode(encoded), encoded
+    def prepare(self, encoded: bytes, index: int, earlier: list[tuple[bytes, int]]) -> tuple[Any, tuple[bytes, int]]:
+        """
+        Finish validating an event, which joins the ``earlier`` ones of its transaction.
 
-    def submit(self, prepared: bytes) -> PendingSave:
-        return self._log._submit([prepared])._save
+        Return it as replay will see it, and prepared for ``submit``: its bytes, and the size of the save so far.
+        """
+        size = len(encoded) + LENGTH_BYTES
+        if earlier:
+            size += earlier[-1][1]
+            self._log._encoder.check_size(size, len(earlier) + 1)
+        return encoded if self._codec is None else self._codec.decode(encoded), (encoded, size)
+
+    def submit(self, prepared: list[tuple[bytes, int]]) -> PendingSave:
+        """Queue the events of a transaction as one save."""
+        return self._log._submit([data for data, _ in prepared])._save
+
+    def confirm_owner(self) -> None:
+        """Raise unless this process still owns the log. In a directory, its lock guarantees that."""
+        if self.is_remote:
+            writer: Any = self._log._source
+            writer.confirm_owner(self.commits)
 
     def starts(self, last: int) -> Iterator[Start]:
         """

@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, TypeVar
 
+from ..._engine.commit import GroupCommit
 from ..._errors import (
     CorruptionError,
     FencedError,
@@ -130,6 +131,29 @@ class ValueWriter(StoredValues):
         batch = pack(self.log.next_number, first, time.time_ns(), values)
         self._append(batch, extent._replace(last_index=extent.last_index + len(values), note=note or extent.note))
         return first, len(batch), 0.0, time.perf_counter() - started
+
+    def confirm_owner(self, commits: GroupCommit) -> None:
+        """
+        Raise unless this process still owned the log at some time during this call. Commits continue meanwhile.
+
+        Raises:
+            FencedError: Another process has taken over the log. This stops ``commits``.
+            StoreUnavailableError, StoreRefusedError: It is unknown. The log continues.
+        """
+        number = self.log.next_number
+        try:
+            # If the first object is ours, it may have been created before this call. The second cannot have been.
+            found = self.objects.find(number)
+            if found and found.owner == self.log.fence.owner:
+                found = self.objects.find(number + 1)
+            if found and found.owner != self.log.fence.owner:
+                raise FencedError(f"{self.objects.name}: {self.objects.opener(found)} has taken over the log")
+        except FencedError:
+            commits.between_groups(self.log.check_owner, must_succeed=True)
+            raise
+        finally:
+            if self._is_closed:
+                self.close()  # the request has reopened a connection
 
     @property
     def size(self) -> int:

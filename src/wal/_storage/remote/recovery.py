@@ -35,6 +35,7 @@ class Recovery:
     Attributes:
         covered: The index of the snapshot, or 0.
         index: Locates the entries after it.
+        entries: Those entries, unless this is lazy.
     """
 
     def __init__(
@@ -51,7 +52,7 @@ class Recovery:
         self._lazy = lazy
         self._newest = Marker.of(extent)
         self._skipped: list[CorruptionError] = []
-        self._entries: list[Any] = []
+        self.entries: list[Any] = []
         self._state_data: bytes | None = None
         self._state_at = Path(), 0
         self._refused: tuple[int, RecordDecodeError] | None = None  # the first entry that may need a missing class
@@ -135,11 +136,11 @@ class Recovery:
         self.index.add(run[0].index, run[-1].index, number, position)
         if not self._lazy:
             start = run[0].index - self.index.first_index
-            self._entries[max(start, 0) :] = run[max(-start, 0) :]
+            self.entries[max(start, 0) :] = run[max(-start, 0) :]
 
     def _truncate_after(self, last: int) -> None:
         """Apply a truncation. The note has already accounted for its lower bound."""
-        del self._entries[max(last + 1 - self.index.first_index, 0) :]
+        del self.entries[max(last + 1 - self.index.first_index, 0) :]
         self.index.keep(self.index.first_index, last)
         if self._refused and last < self._refused[0]:
             self._refused = None
@@ -167,5 +168,5 @@ class Recovery:
         state = (
             codec.empty() if self._state_data is None else unmarshal_record(codec, self._state_data, *self._state_at)
         )
-        recovered = Recovered(self._snapshot, self.metadata, state, self._entries, None, tuple(self._skipped))
+        recovered = Recovered(self._snapshot, self.metadata, state, self.entries, None, tuple(self._skipped))
         return recovered._with_marker(self._marker)

@@ -1,0 +1,82 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Keeping calls in order while a worker thread has what they need."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+from concurrent.futures import Future as Job
+from contextlib import suppress
+from contextvars import copy_context
+from functools import partial
+from typing import Any
+
+Start = Callable[[], asyncio.Future[Any]]
+"""Starts a call in the event loop, and returns the future of its result."""
+
+
+class Turns:
+    """
+    Calls that have come during a pause. They start in their order when it ends, and each may cause another pause.
+
+    Attributes:
+        is_paused: Whether a new call must wait for its turn.
+    """
+
+    def __init__(self) -> None:
+        self.is_paused = False
+        self.loop = asyncio.get_running_loop()
+        self._job: Job[Any] | None = None
+        self._waiting: deque[tuple[Start, asyncio.Future[Any]]] = deque()
+
+    def pause(self, job: Job[Any]) -> None:
+        """Make calls wait until a job is done."""
+        self.is_paused, self._job = True, job
+        job.add_done_callback(self._wake)
+
+    def enter(self, start: Start) -> asyncio.Future[Any]:
+        """Start a call now, or in its turn. Cancelling the future does not withdraw the call."""
+        if not self.is_paused:
+            return start()
+        outcome = self.loop.create_future()
+        self._waiting.append((partial(copy_context().run, start), outcome))
+        return outcome
+
+    def finish(self) -> None:
+        """Start all calls, blocking the event loop for as long as they must wait."""
+        while self.is_paused:
+            if self._job is not None:
+                self._job.exception()
+            self._resume()
+
+    def _wake(self, _: object = None) -> None:
+        with suppress(RuntimeError):  # the event loop has ended, and so have its tasks
+            self.loop.call_soon_threadsafe(self._resume)
+
+    def _resume(self) -> None:
+        if self._job is not None and not self._job.done():
+            return
+        self._job = None
+        while self._waiting and self._job is None:
+            start, outcome = self._waiting.popleft()
+            try:
+                start().add_done_callback(partial(_pass_on, outcome))
+            except Exception as error:
+                if not outcome.cancelled():
+                    outcome.set_exception(error)
+            except BaseException:  # such as KeyboardInterrupt
+                outcome.cancel()
+                self._wake()
+                raise
+        self.is_paused = self._job is not None
+
+
+def _pass_on(outcome: asyncio.Future[Any], done: asyncio.Future[Any]) -> None:
+    error = done.exception()
+    if outcome.cancelled():
+        return
+    if error is None:
+        outcome.set_result(done.result())
+    else:
+        outcome.set_exception(error)

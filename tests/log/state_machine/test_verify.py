@@ -1,0 +1,137 @@
+"""``verify`` compares memory with a restart, and the early checks report a codec that changes the state."""
+
+import itertools
+import json
+import math
+import pickle
+import threading
+from collections import Counter
+
+import pytest
+
+import wal
+from support.logs import logged
+from support.machines import nothing
+from support.shops import Shop, careless, order, place, shop_after
+
+
+def test_a_sound_machine_is_verified_and_stays_as_it_is(shops):
+    with shops() as shop:
+        shop.verify()
+        shop.transact(place, 1, 1, 1, 1)
+        shop.snapshot()
+        shop.update(order())
+        state, writes = shop.state, shops.gate.passed
+        shop.verify()
+        assert shop.state is state and state == shop_after(5)
+        assert shops.gate.passed == writes
+
+
+def test_a_change_outside_apply_is_named_and_not_undone(shops):
+    with shops() as shop:
+        shop.update(order())
+        shop.transact(lambda tx: tx.state.balances.update(ada=7))
+        with pytest.raises(wal.WALError, match=r"Shop.balances\['ada'\] would be read back as 1, not as 7"):
+            shop.verify()
+        assert shop.state == Shop(1, {"ada": 7})
+        shop.state.balances["bob"] = 1
+        with pytest.raises(wal.WALError, match=r"Shop.balances would lack the key 'bob'"):
+            shop.verify()
+
+
+def test_an_apply_that_is_not_deterministic_is_exposed(shops):
+    clock, threads = itertools.count(), []
+
+    def apply(shop, event):
+        threads.append(threading.current_thread())
+        shop.orders = next(clock)
+
+    with shops(apply) as shop:
+        shop.update(order())
+        with pytest.raises(wal.WALError, match=r"Shop\.orders would be read back as 1, not as 0"):
+            shop.verify()
+    assert (threads[0] is threads[1]) == shops.is_blocking
+
+
+def test_a_restart_that_would_fail_is_reported(shops):
+    def apply(shop, event):
+        shop.balances[event.account] += event.cents
+
+    with shops(apply) as shop:
+        shop.state.balances["ada"] = 0
+        shop.update(order())
+        with pytest.raises(wal.WALError, match=r"a restart would fail with KeyError.*event 1"):
+            shop.verify()
+
+
+class Account:
+    """Has no ``__eq__``."""
+
+    def __init__(self, cents):
+        self.cents = cents
+
+
+def test_objects_without_equality_are_compared_by_their_attributes(path):
+    def apply(accounts, event):
+        if event == b"refused":
+            raise ValueError
+        accounts.append(Account(len(event)))
+
+    with logged() as messages, wal.StateMachine(path, apply, [], state_codec=pickle) as bank:
+        bank.update(b"1")
+        bank.update(b"22")
+        with pytest.raises(ValueError):
+            bank.update(b"refused")
+        bank.verify()
+        bank.state[1].cents = 5
+        with pytest.raises(wal.WALError, match=r"list\[1\].cents would be read back as"):
+            bank.verify()
+    assert not messages
+
+
+def test_a_state_with_a_cycle_is_compared_by_its_encoding(path):
+    def apply(ring, event):
+        ring += ring, 0
+
+    with wal.StateMachine(path, apply, [], state_codec=pickle) as machine, logged() as messages:
+        machine.update(b"")
+        machine.verify()
+        machine.state[1] = 1
+        with pytest.raises(wal.WALError, match="would be encoded differently"):
+            machine.verify()
+    assert not messages
+
+
+@pytest.mark.parametrize("snapshot_every", [1, 10])
+@pytest.mark.parametrize("value", [{7: 1}, (1, 2), [{"deep": {None: 1}}]])
+def test_a_codec_that_changes_the_state_is_logged_and_still_used(path, value, snapshot_every, caplog):
+    def apply(state, event):
+        state["value"] = value
+
+    with wal.StateMachine(path, apply, {}, state_codec=json, snapshot_every=snapshot_every) as machine:
+        machine.transact(lambda tx: [tx.update(b""), tx.update(b"")])  # passes over event 1
+        assert [record.wal_event for record in caplog.records] == ["snapshot_differs"]
+        assert "dict['value']" in caplog.text
+        machine.snapshot()
+        with pytest.raises(wal.WALError, match="another state"):
+            machine.verify()
+    with wal.StateMachine(path, nothing, {}, state_codec=json) as machine:
+        assert machine.state == json.loads(json.dumps({"value": value}))
+
+
+@pytest.mark.parametrize("value", [Counter("ab"), math.nan, [1, "a", None]])
+def test_a_codec_that_brings_the_state_back_equal_is_not_logged(path, value):
+    with wal.StateMachine(path, lambda state, _: {"value": value}, {}, state_codec=json) as machine:
+        with logged() as messages:
+            machine.update(b"")
+    assert not messages
+
+
+def test_a_transaction_that_passes_over_an_early_check_gets_it(shops):
+    def apply(shop, event):
+        careless(shop, event)
+        shop.balances["tuple"] = (1, 2)
+
+    with shops(apply) as shop, logged() as messages:
+        shop.transact(place, 1, 1, 1)
+    assert "cannot save a snapshot" in messages[0]
