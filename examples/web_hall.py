@@ -3,13 +3,16 @@ A service that sells the seats of a hall. Serve it with one worker, which owns t
 
     gunicorn web_hall:app --worker-class asgi
     uvicorn web_hall:app
+
+A client that gets no answer can repeat its booking with the same ``Idempotency-Key`` header, and gets the same result.
 """
 
 import os
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
+from typing import Annotated
 
-from fastapi import FastAPI, HTTPException
+from fastapi import FastAPI, Header, HTTPException
 from pydantic import BaseModel
 
 import wal
@@ -19,6 +22,7 @@ class Book(wal.JSONRecord, wal.LogEntry, BaseModel):
     index: int
     seat: str
     guest: str
+    key: str | None = None
 
 
 class Cancel(wal.JSONRecord, wal.LogEntry, BaseModel):
@@ -28,15 +32,38 @@ class Cancel(wal.JSONRecord, wal.LogEntry, BaseModel):
 
 class Hall(BaseModel):
     guests: dict[str, str] = {}  # by seat
+    requests: dict[str, Book] = {}  # by idempotency key
 
 
 def apply(hall: Hall, entry: Book | Cancel) -> None:
+    """Carry out a decision. The transactions below have checked it, so this never raises."""
     if isinstance(entry, Book):
-        if entry.seat in hall.guests:
-            raise HTTPException(409, "the seat is taken")
         hall.guests[entry.seat] = entry.guest
-    elif hall.guests.pop(entry.seat, None) is None:
+        if entry.key is not None:
+            hall.requests[entry.key] = entry
+    else:
+        hall.guests.pop(entry.seat, None)
+
+
+Transaction = wal.Transaction[Hall, Book | Cancel]
+
+
+def book_seat(tx: Transaction, seat: str, guest: str, key: str | None) -> int:
+    """Return the number of the booking."""
+    if key is not None and key in tx.state.requests:
+        earlier = tx.state.requests[key]
+        if (earlier.seat, earlier.guest) != (seat, guest):
+            raise HTTPException(422, "the idempotency key belongs to another booking")
+        return earlier.index
+    if seat in tx.state.guests:
+        raise HTTPException(409, "the seat is taken")
+    return tx.update(Book(index=wal.NEXT, seat=seat, guest=guest, key=key))
+
+
+def cancel_seat(tx: Transaction, seat: str) -> None:
+    if seat not in tx.state.guests:
         raise HTTPException(404, "the seat is free")
+    tx.update(Cancel(index=wal.NEXT, seat=seat))
 
 
 REGISTRY = wal.RecordRegistry(entry=Book | Cancel)
@@ -54,18 +81,19 @@ async def lifespan(app: FastAPI) -> AsyncGenerator[None]:
 app = FastAPI(lifespan=lifespan)
 
 
+# Every answer below is durable, also a refusal: it never rests on a booking that a crash could still undo.
+
+
 @app.put("/seats/{seat}")
-async def book(seat: str, guest: str) -> dict[str, int]:
-    return {"booking": await hall.update(Book(index=wal.NEXT, seat=seat, guest=guest))}  # durable on return
+async def book(seat: str, guest: str, idempotency_key: Annotated[str | None, Header()] = None) -> dict[str, int]:
+    return {"booking": await hall.transact(book_seat, seat, guest, idempotency_key)}
 
 
 @app.delete("/seats/{seat}", status_code=204)
 async def cancel(seat: str) -> None:
-    await hall.update(Cancel(index=wal.NEXT, seat=seat))
+    await hall.transact(cancel_seat, seat)
 
 
 @app.get("/seats")
 async def seats() -> dict[str, str]:
-    guests = dict(hall.state.guests)
-    await hall.sync()  # show no booking that a crash could still undo
-    return guests
+    return await hall.transact(lambda tx: dict(tx.state.guests))

@@ -32,6 +32,7 @@ SECOND_VERSION = edited(
     ("class Hall(BaseModel):\n    guests:", "class Theater(BaseModel):\n    holders:"),
     ("hall: Hall", "hall: Theater"),
     ("Hall()", "Theater()"),
+    ("Transaction[Hall", "Transaction[Theater"),
     (".guests", ".holders"),
     ("version=1", "version=2"),
 )
@@ -52,8 +53,9 @@ class Server:
     def __init__(self, process, client):
         self.process, self.client = process, client
 
-    def book(self, seat, guest="ada"):
-        return self.client.put(f"/seats/{seat}", params={"guest": guest})
+    def book(self, seat, guest="ada", key=None):
+        headers = {"Idempotency-Key": key} if key else {}
+        return self.client.put(f"/seats/{seat}", params={"guest": guest}, headers=headers)
 
     def seats(self):
         return self.client.get("/seats").raise_for_status().json()
@@ -95,7 +97,7 @@ def test_a_kill_loses_no_confirmed_booking(serve):
 
     def book(number):
         with suppress(httpx.TransportError):
-            confirmed[f"A{number}"] = server.book(f"A{number}").json()["booking"]
+            confirmed[f"A{number}"] = server.book(f"A{number}", key=f"key {number}").json()["booking"]
             if number == 60:
                 server.process.kill()
 
@@ -107,6 +109,8 @@ def test_a_kill_loses_no_confirmed_booking(serve):
         seats = server.seats()
         assert confirmed.keys() <= seats.keys()
         assert server.book("A1").status_code == 409
+        assert server.book("A1", key="key 1").json() == {"booking": confirmed["A1"]}
+        assert server.book("B1", key="key 1").status_code == 422
         assert server.client.delete("/seats/B1").status_code == 404
         assert server.client.put("/seats/B1").status_code == 422
         assert server.book("B1").json() == {"booking": len(seats) + 1}
