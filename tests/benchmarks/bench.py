@@ -108,9 +108,9 @@ def write_documents(medians, tables):
     method = f"Measured on {system}, Python {platform.python_version()}."
     for name in tables:
         table = report.figure_table(medians, SUBJECTS, TABLES[name])
-        text = f"{table}\n\n{method}" if name == "records" else table
+        text = f"{table}\n\n{method}" if name == "headlines" else table
         report.write(ROOT / "docs" / "performance.md", text, report.START.replace(": -->", f" ({name}): -->"))
-    if "records" in tables:
+    if "headlines" in tables:
         report.write(ROOT / "README.md", report.figure_table(medians, OURS | PEERS, HEADLINES))
         report.draw_chart(medians, OURS, PEERS, HEADLINES, ROOT / "docs" / "performance.svg")
 

@@ -1,29 +1,33 @@
 """
-Durable updates per second of one ledger: written by hand, as a ``StateMachine``, and in sqlite3.
+One ledger written by hand, as a ``StateMachine``, and in sqlite3; and the cost of ``transact`` beside ``update``.
 
-Run ``python -m benchmarks.machine [DIRECTORY]`` in ``tests/``. All subjects stay open and take turns, so each round
-compares them under the same conditions. The warm-up takes sqlite3 past 1,000 pages of its write-ahead file, after
-which it overwrites that file instead of extending it.
+Run ``python -m benchmarks.machine`` in ``tests/``. All subjects stay open and take turns, so each round compares them
+under the same conditions. The warm-up takes sqlite3 past 1,000 pages of its write-ahead file, after which it
+overwrites that file instead of extending it.
 """
 
+import argparse
 import asyncio
 import json
 import sqlite3
-import sys
 import tempfile
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, ExitStack, closing
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from statistics import median
-from time import perf_counter
+from time import perf_counter, process_time
 
 import pydantic
 
 import wal
+from benchmarks import report
 from benchmarks.timing import rate_of_tasks, rate_of_threads
 
+PAGE = Path(__file__).resolve().parents[2] / "docs" / "performance.md"
+START = "<!-- Written by `python -m benchmarks.machine --write`: -->"
 THREADS, TASKS, SNAPSHOT_EVERY = 16, 64, 10_000
 
 
@@ -36,6 +40,14 @@ class Payment(wal.JSONRecord, wal.LogEntry):
 
 class Model(wal.JSONRecord, wal.LogEntry, pydantic.BaseModel):
     index: int
+    account: str
+    cents: int
+
+
+@dataclass
+class Amount:
+    """A payment as a value."""
+
     account: str
     cents: int
 
@@ -107,16 +119,11 @@ def rounds_for(seconds):
         yield
 
 
-def report(title, rounds):
-    """Print the medians of the rounds after the first, which is the warm-up."""
+def compare_rates(rounds):
+    """Return the cells of a row: the medians of the rounds after the first, which is the warm-up."""
     hand, machine, database = zip(*rounds[1:], strict=True)
     ratios = [ours / theirs for ours, theirs in zip(machine, hand, strict=True)]
-    print(
-        f"{title:22} by hand {median(hand):7,.0f}   StateMachine {median(machine):7,.0f}"
-        f"   ratio {median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f} in {len(ratios)} rounds)"
-        f"   sqlite3 {median(database):7,.0f}",
-        flush=True,
-    )
+    return [report.cell(median(figures)) for figures in (hand, machine, ratios, database)]
 
 
 def with_threads(path, cls, seconds, number):
@@ -156,14 +163,115 @@ async def with_tasks(path, cls, seconds, number):
     return results
 
 
-def main(parent=".", seconds=10, number=10_240):
-    """A round has enough updates for one snapshot."""
-    for name, cls in ("dataclass", Payment), ("pydantic", Model):
-        with tempfile.TemporaryDirectory(dir=parent) as directory:
-            report(f"{THREADS} threads, {name}", with_threads(Path(directory), cls, seconds, number))
-        with tempfile.TemporaryDirectory(dir=parent) as directory:
-            report(f"{TASKS} tasks, {name}", asyncio.run(with_tasks(Path(directory), cls, seconds, number)))
+class Syncs(wal.Observer):
+    """Counts group commits, each of which has one sync."""
+
+    count = 0
+
+    def committed(self, commit):
+        self.count += 1
+
+
+def both_calls(machine, events):
+    """Return two ways to save the same event."""
+    new_event = partial(Payment, wal.NEXT) if "registry" in events else Amount
+
+    def pay(tx, account):
+        return tx.update(new_event(account, 1))
+
+    return (lambda: machine.update(new_event("ada", 1))), (lambda: machine.transact(pay, "ada"))
+
+
+def compare_calls(calls, repeat, syncs, seconds):
+    """
+    Return the cells of a row: the CPU time of each call, their ratio, and the syncs per transaction.
+
+    ``repeat(call, number)`` makes the calls. The samples are short, and each call goes first in every other round.
+    """
+
+    def sample(call, number=256):
+        cpu, count = process_time(), syncs.count
+        repeat(call, number)
+        return (process_time() - cpu) / number * 1e6, (syncs.count - count) / number
+
+    rounds = []
+    for _ in rounds_for(seconds):
+        order = -1 if len(rounds) % 2 else 1
+        (update, _), (transact, shared) = [sample(call) for call in calls[::order]][::order]
+        rounds.append((update, transact, transact / update, shared))
+    return [report.cell(median(figures)) for figures in zip(*rounds[1:], strict=True)]
+
+
+def calls_in_threads(path, events, threads, seconds):
+    def repeat(call, number):
+        list(pool.map(lambda _: [call() for _ in range(number // threads)], range(threads)))
+
+    syncs = Syncs()
+    with wal.StateMachine(path, apply, {}, observer=syncs, **events) as machine, ThreadPoolExecutor(threads) as pool:
+        return compare_calls(both_calls(machine, events), repeat, syncs, seconds)
+
+
+def calls_in_tasks(path, events, tasks, seconds):
+    def repeat(call, number):
+        runner.run(rate_of_tasks(call, tasks, number))
+
+    syncs = Syncs()
+    with asyncio.Runner() as runner:
+        machine = runner.run(wal.aio.StateMachine(path, apply, {}, observer=syncs, **events).__aenter__())
+        try:
+            return compare_calls(both_calls(machine, events), repeat, syncs, seconds)
+        finally:
+            runner.run(machine.close())
+
+
+def new_directory(parent):
+    return Path(tempfile.mkdtemp(dir=parent))
+
+
+def rates_table(parent, seconds, number):
+    lines = []
+    for name, cls in ("dataclasses", Payment), ("pydantic", Model):
+        in_threads = with_threads(new_directory(parent), cls, seconds, number)
+        in_tasks = asyncio.run(with_tasks(new_directory(parent), cls, seconds, number))
+        lines.append([f"{THREADS} threads, {name}", *compare_rates(in_threads)])
+        lines.append([f"{TASKS} tasks, {name}", *compare_rates(in_tasks)])
+    return report.markdown(["workload", "by hand", "`StateMachine`", "ratio", "sqlite3"], lines, labels=1)
+
+
+def calls_table(parent, seconds):
+    kinds = {"records": {"registry": wal.RecordRegistry(entry=Payment)}, "values": {"codec": wal.JSON(Amount)}}
+    callers = {
+        "1 thread": (calls_in_threads, 1),
+        f"{THREADS} threads": (calls_in_threads, THREADS),
+        "1 task": (calls_in_tasks, 1),
+        f"{TASKS} tasks": (calls_in_tasks, TASKS),
+    }
+    lines = [
+        [f"{title}, {kind}", *measure(new_directory(parent), events, count, seconds)]
+        for kind, events in kinds.items()
+        for title, (measure, count) in callers.items()
+    ]
+    head = ["workload", "`update`, µs", "`transact`, µs", "ratio", "syncs per transaction"]
+    return report.markdown(head, lines, labels=1)
+
+
+def measure_all(parent, seconds, number=10_240):
+    """Return both tables. A round of the first has enough updates for one snapshot."""
+    with tempfile.TemporaryDirectory(prefix=".bench-", dir=parent) as directory:
+        return f"{rates_table(directory, 3 * seconds, number)}\n\n{calls_table(directory, seconds)}"
+
+
+def main():
+    parser = argparse.ArgumentParser(description="Measure state machines.")
+    parser.add_argument("directory", nargs="?", default=".", help="where to write; must be on a real disk")
+    parser.add_argument("--seconds", type=float, default=2, help="per row of the second table; the first takes 3 times")
+    parser.add_argument("--write", action="store_true", help="update docs/performance.md")
+    options = parser.parse_args()
+    tables = measure_all(options.directory, options.seconds)
+    print(tables)
+    if options.write:
+        report.write(PAGE, tables, START)
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:2])
+    main()

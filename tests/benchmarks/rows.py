@@ -37,9 +37,8 @@ HEADLINES = [
     Row("replay 20,000 single saves", "ms", "replay_single_saves", 20_000, 5),
 ]
 RECORDS = [
-    *HEADLINES,
-    Row("save 1 `Put`", "µs", "save_puts", 1, 7),
-    Row("save 100 `Put`", "µs", "save_puts", 100, 5),
+    Row("save 1 `Put`", "µs", "save_puts", 1, 5),
+    Row("save 100 `Put`", "µs", "save_puts", 100),
     Row("replay 100 saves of 1,000 `Put`", "ms", "replay_batches", 100_000),
     Row("look up one of the last 1,000 `Put`", "µs", "look_up_recent", 300_000),
     Row("look up any of 300,000 `Put`", "µs", "look_up_any", 300_000),
@@ -57,7 +56,7 @@ CLASSES = [
     ),
 ]
 BYTES = [
-    Row("save 1 `Entry`", "µs", "save", 1, 5),
+    Row("save 1 `Entry`", "µs", "save", 1),
     Row("save 100 `Entry`", "µs", "save", 100),
     Row("save 1,000 `Entry`", "µs", "save", 1000),
     Row("replay 100 saves of 1,000 `Entry`", "ms", "read", 100_000),
@@ -71,4 +70,4 @@ BYTES = [
 ]
 QUEUES = [Row("put and take jobs, 64 threads", "jobs/s", "put_and_take", 64)]
 
-TABLES = {"records": RECORDS, "classes": CLASSES, "bytes": BYTES, "queues": QUEUES}
+TABLES = {"headlines": HEADLINES, "records": RECORDS, "classes": CLASSES, "bytes": BYTES, "queues": QUEUES}

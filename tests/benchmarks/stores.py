@@ -137,7 +137,7 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3, help="default: 3")
     parser.add_argument("--gigabytes", type=float, metavar="N", help="only open a storage of this size in S3")
     parser.add_argument("--directory", type=Path, default=ROOT, help="where the servers write; must be on a real disk")
-    parser.add_argument("--write", action="store_true", help="write the table to docs/remote.md")
+    parser.add_argument("--write", action="store_true", help="write the table to docs/performance.md")
     options = parser.parse_args()
     logging.disable()  # the owners that are replaced say so
     with tempfile.TemporaryDirectory(prefix=".bench-", dir=options.directory) as path:
