@@ -76,6 +76,13 @@ def test_the_first_example_of_the_readme_recovers_its_previous_run(tmp_path):
         assert (done.returncode, done.stdout) == (0, f"recovered: {recovered}\n"), done.stderr
 
 
+def test_the_state_of_the_readme_survives_a_restart(tmp_path):
+    code = "\n".join(re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text("utf-8"), re.DOTALL))
+    for seat in "A1", "A2":
+        done = subprocess.run([sys.executable, "-W", "error", "-c", code], cwd=tmp_path, capture_output=True, text=True)
+        assert done.stdout.endswith(f"\n{seat}\n"), done.stderr
+
+
 def test_the_readme_passes_strict_type_checking(tmp_path):
     pytest.importorskip("mypy")
     blocks = re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text("utf-8"), re.DOTALL)
