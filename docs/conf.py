@@ -42,7 +42,8 @@ html_show_sourcelink = False
 html_static_path = ["_static"]
 html_css_files = ["manual.css"]
 
-PLACEHOLDERS = {"V": "Value", "S": "State", "E": "Event", "EntriesT": "Sequence[LogEntry]"}  # see api/index.rst
+# See api/index.rst.
+PLACEHOLDERS = {"V": "Value", "S": "State", "E": "Event", "T": "Result", "EntriesT": "Sequence[LogEntry]"}
 
 
 def has_public_constructor(cls: type) -> bool:
