@@ -460,7 +460,7 @@ def test_saves_that_were_synced_later_are_a_loss(memory, finish):
             log.save(None, [wal.Entry(1, data)])
         getattr(log, finish)()
         [segment] = memory.glob("*.wal")
-        segment.write_bytes(segment.read_bytes().partition(b"new")[0].ljust(segment.stat().st_size, b"\0"))
+        zero(segment, segment.read_bytes().index(b"new"), segment.stat().st_size)
         with pytest.raises(wal.CorruptionError, match="was acknowledged"):
             wal.WALReader(memory).entry(1)
 

@@ -15,6 +15,7 @@ import pytest
 
 import wal
 from support.damage import append, truncate
+from support.directories import copy_directory
 from support.formats import BOTH_FORMATS
 from support.logs import Disk
 from support.storages import Held, entries, entry, grow, grown, open_storage, reopened, snapshot, snapshot_file
@@ -64,7 +65,7 @@ def test_a_snapshot_that_was_not_saved_can_be_saved_again(tmp_path: Path) -> Non
             is_done = bool(fs.faults)
             fs.faults.clear()
             if failure and not isinstance(failure, wal.WALFailedError):
-                copy = Path(shutil.copytree(path, tmp_path / f"{number} copy"))
+                copy = copy_directory(path, tmp_path / f"{number} copy")
                 assert reopened(copy).snapshot == snapshot(3)
                 storage.save_snap(snapshot(8))
         assert not fs.open_descriptors

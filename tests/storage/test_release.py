@@ -17,6 +17,7 @@ from hypothesis import strategies as st
 import wal
 from crash.crashes import Watch
 from support.damage import truncate
+from support.directories import copy_directory
 from support.formats import BOTH_FORMATS
 from support.logs import Disk, segments, tree
 from support.storages import (
@@ -46,7 +47,7 @@ def damage(path: Path, index: int) -> None:
 
 def check_every_snapshot(path: Path, last: int, damaged: set[int] = frozenset()) -> None:  # type: ignore[assignment]
     """Each snapshot that is left can be recovered from, if all newer ones are damaged."""
-    copy = Path(shutil.copytree(path, path.with_name("copy")))
+    copy = copy_directory(path, path.with_name("copy"))
     for index in reversed(snapshot_indexes(copy)):
         if index not in damaged:
             recovered = reopened(copy)

@@ -1,6 +1,7 @@
-"""Directories for tests that do not depend on the disk."""
+"""Temporary directories, and copies of directories."""
 
 import os
+import shutil
 import tempfile
 from contextlib import contextmanager
 from pathlib import Path
@@ -13,3 +14,8 @@ def in_memory(otherwise=None):
     # Windows cannot delete what is still open, as after a simulated crash.
     with tempfile.TemporaryDirectory(prefix="wal-", dir=parent, ignore_cleanup_errors=os.name == "nt") as path:
         yield Path(path)
+
+
+def copy_directory(source, target):
+    """Copy a log that may be open. On Windows, its lock file cannot be read then."""
+    return Path(shutil.copytree(source, target, ignore=shutil.ignore_patterns(".lock")))

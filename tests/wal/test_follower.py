@@ -129,13 +129,13 @@ def test_half_a_save_is_not_seen(path: Path) -> None:
         start = frames.frames(segment)[-1].end
         log.save(CommitState(2), [entry(2), entry(3)])
         after = segment.read_bytes()
-        segment.write_bytes(before)
+        overwrite(segment, start, before[start:])
         with WALReader(path).follow(timeout_s=0) as follower:
             assert entries(list(follower)) == [entry(1)]
             for size in range(start, frames.frames(after)[-1].end - 8, 7):
-                segment.write_bytes(after[:size] + bytes(len(after) - size))
+                overwrite(segment, start, after[start:size] + bytes(len(after) - size))
                 assert list(follower) == []
-            segment.write_bytes(after)
+            overwrite(segment, start, after[start:])
             assert [record.value for record in follower] == [entry(2), entry(3), CommitState(2)]
 
 
