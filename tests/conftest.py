@@ -21,6 +21,11 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # as in a shell's backgro
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
 _COUNTED = "counted"
+_MARKERS = [
+    "repeat: runs a test again in the packed format; added to those runs",
+    "newest_python: CI runs it on the newest Python too, although it is slow",
+    "wine(repeats=False): CI runs it under Wine too, although it is slow; with `repeats`, also in the packed format",
+]
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -36,6 +41,8 @@ def pytest_configure(config: pytest.Config) -> None:
     """Seed property tests, except in the long runs. They have no deadline: a busy machine is not a bug."""
     settings.register_profile("wal", deadline=None, derandomize=config.getoption("--effort") == "quick")
     settings.load_profile("wal")
+    for marker in _MARKERS:
+        config.addinivalue_line("markers", marker)
     # Many tests replace entries as programs did before ``replace=``. wal/test_replace.py tests this warning.
     config.addinivalue_line("filterwarnings", "ignore:this save replaces entry :RuntimeWarning")
 
@@ -46,6 +53,8 @@ def pytest_itemcollected(item):
     if fixtures & {"azure", "cluster", "etcd", "pgbouncer", "postgres", "s3"}:
         item.add_marker("server")
     is_repeat = hasattr(item, "callspec") and item.callspec.params.get("packed") is True
+    if is_repeat or any(isinstance(value, str) and value == "packed" for value in parameters):
+        item.add_marker("repeat")
     if is_repeat or item.get_closest_marker("server") or item.get_closest_marker("proof"):
         item.add_marker("slow")
 

@@ -8,6 +8,8 @@ import pytest
 
 import wal
 
+pytestmark = pytest.mark.slow  # it compiles the whole package
+
 PACKAGE = Path(wal.__file__).parent
 
 

@@ -1,4 +1,5 @@
-# The quick tests on each operating system, and the package. `.ci/run` also has the slow tests, which need root and servers.
+# The quick tests on each operating system, the slow ones on Linux, and the package.
+# The tests that need root or a server are skipped here; `.ci/run` has them.
 name: test
 
 on:
@@ -43,6 +44,20 @@ jobs:
           python -m pip install --constraint constraints.txt --no-build-isolation --editable . --group dev --group drivers
       - name: Test
         run: python -m pytest -m 'not slow' --numprocesses auto --dist worksteal
+
+  slow:
+    runs-on: ubuntu-latest
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+          cache: pip
+          cache-dependency-path: constraints.txt
+      - run: make test-slow
 
   package:
     runs-on: ubuntu-latest

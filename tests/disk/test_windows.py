@@ -159,6 +159,7 @@ def test_a_denial_with_a_known_cause_is_not_waited_for(ntfs, monkeypatch):
 
 @pytest.mark.parametrize("action", ["rename", "remove"])
 @pytest.mark.slow
+@pytest.mark.wine
 def test_a_directory_waits_for_a_scanner_that_has_a_file_in_it_open(fs, top, monkeypatch, action):
     fs.mkdir(top / "old")
     scanner = File(fs, top / "old" / "file", CREATE)

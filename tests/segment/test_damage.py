@@ -147,6 +147,15 @@ def check(log: Sample, name: str, data: bytes, start: int, stop: int) -> str:
     return "torn"
 
 
+def test_a_flipped_bit_in_any_record_gives_no_wrong_record() -> None:
+    log = samples()[1]
+    outcomes = {
+        check(log, name, flipped(data, offset * 8 + offset % 8), offset, offset + 1)
+        for name, data, offset in log.places(7)
+    }
+    assert {"error", "torn"} <= outcomes
+
+
 @pytest.mark.slow
 def test_no_flipped_bit_gives_a_wrong_record_or_loses_acknowledged_saves() -> None:
     # The Go original panics at 2 percent of the flips, returns wrong records at a few, and would truncate acknowledged

@@ -11,7 +11,7 @@ from support.storages import entries, snapshot
 from wal import CommitState, Entry, RecordType
 from wal.stores import MemoryStore
 
-pytestmark = REPLACES_COMMITTED
+pytestmark = [REPLACES_COMMITTED, pytest.mark.wine(repeats=True)]
 
 
 class Model:

@@ -100,13 +100,22 @@ def check_that_it_has_stopped(log: wal.WAL, fs: Disk, cause: BaseException) -> N
     assert fs.trace == []
 
 
+def test_the_log_stops_at_the_first_io_error(memory: Path) -> None:
+    fail_each_call(memory, errno.EIO, persistent=False, sync=True)
+
+
 @pytest.mark.parametrize("sync", [True, False], ids=["sync", "no sync"])
 @pytest.mark.parametrize("persistent", [False, True], ids=["once", "from then on"])
 @pytest.mark.parametrize("error", [errno.EIO, errno.EAGAIN, errno.ENOENT, MemoryError()], ids=repr)
 @pytest.mark.slow
+@pytest.mark.wine
 def test_the_log_stops_at_the_first_failure_of_any_call(
     memory: Path, error: int | BaseException, persistent: bool, sync: bool
 ) -> None:
+    fail_each_call(memory, error, persistent=persistent, sync=sync)
+
+
+def fail_each_call(memory: Path, error: int | BaseException, *, persistent: bool, sync: bool) -> None:
     for number in count(1):
         path, fs, acknowledged = memory / str(number), Disk(), Acknowledged()
         log = create(path, fs, sync=sync)
@@ -232,6 +241,7 @@ def test_half_a_save_is_never_read_back(memory: Path) -> None:
 @pytest.mark.parametrize("torn", [False, True], ids=["complete", "torn"])
 @pytest.mark.parametrize("error", [errno.EIO, errno.ENOSPC, errno.EAGAIN, errno.ENOENT], ids=errno.errorcode.get)
 @pytest.mark.slow
+@pytest.mark.wine
 def test_an_open_that_fails_at_any_call_can_be_repeated(memory: Path, error: int, torn: bool) -> None:
     acknowledged = Acknowledged()
     with create(memory / "wal") as log:

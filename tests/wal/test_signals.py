@@ -21,7 +21,7 @@ from support.logs import SMALL, Disk, Interrupt, comes_to_its_end, indexes, segm
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, SnapshotMarker
 
-pytestmark = BOTH_FORMATS
+pytestmark = [BOTH_FORMATS, pytest.mark.newest_python]
 
 CALLS: dict[str, Callable[[wal.WAL], object]] = {
     "save": lambda log: log.save(CommitState(2), [Entry(2, b"b"), Entry(3, b"c")]),

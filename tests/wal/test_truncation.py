@@ -12,7 +12,7 @@ from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, RecordType, SnapshotMarker, Truncation, WALReader
 from wal.testing import SimulatedDisk
 
-pytestmark = BOTH_FORMATS
+pytestmark = [BOTH_FORMATS, pytest.mark.wine(repeats=True)]
 
 
 def entries(first, last, size=10):

@@ -149,6 +149,7 @@ def test_a_time_limit_while_the_snapshot_is_read_is_not_an_error_of_its_class(pa
 
 @pytest.mark.linux("/proc/locks")
 @pytest.mark.slow
+@pytest.mark.wine
 def test_a_second_process_learns_who_has_the_state_machine(path: Path) -> None:
     with wal.StateMachine(path, count, 0) as counter:
         code = "import sys, wal; wal.StateMachine(sys.argv[1], max, 0)"
@@ -217,6 +218,8 @@ def test_after_a_failed_sync_the_state_is_what_the_log_has(path: Path, monkeypat
     "ignore::pytest.PytestUnraisableExceptionWarning"
 )  # Python loses some while it frees objects
 @pytest.mark.slow
+@pytest.mark.newest_python
+@pytest.mark.wine
 def test_ctrl_c_at_any_place_leaves_the_state_equal_to_the_log(memory: Path) -> None:
     with wal.StateMachine(memory / "log", count, 0, snapshot_every=2) as counter:
         with Interrupt(0) as calls:
