@@ -12,6 +12,7 @@ import pytest
 import wal
 from crash.crashes import PATH, Watch
 from support.machines import REGISTRY, Books, Payment, Progress, pay
+from wal._log.state_machine import snapshots
 from wal.testing import SimulatedDisk
 
 pytestmark = pytest.mark.proof
@@ -63,4 +64,52 @@ def test_after_any_crash_the_state_is_a_replay_of_the_entries(keep_events, has_h
             watch.look()
         assert not watch.failure, f"seed {seed}"
         assert any(name.endswith(".snap") for name in watch.disk.files())
+        count(crashes_of_a_simulated_disk=watch.crashes)
+
+
+def add(tx, count, *, fails=False):
+    for _ in range(count):
+        tx.update(Payment(wal.NEXT, "bob" * 100, 1) if isinstance(tx.state, Books) else b"bob" * 200)
+    if fails:
+        raise LookupError
+
+
+def open_counter(kind, disk):
+    options = {"fs": disk, "snapshot_every": 4, "keep_events": False}
+    if kind == "records":
+        return wal.StateMachine(PATH, pay, Books(), registry=REGISTRY, **options)
+    return wal.StateMachine(PATH, lambda indexes, _: indexes.append(len(indexes) + 1), [], **options)
+
+
+def check_whole(kind, ends, disk, first, last):
+    """The state has every acknowledged transaction, and no part of another one."""
+    with open_counter(kind, disk) as machine:
+        indexes = getattr(machine.state, "indexes", machine.state)
+        assert len(indexes) in ends and first <= len(indexes) <= max(last, 0)
+        assert indexes == [*range(1, len(indexes) + 1)]
+
+
+@pytest.mark.parametrize("kind", ["records", "values"])
+@pytest.mark.parametrize("is_large", [False, True])
+def test_after_any_crash_each_transaction_is_whole_or_absent(kind, is_large, effort, count, caplog, monkeypatch):
+    caplog.set_level(logging.CRITICAL, logger="wal")
+    if is_large:
+        monkeypatch.setattr(snapshots, "LARGE_BYTES", 1)
+    for seed in range(effort(quick=1, full=10, deep=100)):
+        random, ends, subsets = Random(seed), [0], effort(quick=2, full=10, deep=50)
+        with Watch(SimulatedDisk(), partial(check_whole, kind, ends), subsets=subsets, seed=seed) as watch:
+            with open_counter(kind, watch.disk) as machine:
+                for _ in range(effort(quick=5, full=8, deep=12)):
+                    with suppress(LookupError):
+                        machine.transact(add, 1, fails=True)
+                    ends.append(ends[-1] + random.randrange(2, 5))
+                    watch.report("begun", ends[-1])
+                    machine.transact(add, ends[-1] - ends[-2])
+                    if machine._snapshot_thread is not None:
+                        machine._snapshot_thread.join()  # only one thread at a time can use a simulated disk
+                    watch.report("done", ends[-1])
+                    watch.report("synced", ends[-1])
+                assert (machine._snapshot_thread is not None) == is_large
+            watch.look()
+        assert not watch.failure, f"seed {seed}"
         count(crashes_of_a_simulated_disk=watch.crashes)

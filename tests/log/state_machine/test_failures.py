@@ -11,6 +11,7 @@ import threading
 import time
 import traceback
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from itertools import count as numbers
 from itertools import islice
@@ -22,6 +23,7 @@ import wal
 from support.logs import Interrupt, fork, in_child
 from support.machines import count, tally
 from wal._disk.files import OPERATING_SYSTEM, OperatingSystem
+from wal._log.state_machine import snapshots
 
 
 class TimeLimit(Exception):
@@ -247,8 +249,62 @@ def test_ctrl_c_at_any_place_leaves_the_state_equal_to_the_log(memory: Path) -> 
     assert interrupted > 50
 
 
+def add_twice(tx: wal.Transaction[list[int], bytes], fails: bool = False) -> None:
+    tx.update(b"1")
+    tx.update(b"2")
+    if fails:
+        raise LookupError
+
+
+@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
+@pytest.mark.slow
+@pytest.mark.parametrize("is_large", [False, True])
+def test_ctrl_c_at_any_place_leaves_whole_transactions(memory: Path, monkeypatch, is_large: bool) -> None:
+    def open_machine(number: int) -> wal.StateMachine:
+        return wal.StateMachine(
+            memory / str(number), lambda state, event: state.append(int(event)), [], snapshot_every=4
+        )
+
+    def work() -> None:
+        machine.transact(add_twice)
+        with suppress(LookupError):
+            machine.transact(add_twice, fails=True)
+        machine.transact(add_twice)
+
+    if is_large:
+        monkeypatch.setattr(snapshots, "LARGE_BYTES", 1)
+    with open_machine(0) as machine, Interrupt(0) as calls:
+        work()
+    interrupted = 0
+    for number in calls.different:
+        with open_machine(number) as machine:
+            try:
+                with Interrupt(number):
+                    work()
+            except KeyboardInterrupt:
+                interrupted += 1
+            try:
+                machine.transact(add_twice)
+                machine.verify()
+                state = machine.state
+            except wal.WALFailedError:
+                state = None
+        with open_machine(number) as machine:
+            assert machine.state in [[1, 2] * count for count in range(4)], calls.places[number - 1]
+            assert state in (None, machine.state), calls.places[number - 1]
+    assert interrupted > 100
+
+
+def pair(tx: wal.Transaction[dict[str, int], bytes], name: int) -> None:
+    """Log a name and its twin. Roll back now and then."""
+    tx.update(b"%d" % name)
+    if name % 16 == 15:
+        raise LookupError
+    tx.update(b"%d twin" % name)
+
+
 def serve(path: Path, pipe: int, first: int) -> None:
-    """Update a state machine from several threads, and report each event that is durable."""
+    """Run updates and transactions in several threads, and report each event that is durable."""
     names = numbers(first)
     initial: dict[str, int] = {}
     with wal.StateMachine(path, tally, initial, snapshot_every=100, keep_events=False) as machine:
@@ -256,8 +312,9 @@ def serve(path: Path, pipe: int, first: int) -> None:
         def work() -> None:
             while True:
                 name = next(names)
-                machine.update(b"%d" % name)
-                os.write(pipe, b"%d\n" % name)
+                with suppress(LookupError):
+                    machine.transact(pair, name) if name % 2 else machine.update(b"%d" % name)
+                    os.write(pipe, b"%d\n" % name)
 
         threads = [threading.Thread(target=work) for _ in range(4)]
         for thread in threads:
@@ -269,7 +326,7 @@ def serve(path: Path, pipe: int, first: int) -> None:
 @pytest.mark.proof
 @pytest.mark.posix("fork")
 def test_no_kill_loses_an_event_or_applies_it_twice(
-    memory: Path, small_segments: None, effort: Callable[..., int], count: Callable[..., None]
+    memory: Path, small_segments: None, effort: Callable[..., int], count: Callable[..., None], monkeypatch
 ) -> None:
     path, durable, initial = memory / "log", set[str](), dict[str, int]()
     kills = effort(quick=20, full=500, deep=5000)
@@ -279,6 +336,7 @@ def test_no_kill_loses_an_event_or_applies_it_twice(
         process = fork()
         if process == 0:
             try:
+                monkeypatch.setattr(snapshots, "LARGE_BYTES", 1 if kill % 4 < 2 else 10**9)  # in a thread, or not
                 serve(path, writing, kill * 10**9)
             except BaseException:
                 traceback.print_exc()
@@ -295,6 +353,8 @@ def test_no_kill_loses_an_event_or_applies_it_twice(
         with wal.StateMachine(path, tally, initial) as machine:
             assert durable <= machine.state.keys()
             assert set(machine.state.values()) <= {1}
+            paired = {int(name) for name in machine.state if name.isdigit() and int(name) % 2}
+            assert {f"{name} twin" for name in paired} == {name for name in machine.state if not name.isdigit()}
             assert len(machine.state) == wal.open(path, "r").last_index
     assert wal.open(path, "r").first_index > 1
     count(kills=kills, events=len(durable))

@@ -358,9 +358,9 @@ class StateMachine(Uncopyable, Closing, Generic[S, E]):
 
     def _snapshot_automatically(self) -> None:
         """Take the snapshot that is due, unless one is running. A large one is stored in a thread."""
-        if self._is_thread_running() or not self._snapshot_lock.acquire(blocking=False):
-            return
         try:
+            if not self._snapshot_lock.acquire(blocking=False):
+                return
             # Another thread may have just taken it.
             if self._core.snapshots.is_due and not self._is_thread_running() and not self._is_closed:
                 capture = self._capture()
@@ -371,7 +371,10 @@ class StateMachine(Uncopyable, Closing, Generic[S, E]):
         except Exception as error:  # the events are durable anyway
             self._core.snapshots.report_failure(error)
         finally:
-            self._snapshot_lock.release()
+            try:  # noqa: SIM105  # a signal handler could raise in suppress(), or before a flag is set
+                self._snapshot_lock.release()
+            except RuntimeError:
+                pass  # this thread does not hold it
 
     def _is_thread_running(self) -> bool:
         return self._snapshot_thread is not None and self._snapshot_thread.is_alive()
