@@ -89,6 +89,16 @@ def test_a_backup_over_its_purged_log_is_refused(memory, kind, tool):
         day(kind, memory / "log", 0)
 
 
+@every_kind
+@pytest.mark.parametrize("tool", [copy_log, restore])
+def test_daily_backups_by_the_library_can_share_a_directory_too(memory, kind, tool):
+    for name in "monday", "tuesday":
+        day(kind, memory / "log", 5)
+        tool(memory / "log", memory / name)
+        copy_over(memory / name, memory / "backup")
+    assert day(kind, memory / "backup", 0) == day(kind, memory / "backup", 0) == day(kind, memory / "log", 0)
+
+
 def test_daily_backups_of_a_truncated_log_open(memory):
     for _ in range(2):
         with wal.read_wal(memory / "log", create=True, segment_bytes=4096).wal as log:

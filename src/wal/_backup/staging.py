@@ -31,7 +31,7 @@ from .._disk.files import (
     sync_parent,
 )
 from .._disk.system import share_owner
-from .._engine.findings import add_empty_witness
+from .._engine.findings import add_witness
 from .._engine.removal import COPIED
 from .._engine.tail import CONSUMERS, LIVE, TAIL
 from .._errors import WALExistsError, WALLockedError
@@ -76,7 +76,7 @@ def new_directory(target: Path, source: Path | None = None) -> Iterator[Path]:
     owner = source or (target if in_place else target.parent)
     with _stage_inside(target) if in_place else _stage_beside(target) as staging:
         yield staging
-        add_empty_witness(_FS, staging)
+        add_witness(_FS, staging)
         for path in _walk(staging):
             share_owner(path, owner)
             if _FS.is_directory(path):

@@ -217,8 +217,7 @@ def _judge_skipped(fs: FileSystem, path: Path, names: list[SegmentName]) -> Corr
     for name in names:
         with suppress(FileNotFoundError), File(fs, path / str(name), READ) as file:
             is_open = live and live[:2] == name and file.read(live.end, ALIGNMENT) == bytes(ALIGNMENT)
-            is_passed = live and live[:2] > name
-            if is_open or (not is_passed and ends_with_footer(file.read, file.size())):
+            if is_open or (ends_with_footer(file.read, file.size()) and not _is_passed(fs, path / LIVE, name)):
                 reason = (
                     "the log ended in this segment, but later ones exist. If a backup was copied over the log, put it"
                     " in an empty directory instead"
@@ -235,13 +234,21 @@ def _without_leftovers(fs: FileSystem, path: Path, names: list[SegmentName]) -> 
     from its snapshot on, and never sees the gap.
     """
     gaps = [position for position in range(1, len(names)) if judge_gap(path, names[position - 1], names[position])]
-    if gaps and (witness := read_tail(path / TAIL, fs) or _read_live(fs, path)):
+    if gaps:
         with suppress(CorruptionError, FileNotFoundError):
             head, before = read_head(fs, path, names[-1]), names[gaps[-1] - 1]
-            knows_start = head.metadata == STATE_MACHINE or head.truncation
-            if knows_start and witness[:2] > before and _was_last(fs, path, before):
+            knows_start, witness = head.metadata == STATE_MACHINE or head.truncation, TAIL if head.is_shared else LIVE
+            if knows_start and _is_passed(fs, path / witness, before) and _was_last(fs, path, before):
                 return names[gaps[-1] :]
     return names
+
+
+def _is_passed(fs: FileSystem, witness: Path, name: SegmentName) -> bool:
+    """Return whether a witness, which may be from ``add_witness``, names a later segment than this one."""
+    with suppress(FileNotFoundError, PermissionError, IsADirectoryError, ValueError), File(fs, witness, READ) as file:
+        tail = read_tail(witness, fs)
+        return (tail[:2] if tail else SegmentName.parse(file.read(0, len(str(name))).decode())) > name
+    return False
 
 
 def _was_last(fs: FileSystem, path: Path, name: SegmentName) -> bool:
@@ -289,12 +296,17 @@ def segments_after(fs: FileSystem, path: Path, start: int | SegmentName | None) 
         last = names
 
 
-def add_empty_witness(fs: FileSystem, path: Path) -> None:
-    """Give a backup an empty witness. If the backup is put over its log, that replaces the log's own."""
+def add_witness(fs: FileSystem, path: Path) -> None:
+    """
+    Give a backup a witness that only names its last segment. To all but ``_is_passed``, that is no witness at all.
+
+    If the backup is put over other files, it replaces their witness.
+    """
     metadata = read_metadata(fs, path)
     if metadata not in (None, LOG, QUEUE):  # in the last two, leftovers are an error anyway
-        with suppress(FileExistsError):
-            File(fs, path / (TAIL if metadata == STATE_MACHINE else LIVE), CREATE).close()
+        witness = path / (TAIL if metadata == STATE_MACHINE else LIVE)
+        with suppress(FileExistsError), File(fs, witness, CREATE) as file:
+            file.write(str(list_segments(fs, path)[-1]).encode(), 0)
 
 
 def forget_witness(fs: FileSystem, path: Path) -> None:
