@@ -69,8 +69,12 @@ def _unlock(file: File) -> None:
         file.fs.unlock_directory(file.fd)
 
 
-def is_held(fs: FileSystem, path: Path) -> bool:
-    """Return whether anyone keeps ``lock_directory`` on a directory or a file that exists, or has called ``hold``."""
+def is_held(fs: FileSystem, path: Path, *, retries: bool = True) -> bool:
+    """
+    Return whether anyone keeps ``lock_directory`` on a directory or a file that exists, or has called ``hold``.
+
+    Without ``retries``, this never sleeps, but can take another probe for an owner.
+    """
     is_directory = fs.is_directory(path)
     if sys.platform == "win32" and not is_directory and win32.has_mutex(path):
         return True
@@ -78,7 +82,10 @@ def is_held(fs: FileSystem, path: Path) -> bool:
         return False
     with suppress(FileNotFoundError), open_directory(fs, path) if is_directory else File(fs, path, READ) as file:
         try:
-            acquire(fs.relock_directory, file.fd)
+            if retries:
+                acquire(fs.relock_directory, file.fd)
+            else:
+                fs.relock_directory(file.fd)
         except BlockingIOError:
             return True
         fs.unlock_directory(file.fd)

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import math
 import re
-import sys
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -135,28 +134,11 @@ def warn_of_replicas(fs: FileSystem, directory: Path, segment: str, *, is_kept: 
         for path, copied in read_copies(fs, directory).items():
             is_behind = copied.segment <= segment if is_kept or copied.size is not None else copied.segment < segment
             if is_behind and monotonic() >= _next_warning.get(path, 0.0):
-                is_running = _has_replicator(fs, path)
+                is_running = is_held(fs, path, retries=False)  # a mistake only postpones a warning
                 if copied.is_overdue(is_running=is_running) or (is_kept and not is_running):
                     _next_warning[path] = monotonic() + OVERDUE_S
                     message = "replica %s is behind, and the log deletes nothing that it lacks. %s"
                     log_warning("replica_behind", directory, message, copied.store, replica_advice(path, is_running))
-
-
-def _has_replicator(fs: FileSystem, path: Path) -> bool:
-    """
-    Return whether a replicator holds a ``copied-*`` file, without making the log's writer wait.
-
-    ``is_held`` retries a lock to tell its owner from another probe. Here, confusing the two only postpones a warning.
-    """
-    if sys.platform == "win32":
-        return is_held(fs, path)  # it looks for a mutex, which takes no retries
-    with File(fs, path, READ) as file:
-        try:
-            fs.relock_directory(file.fd)
-        except BlockingIOError:
-            return True
-        fs.unlock_directory(file.fd)
-    return False
 
 
 def replica_advice(file: Path, is_running: bool) -> str:
