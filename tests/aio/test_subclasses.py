@@ -73,3 +73,17 @@ def test_aenter_runs_again_after_a_failed_opening(path):
         await queue.close()
 
     run(main)
+
+
+def test_a_state_machine_can_await_itself_in_aenter(memory):
+    class Seeded(wal.aio.StateMachine):
+        async def __aenter__(self):
+            await self
+            await self.update(b"start")
+            return self
+
+    async def main():
+        async with Seeded(memory, lambda count, _: count + 1, 0) as machine:
+            assert machine.state == 1
+
+    run(main)

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Callable, Coroutine, Generator
+from collections.abc import Callable, Coroutine
 from concurrent.futures import Future as Job
 from contextlib import suppress
 from copy import deepcopy
@@ -28,7 +28,7 @@ from .._log.state_machine.machine import E, MachineOptions, P, S, T
 from .._log.state_machine.transaction import Transaction
 from .._storage.location import Location
 from .._wal.records import RecordRegistry
-from .awaitable import Closable
+from .awaitable import Openable
 from .batcher import Batcher, wait_for
 from .turns import Turns
 from .worker import Worker, WorkerThread, result_of
@@ -43,7 +43,7 @@ class _Opened(NamedTuple):
     helper: Worker
 
 
-class StateMachine(Closable, Generic[S, E]):
+class StateMachine(Openable, Generic[S, E]):
     """
     An in-memory object that persists across crashes and restarts, for asyncio::
 
@@ -73,10 +73,7 @@ class StateMachine(Closable, Generic[S, E]):
         self._reloading: Job[None] | None = None  # the last reload
         self._storing: asyncio.Future[None] | None = None
 
-    def __await__(self) -> Generator[Any, Any, Self]:
-        return self.__aenter__().__await__()
-
-    async def __aenter__(self) -> Self:
+    async def _ensure_open(self) -> Self:
         if self._opened is None or self._opened.writer.is_closed:
             writer, helper = Worker(self._path), Worker(self._path)
 
