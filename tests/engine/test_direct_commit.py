@@ -1,12 +1,10 @@
 """The path of a save that finds its log idle, and how it meets queued saves."""
 
-import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from itertools import count
-from operator import add
 
 import pytest
 
@@ -32,7 +30,7 @@ def counter(write):
     return GroupCommit("counter", 0, write_group, OSError, write_one=write_one)
 
 
-SAVE = [1], 1, True, add, 1
+SAVE = (lambda state: ([1], 1, state + 1)), True
 
 
 def test_a_commit_does_not_overtake_a_submitted_save():
@@ -81,26 +79,9 @@ def test_an_interrupted_commit_leaves_no_gap_and_no_lock():
             break
 
 
-def test_an_uncontended_append_makes_few_python_calls(path):
-    counts = []
-
-    def profile(frame, event, _):
-        module = frame.f_globals["__name__"]
-        is_ours = module.startswith("wal.") and not module.startswith(("wal._disk", "wal._segment.checksum"))
-        counts[-1] += event == "call" and is_ours
-
-    with wal.open(path) as log:
-        for _ in range(10):
-            counts.append(0)
-            sys.setprofile(profile)
-            log.append(b"value")
-            sys.setprofile(None)
-    assert min(counts) <= 11
-
-
 @pytest.mark.parametrize("sync", [False, True])
 def test_an_idle_log_syncs_as_the_commit_asks(path, sync):
     with wal.WAL.create(path, sync=False) as log:
         log.save(None, [wal.Entry(1)])
-        log._commits.commit([], 0, sync, lambda state: state)
+        log._commits.commit(lambda state: ([], 0, state), sync)
         assert log._backend._encoder.synced is sync

@@ -146,8 +146,8 @@ def group_commit(write: Callable[[list[PendingSave]], Any], **options: int) -> G
     return GroupCommit("the log", 0, write, lambda error: OSError(f"stopped: {error}"), **options)
 
 
-def add(state: int, number: int) -> int:
-    return state + number
+def place(record: int, size: int) -> commit.Place:
+    return lambda state: ([record], size, state + size)
 
 
 def test_a_group_is_limited_in_saves_and_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -156,7 +156,7 @@ def test_a_group_is_limited_in_saves_and_bytes(monkeypatch: pytest.MonkeyPatch) 
     commits = group_commit(lambda group: groups.append([save.records[0] for save in group]), max_bytes=100)
     monkeypatch.setattr(commit, "MAX_GROUP_SAVES", 4)
     for size in [30, 30, 500, 1, 1, 1, 60, 60, 1, 1, 1, 1, 1]:
-        last = commits.submit([size], size, True, add, size)
+        last = commits.submit(place(size, size), True)
     last.wait()
     assert groups == [[30, 30], [500], [1, 1, 1, 60], [60, 1, 1, 1], [1, 1]]
     assert commits.state == 688
@@ -166,7 +166,7 @@ def test_a_save_that_must_be_alone_is_a_group_by_itself() -> None:
     groups: list[list[Any]] = []
     commits = group_commit(lambda group: groups.append([save.records[0] for save in group]))
     for number in range(6):
-        last = commits.submit([number], 1, True, add, 1, alone=number in (2, 5))
+        last = commits.submit(place(number, 1), True, alone=number in (2, 5))
     last.wait()
     assert groups == [[0, 1], [2], [3, 4], [5]]
 
@@ -182,9 +182,9 @@ def test_a_thread_that_waits_sleeps_until_its_save_is_done(monkeypatch: pytest.M
         assert go_on.wait(HANG)
 
     commits = group_commit(write)
-    threads = run(lambda: commits.submit([1], 1, True, add, 1).wait())
+    threads = run(lambda: commits.submit(place(1, 1), True).wait())
     assert started.wait(HANG)
-    threads += run(*[lambda: commits.submit([1], 1, True, add, 1).wait()] * 20)
+    threads += run(*[lambda: commits.submit(place(1, 1), True).wait()] * 20)
     while len(commits._asleep) < 20:
         time.sleep(0)
     go_on.set()
@@ -200,7 +200,7 @@ def test_many_threads_lose_no_save_and_no_wake_up(monkeypatch: pytest.MonkeyPatc
 
     def save() -> None:
         for _ in range(300):
-            commits.submit([1], 1, True, add, 1).wait()
+            commits.submit(place(1, 1), True).wait()
 
     join(run(*[save] * 16))
     assert written == list(range(1, 4801))
@@ -242,7 +242,7 @@ def test_sleeping_threads_are_told_of_a_failure() -> None:
 
     def save() -> None:
         try:
-            commits.submit([1], 1, True, add, 1).wait()
+            commits.submit(place(1, 1), True).wait()
         except OSError as error:
             errors.append(error)
 

@@ -102,7 +102,7 @@ class Log(Uncopyable, LogReader[V]):
             None,
             self._write_group,
             self._backend.error_after,
-            write_one=self._write,
+            write_one=self._write_one,
             max_bytes=self._group_bytes,
         )
         self._capacity = None if self._keep == KEEP_ALL else Capacity(self._backend, self._commits, self._keep)
@@ -130,8 +130,7 @@ class Log(Uncopyable, LogReader[V]):
         commits, size = self._commits, len(data) + LENGTH_BYTES
         if self._capacity is None:
             try:
-                indexes: range = commits.commit([data], size, True, None)
-                return indexes.start
+                return commits.commit(lambda _: ([data], size, None), True).start
             except WALClosedError:
                 if self._commits is commits:  # otherwise that call has noticed a fork, and written nothing
                     raise
@@ -204,8 +203,7 @@ class Log(Uncopyable, LogReader[V]):
         current_process()  # first, since a forked child replaces _commits
         if self._capacity is not None:
             self._capacity.admit(size)
-        indexes: range = self._commits.commit(data, size, True, None)
-        return indexes
+        return self._commits.commit(lambda _: (data, size, None), True)
 
     def _submit(self, data: list[bytes], expected_index: int | None = None) -> Pending:
         if expected_index is not None:
@@ -216,23 +214,25 @@ class Log(Uncopyable, LogReader[V]):
         if self._capacity is not None:
             self._capacity.admit(size)
         if expected_index is None:
-            return Pending(self._commits.submit(data, size, True, None))
+            return Pending(self._commits.submit(lambda _: (data, size, None), sync=True))
         expected = range(expected_index, expected_index + len(data))  # a rejection affects a whole group, so go alone
-        return Pending(self._commits.submit(data, size, True, None, alone=True, indexes=expected))
+        return Pending(self._commits.submit(lambda _: (data, size, None), sync=True, alone=True, indexes=expected))
+
+    def _write_one(self, values: list[bytes], size: int, state: None, sync: bool) -> tuple[range, Report]:
+        return self._write(values, size, None, 1)
 
     def _write_group(self, group: list[PendingSave]) -> Report:
         values = group[0].records if len(group) == 1 else [value for save in group for value in save.records]
         expected_index = group[0].indexes.start if group[0].alone else None
-        indexes, report = self._write(values, sum([save.size for save in group]), expected_index, saves=len(group))
+        indexes, report = self._write(values, sum([save.size for save in group]), expected_index, len(group))
         index = indexes.start
         for save in group:
             save.indexes = range(index, index + len(save.records))
             index = save.indexes.stop
         return report
 
-    def _write(
-        self, values: list[bytes], size: int, expected_index: int | None, sync: bool = True, saves: int = 1
-    ) -> tuple[range, Report]:
+    def _write(self, values: list[bytes], size: int, expected_index: int | None, saves: int) -> tuple[range, Report]:
+        """Write and sync the values of this many saves. Return their indexes, and what to call when they are done."""
         try:
             first, written, write_s, sync_s, has_work = self._backend.commit(values, size, expected_index)
         except Rejected:

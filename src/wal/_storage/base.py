@@ -9,20 +9,22 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager
 from typing import BinaryIO, cast
 
 from .._disk.threads import RLock
+from .._engine.commit import Placed
 from .._errors import IndexOrderError, SnapshotNotFoundError
-from .._segment.format import Payload, Records
+from .._segment.format import Payload
 from .._wal.backend import Backend
-from .._wal.marshal import Marshaller
+from .._wal.marshal import Marshalled
 from .._wal.records import EntryT, Snapshot, StateT
 from .._wal.snapshot_streams import PartWriter
 from .._wal.snapshots import CHUNK_BYTES, SnapshotData, marker_of
 from .._wal.state import LogState
+from .._wal.transitions import Transitions
 from .._wal.truncation import Bounds
 from .._wal.wal import WAL
 from .retention import Retention
 
 
-class StorageMarshaller(Marshaller):
+class StorageTransitions(Transitions):
     """
     Also rejects the saves that a storage would not recover.
 
@@ -30,48 +32,45 @@ class StorageMarshaller(Marshaller):
     state that commits less than it covers would invalidate it.
     """
 
-    def advance(
-        self,
-        before: LogState,
-        records: Records,
-        indexes: range,
-        state_data: bytes | None,
-        appends: bool = False,
-        committed: int | None = None,
-    ) -> LogState:
-        after, covered = super().advance(before, records, indexes, state_data, appends), before.last_snapshot
+    def save(self, before: LogState, save: Marshalled, is_append: bool = False) -> Placed:
+        records, size, after = super().save(before, save, is_append)
+        indexes, covered = save.indexes, before.last_snapshot
         if indexes and indexes.start <= covered:
             reason = (
                 f"entry {indexes.start} was not saved: snapshot {covered} covers it, so recovery would lose it."
                 f" Continue with index {before.last_index + 1}"
             )
             raise IndexOrderError(indexes.start, before.last_index + 1, reason)
-        if covered and state_data is not None and (committed is None or committed < covered):
-            self._check_committed(after, covered, is_new_state=True)
-        return after
+        if covered and save.state_data is not None:
+            committed = save.committed
+            if committed is None or committed < covered:
+                committed = self.committed(after)
+            if committed < covered:
+                reason = self.lacks_committed(after) or self._commits_too_little(committed, covered)
+                raise IndexOrderError(committed, covered, reason)
+        return records, size, after
 
-    def advance_to_snapshot(
-        self, before: LogState, records: Records, marker: Payload, index: int, state_data: bytes | None
-    ) -> LogState:
-        after = super().advance_to_snapshot(before, records, marker, index, state_data)
-        if not self.registry.state_codec.is_initial(after.state_data):
-            self._check_committed(after, index, is_new_state=False)
-        return after
+    def snapshot(self, before: LogState, marker: Payload, index: int, state_data: bytes | None) -> Placed:
+        records, size, after = super().snapshot(before, marker, index, state_data)
+        if not self.state_codec.is_initial(after.state_data):
+            committed = self.committed(after)
+            if committed < index:
+                advice = "Save such a state with save_state before the snapshot"
+                reason = self.lacks_committed(after) or f"{self._commits_too_little(committed, index)}. {advice}"
+                raise IndexOrderError(index, committed, reason)
+        return records, size, after
 
-    def _check_committed(self, state: LogState, covered: int, *, is_new_state: bool) -> None:
-        if (committed := self.committed(state)) < covered:
-            reason = (
-                f"entries are committed up to {committed}, but snapshot {covered} covers more."
-                f" {self.registry.state_codec.name}.committed must be at least {covered}"
-            )
-            if not is_new_state:
-                reason += ". Save such a state with save_state before the snapshot"
-            found, expected = (committed, covered) if is_new_state else (covered, committed)
-            raise IndexOrderError(found, expected, self.lacks_committed(state) or reason)
+    def _commits_too_little(self, committed: int, covered: int) -> str:
+        return (
+            f"entries are committed up to {committed}, but snapshot {covered} covers more."
+            f" {self.state_codec.name}.committed must be at least {covered}"
+        )
 
 
 class BaseStorage(WAL[EntryT, StateT]):
     """A log that is recovered from its newest snapshot. Snapshots, releases, and truncations run one at a time."""
+
+    _transitions_class = StorageTransitions
 
     def __init__(self, backend: Backend, retention: Retention | None, covered: int) -> None:
         super().__init__(backend)
@@ -171,7 +170,7 @@ class BaseStorage(WAL[EntryT, StateT]):
         commits.call(commits.check_open)
         record, index = marshaller.marshal_snapshot(marker), marker.index
         state_data = None if state is None else marshaller.marshal_state(state)
-        marshaller.advance_to_snapshot(commits.submitted_state, [], record, index, state_data)
+        self._transitions.snapshot(commits.submitted_state, record, index, state_data)  # a dry run
         if index <= (newest := max(streamed.copy(), default=-1)):
             reason = f"snapshot {newest} is being written; a new one must cover more entries"
             raise IndexOrderError(index, newest + 1, reason)

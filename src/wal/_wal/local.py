@@ -28,7 +28,7 @@ from .._segment.decoder import Position
 from .._segment.encoder import MAX_ZEROS_AHEAD, PIECE_BYTES
 from .._segment.ending import PAGE_BYTES
 from .._segment.entries import batch_range, encode_batch
-from .._segment.format import Payload, Records, RecordType, flatten
+from .._segment.format import Payload, Records, RecordType, Run, flatten
 from .entries import EntryReader, Writer
 from .head import extensions, starts_empty
 from .lazy import LazyEntries
@@ -37,6 +37,9 @@ from .replay import Replay
 from .snapshots import SnapshotData, Snapshotter
 from .state import MAX_INDEX, LogState
 from .stretches import Stretches
+
+_NO_INDEXES = range(0)
+"""Writing assigns none: a save has its indexes once it has its place."""
 
 _KEPT_SEGMENTS = 2
 """Truncation keeps this many segments. It may have started the newest, while followers are still in the one before."""
@@ -56,7 +59,9 @@ class LocalBackend:
         self.sync = settings.sync
         self.packed = opened.marshaller.packed
         self.opened_at = opened.start
-        self.commits = GroupCommit(self.path, opened.state, self._write_group, self._stop_error, write_one=self._write)
+        self.commits = GroupCommit(
+            self.path, opened.state, self._write_group, self._stop_error, write_one=self._write_one
+        )
         self._directory = opened.directory
         self._encoder = opened.encoder
         self._full_at = fit_segment_bytes(settings.fs, self.path, opened.full_at)
@@ -109,74 +114,81 @@ class LocalBackend:
 
     # ---------------------------------------------------------------- writing, by one thread at a time
 
-    def _write(
-        self, records: Records, size: int, after: LogState, sync: bool = False, group: list[PendingSave] | None = None
-    ) -> tuple[LogState, Report]:
-        """Write and sync one save, or a whole ``group``. Return the state, and what to call when the saves are done."""
-        saves, sync, rotation = [records] if records else [], sync or self.sync, None
-        if group:
-            saves = [save.records for save in group if save.records]
-            sync = sync or any(save.sync for save in group)
-        encoder, observer = self._encoder, self.settings.observer
-        if not saves and (encoder.synced or not sync):
-            return after, None
+    def _write_one(self, records: Records, size: int, after: LogState, sync: bool) -> tuple[range, Report]:
+        return _NO_INDEXES, self._write([records] if records else [], size, after, sync)
+
+    def _write_group(self, group: list[PendingSave]) -> Report:
+        saves, size, sync = [], 0, False
+        for save in group:
+            if save.records:
+                saves.append(save.records)
+            size += save.size
+            sync = sync or save.sync
+        return self._write(saves, size, group[-1].state, sync)
+
+    def _write(self, saves: list[Records], size: int, after: LogState, sync: bool) -> Report:
+        """Write saves that lead to the state ``after``, and sync. Return what to call when they are done."""
+        sync = sync or self.sync
+        if not saves and (self._encoder.synced or not sync):
+            return None
+        before: LogState = self.commits.state
+        observer = self.settings.observer
+
         try:
-            self._directory.check_newest(encoder.offset)
-            unwritten = saves
-            if group and group[0].alone and (rotation := self._rotate_with(after, saves)):
-                unwritten = []
-            elif saves and (
-                encoder.offset >= self._full_at or size > self._large_write or (group and self._ends_segment(after))
-            ):
-                rotation = self._rotate_to_next_index()
+            self._directory.check_newest(self._encoder.offset)
+            rotation, unwritten = None, saves
+            if after.generation != before.generation:
+                rotation = self._rotate_with(saves[0][-1], before, after)
+            if rotation is not None:
+                unwritten = []  # the head of the new segment has the save
+            elif saves:
+                is_full = self._encoder.offset >= self._full_at or size > self._large_write
+                if is_full or (after.last_snapshot > before.last_snapshot and self._ends_segment(before, after)):
+                    rotation = self._rotate_to_next_index(before)
+
             encoder = self._encoder
-            started, offset = time.perf_counter() if observer is not None else 0.0, encoder.offset
+            start = encoder.offset
+            started = time.perf_counter() if observer is not None else 0.0
             if size > PIECE_BYTES and len(unwritten) == 1:
                 encoder.write_in_pieces(unwritten[0], self._max_zeros)
             else:
                 encoder.write(unwritten, self._max_zeros)
-            written = synced = time.perf_counter()
+            written = synced = time.perf_counter() if sync or observer is not None else 0.0
             if sync:
                 encoder.sync()
                 synced = time.perf_counter()
+
+            # Only now do lookups and other processes learn of the new end.
             self._readable_end = self._readable_end[0], encoder.offset
             if encoder.offset >= self._stretches.due:
                 self._mark(after)
-            last = after.last_entry if after.last_entry > after.last_snapshot else after.last_snapshot
-            self._live.commit(encoder.offset, last, synced - written if saves else None)
+            self._live.commit(encoder.offset, after.last_index, synced - written if saves else None)
         except BaseException as error:
             self._live.fail()
             report_failure(self.path, observer, error)
             raise
+
         if observer is None and synced - written <= SLOW_SYNC_S:
-            return after, None
+            return None
         count = sum(map(_count_records, saves))
-        commit = Commit(len(saves), count, encoder.offset - offset, written - (started or written), synced - written)
-        return after, partial(self._report, rotation, commit)
+        commit = Commit(len(saves), count, encoder.offset - start, written - (started or written), synced - written)
+        return partial(self._report, rotation, commit)
 
-    def _write_group(self, group: list[PendingSave]) -> Report:
-        return self._write([], sum([save.size for save in group]), group[-1].state, False, group)[1]
-
-    def _ends_segment(self, after: LogState) -> bool:
+    def _ends_segment(self, before: LogState, after: LogState) -> bool:
         """
-        Return whether a group saves a snapshot that covers more of the entries so far. Its marker starts a segment.
+        Return whether a new snapshot covers only entries that the log has. Its marker then starts a segment.
 
         The name of that segment records where the covered entries end, so that recovery can skip them, and ``release``
         can free them without waiting for a segment to fill up.
         """
-        before: LogState = self.commits.state
-        return self.settings.save_marks and before.last_snapshot < after.last_snapshot <= before.last_entry
+        return self.settings.save_marks and after.last_snapshot <= before.last_entry
 
-    def _rotate_to_next_index(self) -> Rotation | None:
-        before: LogState = self.commits.state
+    def _rotate_to_next_index(self, before: LogState) -> Rotation | None:
         return self._rotate(before.last_index + 1, before) if before.last_index <= MAX_INDEX else None
 
-    def _rotate_with(self, after: LogState, saves: list[Records]) -> Rotation | None:
-        """If a snapshot or a truncation belongs in the head of a new segment, write it there."""
-        before: LogState = self.commits.state
-        if after.generation == before.generation:
-            return None
-        type, _ = saves[0][-1]
+    def _rotate_with(self, record: Payload | Run, before: LogState, after: LogState) -> Rotation | None:
+        """If a record that drops entries belongs in the head of a new segment, write it there. Its save is alone."""
+        type, _ = record
         if type == RecordType.SNAPSHOT:  # it restarts the log
             rotation = self._rotate(after.restarted_at, after, (type, after.marker))
             self._directory.unlock_before(after.restarted_at)

@@ -17,6 +17,20 @@ def check_round_trip(record: Any, data: bytes, codec: RecordCodec) -> None:
     """Raise ``RecordTypeError`` unless ``data`` decodes to the record. Warn if only its bytes come back whole."""
     try:
         decoded = codec.unmarshal(data)
+    except Exception as error:
+        raise _unreadable(record, codec, error) from error
+    try:
+        is_same_class = type(decoded) is type(record)
+        if is_same_class and (decoded == record) is True and getattr(decoded, codec.key) == getattr(record, codec.key):
+            return
+    except Exception:
+        pass  # the class cannot compare its records, or lacks the key
+    _judge_difference(record, decoded, data, codec)
+
+
+def _judge_difference(record: Any, decoded: Any, data: bytes, codec: RecordCodec) -> None:
+    """Decide about a record that ``==`` has not shown to come back unchanged."""
+    try:
         is_equal = _is_equal(record, decoded)
         # If the bytes differ each time, as with encryption, only ``==`` could have shown a difference.
         is_accepted = is_equal or codec.marshal(decoded) == data or (is_equal is None and codec.marshal(record) != data)
@@ -24,8 +38,7 @@ def check_round_trip(record: Any, data: bytes, codec: RecordCodec) -> None:
         if (before := getattr(record, codec.key, 0)) != (after := getattr(decoded, codec.key, 0)):
             loss = Difference(f".{codec.key}", before, after)
     except Exception as error:
-        reason = f"{record!r:.80} was not saved: {codec.name}.unmarshal cannot read what marshal returns ({error!r})"
-        raise RecordTypeError(reason) from error
+        raise _unreadable(record, codec, error) from error
     if loss:
         raise RecordTypeError(f"{record!r:.80} was not saved: {loss.explain(record)}")
     if not isinstance(decoded, type(record)):
@@ -40,6 +53,11 @@ def check_round_trip(record: Any, data: bytes, codec: RecordCodec) -> None:
             warn_once(
                 type(record), "loss", f" is not stored whole: {loss.explain(record)}. Check marshal and unmarshal"
             )
+
+
+def _unreadable(record: Any, codec: RecordCodec, error: Exception) -> RecordTypeError:
+    reason = f"{record!r:.80} was not saved: {codec.name}.unmarshal cannot read what marshal returns ({error!r})"
+    return RecordTypeError(reason)
 
 
 def _is_equal(record: Any, decoded: Any) -> bool | None:

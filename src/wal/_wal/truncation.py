@@ -16,6 +16,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 
+from .._engine.commit import Placed
 from .._errors import CompactedError, IndexOrderError, UnavailableError
 from .._segment.format import Records
 from .backend import Backend
@@ -87,25 +88,23 @@ def _try_to_truncate(backend: Backend, bounds: Bounds, index: int) -> LogState:
     if first <= last and seen.last_snapshot < last < seen.last_entry:  # rule 2
         rewritten = commits.call(backend.rewrite, last)
     renews = first == index > last and commits.call(backend.has_old_states, last)  # an empty log is emptied again
-    records: Records = []
 
-    def advance(before: LogState) -> LogState:
+    def place(before: LogState) -> Placed:
         first, last = bounds(before, old_first, index)
         if before.generation != seen.generation:
             raise _Conflict
         if (first, last) == (old_first, before.last_entry) and not renews:
-            return before
+            return [], 0, before
         after = before._replace(last_entry=last, generation=before.generation + 1)
         if first <= last and before.last_snapshot < last < before.last_entry:
             if last >= seen.last_entry:
                 raise _Conflict  # the suffix was appended just now
-            records.extend(rewritten)
-        if not records:
-            after = after._replace(first_entry=first)
-            records.append(after.truncation_record())
-        return after
+            if rewritten:
+                return rewritten, 0, after
+        after = after._replace(first_entry=first)
+        return [after.truncation_record()], 0, after
 
-    save = commits.submit(records, 0, True, advance, alone=True)  # rule 4
+    save = commits.submit(place, sync=True, alone=True)  # rule 4
     save.wait()
     after: LogState = save.state
     return after

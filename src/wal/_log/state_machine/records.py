@@ -9,14 +9,12 @@ from typing import Any
 
 from ..._engine.commit import PendingSave
 from ..._errors import IndexOrderError, RecordTypeError, SnapshotNotFoundError
-from ..._segment.entries import batch_record
-from ..._segment.format import RecordType
 from ..._storage.base import BaseStorage
 from ..._storage.file_storage import FileStorage
 from ..._storage.recovered import Recovered
+from ..._wal.marshal import Marshalled
 from ..._wal.numbering import NEXT, copy_with, is_next
 from ..._wal.records import RecordRegistry
-from ..._wal.saving import Draft
 from ..._wal.snapshots import SnapshotData, marker_of
 from ..._wal.state import LogState
 from .reducer import Start
@@ -48,22 +46,22 @@ class RecordEvents:
             raise IndexOrderError(event.index, NEXT, f"the index of an update must be wal.NEXT, not {event.index!r}")
         return event
 
-    def prepare(self, encoded: Any, index: int, earlier: list[Draft]) -> tuple[Any, Draft]:
-        draft = Draft(None, None, None, *self._marshaller.marshal_save(self._hard_state, [encoded], index - 1))
-        if earlier:  # each draft has the size of the save so far
-            last = earlier[-1]
-            draft.size += last.size - self._marshaller.save_overhead(last.state_data)
-            self._marshaller.check_size(draft.size, len(earlier) + 1)
-        [(type, data)] = draft.records
-        assert isinstance(data, bytes)
-        data = batch_record(data, index) if type == RecordType.BATCH else data
-        return self._registry.entry_codec.unmarshal(data), draft
+    def prepare(self, encoded: Any, index: int, earlier: list[Marshalled]) -> tuple[Any, Marshalled]:
+        save = self._marshaller.marshal_next(self._hard_state, [encoded], index - 1)
+        if earlier:  # each has the size of the whole transaction so far
+            previous = earlier[-1]
+            save.size += previous.size - self._marshaller.save_overhead(previous.state_data)
+            self._marshaller.check_size(save.size, len(earlier) + 1)
+        [event] = self._marshaller.unmarshal_entries(save)
+        return event, save
 
-    def submit(self, prepared: list[Draft]) -> PendingSave:
-        save = prepared[-1]  # its hard state commits them all
-        save.records = [draft.records[0] for draft in prepared]
-        save.indexes = range(prepared[0].indexes.start, save.indexes.stop)
-        return self._storage._saver.submit(save)
+    def submit(self, prepared: list[Marshalled]) -> PendingSave:
+        first, last = prepared[0], prepared[-1]  # the last hard state commits them all
+        records = [record for each in prepared for record in each.records]
+        indexes = range(first.indexes.start, last.indexes.stop)
+        save = Marshalled(records, last.size, indexes, last.state_data, last.committed)
+        saver = self._storage._saver
+        return saver.submit(saver.explicit_request(save))
 
     def confirm_owner(self) -> None:
         pass
