@@ -21,7 +21,7 @@ from .._engine.commit import MAX_GROUP_BYTES, GroupCommit, PendingSave, Rejected
 from .._engine.observer import SLOW_SYNC_S, Commit, Observer, report_commit, report_failure
 from .._errors import WALClosedError
 from .._options import flag, integer
-from .._segment.batch import LOG
+from .._segment.batch import LOG, STATE_MACHINE
 from .._segment.values import LENGTH_BYTES
 from .._storage.location import Location
 from .backends import open_backend
@@ -84,6 +84,7 @@ class Log(Uncopyable, LogReader[V]):
         super().__init__(backend.source.path, codec, backend.source)
         self._keep = keep
         self._observer = observer
+        self._has_events = metadata == STATE_MACHINE
         limit = keep.group_bytes(backend.max_save_bytes)
         if limit < backend.max_save_bytes:
             self._encoder = ValueEncoder(codec, limit, f"75% of the log's limit ({keep.bytes:,} bytes)")
@@ -235,8 +236,11 @@ class Log(Uncopyable, LogReader[V]):
         """Write and sync the values of this many saves. Return their indexes, and what to call when they are done."""
         try:
             first, written, write_s, sync_s, has_work = self._backend.commit(values, size, expected_index)
-        except Rejected:
-            raise
+        except Rejected as rejected:
+            if not self._has_events:
+                raise
+            report_failure(self.path, self._observer, rejected.error)
+            raise rejected.error from None  # the log stops, since the state and later events build on these
         except BaseException as error:
             report_failure(self.path, self._observer, error)
             raise

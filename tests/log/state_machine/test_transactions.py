@@ -7,6 +7,7 @@ import weakref
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
+from unittest.mock import Mock
 
 import pytest
 
@@ -295,6 +296,20 @@ def test_an_invalid_event_can_be_caught(shops):
             shop.transact(lambda tx: tx.update("text"))
         assert shops.applied == 2
     assert shops.stored() == shop_after(2)
+
+
+def test_a_save_that_the_log_rejects_late_stops_the_machine(path, monkeypatch):
+    """Otherwise the state would keep an event that the log lacks."""
+    with logged(), wal.StateMachine(path, lambda size, event: size + len(event), 0) as machine:
+        machine.update(b"1")
+        with monkeypatch.context() as patch:
+            patch.setattr("wal._log.local.shared_writer.pack", Mock(side_effect=MemoryError))
+            with pytest.raises(wal.WALFailedError):
+                machine.update(b"22")
+        with pytest.raises(wal.WALFailedError):
+            machine.transact(lambda tx: tx.update(b"333"))
+    with wal.StateMachine(path, lambda size, event: size + len(event), 0) as machine:
+        assert machine.state == 1
 
 
 def test_an_exception_of_any_kind_rolls_back(path):
