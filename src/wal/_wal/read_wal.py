@@ -106,7 +106,7 @@ def read_wal(
     Raises:
         WALNotFoundError: There is no log.
         WALLockedError: Another writer has the log open.
-        WALExistsError: The log was created by ``wal.open``, a queue, or a state machine.
+        WALExistsError: The log was created by ``wal.open``, a queue, or a state machine on values.
         SnapshotNotFoundError: The log lacks this snapshot, or some of the entries after it.
         RecordDecodeError: The registered classes cannot decode a record.
         CorruptionError: The log is damaged beyond a torn write. Nothing has changed.
