@@ -9,7 +9,9 @@ JSON has one kind of list and no NaN: a tuple in a field of type ``Any`` is deco
 from __future__ import annotations
 
 from collections import defaultdict, deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from contextvars import ContextVar
 from datetime import datetime, time
 from functools import cached_property, lru_cache
 from inspect import ismemberdescriptor
@@ -23,6 +25,22 @@ SIMPLE = frozenset((str, int, float, bool, bytes, type(None)))
 """Types whose instances are the same if they are equal."""
 
 _BOOKKEEPING = {"__orig_class__", "_attrs_cached_hash"}
+
+_is_strict = ContextVar("is_strict", default=False)
+
+
+@contextmanager
+def strict_comparison() -> Iterator[None]:
+    """
+    Count the loss of a model's undeclared underscore attribute as a difference, instead of warning about it.
+
+    That is for states, where ``apply`` has set the attribute. It also reaches a ``wal.JSON`` inside another codec.
+    """
+    token = _is_strict.set(True)
+    try:
+        yield
+    finally:
+        _is_strict.reset(token)
 
 
 class _Fields(NamedTuple):
@@ -131,7 +149,7 @@ def _compare_attributes(value: Any, back: Any, fields: _Fields) -> Difference | 
         lost = [name for name in others if not same(getattr(value, name), getattr(back, name, LOST))]
         for name in lost:
             # Libraries set private attributes on their models, where the user cannot declare them.
-            if not fields.is_model or not name.startswith("_"):
+            if not fields.is_model or not name.startswith("_") or _is_strict.get():
                 return Difference(f".{name}", getattr(value, name), LOST)
         if lost:
             message = f" is stored without {', '.join(lost)}. To keep an attribute that is not a field, copy it to one"

@@ -16,6 +16,7 @@ from typing import Any, Union
 
 from ..._codec.classes import field_names, import_msgspec, is_model
 from ..._codec.comparison import fields_of
+from ..._codec.serializers import FieldNames
 from ..._codec.shapes import Field, Shape, shape_of
 from ..._codec.unset import KEY
 from ..._engine.calls import raise_interrupt
@@ -25,26 +26,26 @@ _MAPS = {**dict.fromkeys(range(0x80, 0x90), 0), 0xDE: 2, 0xDF: 4}
 """The first bytes of MessagePack's arrays and maps. For a map, how many bytes of length follow."""
 
 
-def has_same_fields(data: bytes, shape: Shape) -> bool:
-    """Return whether every object in a snapshot is known to have just the fields of its class."""
+def has_same_fields(data: bytes, shape: Shape, omitted: FieldNames = ()) -> bool:
+    """Return whether every object in a snapshot is known to have just its class's fields. It may lack ``omitted``."""
     if any(each.origin is object for each in shape.walk()):  # it may hide a class
         return False
     try:
-        import_msgspec().msgpack.decode(data, type=_probe(shape, {}))
+        import_msgspec().msgpack.decode(data, type=_probe(shape, omitted, {}))
     except Exception as error:  # the fields differ, or msgspec cannot tell the members of a union apart
         raise_interrupt(error)
         return False
     return True
 
 
-def _probe(shape: Shape, structs: dict[Shape, Any]) -> Any:
+def _probe(shape: Shape, omitted: FieldNames, structs: dict[Shape, Any]) -> Any:
     """Return a type that requires the fields of each class, forbids others, and skips all values."""
     skipped = import_msgspec().Raw
     if not any(each.fields or field_names(each.origin) is not None for each in shape.walk() if _is_class(each)):
         return skipped
     if not shape.args:
-        return structs.get(shape) or _probe_class(shape, structs)
-    args = [_probe(each, structs) for each in shape.args]
+        return structs.get(shape) or _probe_class(shape, omitted, structs)
+    args = [_probe(each, omitted, structs) for each in shape.args]
     if shape.is_choice:
         return Union[*(each for each in args if each is not skipped), str, float, bool, None]
     hashable = [Any if each is skipped else each for each in args]
@@ -57,11 +58,11 @@ def _is_class(shape: Shape) -> bool:
     return isinstance(shape.origin, type) and not shape.is_choice
 
 
-def _probe_class(shape: Shape, structs: dict[Shape, Any]) -> Any:
+def _probe_class(shape: Shape, omitted: FieldNames, structs: dict[Shape, Any]) -> Any:
     msgspec, config = import_msgspec(), getattr(shape.origin, "__struct_config__", None)
     fields: list[tuple[str, Any, Any]] = []
     for number, field in enumerate(shape.fields):
-        default = None if _may_be_omitted(shape, field) else msgspec.NODEFAULT
+        default = None if (shape.origin, field.name) in omitted or _may_be_omitted(shape, field) else msgspec.NODEFAULT
         fields.append((f"field{number}", None, msgspec.field(name=field.key, default=default)))
     if is_model(shape.origin):
         fields.append(("unset", msgspec.Raw, msgspec.field(name=KEY, default=None)))
@@ -71,7 +72,7 @@ def _probe_class(shape: Shape, structs: dict[Shape, Any]) -> Any:
         "Probe", fields, kw_only=True, gc=False, eq=False, array_like=shape.is_positional, **options
     )
     for number, field in enumerate(shape.fields):  # only now, because the class may contain itself
-        struct.__annotations__[f"field{number}"] = _probe(field.shape, structs)
+        struct.__annotations__[f"field{number}"] = _probe(field.shape, omitted, structs)
     return struct
 
 

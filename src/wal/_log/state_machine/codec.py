@@ -7,16 +7,16 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
-from inspect import get_annotations
+from inspect import get_annotations, signature
 from math import inf
 from typing import Any, Generic, TypeVar
 
 from ..._codec.adapting import Adapter
 from ..._codec.classes import import_msgspec, is_model, why_unsupported
-from ..._codec.comparison import find_difference, same
+from ..._codec.comparison import find_difference, same, strict_comparison
 from ..._codec.messages import LOST, explain_error
 from ..._codec.serializers import expose_fields, model_functions
-from ..._codec.shapes import Shape, shape_of
+from ..._codec.shapes import Field, Shape, shape_of
 from ..._codec.unset import MARK, add_unset, restore_unset, split_unset
 from ..._engine.calls import raise_interrupt
 from ..._errors import RecordTypeError
@@ -37,12 +37,30 @@ class StateCodec(Generic[S]):
         self.same = same
         self._shape = shape = shape_of(type(initial), [])
         self._fields = [(each.origin, field) for each in shape.walk() for field in each.fields]
-        self._may_lack_defaults = any(class_defaults(each.origin) for each in shape.walk())
         self._encode = self._encoder(_lower_model)
         with _annotated(shape):
             if not is_model(type(initial)) and (why := why_unsupported(type(initial))):
                 raise RecordTypeError(f"{why}, or pass state_codec=")
-            self._decode = self._decoder(partial(_build_model, msgspec.json.encode))
+            self._build_model = partial(_build_model, msgspec.json.encode)
+            self._decode: Callable[[bytes], S] = _decoder(shape, self._build_model)
+            defaults = [(cls, field) for cls, field in self._fields if field.name in class_defaults(cls)]
+            self._omitted = {(cls, field.name) for cls, field in defaults if self._stays_on_class(cls, field)}
+        self._defaults: dict[type, list[str]] = {}
+        for cls, field in defaults:
+            if (cls, field.name) not in self._omitted:
+                self._defaults.setdefault(cls, []).append(field.name)
+
+    @strict_comparison()
+    def _stays_on_class(self, cls: Any, field: Field) -> bool:
+        """Return whether a field that is no argument has a default that cannot be stored, as in ``str = None``."""
+        try:
+            if field.is_argument and field.name in signature(cls.__init__).parameters:
+                return False
+            default = getattr(cls, field.name)
+            return not same(default, _decoder(field.shape, self._build_model)(self._encode(default)))
+        except Exception as error:
+            raise_interrupt(error)
+            return True
 
     def _encoder(self, hook: Callable[[Any], Any]) -> Callable[[Any], bytes]:
         encode: Callable[[Any], bytes] = import_msgspec().msgpack.Encoder(enc_hook=hook).encode
@@ -50,17 +68,9 @@ class StateCodec(Generic[S]):
             return lambda state: encode(expose_fields(state))
         return encode
 
-    def _decoder(self, hook: Callable[[Any, Any], Any]) -> Callable[[bytes], S]:
-        msgspec = import_msgspec()
-        decode: Callable[[bytes], S] = msgspec.msgpack.Decoder(self._shape.annotation, dec_hook=hook).decode
-        adapter = Adapter(self._shape, partial(msgspec.convert, dec_hook=hook), lambda default: default)
-        if adapter.built or any(field.is_foreign for _, field in self._fields):
-            return lambda data: adapter.build(msgspec.msgpack.decode(data))
-        return decode
-
     def load(self, data: bytes) -> tuple[S, list[str]]:
         """Decode a snapshot that an earlier class may have written. Also return the fields that differ."""
-        if has_same_fields(data, self._shape):
+        if has_same_fields(data, self._shape, self._omitted):
             return self._decode(data), []
         state = self.decode(data)
         try:
@@ -73,7 +83,7 @@ class StateCodec(Generic[S]):
         """Decode a snapshot that an earlier class may have written."""
         state = self._decode(data)
         try:
-            if self._may_lack_defaults and set_defaults(state):
+            if self._defaults and set_defaults(state, self._defaults):
                 return self._decode(self._encode(state))  # so that no two instances share a default
         except Exception as error:  # the next snapshot reports it
             raise_interrupt(error)
@@ -88,6 +98,7 @@ class StateCodec(Generic[S]):
         """
         return decode_plain(data, {field.name for cls, field in self._fields if is_model(cls)})
 
+    @strict_comparison()
     def convert(self, value: Any) -> S:
         """
         Return the state for what an upgrade has returned: plain data, instances of today's classes, or a mix of them.
@@ -98,7 +109,7 @@ class StateCodec(Generic[S]):
         name = self._shape.origin.__name__
         try:
             data = self._encoder(_lower_given)(value)
-            state = self._decoder(partial(_build_model, _pydantic_json))(data)
+            state = _decoder(self._shape, partial(_build_model, _pydantic_json))(data)
             difference = reconcile(value, state)
         except Exception as error:
             raise_interrupt(error)
@@ -109,6 +120,7 @@ class StateCodec(Generic[S]):
             raise RecordTypeError(f"the upgraded state does not fit {name}: {reason}")
         return self._decode(self.encode(state))
 
+    @strict_comparison()
     def encode(self, state: S, /, max_checked: float = inf, expected: bytes = b"") -> bytes:
         """
         Return the bytes to store. If they equal ``expected``, return that object, so that only one copy is in memory.
@@ -118,8 +130,8 @@ class StateCodec(Generic[S]):
                 this was not checked.
         """
         try:
-            if self._may_lack_defaults:
-                set_defaults(state)
+            if self._defaults:
+                set_defaults(state, self._defaults)
             data = self._encode(state)
             if data == expected:
                 data = expected
@@ -136,6 +148,15 @@ class StateCodec(Generic[S]):
         if difference:
             raise RecordTypeError(f"the state cannot be stored: {difference.explain(state)}")
         return data
+
+
+def _decoder(shape: Shape, hook: Callable[[Any, Any], Any]) -> Callable[[bytes], Any]:
+    msgspec = import_msgspec()
+    decode: Callable[[bytes], Any] = msgspec.msgpack.Decoder(shape.annotation, dec_hook=hook).decode
+    adapter = Adapter(shape, partial(msgspec.convert, dec_hook=hook), lambda default: default)
+    if adapter.built or any(field.is_foreign for each in shape.walk() for field in each.fields):
+        return lambda data: adapter.build(msgspec.msgpack.decode(data))
+    return decode
 
 
 @contextmanager

@@ -8,7 +8,7 @@ from typing import Any
 
 from ..._codec.classes import parts
 from ..._codec.codec import Codec
-from ..._codec.comparison import find_difference
+from ..._codec.comparison import find_difference, strict_comparison
 from ..._codec.messages import LOST, Difference, describe, hidden_values, mask
 from ..._engine.calls import raise_interrupt
 
@@ -22,6 +22,7 @@ def is_equal(state: Any, other: Any) -> bool:
         return False
 
 
+@strict_comparison()
 def describe_difference(state: Any, back: Any, codec: Codec[Any]) -> str | None:
     """Name the first difference between a state and the same one as it has come back, or return ``None``."""
     try:

@@ -6,7 +6,6 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import is_dataclass
-from functools import lru_cache
 from inspect import getattr_static, isdatadescriptor
 from itertools import chain, repeat
 from operator import attrgetter, contains
@@ -19,7 +18,6 @@ Level = dict[type, list[Any]]
 """The objects at one depth of a state, by class."""
 
 
-@lru_cache(maxsize=1024)
 def class_defaults(cls: Any) -> list[str]:
     """Return the fields of a dataclass that an instance may leave to its class. msgspec does not encode those."""
     if not (isinstance(cls, type) and is_dataclass(cls) and cls.__dictoffset__):
@@ -28,9 +26,9 @@ def class_defaults(cls: Any) -> list[str]:
     return [name for name in names if not isdatadescriptor(getattr_static(cls, name))]
 
 
-def set_defaults(state: Any) -> bool:
+def set_defaults(state: Any, names: dict[type, list[str]]) -> bool:
     """
-    Give each dataclass in a state its own attribute for every field. Return whether any lacked one.
+    Give each dataclass in a state its own attribute for the fields in ``names``. Return whether any lacked one.
 
     An instance lacks a field that has ``init=False``, or that was missing when msgspec decoded it.
     """
@@ -41,7 +39,7 @@ def set_defaults(state: Any) -> bool:
             if cls in visited:  # only a class that recurs can be part of a cycle
                 level[cls] = objects = _unvisited(objects, visited[cls])
             visited.setdefault(cls, set())
-            for name in class_defaults(cls):
+            for name in names.get(cls, ()):
                 if not all(map(contains, map(vars, objects), repeat(name))):
                     has_lacked = True
                     for instance in objects:
