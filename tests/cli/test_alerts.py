@@ -19,11 +19,13 @@ LOG = {"log": "/data"}
 def counter_cases(alert, name):
     """The event is at minute 100."""
     total, created = f'{name}_total{{log="/data"}}', f'{name}_created{{log="/data"}}'
-    return [
+    old = {total: "1x99 stale _x9 1x99", created: "0x99 stale _x9 0x99"}  # long before, and now some scrapes fail
+    return [(alert, old, LOG, [5], list(range(95, 180)))] + [
         (alert, series, LOG, [105], [95, 170])
         for series in (
             {total: "0x99 1x99", created: "0x199"},
             {total: "_x100 1x99"},  # a new process, such as one with another address
+            {total: "0x9 stale _x89 1x99"},  # a restart after a long outage, in multiprocess mode
             {total: "0x99 1x99", created: "0x99 6000x99"},
             {total: "1x199", created: "0x99 6000x99"},  # a restart, after the same had happened before
             {total: "2x99 1x99", created: "0x99 6000x99"},
@@ -42,7 +44,7 @@ JOBS = {'wal_jobs{log="/data",state="failed"}': "0x9 1x9", 'wal_jobs{log="/data"
 
 # The alert, a value for each minute of some series, the alert's labels, and minutes at which it fires or is quiet.
 CASES = [
-    *counter_cases("LogStopped", "wal_failures"),
+    *counter_cases("LogFailedRecently", "wal_failures"),
     *counter_cases("TornWriteRepaired", "wal_repairs"),
     ("SlowSyncs", SYNCS, LOG, [20], [8]),
     ("LogHasProblems", {'wal_problems{log="/data"}': "0 1 0x7 1x10 0x5"}, LOG, [18], [1, 5, 22]),
