@@ -58,6 +58,17 @@ def test_an_unreadable_log_beside_others_keeps_the_exit_code(secret):
     assert (code, output.count("Permission denied"), "other" in output) == (Exit.OK, 1, True)
 
 
+def test_only_verify_fails_if_one_of_its_arguments_is_unreadable(secret):
+    wal.open(other := secret.with_name("other")).close()
+    assert (run("ls", secret, other)[0], run("verify", secret, other)[0]) == (Exit.OK, Exit.SYSTEM)
+
+
+@pytest.mark.parametrize("secret, code", [("directory", Exit.OK), ("files", Exit.SYSTEM)], indirect=["secret"])
+def test_a_search_by_verify_fails_only_for_the_unreadable_logs_that_it_finds(secret, code):
+    wal.open(secret.with_name("other")).close()
+    assert run("verify", secret.parent)[0] == code
+
+
 def test_the_exporter_reports_an_unreadable_log_in_each_scrape_and_once_on_stderr(secret, capsys):
     pytest.importorskip("prometheus_client")
     collector = Collector([secret.parent])

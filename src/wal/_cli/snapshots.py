@@ -30,6 +30,15 @@ def explain_external_snapshots(path: str | Path, *, is_checked: bool = True, as_
     return is_external
 
 
+def explain_only_replayable(url: str, *, as_json: bool = False) -> None:
+    """Say that a storage in a store has lost its snapshots. That is harmless if it belongs to a state machine."""
+    write = complain if as_json else explain
+    write(
+        f"{url} has lost its snapshots, but has all entries. It opens with wal.StateMachine, but not with"
+        " wal.open_storage."
+    )
+
+
 def explain_unchecked(path: str | Path, *, as_json: bool = False) -> None:
     """Say that a log could not be replayed."""
     write = complain if as_json else explain

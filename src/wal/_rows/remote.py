@@ -26,11 +26,12 @@ from .._log.remote.registry import Registry
 from .._remote.objects import LogObject, LogObjects
 from .._remote.urls import open_store
 from .._remote.values import KINDS, Extent, StoredCursor, StoredValues
-from .._segment.batch import QUEUE, Batch, unpack
+from .._segment.batch import QUEUE, STATE_MACHINE, Batch, unpack
 from .._segment.format import RecordType
 from .._storage.remote.format import KIND, Marker, read_payloads
 from .._storage.remote.snapshots import StoredSnapshots
 from .._wal.records.registry import RecordRegistry
+from .lost_snapshots import SnapshotLoss, find_machine_loss, find_storage_loss
 from .read_only_store import ReadOnlyStore
 from .row import Row, record_rows, value_rows
 
@@ -266,9 +267,21 @@ class RemoteRows:
             replica = Replica(self._store, self._progress)
             self.is_in_doubt = replica.points.newest.is_in_doubt
             return replica.verify()
-        StoredSnapshots(self._store, self._values).verify()
+        self._snapshots.verify()
         self._objects.read(1)  # never deleted: it has the metadata, and marks the store as being in use
         while True:
             # Unlike ``read``, this includes what a snapshot covers. A state machine with a new version replays that.
             with suppress(CompactedError):
                 return sum(1 for _ in self._rows(self._values.cursor(self._values.first_index)))
+
+    def find_snapshot_loss(self) -> SnapshotLoss | None:
+        """Check that a storage or a state machine has a snapshot to open from, if it needs one."""
+        if self.kind == KIND:
+            return find_storage_loss(self._values, self._snapshots)
+        if self.kind == KINDS[STATE_MACHINE]:
+            return find_machine_loss(self._values, self._snapshots)
+        return None
+
+    @cached_property
+    def _snapshots(self) -> StoredSnapshots:
+        return StoredSnapshots(self._store, self._values)

@@ -30,7 +30,7 @@ from ..exits import ArgumentsError, Exit, for_each, report_damage
 from ..monitoring.monitor import Denied, find_logs, report_denied
 from ..output import complain, explain, say, say_json
 from ..progress import progress_bar
-from ..snapshots import explain_external_snapshots, explain_unchecked
+from ..snapshots import explain_external_snapshots, explain_only_replayable, explain_unchecked
 from ..units import index_range, plural
 
 _MAX_GAPS = 5
@@ -73,14 +73,21 @@ def verify(paths: LogLocations, registry: RegistryOption = None, as_json: AsJson
 def _verify_remote(url: str, registry: RegistryOption, *, as_json: bool) -> Exit:
     with progress_bar("Verifying") as progress, closing(RemoteRows(url, progress=progress)) as log:
         count = log.verify()
+        loss = log.find_snapshot_loss()
+    damage = loss.error if loss and not loss.has_all_entries else None
     recovery = (_try_restore if log.is_replica else _try_recovery)(url, registry) if registry else {}
     if as_json:
         say_json({"path": url, log.unit: count} | recovery)
-    else:
+    elif damage is None:
         say(f"{url}: no damage in {plural(count, log.unit.removesuffix('s'))}")
+    if damage is not None:
+        complain(damage, "The log does not open. Put its snapshot objects back, or restore it from a backup.")
+    elif loss:
+        explain_only_replayable(url, as_json=as_json)
     if log.is_in_doubt and not registry:
         explain_unchecked(url, as_json=as_json)
-    return _explain_recovery(url, recovery, as_json=as_json)
+    code = _explain_recovery(url, recovery, as_json=as_json)
+    return code if damage is None else Exit.FOUND
 
 
 def _verify_local(path: Path, registry: RegistryOption, *, as_json: bool) -> Exit:
