@@ -7,6 +7,7 @@ from decimal import Decimal
 from pathlib import Path
 from typing import Annotated, Any, Generic, TypeVar
 
+import attr
 import msgspec
 import pydantic
 import pytest
@@ -84,6 +85,25 @@ def test_a_value_that_replaces_such_a_default_is_stored(tmp_path):
             opened.snapshot()
 
 
+def test_a_default_in_the_initial_state_gets_the_type_of_its_field(tmp_path):
+    def add(state, event):
+        state.value += event
+
+    for total in 1, 2:
+        with machine(tmp_path, add, no_argument(Decimal, 0)()) as opened:
+            opened.update(1)
+            opened.snapshot()
+            opened.verify()
+            assert repr(opened.state.value) == repr(Decimal(total))
+
+
+def test_a_default_that_does_not_fit_is_kept_behind_a_converter(tmp_path):
+    item = no_argument(str, None)
+    state = attr.make_class("State", {"items": attr.ib(type=list[item], converter=list)})
+    with machine(tmp_path, lambda *_: None, state([item()])) as opened:
+        assert opened.state.items == [item()]
+
+
 class Counter(pydantic.BaseModel):
     count: int = 0
 
@@ -92,25 +112,27 @@ def remember(state, event):
     state._seen = getattr(state, "_seen", 0) + event
 
 
-def test_a_snapshot_does_not_lose_an_underscore_attribute(tmp_path):
-    with machine(tmp_path, remember, Counter()) as opened:
+@pytest.mark.parametrize("codec", [None, wal.JSON(Counter)])
+def test_a_snapshot_does_not_lose_an_underscore_attribute(tmp_path, codec):
+    with machine(tmp_path, remember, Counter(), state_codec=codec) as opened:
         opened.update(2)
         with pytest.raises(wal.RecordTypeError, match="_seen"):
             opened.snapshot()
-    with machine(tmp_path, remember, Counter()) as opened:
+    with machine(tmp_path, remember, Counter(), state_codec=codec) as opened:
         assert opened.state._seen == 2
 
 
-def test_an_upgrade_does_not_lose_an_underscore_attribute(tmp_path):
+@pytest.mark.parametrize("codec", [None, wal.JSON(Counter)])
+def test_an_upgrade_does_not_lose_an_underscore_attribute(tmp_path, codec):
     def upgrade(old):
-        remember(new := Counter(**old), 1)
+        remember(new := Counter(), 1)
         return new
 
-    with machine(tmp_path, lambda *_: None, Counter(), version=1) as opened:
+    with machine(tmp_path, lambda *_: None, Counter(), state_codec=codec, version=1) as opened:
         opened.update(1)
         opened.snapshot()
     with pytest.raises(wal.RecordTypeError, match="_seen"):
-        machine(tmp_path, remember, Counter(), version=2, upgrades={1: upgrade})
+        machine(tmp_path, remember, Counter(), state_codec=codec, version=2, upgrades={1: upgrade})
 
 
 def test_verify_sees_an_underscore_attribute(tmp_path):

@@ -56,11 +56,13 @@ class StateCodec(Generic[S]):
         try:
             if field.is_argument and field.name in signature(cls.__init__).parameters:
                 return False
-            default = getattr(cls, field.name)
-            return not same(default, _decoder(field.shape, self._build_model)(self._encode(default)))
+            return not same(getattr(cls, field.name), self._read_back_default(cls, field))
         except Exception as error:
             raise_interrupt(error)
             return True
+
+    def _read_back_default(self, cls: type, field: Field) -> Any:
+        return _decoder(field.shape, self._build_model)(self._encode(getattr(cls, field.name)))
 
     def _encoder(self, hook: Callable[[Any], Any]) -> Callable[[Any], bytes]:
         encode: Callable[[Any], bytes] = import_msgspec().msgpack.Encoder(enc_hook=hook).encode
@@ -88,6 +90,21 @@ class StateCodec(Generic[S]):
         except Exception as error:  # the next snapshot reports it
             raise_interrupt(error)
         return state
+
+    def encode_initial(self, initial: S) -> bytes:
+        """Like ``encode``, but convert the defaults that would stay on their classes, if all fit: ``Decimal = 0``."""
+        data = self.encode(initial)
+        if not self._omitted:
+            return data
+        try:
+            lacked = set_defaults(state := self._decode(data), {cls: class_defaults(cls) for cls, _ in self._fields})
+            for cls, field in self._fields:
+                if (cls, field.name) in lacked:  # a converter further out would hide that it does not fit
+                    self._read_back_default(cls, field)
+            return self.encode(self._decode(self._encode(state)))
+        except Exception as error:
+            raise_interrupt(error)
+            return data
 
     def decode_plain(self, data: bytes) -> Any:
         """

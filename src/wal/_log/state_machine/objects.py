@@ -26,13 +26,13 @@ def class_defaults(cls: Any) -> list[str]:
     return [name for name in names if not isdatadescriptor(getattr_static(cls, name))]
 
 
-def set_defaults(state: Any, names: dict[type, list[str]]) -> bool:
+def set_defaults(state: Any, names: dict[type, list[str]]) -> set[tuple[type, str]]:
     """
-    Give each dataclass in a state its own attribute for the fields in ``names``. Return whether any lacked one.
+    Give each dataclass in a state its own attribute for the fields in ``names``. Return those that any lacked.
 
     An instance lacks a field that has ``init=False``, or that was missing when msgspec decoded it.
     """
-    has_lacked, level = False, _by_class([[state]])
+    lacked, level = set(), _by_class([[state]])
     visited: dict[type, set[int]] = {}
     while level:
         for cls, objects in level.items():
@@ -41,13 +41,13 @@ def set_defaults(state: Any, names: dict[type, list[str]]) -> bool:
             visited.setdefault(cls, set())
             for name in names.get(cls, ()):
                 if not all(map(contains, map(vars, objects), repeat(name))):
-                    has_lacked = True
+                    lacked.add((cls, name))
                     for instance in objects:
                         instance.__dict__.setdefault(name, getattr(instance, name))
         level = {cls: objects for cls, objects in level.items() if not is_model(cls)}  # pydantic omits nothing
         keys = (chain.from_iterable(objects) for cls, objects in level.items() if issubclass(cls, (dict, frozenset)))
         level = _by_class(chain(_contents(level), keys))
-    return has_lacked
+    return lacked
 
 
 def _unvisited(objects: list[Any], visited: set[int]) -> list[Any]:

@@ -8,6 +8,7 @@ from inspect import iscoroutinefunction
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from ..._codec.codec import Codec
+from ..._codec.comparison import strict_comparison
 from ..._codec.messages import warn_caller
 from ..._engine.calls import raise_interrupt
 from ..._engine.logger import log_error
@@ -73,7 +74,9 @@ class Reducer(Generic[S]):
         self._upgrades = {_metadata(old): function for old, function in check_upgrades(upgrades, self._version).items()}
         self._initial_class = type(initial)
         self._state_class: type[Any] = type(initial) if state_codec is None else object
-        self._initial = self.state_codec.encode(initial)
+        codec = self.state_codec
+        with strict_comparison():
+            self._initial = codec.encode_initial(initial) if isinstance(codec, StateCodec) else codec.encode(initial)
 
     def next_state(self, state: S, event: Any) -> S:
         """Apply an event, and return the state after it."""
@@ -123,6 +126,7 @@ class Reducer(Generic[S]):
             warn_caller(f"{subject} was saved with other fields: {', '.join(changes)}. {_REBUILD}")
         return state
 
+    @strict_comparison()
     def _upgrade(self, snapshot: SnapshotData, subject: str) -> S:
         try:
             return upgrade(self._upgrades[snapshot.metadata], snapshot.data, self.state_codec, self._initial_class)

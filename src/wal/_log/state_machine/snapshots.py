@@ -18,6 +18,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
+from ..._codec.comparison import strict_comparison
 from ..._disk.threads import Lock
 from ..._engine.calls import raise_interrupt
 from ..._engine.logger import log_error
@@ -107,6 +108,7 @@ class Snapshots(Generic[S]):
             except Exception as error:
                 self.report_failure(error)
 
+    @strict_comparison()
     def _check_early(self, state: S) -> None:
         if not self.is_due:  # otherwise the snapshot reports the same
             self._encode(state)
@@ -153,11 +155,13 @@ class Snapshots(Generic[S]):
             if previous:
                 events.release(previous)
 
+    @strict_comparison()
     def _encode(self, state: S) -> bytes:
         """Return the state as bytes. Raise an exception if it would come back changed, unless it is large."""
         codec = self._codec
         return codec.encode(state, LARGE_BYTES) if isinstance(codec, StateCodec) else codec.encode(state)
 
+    @strict_comparison()
     def _encode_verified(self, state: S, expected: bytes) -> bytes:
         """Like ``_encode``, but also verify a large state."""
         codec = self._codec
