@@ -77,6 +77,37 @@ async def test_the_state_never_shows_what_is_being_rolled_back(backend):
         await asyncio.gather(first, failed, return_exceptions=True)
 
 
+@pytest.mark.parametrize("cause", ["refusal", "rollback", "verify"])
+@in_a_loop
+async def test_checking_the_state_and_updating_it_is_atomic_during_a_replay(memory, cause):
+    async def first_order():
+        if not shop.state.orders:
+            await shop.update(order())
+
+    async def replay():
+        await {
+            "refusal": lambda: shop.update(order(-1)),
+            "rollback": lambda: shop.transact(place, -1),
+            "verify": shop.verify,
+        }[cause]()
+
+    async with open_shop(memory, careful) as shop:
+        await asyncio.gather(replay(), first_order(), first_order(), return_exceptions=True)
+        assert shop.state == shop_after(1)
+
+
+@in_a_loop
+async def test_apply_can_read_the_state_while_other_updates_wait(memory):
+    def apply(state, event):
+        careful(state, event)
+        seen.append(shop.state.orders)
+
+    seen = []
+    async with open_shop(memory, apply) as shop:
+        await asyncio.gather(*(shop.update(order(cents)) for cents in (-1, 1, 1, 1)), return_exceptions=True)
+    assert seen == [1, 2, 3]
+
+
 @in_a_loop
 async def test_an_observer_can_read_the_state_during_a_rollback(memory):
     class Gauge(wal.Observer):

@@ -3,7 +3,8 @@
 Running the ``Core`` of an open state machine in an event loop, which takes the place of the blocking machine's lock.
 
 One thread, the writer, completes the saves. It also replays the log for a rollback or a check, while further calls wait
-for their turn. Another thread stores snapshots, so that nothing waits for those.
+for their turn. Another thread stores snapshots, so that nothing waits for those. Both run ``apply`` in a copy of the
+caller's context, which holds settings such as the rounding of decimals.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import Future as Job
 from contextlib import suppress
+from contextvars import copy_context
 from copy import deepcopy
 from functools import partial
 from typing import Any
@@ -39,6 +41,8 @@ class Driver:
         self._storing: asyncio.Future[None] | None = None  # the last snapshot
 
     def state(self) -> Any:
+        self.core.check_outside_transaction()
+        self._turns.catch_up()  # a task may check the state and then update it, without an await in between
         if isinstance(threading.current_thread(), WorkerThread):  # an observer, for which a reload may be waiting
             self._check_usable(None)
         else:
@@ -99,7 +103,7 @@ class Driver:
     def _pause(self, work: Callable[[], None]) -> Job[None]:
         """Hand the core to the writer. Calls that come meanwhile follow, in their order."""
         self._answers.flush()  # the earlier answers need not wait
-        job = self.writer.submit(work)
+        job = self.writer.submit(copy_context().run, work)
         self._turns.pause(job)
         return job
 
@@ -170,7 +174,9 @@ class Driver:
         self._check_usable(self._reloading)
         capture = core.capture()
         reload = partial(self._turns.loop.call_soon_threadsafe, self._turns.enter, self._start_reloading)
-        self._storing = self._snapshot_worker.start(lambda: core.snapshots.store(capture, reload) if capture else None)
+        self._storing = self._snapshot_worker.start(
+            copy_context().run, lambda: core.snapshots.store(capture, reload) if capture else None
+        )
         return self._storing
 
     def _start_reloading(self) -> asyncio.Future[None]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine
+from contextvars import copy_context
 from functools import partial
 from pathlib import Path
 from typing import Any, Concatenate, Generic, Self, Unpack
@@ -58,7 +59,7 @@ class StateMachine(Openable, Generic[S, E]):
                 machine.close()
 
             try:
-                machine = await writer.open(self._new_machine, close)
+                machine = await writer.open(partial(copy_context().run, self._new_machine), close)
             except BaseException:
                 helper.finish()
                 raise
@@ -81,7 +82,7 @@ class StateMachine(Openable, Generic[S, E]):
         The state after the last update, without any I/O. This is the live object: do not mutate it.
 
         It may include updates that are still being synced. To reveal only what is durable, read it in ``transact``.
-        During a rollback, this blocks until the state has been reloaded.
+        It includes all earlier calls, so it blocks while a rollback is under way, or while calls wait for a replay.
 
         Raises:
             WALFailedError, FencedError: The log has stopped, so the state may have events that the log has not.

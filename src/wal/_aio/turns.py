@@ -28,6 +28,7 @@ class Turns:
         self.is_paused = False
         self.loop = asyncio.get_running_loop()
         self._job: Job[Any] | None = None
+        self._is_resuming = False
         self._waiting: deque[tuple[Start, asyncio.Future[Any]]] = deque()
 
     def pause(self, job: Job[Any]) -> None:
@@ -42,6 +43,11 @@ class Turns:
         outcome = self.loop.create_future()
         self._waiting.append((partial(copy_context().run, start), outcome))
         return outcome
+
+    def catch_up(self) -> None:
+        """Call ``finish`` if calls are waiting, unless this is one of them, or runs outside the event loop."""
+        if self._waiting and not self._is_resuming and _running_loop() is self.loop:
+            self.finish()
 
     def finish(self) -> None:
         """Start all calls, blocking the event loop for as long as they must wait."""
@@ -61,6 +67,7 @@ class Turns:
         while self._waiting and self._job is None:
             start, outcome = self._waiting.popleft()
             try:
+                self._is_resuming = True
                 start().add_done_callback(partial(_pass_on, outcome))
             except Exception as error:
                 if not outcome.cancelled():
@@ -69,7 +76,15 @@ class Turns:
                 outcome.cancel()
                 self._wake()
                 raise
+            finally:
+                self._is_resuming = False
         self.is_paused = self._job is not None
+
+
+def _running_loop() -> asyncio.AbstractEventLoop | None:
+    with suppress(RuntimeError):
+        return asyncio.get_running_loop()
+    return None
 
 
 def _pass_on(outcome: asyncio.Future[Any], done: asyncio.Future[Any]) -> None:

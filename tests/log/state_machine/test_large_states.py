@@ -5,6 +5,7 @@ import subprocess
 import sys
 import threading
 from dataclasses import dataclass
+from decimal import ROUND_HALF_UP, Decimal, localcontext
 
 import pytest
 
@@ -201,6 +202,21 @@ def test_a_large_snapshot_is_made_from_the_log_and_corrects_memory(shops, caplog
         assert [record.wal_event for record in caplog.records] == ["state_reloaded"]
         assert shop.transact(lambda tx: tx.state.orders) == 2
     assert shops.stored(nothing).orders == 2
+
+
+def test_replays_in_threads_round_decimals_as_the_caller_does(shops):
+    def apply(shop, event):
+        careful(shop, event)
+        shop.orders += int(Decimal("0.5").quantize(Decimal(1)))
+
+    with logged() as messages, localcontext(rounding=ROUND_HALF_UP):
+        with shops(apply, snapshot_every=2) as shop:
+            shop.update(LARGE)
+            with pytest.raises(ValueError):
+                shop.update(order(-1))
+            shop.transact(place, 1, 1)
+        assert shop.state.orders == shops.stored(apply, version=0).orders == shops.stored(apply, version=1).orders == 6
+    assert not messages
 
 
 @pytest.mark.posix("fork")

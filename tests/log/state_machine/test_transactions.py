@@ -389,7 +389,7 @@ def test_a_transaction_cannot_be_used_afterwards(shops):
 def test_the_machine_cannot_be_called_inside_a_transaction(shops):
     def nested(tx):
         machine = getattr(shop, "machine", shop)
-        for call in partial(machine.update, order()), partial(machine.transact, read):
+        for call in partial(machine.update, order()), partial(machine.transact, read), lambda: machine.state:
             with pytest.raises(RuntimeError, match=r"the transaction \S*nested"):
                 call()  # in asyncio, without awaiting it
         return place(tx, 1)

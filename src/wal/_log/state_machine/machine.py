@@ -6,6 +6,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack
+from contextvars import copy_context
 from functools import partial
 from pathlib import Path
 from typing import Any, Concatenate, Generic, ParamSpec, TypedDict, TypeVar, Unpack, overload
@@ -380,9 +381,10 @@ class StateMachine(Uncopyable, Closing, Generic[S, E]):
         return self._snapshot_thread is not None and self._snapshot_thread.is_alive()
 
     def _start_thread(self, capture: Capture) -> None:
+        # The context holds settings that apply may depend on, such as the rounding of decimals.
+        store = partial(copy_context().run, self._call, self._store_in_thread, capture)
         # It is no daemon, so a program that exits without closing the machine still gets its snapshot.
-        arguments = self._store_in_thread, capture
-        self._snapshot_thread = threading.Thread(target=self._call, args=arguments, name="wal", daemon=False)
+        self._snapshot_thread = threading.Thread(target=store, name="wal", daemon=False)
         try:
             self._snapshot_thread.start()
         except RuntimeError as error:  # the system has no thread left, or the interpreter is exiting

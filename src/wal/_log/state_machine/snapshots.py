@@ -202,5 +202,8 @@ class Snapshots(Generic[S]):
         return describe_difference(decoded, replayed, self._codec) is None
 
     def report_reload(self) -> None:
-        message = "apply has changed the state and then raised an exception. The state was reloaded from the log"
+        message = (
+            "the state differed from the log, and was reloaded. Either apply has changed the state and then raised an"
+            " exception, or apply is not deterministic, or other code has changed the state"
+        )
         log_error("state_reloaded", self._events.path, message)
