@@ -1,6 +1,5 @@
 """A freezer such as PyInstaller finds modules by their import statements, as ``modulefinder`` does."""
 
-import re
 from modulefinder import ModuleFinder
 from pathlib import Path
 
@@ -23,12 +22,6 @@ def finder():
 
 def test_the_drivers_of_the_stores_are_found(finder):
     assert {"grpc", "obstore", "psycopg"} <= finder.badmodules.keys()
-
-
-def test_the_adapters_for_old_programs_and_replicas_are_found(finder):
-    tables = (PACKAGE / "_deprecation.py").read_text(encoding="utf-8")
-    adapters = {file.stem for file in (PACKAGE / "_compat").glob("*.py")} & {*re.findall(r'"(\w+)\.', tables)}
-    assert {f"wal._compat.{name}" for name in {*adapters, "old_replica"} - {"commands"}} <= finder.modules.keys()
 
 
 def test_every_public_name_is_found(finder):

@@ -51,25 +51,18 @@ def import_graph(package):
     return graph
 
 
-def layered_graph():
-    """Leave out the imports that name the adapters for freezers. They never run."""
-    graph = import_graph(PACKAGE)
-    graph["wal._deprecation"] = {module for module in graph["wal._deprecation"] if rank(module) != RANKS["_compat"]}
-    return graph
-
-
 def rank(module):
     return RANKS[module.removeprefix("wal.").partition(".")[0]]
 
 
 def test_imports_point_down_the_layers():
-    graph = layered_graph()
+    graph = import_graph(PACKAGE)
     upward = [f"{module} imports {other}" for module in graph for other in graph[module] if rank(other) > rank(module)]
     assert not upward, "\n".join(upward)
 
 
 def test_imports_form_no_cycle():
-    graph = layered_graph()
+    graph = import_graph(PACKAGE)
     assert set(TopologicalSorter(graph).static_order()) == set(graph)  # a CycleError names the modules
 
 

@@ -29,7 +29,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from ._deprecation import legacy_name
+from . import _deprecation  # first, since it decorates read_wal
 from ._disk.files import FileSystem
 from ._engine.commit import PendingSave
 from ._engine.observer import Commit, Observer, Rotation, SnapshotSave
@@ -254,4 +254,4 @@ else:
         for module, names in _LAZY.items():
             if name in names:
                 return globals().setdefault(name, getattr(_import_module(f"wal.{module}"), name))
-        return legacy_name(__name__, name)
+        return _deprecation.legacy_name(__name__, name)

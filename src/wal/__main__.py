@@ -5,12 +5,8 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from ._cli.signals import run_until_terminated
-
-if TYPE_CHECKING:  # for freezers such as PyInstaller, since ``_deprecation`` imports it by name
-    from ._compat import commands  # noqa: F401
 
 EXTRA_MISSING = 5
 

@@ -3,6 +3,8 @@
 The only link from the library to ``_compat``, which adapts the API of commit 1920e17.
 
 The tables here recognize a deprecated use. The adapter is then imported by name, so other programs never load it.
+The packages above the core decorate their classes and functions with ``legacy``. The core knows no deprecated name, so
+importing this module decorates those of the core.
 """
 
 from __future__ import annotations
@@ -16,9 +18,16 @@ from importlib import import_module
 from importlib.machinery import ModuleSpec
 from inspect import iscoroutinefunction
 from types import GenericAlias, ModuleType
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple, TypeVar, cast
 
+from ._engine.observer import SnapshotSave
 from ._errors import OperationalError, StoreRefusedError, UsageError
+from ._wal.protocol import Storage
+from ._wal.read_wal import OpenedLog, read_wal
+from ._wal.records import RecordRegistry
+from ._wal.replay import LogContents
+from ._wal.snapshots import Snapshotter
+from ._wal.wal import WAL
 
 _T = TypeVar("_T", bound=Callable[..., Any])
 
@@ -261,16 +270,9 @@ def run_legacy_command(arguments: Sequence[str]) -> int | None:
     return None
 
 
-if not TYPE_CHECKING:  # to a type checker, these imports would make one cycle of the whole library
-
-    def _name_adapters() -> None:
-        """Never called. Freezers such as PyInstaller include only the modules that an import statement names."""
-        from ._compat import archive, cluster, inspection, names, old_replica, options, retention, snapshots  # noqa: F401
-
-
 def old_replicas() -> Any:
     """Return the module for replicas that versions 0.1 and 0.2 wrote."""
-    return import_module("wal._compat.old_replica")
+    return _adapters("old_replica")
 
 
 def warn(old: str, advice: str) -> None:
@@ -300,7 +302,11 @@ def _resolve(value: object) -> Any:
     if not isinstance(value, str):
         return value
     module, _, name = value.partition(".")
-    return getattr(import_module(f"wal._compat.{module}"), name)
+    return getattr(_adapters(module), name)
+
+
+def _adapters(module: str) -> ModuleType:
+    return import_module(f"wal._compat.{module}")
 
 
 def _wrap(function: Any, call: _Call) -> Any:
@@ -324,3 +330,8 @@ def _wrap(function: Any, call: _Call) -> Any:
         return await dispatch(*args, **kwargs)
 
     return dispatch_async if iscoroutinefunction(function) else dispatch
+
+
+# Each is replaced in its own module, as a decorator would do it, because that is where pickle looks for a function.
+for _target in Storage, WAL, OpenedLog, LogContents, RecordRegistry, Snapshotter, SnapshotSave, read_wal:
+    setattr(sys.modules[_target.__module__], _target.__name__, legacy(_target))

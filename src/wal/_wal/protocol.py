@@ -6,13 +6,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Protocol, runtime_checkable
 
-from .._deprecation import legacy
 from .records import AnyEntryT, Snapshot, StateT
 from .snapshots import SnapshotData
 
 
 # The parameters are covariant so that a bare ``Storage`` accepts every log, yet rejects what is not a record.
-@legacy
 @runtime_checkable
 class Storage(Protocol[AnyEntryT, StateT]):  # type: ignore[misc]
     """

@@ -8,7 +8,6 @@ from collections.abc import Sequence
 from typing import Any, Generic, Literal, NamedTuple, Unpack, overload
 
 from .._codec.messages import warn_caller
-from .._deprecation import legacy
 from .._engine.directory import list_segments
 from .._engine.locks import wait_for_owner
 from .._errors import WALNotFoundError
@@ -23,7 +22,6 @@ from .runs import EntryList
 from .wal import WAL
 
 
-@legacy
 class OpenedLog(NamedTuple, Generic[EntryT, StateT]):
     """
     The result of ``read_wal``.
@@ -72,7 +70,6 @@ def read_wal(
     lazy: bool,
     **options: Unpack[Options],
 ) -> LazyOpenedLog[NewEntryT, NewStateT]: ...
-@legacy
 def read_wal(
     path: str | os.PathLike[str],
     snapshot: Snapshot | None = None,

@@ -27,7 +27,6 @@ from io import BufferedReader, BytesIO
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO, cast
 
-from .._deprecation import legacy
 from .._disk.files import (
     CREATE,
     OPERATING_SYSTEM,
@@ -137,7 +136,6 @@ def marker_of(registry: RecordRegistry[Any], snapshot: Snapshot | SnapshotData, 
     return found
 
 
-@legacy
 class Snapshotter:
     """
     The snapshot files in a directory. Other files are ignored.

@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Any, Generic, NoReturn, TypeVar, Union, get_ar
 
 from ..._codec.classes import field_names
 from ..._codec.messages import redefinition
-from ..._deprecation import legacy
 from ..._errors import RecordTypeError
 from ..._segment.format import RecordType
 from .base import HardState, LogEntry, Record, Snapshot
@@ -150,7 +149,6 @@ class RecordCodec:
             raise RecordTypeError(f"a new log needs an empty {self.name}. {advice} ({error})") from error
 
 
-@legacy
 class RecordRegistry(Generic[EntryT, StateT]):
     """
     The classes of a log's records. Pass it as ``registry=`` wherever you open or read the log.
