@@ -15,7 +15,7 @@ from hypothesis import settings
 from support.backends import any_backend, backend, etcd, open_store, postgres, s3  # noqa: F401  # fixtures
 from support.directories import in_memory
 from support.formats import packed  # noqa: F401  # a fixture
-from wal._wal.records.registry import DEFAULT_REGISTRY
+from wal._core.records.registry import DEFAULT_REGISTRY
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # as in a shell's background job, and inherited by children
     signal.signal(signal.SIGINT, signal.default_int_handler)

@@ -1,6 +1,10 @@
 """Imports point down the layers and form no cycle, including those inside functions and for type checkers only."""
 
 import ast
+import re
+import shutil
+import subprocess
+import sys
 from graphlib import TopologicalSorter
 from importlib.util import resolve_name
 from pathlib import Path
@@ -8,19 +12,20 @@ from pathlib import Path
 import wal
 
 LAYERS = [
-    "_errors _deprecation _options _times",
+    "_errors _logger _moved _options _times",
     "_disk",
-    "_locations",
-    "_segment",
-    "_engine",
+    "_calls _locations",
     "_codec",
+    "_core.segment",
+    "_core.engine",
+    "_core",
+    "_deprecation",
+    "_readers",
     "_remote",
-    "_wal",
     "_storage",
-    "_log",
-    "_queue",
+    "_values",
+    "_machine _queue",
     "_backup",
-    "_rows",
     "_aio",
     "aio etcd prometheus stores testing",
     "wal",
@@ -52,13 +57,34 @@ def import_graph(package):
 
 
 def rank(module):
-    return RANKS[module.removeprefix("wal.").partition(".")[0]]
+    parts = module.removeprefix("wal.").split(".")
+    return RANKS.get(".".join(parts[:2]), RANKS[parts[0]])
 
 
 def test_imports_point_down_the_layers():
     graph = import_graph(PACKAGE)
     upward = [f"{module} imports {other}" for module in graph for other in graph[module] if rank(other) > rank(module)]
     assert not upward, "\n".join(upward)
+
+
+def test_the_core_knows_no_deprecated_name():
+    for layer in LAYERS[: RANKS["_core"] + 1]:
+        for package in layer.split():
+            for file in (PACKAGE / package).rglob("*.py"):
+                assert not re.search("legacy|deprecat|_compat", file.read_text("utf-8"), re.IGNORECASE), file
+
+
+def test_the_first_example_of_the_readme_runs_without_the_packages_above_the_core(tmp_path):
+    above = [name for name in RANKS if RANKS[name] > RANKS["_core"] and (PACKAGE / name).is_dir()]
+    shutil.copytree(PACKAGE, tmp_path / "wal", ignore=shutil.ignore_patterns(*above))
+    assert {each.name for each in tmp_path.glob("wal/_[a-z]*/")} == {"_codec", "_core", "_disk"}
+    example = re.findall(
+        r"```python\n(.*?)```", (Path(__file__).parents[1] / "README.md").read_text("utf-8"), re.DOTALL
+    )[0]
+    (tmp_path / "example.py").write_text(f"{example}print(wal.__file__)\n", "utf-8")
+    for expected in "recovered: []", "recovered: [Put(index=1, key='color', value='blue')]":
+        output = subprocess.check_output([sys.executable, "example.py"], cwd=tmp_path, text=True).splitlines()
+        assert output[0] == expected and Path(output[1]).samefile(tmp_path / "wal" / "__init__.py")
 
 
 def test_imports_form_no_cycle():

@@ -50,8 +50,19 @@ def test_the_record_api_loads_no_layer_above_it():
     script = "from wal import WAL, read_wal; import sys; print(*sys.modules)"
     modules = subprocess.check_output([sys.executable, "-c", script], text=True).split()
     loaded = {name.split(".")[1] for name in modules if name.startswith("wal.")}
-    assert "_wal" in loaded
-    assert not loaded & {"_remote", "_storage", "_log", "_queue", "_backup", "_aio", "_compat", "_cli"}
+    assert "_core" in loaded
+    assert not loaded & {
+        "_readers",
+        "_remote",
+        "_storage",
+        "_values",
+        "_machine",
+        "_queue",
+        "_backup",
+        "_aio",
+        "_compat",
+        "_cli",
+    }
     assert "wal._codec.plan" not in modules
 
 

@@ -29,11 +29,34 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from . import _deprecation  # first, since it decorates read_wal
+from . import (
+    _deprecation,  # first, since it decorates read_wal
+    _moved,  # noqa: F401  # for old pickles
+)
+from ._core.engine.commit import PendingSave
+from ._core.engine.observer import Commit, Observer, Rotation, SnapshotSave
+from ._core.engine.repair import RepairReport
+from ._core.options import Options
+from ._core.read_wal import LazyOpenedLog, OpenedLog, read_wal
+from ._core.records import (
+    CommitState,
+    Entry,
+    HardState,
+    JSONRecord,
+    LogEntry,
+    Record,
+    RecordRegistry,
+    Snapshot,
+    SnapshotMarker,
+    register_record,
+)
+from ._core.recovery.replay import LogContents, LogRecord
+from ._core.save.numbering import NEXT
+from ._core.segment.format import RecordType
+from ._core.segment.truncation import Truncation
+from ._core.snapshots import Snapshotter
+from ._core.wal import WAL
 from ._disk.files import FileSystem
-from ._engine.commit import PendingSave
-from ._engine.observer import Commit, Observer, Rotation, SnapshotSave
-from ._engine.repair import RepairReport
 from ._errors import (
     CompactedError,
     CorruptionError,
@@ -55,26 +78,6 @@ from ._errors import (
     WALLockedError,
     WALNotFoundError,
 )
-from ._segment.format import RecordType
-from ._segment.truncation import Truncation
-from ._wal.numbering import NEXT
-from ._wal.options import Options
-from ._wal.read_wal import LazyOpenedLog, OpenedLog, read_wal
-from ._wal.records import (
-    CommitState,
-    Entry,
-    HardState,
-    JSONRecord,
-    LogEntry,
-    Record,
-    RecordRegistry,
-    Snapshot,
-    SnapshotMarker,
-    register_record,
-)
-from ._wal.replay import LogContents, LogRecord
-from ._wal.snapshots import Snapshotter
-from ._wal.wal import WAL
 
 __all__ = [
     "JSON",
@@ -182,19 +185,18 @@ if TYPE_CHECKING:
     from ._codec.codec import Codec
     from ._codec.json import JSON
     from ._codec.stored_names import stored_as
-    from ._engine.inspection import LogReport, RawRecord, SegmentReport, salvage
-    from ._log.consumer import Consumer, consumer, remove_consumer
-    from ._log.log import Log, Pending
-    from ._log.log_reader import LogReader
-    from ._log.open import open
-    from ._log.retention import Keep
-    from ._log.state_machine.machine import StateMachine
-    from ._log.state_machine.transaction import Transaction
+    from ._core.protocol import Storage
+    from ._core.snapshots import SnapshotData
+    from ._machine.machine import StateMachine
+    from ._machine.transaction import Transaction
     from ._queue.jobs import FailedJob
     from ._queue.queue import Queue
+    from ._readers.follower import Follower
+    from ._readers.reader import WALReader, valid_snapshots
     from ._storage.diagnosis import inspect, repair, verify
     from ._storage.entry_source import EntrySource
     from ._storage.file_storage import FileStorage
+    from ._storage.inspection import LogReport, RawRecord, SegmentReport, salvage
     from ._storage.memory import MemoryStorage
     from ._storage.open_storage import exists, open_reader, open_storage
     from ._storage.purge import purge
@@ -202,10 +204,11 @@ if TYPE_CHECKING:
     from ._storage.remote.remote_reader import RemoteReader
     from ._storage.remote.storage import RemoteStorage
     from ._storage.retention import Retention
-    from ._wal.follower import Follower
-    from ._wal.protocol import Storage
-    from ._wal.reader import WALReader, valid_snapshots
-    from ._wal.snapshots import SnapshotData
+    from ._values.consumer import Consumer, consumer, remove_consumer
+    from ._values.log import Log, Pending
+    from ._values.log_reader import LogReader
+    from ._values.open import open
+    from ._values.retention import Keep
 else:
     from importlib import import_module as _import_module
 
@@ -216,14 +219,14 @@ else:
         "_codec.codec": ["Codec"],
         "_codec.json": ["JSON"],
         "_codec.stored_names": ["stored_as"],
-        "_engine.inspection": ["LogReport", "RawRecord", "SegmentReport", "salvage"],
-        "_log.consumer": ["Consumer", "consumer", "remove_consumer"],
-        "_log.log": ["Log", "Pending"],
-        "_log.open": ["open"],
-        "_log.log_reader": ["LogReader"],
-        "_log.retention": ["Keep"],
-        "_log.state_machine.machine": ["StateMachine"],
-        "_log.state_machine.transaction": ["Transaction"],
+        "_storage.inspection": ["LogReport", "RawRecord", "SegmentReport", "salvage"],
+        "_values.consumer": ["Consumer", "consumer", "remove_consumer"],
+        "_values.log": ["Log", "Pending"],
+        "_values.open": ["open"],
+        "_values.log_reader": ["LogReader"],
+        "_values.retention": ["Keep"],
+        "_machine.machine": ["StateMachine"],
+        "_machine.transaction": ["Transaction"],
         "_queue.jobs": ["FailedJob"],
         "_queue.queue": ["Queue"],
         "_storage.diagnosis": ["inspect", "repair", "verify"],
@@ -236,10 +239,10 @@ else:
         "_storage.remote.remote_reader": ["RemoteReader"],
         "_storage.remote.storage": ["RemoteStorage"],
         "_storage.retention": ["Retention"],
-        "_wal.follower": ["Follower"],
-        "_wal.protocol": ["Storage"],
-        "_wal.reader": ["WALReader", "valid_snapshots"],
-        "_wal.snapshots": ["SnapshotData"],
+        "_readers.follower": ["Follower"],
+        "_core.protocol": ["Storage"],
+        "_readers.reader": ["WALReader", "valid_snapshots"],
+        "_core.snapshots": ["SnapshotData"],
     }
 
     def __dir__() -> list[str]:

@@ -15,19 +15,18 @@ import warnings
 from collections.abc import Callable, Sequence
 from functools import wraps
 from importlib import import_module
-from importlib.machinery import ModuleSpec
 from inspect import iscoroutinefunction
 from types import GenericAlias, ModuleType
 from typing import Any, NamedTuple, TypeVar, cast
 
-from ._engine.observer import SnapshotSave
+from ._core.engine.observer import SnapshotSave
+from ._core.protocol import Storage
+from ._core.read_wal import OpenedLog, read_wal
+from ._core.records import RecordRegistry
+from ._core.recovery.replay import LogContents
+from ._core.snapshots import Snapshotter
+from ._core.wal import WAL
 from ._errors import OperationalError, StoreRefusedError, UsageError
-from ._wal.protocol import Storage
-from ._wal.read_wal import OpenedLog, read_wal
-from ._wal.records import RecordRegistry
-from ._wal.replay import LogContents
-from ._wal.snapshots import Snapshotter
-from ._wal.wal import WAL
 
 _T = TypeVar("_T", bound=Callable[..., Any])
 
@@ -178,42 +177,6 @@ _FLAGS = {
     "restore": "--dry-run --etcd --index --json --records -n",
     "verify": "--etcd --raw --records",
 }
-
-_MOVED_MODULES = {
-    "wal": "_doors",
-    "wal._aio": "opening reader",
-    "wal._doors": "jobs",
-    "wal._log": "inspection observer opening reader records repair replay",
-    "wal._storage": "opening protocol",
-    "wal._storage.remote": "reader",
-}
-
-
-class _MovedModules:
-    """
-    Imports stand-ins for moved private modules. A pickle names the module of each class, and outlives it in a log.
-
-    Python asks this finder only after a normal import has failed.
-    """
-
-    def find_spec(self: Any, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
-        package, _, module = name.rpartition(".")
-        return ModuleSpec(name, self, is_package=True) if module in _MOVED_MODULES.get(package, "").split() else None
-
-    def create_module(self, spec: ModuleSpec) -> None:
-        return None
-
-    def exec_module(self, module: ModuleType) -> None:
-        def lookup(name: str) -> object:
-            public = import_module("wal.aio" if module.__name__.startswith("wal._aio.") else "wal")
-            if name in public.__all__:
-                return getattr(public, name)
-            raise AttributeError(f"module {module.__name__!r} has no attribute {name!r}")
-
-        vars(module)["__getattr__"] = lookup
-
-
-sys.meta_path.append(_MovedModules())
 
 
 def legacy(target: _T) -> _T:

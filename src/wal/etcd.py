@@ -16,8 +16,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Self
 
-from ._segment.protobuf import data_field, decode_message, varint
-from ._wal import records
+from ._core import records
+from ._core.segment.protobuf import data_field, decode_message, varint
 
 
 @dataclass(slots=True, unsafe_hash=True, kw_only=True)

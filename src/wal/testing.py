@@ -28,11 +28,11 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 
+from ._core.protocol import Storage
+from ._core.records import CommitState, Entry, HardState, LogEntry, SnapshotMarker
 from ._deprecation import legacy
 from ._disk.simulated import Crash, SimulatedDisk
 from ._errors import FencedError, IndexOrderError, RecordTypeError, WALClosedError, WALLockedError
-from ._wal.protocol import Storage
-from ._wal.records import CommitState, Entry, HardState, LogEntry, SnapshotMarker
 
 __all__ = ["Crash", "SimulatedDisk", "StorageConformance"]
 

@@ -11,8 +11,8 @@ from support.replicas import Clock
 def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
     clock = Clock()
     monkeypatch.setattr("wal._backup.replica_writer.time", clock)
-    monkeypatch.setattr("wal._engine.expiry.time", clock)
-    monkeypatch.setattr("wal._log.local.shared_writer.time.time_ns", clock.time_ns)
+    monkeypatch.setattr("wal._values.expiry.time", clock)
+    monkeypatch.setattr("wal._values.local.shared_writer.time.time_ns", clock.time_ns)
     return clock
 
 

@@ -15,14 +15,14 @@ from wal._backup.points import Points
 from wal._backup.replica_writer import ReplicaWriter
 from wal._cli.exits import Exit
 from wal._compat.old_replica import OldReplica
+from wal._core.snapshots import Snapshotter
 from wal._disk.files import OPERATING_SYSTEM
-from wal._wal.snapshots import Snapshotter
 from wal.stores import MemoryStore
 
 
 @pytest.fixture(autouse=True)
 def _small_segments(monkeypatch):
-    monkeypatch.setattr("wal._log.state_machine.machine.Log", partial(wal.Log, segment_bytes=SMALL))
+    monkeypatch.setattr("wal._machine.machine.Log", partial(wal.Log, segment_bytes=SMALL))
 
 
 def machine(path, **options):

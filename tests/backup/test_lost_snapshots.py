@@ -22,7 +22,7 @@ from wal._storage.log_start import LogStart
 def _in_scratch_directory(memory, monkeypatch):
     with monkeypatch.context() as patch:
         patch.chdir(memory)
-        patch.setattr("wal._log.state_machine.machine.Log", partial(wal.Log, segment_bytes=SMALL))
+        patch.setattr("wal._machine.machine.Log", partial(wal.Log, segment_bytes=SMALL))
         yield
 
 

@@ -253,7 +253,7 @@ READ_ON, UPLOAD = Capture._read_on, Uploads.upload
 
 @pytest.fixture(autouse=True)
 def _small_and_repeatable(monkeypatch):
-    monkeypatch.setattr("wal._log.state_machine.machine.Log", partial(wal.Log, segment_bytes=SMALL))
+    monkeypatch.setattr("wal._machine.machine.Log", partial(wal.Log, segment_bytes=SMALL))
     monkeypatch.setattr("wal._remote.log.OWNER_CHECK_S", NEVER)  # timed requests would make a seed unrepeatable
     monkeypatch.setattr("wal._backup.expiry.BUDGET_S", 0)
     monkeypatch.setattr(wal.Queue, "_segment_bytes", SMALL)

@@ -19,8 +19,8 @@ from wal import CommitState, Entry, SnapshotData
 from wal._backup.points import BLOB_BITS
 from wal._backup.replica_writer import ReplicaWriter
 from wal._disk.files import OPERATING_SYSTEM
-from wal._log.log import Log
 from wal._remote.stores.memory import MemorySeries
+from wal._values.log import Log
 from wal.stores import MemoryStore
 
 
@@ -242,7 +242,7 @@ def test_old_files_are_removed_from_the_copy(tmp_path: Path, clock: Clock) -> No
 @pytest.mark.slow
 def test_each_state_that_is_restored_can_be_opened(memory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Also one from before the time that is kept. It has no snapshot any more, and lacks its first events."""
-    monkeypatch.setattr("wal._log.state_machine.machine.Log", partial(Log, segment_bytes=SMALL))
+    monkeypatch.setattr("wal._machine.machine.Log", partial(Log, segment_bytes=SMALL))
     store, path, restored = MemoryStore(), memory / "count", []
 
     def count(state: int, event: bytes) -> int:

@@ -18,7 +18,7 @@ from support.commands import run
 from support.damage import remove_footer, truncate
 from support.logs import HANG, SMALL, segments, tree
 from wal._cli.exits import Exit
-from wal._rows.local import LocalRows
+from wal._cli.rows.local import LocalRows
 
 PROGRAM = [sys.executable, "-m", "wal"]
 

@@ -16,10 +16,10 @@ from support.commands import run
 from support.logs import SMALL, segments
 from wal._backup import copy
 from wal._cli.exits import Exit
+from wal._core.engine.saves import SaveReader
+from wal._core.segment.decoder import Position
 from wal._disk.system import is_root
-from wal._engine.saves import SaveReader
-from wal._log.log import Log
-from wal._segment.decoder import Position
+from wal._values.log import Log
 
 COPIES = 5
 

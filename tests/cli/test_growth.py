@@ -12,9 +12,9 @@ from support.commands import run
 from support.costs import measure
 from support.logs import SMALL
 from wal._cli.monitoring.monitor import Monitor
+from wal._cli.rows import open_rows
+from wal._cli.rows.remote import RemoteRows
 from wal._disk import processes
-from wal._rows import open_rows
-from wal._rows.remote import RemoteRows
 
 pytestmark = pytest.mark.proof
 
@@ -170,7 +170,7 @@ def test_dump_from_seeks_in_a_remote_storage(memory, saves_state):
 
 @pytest.mark.parametrize("seed", range(2))
 def test_seeking_in_a_remote_storage_loses_no_history(memory, monkeypatch, seed):
-    monkeypatch.setattr("wal._rows.remote._SEARCH_REQUESTS", 0)
+    monkeypatch.setattr("wal._cli.rows.remote._SEARCH_REQUESTS", 0)
     url, choose, last, covered = memory.as_uri(), random.Random(seed), 0, 0
     for change in "none", "snapshot", "truncate", "reset", "restart":
         with wal.open_storage(url)[0] as storage:

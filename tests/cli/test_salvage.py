@@ -17,7 +17,7 @@ from support.damage import overwrite
 from wal._backup.scan import LogScan
 from wal._cli.exits import Exit
 from wal._disk import processes
-from wal._log.log import Log
+from wal._values.log import Log
 
 
 def salvage(path: Path, value: bytes) -> tuple[Path, str]:

@@ -14,7 +14,7 @@ import wal
 from support.commands import run
 from support.logs import tree
 from wal._cli.exits import Exit
-from wal._rows.remote import RemoteRows
+from wal._cli.rows.remote import RemoteRows
 
 
 @pytest.fixture

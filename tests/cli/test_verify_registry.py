@@ -11,7 +11,7 @@ import wal
 from support.commands import run
 from support.logs import segments, tree
 from wal._cli.exits import Exit
-from wal._rows import open_rows
+from wal._cli.rows import open_rows
 
 
 @dataclass

@@ -11,13 +11,13 @@ from support.commands import run
 from support.costs import measure
 from support.logs import SMALL
 from wal._cli.exits import Exit
-from wal._rows.remote import RemoteRows
+from wal._cli.rows.remote import RemoteRows
 from wal._storage.remote.snapshots import StoredSnapshots
 
 
 @pytest.fixture(autouse=True)
 def small_segments(monkeypatch):
-    monkeypatch.setattr("wal._log.state_machine.machine.Log", partial(wal.Log, segment_bytes=SMALL))
+    monkeypatch.setattr("wal._machine.machine.Log", partial(wal.Log, segment_bytes=SMALL))
 
 
 def build_storage(path, data=b"state"):

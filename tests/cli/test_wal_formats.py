@@ -9,7 +9,7 @@ from support.commands import run
 from support.histories import OPAQUE, Opaque, Put, recover
 from support.logs import segments
 from wal._cli.exits import Exit
-from wal._rows.local import LocalRows
+from wal._cli.rows.local import LocalRows
 
 REGISTRY = "--registry", "support.histories:OPAQUE"
 

@@ -22,16 +22,16 @@ from crash.test_simulation import check_failed_sync
 from support.damage import flipped, noise, overwrite, remove_footer
 from support.frames import frames
 from wal import Entry
+from wal._core.engine import removal, repair
+from wal._core.engine.commit import PendingSave
+from wal._core.engine.directory import LogDirectory, first_needed, list_segments
+from wal._core.recovery import opening
+from wal._core.segment import decoder as reader
+from wal._core.segment import encoder as segment
+from wal._core.segment import ending
+from wal._core.segment.encoder import Encoder
 from wal._disk.files import CREATE, File, sync_directory
-from wal._engine import removal, repair
-from wal._engine.commit import PendingSave
-from wal._engine.directory import LogDirectory, first_needed, list_segments
-from wal._segment import decoder as reader
-from wal._segment import encoder as segment
-from wal._segment import ending
-from wal._segment.encoder import Encoder
 from wal._storage import purge
-from wal._wal import opening
 from wal.testing import SimulatedDisk
 
 pytestmark = pytest.mark.filterwarnings("ignore::ResourceWarning")  # a bug can leave logs open

@@ -12,7 +12,7 @@ import pytest
 import wal
 from crash.crashes import PATH, Watch
 from support.machines import REGISTRY, Books, Payment, Progress, pay
-from wal._log.state_machine import snapshots
+from wal._machine import snapshots
 from wal.testing import SimulatedDisk
 
 pytestmark = pytest.mark.proof

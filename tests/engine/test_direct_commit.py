@@ -10,8 +10,8 @@ import pytest
 
 import wal
 from support.logs import HANG, Interrupt
-from wal._engine import commit
-from wal._engine.commit import GroupCommit
+from wal._core.engine import commit
+from wal._core.engine.commit import GroupCommit
 
 
 def counter(write):

@@ -17,8 +17,8 @@ from support.faults import FaultyFileSystem
 from support.formats import BOTH_FORMATS
 from support.logs import HANG, Disk, HeldDisk, in_child, read
 from wal import CommitState, Entry, SnapshotMarker
-from wal._engine import commit
-from wal._engine.commit import GroupCommit, PendingSave
+from wal._core.engine import commit
+from wal._core.engine.commit import GroupCommit, PendingSave
 
 pytestmark = BOTH_FORMATS
 

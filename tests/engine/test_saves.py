@@ -10,8 +10,8 @@ import wal
 from support.logs import SMALL
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry
-from wal._engine.directory import list_segments
-from wal._engine.saves import SaveReader
+from wal._core.engine.directory import list_segments
+from wal._core.engine.saves import SaveReader
 
 
 @pytest.fixture

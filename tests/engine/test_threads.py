@@ -50,7 +50,7 @@ class Slow(SimulatedDisk):
     def fdatasync(self, fd):
         time.sleep(0.001)
 
-wal._engine.commit.MAX_SLEEP_S = 1000
+wal._core.engine.commit.MAX_SLEEP_S = 1000
 disk = Slow()
 with wal.WAL.create(disk.top / "wal", fs=disk) as log:
     assert len(list(eventlet.GreenPool().imap(log.save_state, map(wal.CommitState, range(1, 9))))) == 8

@@ -16,10 +16,10 @@ from support.damage import flip_bit, overwrite, remove_footer, zero
 from support.logs import SMALL, segments, tree
 from wal._cli.commands import ls
 from wal._cli.exits import Exit
+from wal._core.engine.tail import TailWriter, read_tail
 from wal._disk import processes
-from wal._engine.tail import TailWriter, read_tail
-from wal._log.local.cursor import Cursor, first_index
-from wal._log.state_machine import machine
+from wal._machine import machine
+from wal._values.local.cursor import Cursor, first_index
 from wal.stores import MemoryStore
 
 COUNT = 30
@@ -417,7 +417,7 @@ def test_a_new_log_removes_the_live_file_of_an_earlier_one_first(memory, monkeyp
     for segment in segments(memory):
         segment.unlink()
     with monkeypatch.context() as patch:
-        patch.setattr("wal._wal.local.LiveNumbers", lambda *_: 1 / 0)  # as if the process had died there
+        patch.setattr("wal._core.local.LiveNumbers", lambda *_: 1 / 0)  # as if the process had died there
         with pytest.raises(ZeroDivisionError):
             wal.WAL.create(memory, registry=REGISTRY)
     assert WAL.open(memory) == 0

@@ -1,5 +1,5 @@
 """
-An exhaustive search of how several processes append to one log (see ``wal._log.local.shared_writer``).
+An exhaustive search of how several processes append to one log (see ``wal._values.local.shared_writer``).
 
 Two processes append. Any of them may be killed between any two steps, the machine may lose power at any moment, a sync
 may fail, the system may drop a page that it could not write, and someone may delete the file ``tail``. The search

@@ -13,7 +13,7 @@ import pytest
 
 import wal
 from support.value_logs import fill, indexes
-from wal._log import consumer as consumer_module
+from wal._values import consumer as consumer_module
 
 
 def test_a_consumer_continues_after_its_last_commit(any_backend) -> None:

@@ -11,8 +11,8 @@ import pytest
 
 import wal
 from crash.crashes import PATH, Watch
-from wal._log.local.cursor import Cursor
-from wal._log.log import Log
+from wal._values.local.cursor import Cursor
+from wal._values.log import Log
 from wal.testing import SimulatedDisk
 
 pytestmark = pytest.mark.proof

@@ -9,7 +9,7 @@ import tracemalloc
 import pytest
 
 import wal
-from wal._log import encoding
+from wal._values import encoding
 from wal.stores import MemoryStore
 
 

@@ -18,8 +18,8 @@ import pytest
 import wal
 from support.faults import Mortal
 from support.logs import fork
-from wal._log.local.cursor import Cursor
-from wal._log.log import Log
+from wal._values.local.cursor import Cursor
+from wal._values.log import Log
 
 pytestmark = pytest.mark.posix("fork")
 

@@ -21,7 +21,7 @@ import pytest
 import wal
 from support.faults import Mortal
 from support.logs import fork
-from wal._log.log import Log
+from wal._values.log import Log
 
 pytestmark = pytest.mark.proof
 

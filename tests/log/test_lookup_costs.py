@@ -8,9 +8,9 @@ import pytest
 import wal
 from support.damage import overwrite
 from support.unsynced import UNSYNCED, Unsynced
-from wal._log.local.cursor import LocalValues
-from wal._log.local.shared_writer import SharedWriter
-from wal._segment.batch import LOG, pack, unpack_run
+from wal._core.segment.batch import LOG, pack, unpack_run
+from wal._values.local.cursor import LocalValues
+from wal._values.local.shared_writer import SharedWriter
 
 
 class Counting(Unsynced):

@@ -11,7 +11,7 @@ import pytest
 
 import wal
 from crash.crashes import PATH, Watch
-from wal._log.log import Log
+from wal._values.log import Log
 from wal.testing import SimulatedDisk
 
 pytestmark = pytest.mark.proof

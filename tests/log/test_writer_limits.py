@@ -10,7 +10,7 @@ from support.faults import FaultyFileSystem
 from support.logs import in_child
 from support.unsynced import UNSYNCED
 from wal._disk import system
-from wal._log.local import shared_writer
+from wal._values.local import shared_writer
 
 
 def test_a_large_extend_is_not_copied(path):

@@ -15,8 +15,8 @@ import wal
 from support.locks import holder_pattern
 from support.logs import Child, comes_to_its_end, fork
 from support.queues import take
+from wal._core.engine.directory import CHECK_S
 from wal._disk.files import OPERATING_SYSTEM
-from wal._engine.directory import CHECK_S
 
 
 @pytest.mark.posix("fork")

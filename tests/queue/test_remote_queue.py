@@ -24,9 +24,9 @@ from support.queues import fail, is_empty, take
 from support.tasks import run
 from support.unreliable import UnreliableStore
 from support.waiting import Period
-from wal._log.remote import source as remote_log_module
 from wal._remote import log as remote_log
 from wal._remote import requests, values
+from wal._values.remote import source as remote_log_module
 from wal.stores import MemoryStore, Store
 
 

@@ -4,8 +4,8 @@ import pytest
 
 import wal
 from support.failing_store import FailingStore
-from wal._log.remote import registry
 from wal._remote import log as remote_log
+from wal._values.remote import registry
 
 
 class Undeletable(FailingStore):

@@ -9,9 +9,9 @@ from pathlib import Path
 
 from support import frames
 from support.frames import CRC, ENTRY, METADATA, SNAPSHOT, STATE, Save
-from wal._segment.decoder import CHUNK_BYTES, START, Decoder, Position, parse_frame
-from wal._segment.encoder import encode
-from wal._segment.format import RecordType
+from wal._core.segment.decoder import CHUNK_BYTES, START, Decoder, Position, parse_frame
+from wal._core.segment.encoder import encode
+from wal._core.segment.format import RecordType
 
 DATA = Path(__file__).parents[1] / "data"
 

@@ -9,9 +9,9 @@ from pathlib import Path
 from support.damage import PAGE, SECTOR, flipped, noise
 from support.frames import CRC, ENTRY, FIRST_HEAD, METADATA, SNAPSHOT, STATE, Save, frame, frames, segment
 from wal import TornWriteError
-from wal._segment.decoder import FIRST_HEAD as FIRST_HEAD_TYPES
-from wal._segment.decoder import Decoder
-from wal._segment.ending import classify, footer
+from wal._core.segment.decoder import FIRST_HEAD as FIRST_HEAD_TYPES
+from wal._core.segment.decoder import Decoder
+from wal._core.segment.ending import classify, footer
 
 ONE: Save = [(ENTRY, b"one " * 20)]
 TWO: Save = [(ENTRY, b"two " * 20), (ENTRY, b"three " * 20), (STATE, b"four")]

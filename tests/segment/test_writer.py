@@ -11,10 +11,10 @@ import wal
 from support.frames import ENTRY, FIRST_HEAD, Save, frames, segment
 from support.unsynced import Unsynced
 from wal import CommitState, CorruptionError, Entry
+from wal._core.segment.decoder import Decoder
+from wal._core.segment.encoder import MAX_ZEROS_AHEAD, ZEROS_AHEAD, Encoder, rewrite_unsynced
 from wal._disk.files import CREATE, READ_WRITE, File
 from wal._disk.simulated import SimulatedDisk
-from wal._segment.decoder import Decoder
-from wal._segment.encoder import MAX_ZEROS_AHEAD, ZEROS_AHEAD, Encoder, rewrite_unsynced
 
 
 class Writes(Unsynced):

@@ -21,8 +21,8 @@ from support.logs import Disk, in_child, open_descriptors
 from support.storages import entries, snapshot_file
 from support.unsynced import UNSYNCED
 from wal import CommitState, SnapshotData, SnapshotMarker
-from wal._segment.checksum import extend
-from wal._segment.protobuf import data_field, varint
+from wal._core.segment.checksum import extend
+from wal._core.segment.protobuf import data_field, varint
 from wal.stores import DirectoryStore
 
 PART = 1000
@@ -31,7 +31,7 @@ DATA = Random(1).randbytes(5 * PART + 17)
 
 @pytest.fixture(autouse=True)
 def _small_parts(monkeypatch):
-    monkeypatch.setattr("wal._wal.snapshots.CHUNK_BYTES", PART)
+    monkeypatch.setattr("wal._core.snapshots.CHUNK_BYTES", PART)
     monkeypatch.setattr("wal._storage.remote.snapshots.PART_BYTES", PART)
 
 
@@ -245,7 +245,7 @@ def test_an_unloaded_snapshot_that_was_released_stays_readable_in_a_directory(lo
 
 @pytest.mark.parametrize("locate", [str, DirectoryStore])
 def test_a_streamed_snapshot_is_never_in_memory(memory, locate, monkeypatch):
-    monkeypatch.setattr("wal._wal.snapshots.CHUNK_BYTES", 1 << 18)
+    monkeypatch.setattr("wal._core.snapshots.CHUNK_BYTES", 1 << 18)
     monkeypatch.setattr("wal._storage.remote.snapshots.PART_BYTES", 1 << 18)
     wal.open_storage(locate(memory))[0].close()  # imports
 

@@ -4,7 +4,7 @@ from functools import partialmethod
 
 import pytest
 
-from wal._wal.options import Settings
+from wal._core.options import Settings
 
 BOTH_FORMATS = pytest.mark.usefixtures("packed")
 
@@ -24,10 +24,10 @@ def packed(request, monkeypatch):
 
 def write_in_pieces_above(size, monkeypatch):
     """Make a ``WAL`` treat any save above this size as a large one."""
-    for name in "_segment.encoder.PIECE_BYTES", "_wal.local.PIECE_BYTES", "_segment.entries.BATCH_BYTES":
+    for name in "_core.segment.encoder.PIECE_BYTES", "_core.local.PIECE_BYTES", "_core.segment.entries.BATCH_BYTES":
         monkeypatch.setattr(f"wal.{name}", size)
 
 
 def stream_in_chunks_of(size, monkeypatch):
     """Make a snapshot above this size a large one, which is written and read in several calls."""
-    monkeypatch.setattr("wal._wal.snapshots.CHUNK_BYTES", size)
+    monkeypatch.setattr("wal._core.snapshots.CHUNK_BYTES", size)

@@ -11,15 +11,15 @@ from support.logs import HANG, SMALL
 from wal._backup import replica_writer
 from wal._backup.points import OLD_KIND
 from wal._compat.old_replica import PIECE, CopiedSegment
+from wal._core.engine.directory import list_segments
+from wal._core.engine.kinds import is_shared, value_before
+from wal._core.engine.removal import file_of_copy
+from wal._core.segment.decoder import Decoder, Position
 from wal._disk.files import OPERATING_SYSTEM
-from wal._engine.directory import list_segments
-from wal._engine.kinds import is_shared, value_before
-from wal._engine.removal import file_of_copy
-from wal._log.log import Log
 from wal._remote.store import SubStore, identity_of
 from wal._remote.values import ValueWriter
-from wal._segment.decoder import Decoder, Position
 from wal._storage.remote.snapshots import StoredSnapshots
+from wal._values.log import Log
 from wal.stores import Store
 
 

@@ -12,7 +12,7 @@ from support import frames
 from support.logs import SMALL, segments
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, RecordType, SnapshotMarker
-from wal._wal.local import LocalBackend
+from wal._core.local import LocalBackend
 
 ENTRY, METADATA, SNAPSHOT, STATE = RecordType.ENTRY, RecordType.METADATA, RecordType.SNAPSHOT, RecordType.STATE
 

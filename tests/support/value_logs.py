@@ -7,7 +7,7 @@ from typing import Any
 
 import wal
 from support.unsynced import UNSYNCED
-from wal._log.log import Log
+from wal._values.log import Log
 
 
 def small(path: Path, **options: Any) -> Log[bytes]:

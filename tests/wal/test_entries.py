@@ -22,9 +22,9 @@ from support.formats import BOTH_FORMATS, REPLACES_COMMITTED
 from support.logs import HANG, SMALL, Child, HeldDisk, comes_to_its_end, segments
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, SnapshotMarker, WALReader
+from wal._core.recovery.stretches import STRETCH_BYTES
+from wal._core.segment.index import CHECKPOINT_BYTES
 from wal._disk.files import OperatingSystem
-from wal._segment.index import CHECKPOINT_BYTES
-from wal._wal.stretches import STRETCH_BYTES
 
 pytestmark = BOTH_FORMATS
 
@@ -330,12 +330,12 @@ def test_a_cached_entry_is_compacted_once_it_is_purged(path):
 @REPLACES_COMMITTED
 @pytest.mark.slow
 def test_a_writer_that_caches_and_skips_finds_what_a_full_read_does(path, monkeypatch, seed):
-    for module in "wal._wal.index", "wal._wal.replay":
+    for module in "wal._core.recovery.index", "wal._core.recovery.replay":
         monkeypatch.setattr(f"{module}.CHECKPOINT_BYTES", 300)
-    monkeypatch.setattr("wal._wal.entries.LONGEST_CHUNK", 500)
-    monkeypatch.setattr("wal._wal.stretches.STRETCH_BYTES", 1000)
-    monkeypatch.setattr("wal._wal.stretches.MAX_STRETCHES", 16)
-    monkeypatch.setattr("wal._wal.recent.CACHE_BYTES", 20_000)
+    monkeypatch.setattr("wal._core.lookup.entries.LONGEST_CHUNK", 500)
+    monkeypatch.setattr("wal._core.recovery.stretches.STRETCH_BYTES", 1000)
+    monkeypatch.setattr("wal._core.recovery.stretches.MAX_STRETCHES", 16)
+    monkeypatch.setattr("wal._core.lookup.recent.CACHE_BYTES", 20_000)
     rng, log, expected, first, covered = random.Random(seed), create(path, 20_000), {}, 1, 0
     for step in range(150):
         last, choice = log.last_index, rng.random()
@@ -400,7 +400,7 @@ def test_recent_entries_are_read_from_memory_while_the_log_grows(path):
 
 
 def test_the_cache_stays_within_its_budget(path, monkeypatch):
-    monkeypatch.setattr("wal._wal.recent.CACHE_BYTES", 200_000)
+    monkeypatch.setattr("wal._core.lookup.recent.CACHE_BYTES", 200_000)
     with create(path, 1 << 22) as log:
         for index in range(1, 2000, 10):
             log.save(None, [Entry(index + at, bytes(1000)) for at in range(10)])

@@ -22,7 +22,7 @@ from support.logs import HANG, SMALL, Child, open_descriptors, segments
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, LogRecord, RecordType, SnapshotMarker, WALReader
 from wal._disk import watch
-from wal._wal import follower as module
+from wal._readers import follower as module
 
 pytestmark = BOTH_FORMATS
 

@@ -17,7 +17,7 @@ from support.frames import frames
 from support.logs import SMALL, read, segments, tree, untouched
 from support.volumes import KIB, Ext4, Memory, Volume, why_not
 from wal import CommitState, Entry
-from wal._log.log import Log
+from wal._values.log import Log
 
 pytestmark = [BOTH_FORMATS, pytest.mark.skipif(bool(why_not()), reason=f"needs to mount file systems: {why_not()}")]
 

@@ -12,7 +12,7 @@ import pytest
 import wal
 from support.formats import BOTH_FORMATS
 from support.unsynced import UNSYNCED
-from wal._wal.lines import LINES_BATCH_BYTES, PART_ENTRIES
+from wal._core.save.lines import LINES_BATCH_BYTES, PART_ENTRIES
 
 pytestmark = BOTH_FORMATS
 
@@ -101,7 +101,7 @@ def test_a_list_is_saved_or_rejected_like_an_iterator_whose_entries_are_copied(t
 @pytest.mark.parametrize("cls", STAMPED)
 def test_plain_classes_are_not_copied(path, cls, monkeypatch):
     if cls is not Model:
-        monkeypatch.setattr("wal._wal.numbering._copy_function", None)
+        monkeypatch.setattr("wal._core.save.numbering._copy_function", None)
     with wal.WAL.create(path, registry=REGISTRY, fs=UNSYNCED) as log:
         assert log.save(None, [cls(text="%", index=wal.NEXT, number=0)] * 12) == range(1, 13)
         assert log.entries(1, 13) == [cls(text="%", index=index, number=0) for index in range(1, 13)]

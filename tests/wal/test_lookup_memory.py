@@ -3,6 +3,7 @@
 import gc
 import tracemalloc
 from contextlib import ExitStack
+from pathlib import Path
 
 import pytest
 
@@ -19,7 +20,8 @@ def growth_per_cycle(cycle, count=100):
         gc.collect()
         # Caches of frame layouts grow up to a bound, and pathlib's table of names grows in one step.
         lines = tracemalloc.take_snapshot().statistics("lineno")
-        return sum(line.size for line in lines if line.count >= count // 2 and "_segment" not in str(line.traceback))
+        lines = [line for line in lines if Path(line.traceback[0].filename).parent.name != "segment"]
+        return sum(line.size for line in lines if line.count >= count // 2)
 
     tracemalloc.start()
     try:

@@ -10,7 +10,7 @@ import wal
 from support.formats import BOTH_FORMATS
 from support.logs import read
 from wal import CommitState, Entry, RecordRegistry
-from wal._wal import marshal
+from wal._core.save import marshal
 
 pytestmark = BOTH_FORMATS
 

@@ -15,7 +15,7 @@ from support.formats import BOTH_FORMATS
 from support.logs import segments
 from support.unsynced import UNSYNCED, Unsynced
 from wal import CommitState, Entry, SnapshotMarker
-from wal._wal import opening
+from wal._core.recovery import opening
 
 pytestmark = BOTH_FORMATS
 

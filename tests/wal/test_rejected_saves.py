@@ -14,7 +14,7 @@ import wal
 from support.formats import BOTH_FORMATS
 from support.logs import SMALL, Disk, read, untouched
 from wal import CommitState, Entry, SnapshotMarker
-from wal._wal import marshal
+from wal._core.save import marshal
 
 pytestmark = BOTH_FORMATS
 

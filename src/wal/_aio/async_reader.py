@@ -8,10 +8,10 @@ from collections.abc import AsyncIterator, Coroutine, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
-from .._engine.value_cursor import ValueCursor
 from .._errors import WALClosedError
-from .._log import log_reader as blocking
+from .._readers.value_cursor import ValueCursor
 from .._times import Duration, Time, timeout
+from .._values import log_reader as blocking
 from .awaitable import Closable
 from .follower import AsyncFollower
 from .waiting import Waiting, changes_of

@@ -17,8 +17,8 @@ from itertools import accumulate, groupby, pairwise
 from threading import get_ident
 from typing import Any, Generic, Protocol, TypeVar
 
-from .._log.encoding import save_size
-from .._log.log import Log
+from .._values.encoding import save_size
+from .._values.log import Log
 from .worker import Worker
 
 _T = TypeVar("_T")

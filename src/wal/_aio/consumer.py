@@ -10,10 +10,10 @@ from typing import Any, Generic, TypeVar, Unpack, overload
 
 from .._codec.codec import Codec, Serializer
 from .._disk.files import OPERATING_SYSTEM, FileSystem
-from .._log import consumer as blocking
-from .._log.bookmark import Start
 from .._storage.location import Location
 from .._times import Duration, timeout
+from .._values import consumer as blocking
+from .._values.bookmark import Start
 from .awaitable import Closable, Opening
 from .waiting import Waiting, changes_of
 from .worker import Worker, refuse_in_loop

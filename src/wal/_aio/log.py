@@ -10,14 +10,14 @@ from functools import partial
 from typing import Any, Literal, TypeVar, Unpack, overload
 
 from .._codec.codec import Codec, Serializer
+from .._core.engine.observer import Observer
 from .._disk.files import OPERATING_SYSTEM, FileSystem
-from .._engine.observer import Observer
-from .._log import log as blocking
-from .._log.capacity import KEEP_ALL, Capacity
-from .._log.open import LogOptions
-from .._log.open import open as open_blocking
-from .._log.retention import Keep
 from .._storage.location import Location, is_local
+from .._values import log as blocking
+from .._values.capacity import KEEP_ALL, Capacity
+from .._values.open import LogOptions
+from .._values.open import open as open_blocking
+from .._values.retention import Keep
 from .async_reader import LogReader
 from .awaitable import Opening
 from .batcher import Append, Batcher, append_group

@@ -19,9 +19,9 @@ from copy import deepcopy
 from functools import partial
 from typing import Any
 
-from .._engine.calls import Calls
+from .._calls import Calls
 from .._errors import WALFailedError
-from .._log.state_machine.core import Answer, Core
+from .._machine.core import Answer, Core
 from .batcher import Batcher, wait_for
 from .turns import Turns
 from .worker import Worker, WorkerThread, result_of

@@ -13,12 +13,11 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Generic, Self, TypeVar, Unpack, overload
 
+from .._calls import find_interrupt
 from .._codec.codec import Codec, Serializer
+from .._core.engine.observer import Observer
 from .._disk.files import OPERATING_SYSTEM, FileSystem
-from .._engine.calls import find_interrupt
-from .._engine.observer import Observer
 from .._errors import WALClosedError
-from .._log.log import Pending
 from .._queue.attempts import Job
 from .._queue.jobs import FailedJob
 from .._queue.queue import Queue as SyncQueue
@@ -28,6 +27,7 @@ from .._queue.session import DRAIN_POLL_S, Session
 from .._queue.workers import Standby, check_run, log_failure
 from .._remote.store import Store
 from .._times import Duration, timeout
+from .._values.log import Pending
 from .awaitable import Openable
 from .batcher import Append, Batcher, append_group
 from .dispatcher import AsyncDispatcher, TaskPool

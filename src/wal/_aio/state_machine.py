@@ -11,12 +11,12 @@ from pathlib import Path
 from typing import Any, Concatenate, Generic, Self, Unpack
 
 from .._codec.codec import Codec, Serializer
-from .._log.state_machine import machine as blocking
-from .._log.state_machine.core import Answer, check_function
-from .._log.state_machine.machine import E, MachineOptions, P, S, T
-from .._log.state_machine.transaction import Transaction
+from .._core.records import RecordRegistry
+from .._machine import machine as blocking
+from .._machine.core import Answer, check_function
+from .._machine.machine import E, MachineOptions, P, S, T
+from .._machine.transaction import Transaction
 from .._storage.location import Location
-from .._wal.records import RecordRegistry
 from .awaitable import Openable
 from .machine_driver import Driver
 from .worker import Worker

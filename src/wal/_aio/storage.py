@@ -9,14 +9,14 @@ from contextlib import ExitStack, asynccontextmanager
 from functools import partial
 from typing import BinaryIO, Literal, Unpack, overload
 
+from .._core.options import Options
+from .._core.records import EntryT, NewEntryT, NewStateT, RecordRegistry, Snapshot, StateT
+from .._core.snapshots import SnapshotData
 from .._storage.base import BaseStorage
 from .._storage.location import Location
 from .._storage.open_storage import open_storage as _open_storage
 from .._storage.recovered import Recovered
 from .._storage.retention import DEFAULT_RETENTION, Retention
-from .._wal.options import Options
-from .._wal.records import EntryT, NewEntryT, NewStateT, RecordRegistry, Snapshot, StateT
-from .._wal.snapshots import SnapshotData
 from .wal import AsyncWAL
 from .worker import Worker, refuse_in_loop
 

@@ -9,7 +9,7 @@ from typing import TypeVar
 
 from .._disk.clock import monotonic
 from .._disk.watch import PAUSE_S, Watch
-from .._log.protocols import Source
+from .._values.protocols import Source
 from .worker import check_loop
 
 _T = TypeVar("_T")

@@ -9,18 +9,18 @@ from collections.abc import Callable, Coroutine, Generator, Iterable, Sequence
 from functools import partial
 from typing import Any, Generic, Literal, NamedTuple, TypeVar, Unpack, overload
 
+from .._core.options import Options
+from .._core.read_wal import read_wal as _read_wal
+from .._core.records import EntriesT, EntryT, NewEntryT, NewStateT, RecordRegistry, Snapshot, StateT
+from .._core.recovery.replay import LogRecord
+from .._core.snapshots import SnapshotData
+from .._core.truncation import keep_from, keep_nothing, keep_through
+from .._core.wal import WAL
 from .._deprecation import legacy
+from .._readers.follower import Follower
+from .._readers.reader import WALReader
 from .._storage.remote.follower import RemoteFollower
 from .._storage.remote.remote_reader import RemoteReader
-from .._wal.follower import Follower
-from .._wal.options import Options
-from .._wal.read_wal import read_wal as _read_wal
-from .._wal.reader import WALReader
-from .._wal.records import EntriesT, EntryT, NewEntryT, NewStateT, RecordRegistry, Snapshot, StateT
-from .._wal.replay import LogRecord
-from .._wal.snapshots import SnapshotData
-from .._wal.truncation import keep_from, keep_nothing, keep_through
-from .._wal.wal import WAL
 from .awaitable import Closable, Opening
 from .batcher import Batcher
 from .follower import AsyncFollower

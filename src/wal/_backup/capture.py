@@ -17,21 +17,21 @@ from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from .._core.engine.directory import SegmentName
+from .._core.engine.findings import Use, segments_after
+from .._core.engine.kinds import is_shared, read_head, value_before
+from .._core.engine.locks import has_writer
+from .._core.engine.saves import SaveReader, retry_if_purged
+from .._core.engine.tail import CONSUMERS, FAILED, LIVE, TAIL, PublishedEnd, Tail, is_from_this_boot, read_tail
+from .._core.segment.batch import MAX_HEADER_BYTES, read_header
+from .._core.segment.decoder import FRAME_START_BYTES, Frame, Position, parse_frame
+from .._core.segment.format import RecordType
+from .._core.segment.truncation import decode_truncation
+from .._core.snapshots import check_snapshot
 from .._disk.files import OPERATING_SYSTEM, READ, File, FileSystem
-from .._engine.directory import SegmentName
-from .._engine.findings import Use, segments_after
-from .._engine.kinds import is_shared, read_head, value_before
-from .._engine.locks import has_writer
-from .._engine.saves import SaveReader, retry_if_purged
-from .._engine.tail import CONSUMERS, FAILED, LIVE, TAIL, PublishedEnd, Tail, is_from_this_boot, read_tail
 from .._errors import CorruptionError
-from .._log.local.position import position_files
-from .._segment.batch import MAX_HEADER_BYTES, read_header
-from .._segment.decoder import FRAME_START_BYTES, Frame, Position, parse_frame
-from .._segment.format import RecordType
-from .._segment.truncation import decode_truncation
 from .._storage.layout import find_files
-from .._wal.snapshots import check_snapshot
+from .._values.local.position import position_files
 
 MAX_OPEN = 16
 """How many of the newest segments, and of the newest snapshots, are held open so that the log can delete them."""

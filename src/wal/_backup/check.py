@@ -7,16 +7,16 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from .._core.engine.directory import list_segments
+from .._core.engine.findings import LostSnapshotError
+from .._core.engine.kinds import is_shared
+from .._core.records.registry import RecordRegistry
+from .._core.snapshots import Snapshotter
 from .._disk.files import OPERATING_SYSTEM
-from .._engine.directory import list_segments
-from .._engine.findings import LostSnapshotError
-from .._engine.inspection import salvage_segments
-from .._engine.kinds import is_shared
 from .._errors import CorruptionError, RecordDecodeError, RecordTypeError, SnapshotNotFoundError
+from .._storage.inspection import salvage_segments
 from .._storage.log_start import LogStart, lost_snapshot
 from .._storage.recovery import recover, scan_log
-from .._wal.records.registry import RecordRegistry
-from .._wal.snapshots import Snapshotter
 from .record_indexes import RecordIndexes
 
 

@@ -9,20 +9,20 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from .._core.engine.findings import LostSnapshotError
+from .._core.engine.saves import retry_if_purged
+from .._core.records.registry import RecordRegistry
+from .._core.segment.batch import Batch
+from .._core.segment.decoder import Decoder, Position
+from .._core.segment.encoder import Encoder
+from .._core.snapshots import Snapshotter
 from .._disk.files import OPERATING_SYSTEM, READ, READ_WRITE, File
-from .._engine.findings import LostSnapshotError
-from .._engine.progress import ByteProgress, Progress
-from .._engine.saves import retry_if_purged
 from .._errors import CompactedError, WALExistsError
 from .._remote.store import Store
 from .._remote.values import KINDS, StoredValues
-from .._segment.batch import Batch
-from .._segment.decoder import Decoder, Position
-from .._segment.encoder import Encoder
 from .._storage.log_start import LogStart
+from .._storage.progress import ByteProgress, Progress
 from .._storage.remote.snapshots import StoredSnapshots
-from .._wal.records.registry import RecordRegistry
-from .._wal.snapshots import Snapshotter
 from .capture import Capture, Image, read_chunks, snapshot_index
 from .check import check_opens
 from .indexed import write_local_log

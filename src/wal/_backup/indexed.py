@@ -13,12 +13,12 @@ from contextlib import closing
 from itertools import chain, islice
 from pathlib import Path
 
+from .._core.engine.locks import retention_lock
+from .._core.segment.batch import Batch
 from .._disk.files import OPERATING_SYSTEM
-from .._engine.locks import retention_lock
-from .._log.local.shared_writer import SharedWriter
-from .._log.local.trimming import trim
-from .._log.log import SEGMENT_BYTES
-from .._segment.batch import Batch
+from .._values.local.shared_writer import SharedWriter
+from .._values.local.trimming import trim
+from .._values.log import SEGMENT_BYTES
 
 _FS = OPERATING_SYSTEM
 _GROUP_BYTES = 4096  # future damage costs a whole group

@@ -14,18 +14,18 @@ from functools import lru_cache
 from itertools import chain
 from pathlib import Path
 
+from .._core.engine.directory import SegmentName
+from .._core.engine.findings import LostSnapshotError
+from .._core.engine.kinds import value_before
+from .._core.engine.tail import CONSUMERS
+from .._core.recovery.coverage import Coverage
+from .._core.segment.batch import QUEUE
 from .._disk.files import OPERATING_SYSTEM
-from .._engine.directory import SegmentName
-from .._engine.findings import LostSnapshotError
-from .._engine.kinds import value_before
-from .._engine.logger import attributes, logger
-from .._engine.progress import ByteProgress, Progress
-from .._engine.tail import CONSUMERS
 from .._errors import CorruptionError
-from .._log.local.cursor import last_index
-from .._log.local.position import limit_position
-from .._segment.batch import QUEUE
-from .._wal.coverage import Coverage
+from .._logger import attributes, logger
+from .._storage.progress import ByteProgress, Progress
+from .._values.local.cursor import last_index
+from .._values.local.position import limit_position
 from .capture import snapshot_index
 from .check import check_opens
 from .cut import Cut, Limit, Reached, out_of_reach

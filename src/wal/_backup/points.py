@@ -24,12 +24,12 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import NamedTuple
 
+from .._core.segment.checksum import extend
 from .._errors import CorruptionError, WALExistsError
 from .._remote.objects import LogObject, LogObjects
 from .._remote.requests import RepeatedRequests
 from .._remote.store import Store
 from .._remote.values import Extent, StoredValues
-from .._segment.checksum import extend
 from .capture import End
 
 OLD_KIND = "copy of a directory"

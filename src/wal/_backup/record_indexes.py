@@ -17,17 +17,17 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Any
 
-from .._engine.directory import SegmentName
-from .._engine.inspection import RawRecord
+from .._core.engine.directory import SegmentName
+from .._core.records.base import HardState, LogEntry, Snapshot
+from .._core.records.defaults import Entry, SnapshotMarker
+from .._core.records.registry import RecordCodec, RecordRegistry
+from .._core.segment.entries import batch_range, batch_records, decode_batch
+from .._core.segment.format import RecordType
+from .._core.segment.protobuf import decode_message, varint
+from .._core.segment.truncation import decode_truncation
+from .._core.state import MAX_INDEX
 from .._errors import CorruptionError, RecordTypeError
-from .._segment.entries import batch_range, batch_records, decode_batch
-from .._segment.format import RecordType
-from .._segment.protobuf import decode_message, varint
-from .._segment.truncation import decode_truncation
-from .._wal.records.base import HardState, LogEntry, Snapshot
-from .._wal.records.defaults import Entry, SnapshotMarker
-from .._wal.records.registry import RecordCodec, RecordRegistry
-from .._wal.state import MAX_INDEX
+from .._storage.inspection import RawRecord
 
 _SAMPLE = 200
 

@@ -10,15 +10,15 @@ from itertools import islice
 from pathlib import Path
 from typing import Any
 
-from .._engine.findings import LostSnapshotError
-from .._engine.inspection import RawRecord, expand_batches
-from .._engine.progress import SegmentProgress
+from .._core.engine.findings import LostSnapshotError
+from .._core.records.defaults import Entry
+from .._core.records.registry import RecordRegistry
+from .._core.segment.batch import LOG, Batch
+from .._core.segment.format import RecordType
 from .._errors import CorruptionError, WALError
-from .._segment.batch import LOG, Batch
-from .._segment.format import RecordType
+from .._storage.inspection import RawRecord, expand_batches
 from .._storage.log_start import LogStart
-from .._wal.records.defaults import Entry
-from .._wal.records.registry import RecordRegistry
+from .._storage.progress import SegmentProgress
 from .capture import read_positions
 from .check import check_opens
 from .copy import copy_snapshots

@@ -8,19 +8,19 @@ from itertools import groupby, pairwise
 from operator import attrgetter
 from pathlib import Path
 
+from .._core.engine.directory import SegmentName
+from .._core.engine.kinds import read_metadata, value_before
+from .._core.engine.tail import TAIL, published, read_tail
+from .._core.segment.batch import LOG, MAKERS, QUEUE, STATE_MACHINE, Batch, unpack
+from .._core.segment.format import RecordType
 from .._disk.files import OPERATING_SYSTEM
-from .._engine.directory import SegmentName
-from .._engine.inspection import RawRecord, remaining_segments, salvage_segments
-from .._engine.kinds import read_metadata, value_before
-from .._engine.progress import Progress, SegmentProgress
-from .._engine.tail import TAIL, published, read_tail
 from .._errors import CorruptionError
 from .._locations import check_not_a_store
-from .._log.local.position import committed_positions
 from .._queue.jobs import is_record
-from .._segment.batch import LOG, MAKERS, QUEUE, STATE_MACHINE, Batch, unpack
-from .._segment.format import RecordType
+from .._storage.inspection import RawRecord, remaining_segments, salvage_segments
 from .._storage.layout import find_files
+from .._storage.progress import Progress, SegmentProgress
+from .._values.local.position import committed_positions
 
 _FS = OPERATING_SYSTEM
 

@@ -19,11 +19,11 @@ from contextlib import ExitStack
 from itertools import islice
 from typing import Any, NamedTuple
 
+from .._core.engine.directory import SegmentName
 from .._disk.files import File
-from .._engine.directory import SegmentName
-from .._engine.logger import attributes, log_warning, logger
-from .._engine.progress import ByteProgress, Progress
+from .._logger import attributes, log_warning, logger
 from .._storage.log_start import LogStart
+from .._storage.progress import ByteProgress, Progress
 from .capture import Capture, Image, fingerprint_of, read_chunks, snapshot_index
 from .points import UNFINISHED, Manifest, StoredFile
 from .record_indexes import RecordIndexes

@@ -18,6 +18,9 @@ from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
+from .._core.engine.findings import add_witness
+from .._core.engine.removal import COPIED
+from .._core.engine.tail import CONSUMERS, LIVE, TAIL
 from .._disk.files import (
     CREATE,
     OPERATING_SYSTEM,
@@ -31,9 +34,6 @@ from .._disk.files import (
     sync_parent,
 )
 from .._disk.system import share_owner
-from .._engine.findings import add_witness
-from .._engine.removal import COPIED
-from .._engine.tail import CONSUMERS, LIVE, TAIL
 from .._errors import WALExistsError, WALLockedError
 
 _FS = OPERATING_SYSTEM

@@ -22,16 +22,16 @@ from itertools import islice, pairwise, takewhile
 from pathlib import Path
 from typing import NamedTuple
 
+from .._core.engine.directory import SegmentName
+from .._core.engine.findings import LostSavesError
+from .._core.engine.tail import LIVE, read_tail
+from .._core.recovery.coverage import Coverage
+from .._core.segment.checksum import extend
+from .._core.segment.decoder import FRAME_START_BYTES, Decoder, Frame, Position, find_frames, parse_frame, read_frame
+from .._core.segment.format import UNMARKED, RecordType
+from .._core.segment.truncation import decode_truncation
 from .._disk.files import OPERATING_SYSTEM, READ, File
-from .._engine.directory import SegmentName
-from .._engine.findings import LostSavesError
-from .._engine.tail import LIVE, read_tail
 from .._errors import CorruptionError, TornWriteError
-from .._segment.checksum import extend
-from .._segment.decoder import FRAME_START_BYTES, Decoder, Frame, Position, find_frames, parse_frame, read_frame
-from .._segment.format import UNMARKED, RecordType
-from .._segment.truncation import decode_truncation
-from .._wal.coverage import Coverage
 from .record_indexes import RecordIndexes
 from .scan import LogScan
 

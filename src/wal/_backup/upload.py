@@ -13,23 +13,23 @@ from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
+from .._core.engine.findings import segments_after
+from .._core.engine.kinds import read_metadata, value_before
+from .._core.engine.saves import SaveReader, retry_if_purged
+from .._core.segment.batch import MAKERS, Batch, pack, unpack
+from .._core.segment.format import RecordType
+from .._core.snapshots import Snapshotter
 from .._disk.files import OPERATING_SYSTEM
-from .._engine.findings import segments_after
-from .._engine.kinds import read_metadata, value_before
-from .._engine.progress import Progress, SegmentProgress
-from .._engine.saves import SaveReader, retry_if_purged
 from .._errors import EntryTooLargeError, WALExistsError
-from .._log.local.position import committed_positions
-from .._log.remote.registry import Registry
 from .._remote.objects import LogObject
 from .._remote.store import Store
 from .._remote.values import KINDS, Extent, ValueWriter
-from .._segment.batch import MAKERS, Batch, pack, unpack
-from .._segment.format import RecordType
 from .._storage.layout import find_layout
 from .._storage.log_start import LogStart
+from .._storage.progress import Progress, SegmentProgress
 from .._storage.remote.snapshots import StoredSnapshots
-from .._wal.snapshots import Snapshotter
+from .._values.local.position import committed_positions
+from .._values.remote.registry import Registry
 from .capture import check_whole, read_durable
 from .copy import NeedsReplicaError
 from .indexed import regroup

@@ -17,9 +17,9 @@ import typer
 
 import wal
 
+from .._core.records.registry import DEFAULT_REGISTRY
 from .._locations import is_url, local_path
 from .._remote.urls import open_store
-from .._wal.records.registry import DEFAULT_REGISTRY
 
 
 def directory(text: str) -> Path:

@@ -11,12 +11,12 @@ from typing import Any
 
 import wal
 
+from .._core.segment.truncation import decode_truncation
 from .._queue import jobs
 from .._queue.attempts import Recorded
-from .._rows.row import Row
-from .._segment.truncation import decode_truncation
 from .._times import format_time
 from .output import line_width, say, say_json, text_or_hex, visible
+from .rows.row import Row
 
 _CLASSES: dict[str, tuple[Any, ...]] = {
     "ENTRY": (wal.Entry, wal.etcd.Entry),

@@ -16,10 +16,10 @@ from typing import TypeVar
 import wal
 
 from .._backup.staging import is_unfinished
+from .._core.engine.findings import CutRecordError, LostSavesError
+from .._core.segment.advice import salvage_advice
 from .._deprecation import LegacyFormatError
 from .._disk.shell import shell_quote
-from .._engine.findings import CutRecordError, LostSavesError
-from .._segment.advice import salvage_advice
 from .output import complain, discard_output, visible, write_output
 
 _Location = TypeVar("_Location", str, Path)

@@ -22,7 +22,7 @@ from operator import attrgetter, is_not
 from pathlib import PurePath
 from typing import Any
 
-from .._engine.calls import raise_interrupt
+from .._calls import raise_interrupt
 from .bulk import convert_run
 from .classes import JSON_TYPES, field_names, import_msgspec, is_model, is_pydantic, why_unsupported
 from .comparison import SIMPLE, extra_slots, find_difference, same

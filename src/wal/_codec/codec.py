@@ -7,7 +7,7 @@ from collections.abc import Callable
 from inspect import getattr_static, isfunction
 from typing import Any, Protocol, TypeVar
 
-from .._engine.calls import raise_interrupt
+from .._calls import raise_interrupt
 from .json import JSON
 
 V = TypeVar("V")

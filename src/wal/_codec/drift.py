@@ -21,7 +21,7 @@ from functools import cached_property, lru_cache
 from inspect import signature
 from typing import Any, NotRequired, Union, get_origin
 
-from .._engine.calls import raise_interrupt
+from .._calls import raise_interrupt
 from .bulk import convert_run
 from .classes import import_msgspec
 from .comparison import same

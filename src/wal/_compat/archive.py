@@ -23,16 +23,16 @@ from .._backup.replica import Replica
 from .._backup.scan import LogScan
 from .._backup.staging import clear_directory, new_directory, write_file
 from .._backup.survey import Survey
+from .._core.engine.directory import SegmentName
+from .._core.engine.kinds import is_shared
+from .._core.engine.removal import file_of_copy
 from .._deprecation import LegacyFormatError, warn
 from .._disk.files import OPERATING_SYSTEM
-from .._engine.directory import SegmentName
-from .._engine.kinds import is_shared
-from .._engine.progress import Progress
-from .._engine.removal import file_of_copy
 from .._locations import local_path
-from .._log.local.cursor import last_index as last_value
 from .._storage.location import locate
 from .._storage.log_start import LogStart
+from .._storage.progress import Progress
+from .._values.local.cursor import last_index as last_value
 from .archive_format import Archive
 from .history import History
 

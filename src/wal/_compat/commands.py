@@ -18,11 +18,11 @@ from .._cli.app import main
 from .._cli.arguments import import_registry, select_indexes
 from .._cli.exits import Exit, run_command
 from .._cli.output import complain, say, say_json
-from .._engine.kinds import is_shared
+from .._core.engine.kinds import is_shared
+from .._core.records.registry import DEFAULT_REGISTRY
 from .._errors import StoreError, UsageError
-from .._log.local.cursor import last_index
 from .._storage.layout import find_layout
-from .._wal.records.registry import DEFAULT_REGISTRY
+from .._values.local.cursor import last_index
 from . import archive as archives
 from .archiver import Archiver
 from .inspection import plan_repair, raw_records, summarize, survey

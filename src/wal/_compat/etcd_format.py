@@ -17,10 +17,10 @@ from typing import Any
 import wal
 from wal.stores import EtcdStore
 
+from .._core.segment.checksum import extend
+from .._core.segment.protobuf import decode_message
 from .._remote.requests import RepeatedRequests
 from .._remote.stores.etcd import message, parse
-from .._segment.checksum import extend
-from .._segment.protobuf import decode_message
 from .history import History
 
 _SEAL = b', "crc32c": "%08x"}'

@@ -10,12 +10,12 @@ from typing import Any
 
 import wal
 
+from .._core.engine.directory import first_needed, list_segments
+from .._core.segment.decoder import find_frames
 from .._deprecation import warn
 from .._disk.files import OPERATING_SYSTEM, READ, File
-from .._engine.directory import first_needed, list_segments
-from .._engine.progress import Progress
 from .._locations import local_path
-from .._segment.decoder import find_frames
+from .._storage.progress import Progress
 
 
 @dataclass(frozen=True)

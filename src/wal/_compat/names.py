@@ -7,8 +7,8 @@ from typing import Any
 
 import wal
 
+from .._core.segment.checksum import extend
 from .._errors import UsageError
-from .._segment.checksum import extend
 
 
 class NotReadError(UsageError):

@@ -30,18 +30,18 @@ from .._backup.check import check_opens
 from .._backup.cut import Cut, Limit, Reached, out_of_reach
 from .._backup.points import OLD_KIND
 from .._backup.staging import write_file
-from .._engine.directory import SegmentName
-from .._engine.kinds import Head
-from .._engine.progress import ByteProgress, Progress
+from .._core.engine.directory import SegmentName
+from .._core.engine.kinds import Head
+from .._core.segment.batch import QUEUE, STATE_MACHINE
+from .._core.snapshots import SnapshotData, Snapshotter
 from .._errors import CompactedError, WALNotFoundError
-from .._log.local.cursor import last_index
 from .._remote.requests import RepeatedRequests
 from .._remote.store import Store, SubStore
 from .._remote.values import Extent, StoredCursor, StoredValues, ValueWriter
-from .._segment.batch import QUEUE, STATE_MACHINE
 from .._storage.log_start import LogStart
+from .._storage.progress import ByteProgress, Progress
 from .._storage.remote.snapshots import PART_BITS, StoredSnapshots
-from .._wal.snapshots import SnapshotData, Snapshotter
+from .._values.local.cursor import last_index
 
 _SLOT = (1 << PART_BITS) // 2
 """How many object numbers a slot of a snapshot has."""

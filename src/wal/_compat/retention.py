@@ -10,13 +10,13 @@ from typing import Any
 
 import wal
 
+from .._core.engine.directory import first_needed, list_segments
+from .._core.engine.observer import notify
+from .._core.engine.removal import remove_before
+from .._core.records import snapshot_index
 from .._deprecation import warn
 from .._disk.files import OPERATING_SYSTEM
-from .._engine.directory import first_needed, list_segments
-from .._engine.observer import notify
-from .._engine.removal import remove_before
 from .._storage.purge import prepare_purge
-from .._wal.records import snapshot_index
 from .snapshots import files, release_dbs
 
 Archived = Callable[[Path], bool]

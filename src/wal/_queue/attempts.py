@@ -18,12 +18,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
 
+from .._core.engine.directory import CHECK_S, check_not_moved
 from .._disk.clock import monotonic
 from .._disk.files import CREATE, OPERATING_SYSTEM, READ, File, FileSystem
-from .._engine.directory import CHECK_S, check_not_moved
-from .._engine.owned_file import OwnedFile
 from .._errors import WALFailedError
-from .._log.log import Log, Pending
+from .._values.log import Log, Pending
+from .._values.owned_file import OwnedFile
 from .jobs import TRIED, pack
 
 WAITING, IN_PROGRESS, SUSPECT, ALONE = range(4)

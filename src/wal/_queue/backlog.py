@@ -6,9 +6,9 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 
-from .._engine.value_cursor import ValueCursor
 from .._errors import CompactedError, CorruptionError, WALNotFoundError
-from .._log.log import Log
+from .._readers.value_cursor import ValueCursor
+from .._values.log import Log
 from .attempts import Job
 from .jobs import DONE, FAILED, JOB, TRIED, pack, unpack
 

@@ -11,8 +11,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from .._disk.threads import Lock, RLock
-from .._log.capacity import removal_errors_logged
-from .._log.log import Log
+from .._values.capacity import removal_errors_logged
+from .._values.log import Log
 from .attempts import Attempts
 from .backlog import Backlog
 from .jobs import pack, unpack

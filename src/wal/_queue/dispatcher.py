@@ -12,9 +12,9 @@ from typing import Any
 
 from .._disk.clock import monotonic
 from .._disk.threads import RLock
-from .._engine.logger import log_warning
 from .._errors import WALClosedError, WALError
-from .._log.log import Log, Pending
+from .._logger import log_warning
+from .._values.log import Log, Pending
 from .attempts import ALONE, IN_PROGRESS, SUSPECT, WAITING, Attempts, Job, Recorded
 from .compaction import Compactor
 from .jobs import DONE, FAILED, describe, pack

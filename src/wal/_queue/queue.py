@@ -16,17 +16,17 @@ from .._codec.bulk import encode_run
 from .._codec.classes import check_not_a_class
 from .._codec.codec import Codec, Serializer, check_codec
 from .._codec.json import JSON
+from .._core.engine.observer import Observer
+from .._core.engine.tail import ATTEMPTS
+from .._core.segment.batch import QUEUE
 from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._disk.ownership import Closing, Uncopyable
-from .._engine.observer import Observer
-from .._engine.tail import ATTEMPTS
 from .._errors import EntryTooLargeError
-from .._log.encoding import save_size
-from .._log.log import Log
 from .._remote.store import Store
-from .._segment.batch import QUEUE
 from .._storage.location import locate
 from .._times import Duration, timeout
+from .._values.encoding import save_size
+from .._values.log import Log
 from .attempts import AttemptRecords, Attempts, AttemptsFile, Job
 from .dispatcher import Dispatcher
 from .jobs import DONE, JOB, MAX_EXTRA_BYTES, DeadLetters, FailedJob, JobCounts, pack

@@ -9,7 +9,7 @@ runs alone is dead-lettered.
 
 from __future__ import annotations
 
-from .._log.log import Log
+from .._values.log import Log
 from .attempts import ALONE, IN_PROGRESS, SUSPECT, Attempts, Recorded
 from .backlog import Backlog
 from .jobs import DONE, JOB, TRIED, Replaced, pack, unpack

@@ -8,12 +8,12 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
+from .._calls import Calls, is_in_signal_handler
 from .._disk.forks import call_in_child, current_process
 from .._disk.threads import Lock
-from .._engine.calls import Calls, is_in_signal_handler
-from .._engine.logger import log_error
 from .._errors import WALClosedError, WALFailedError
-from .._log.log import Log
+from .._logger import log_error
+from .._values.log import Log
 from .attempts import Attempts
 from .dispatcher import Dispatcher
 from .jobs import describe

@@ -13,9 +13,9 @@ import os
 from collections.abc import Sized
 from pathlib import Path
 
+from .._core.engine.sizing import fit_segment_bytes
 from .._disk.files import FileSystem
 from .._disk.system import disk_space
-from .._engine.sizing import fit_segment_bytes
 from .._errors import LogFullError
 
 RESERVE_BYTES = 50_000_000

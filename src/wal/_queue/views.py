@@ -11,7 +11,7 @@ from typing import Generic, TypeVar
 from .._disk.forks import call_in_child, current_process
 from .._disk.threads import RLock
 from .._errors import CompactedError
-from .._log.log_reader import LogReader
+from .._values.log_reader import LogReader
 from .jobs import Replaced
 
 S = TypeVar("S", bound=Replaced)

@@ -13,8 +13,8 @@ from queue import Empty
 
 from .._disk.files import is_out_of_files
 from .._disk.threads import SimpleQueue
-from .._engine.logger import attributes, log_info, log_warning, logger
 from .._errors import WALClosedError, WALLockedError
+from .._logger import attributes, log_info, log_warning, logger
 from .._options import integer
 from .attempts import Job
 from .dispatcher import Dispatcher

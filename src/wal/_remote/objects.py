@@ -11,6 +11,7 @@ from itertools import count
 from pathlib import Path
 from typing import Any
 
+from .._core.segment.checksum import extend
 from .._deprecation import LegacyFormatError
 from .._disk.clock import monotonic
 from .._errors import (
@@ -20,7 +21,6 @@ from .._errors import (
     WALExistsError,
     WALNotFoundError,
 )
-from .._segment.checksum import extend
 from .requests import RepeatedRequests
 from .store import ProbedSeries, Store
 

@@ -23,8 +23,8 @@ from itertools import islice
 from typing import TypeVar
 
 from .._disk.clock import monotonic
-from .._engine.logger import attributes, logger
 from .._errors import StoreRefusedError, StoreUnavailableError
+from .._logger import attributes, logger
 from .store import ProbedSeries, Series
 
 FIRST_PAUSE_S = 0.02

@@ -8,19 +8,19 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from typing import BinaryIO, cast
 
+from .._core.backend import Backend
+from .._core.engine.commit import Placed
+from .._core.records import EntryT, Snapshot, StateT
+from .._core.save.marshal import Marshalled
+from .._core.save.transitions import Transitions
+from .._core.segment.format import Payload
+from .._core.snapshot_streams import PartWriter
+from .._core.snapshots import CHUNK_BYTES, SnapshotData, marker_of
+from .._core.state import LogState
+from .._core.truncation import Bounds
+from .._core.wal import WAL
 from .._disk.threads import RLock
-from .._engine.commit import Placed
 from .._errors import IndexOrderError, SnapshotNotFoundError
-from .._segment.format import Payload
-from .._wal.backend import Backend
-from .._wal.marshal import Marshalled
-from .._wal.records import EntryT, Snapshot, StateT
-from .._wal.snapshot_streams import PartWriter
-from .._wal.snapshots import CHUNK_BYTES, SnapshotData, marker_of
-from .._wal.state import LogState
-from .._wal.transitions import Transitions
-from .._wal.truncation import Bounds
-from .._wal.wal import WAL
 from .retention import Retention
 
 

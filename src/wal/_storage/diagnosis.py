@@ -6,20 +6,20 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
+from .._core.engine.directory import SegmentName, exists
+from .._core.engine.findings import DamagedSnapshotError, Use, find_closed_end, raise_fatal, segments_after
+from .._core.engine.repair import RepairReport, repair_end
+from .._core.engine.saves import SaveReader
+from .._core.snapshots import Snapshotter
 from .._deprecation import legacy
 from .._disk.files import OPERATING_SYSTEM, FileSystem, sync_directory
-from .._engine.directory import SegmentName, exists
-from .._engine.findings import DamagedSnapshotError, Use, find_closed_end, raise_fatal, segments_after
-from .._engine.inspection import LogReport, inspect_segments, list_findings
-from .._engine.progress import Progress
-from .._engine.repair import RepairReport, repair_end
-from .._engine.saves import SaveReader
 from .._errors import CorruptionError
 from .._locations import local_path
 from .._options import flag
-from .._wal.snapshots import Snapshotter
+from .inspection import LogReport, inspect_segments, list_findings
 from .layout import find_files, find_layout
 from .log_start import LogStart
+from .progress import Progress
 
 
 def inspect(

@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Protocol, TypeVar, runtime_checkable
 
-from .._wal.records import LogEntry
+from .._core.records import LogEntry
 
 EntryT_co = TypeVar("EntryT_co", bound=LogEntry, covariant=True)
 

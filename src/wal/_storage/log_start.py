@@ -14,20 +14,20 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+from .._core.engine.directory import SegmentName, list_segments
+from .._core.engine.findings import LostSnapshotError, Use, raise_fatal
+from .._core.engine.kinds import Head, read_head, value_before
+from .._core.engine.saves import SaveReader, retry_if_purged
+from .._core.records.defaults import SnapshotMarker
+from .._core.recovery.coverage import Coverage
+from .._core.recovery.head import read_truncation
+from .._core.segment.advice import salvage_advice
+from .._core.segment.batch import MAKERS, STATE_MACHINE
+from .._core.segment.format import RecordType
+from .._core.segment.truncation import Truncation, decode_truncation
+from .._core.snapshots import Snapshotter
 from .._disk.files import OPERATING_SYSTEM, FileSystem
-from .._engine.directory import SegmentName, list_segments
-from .._engine.findings import LostSnapshotError, Use, raise_fatal
-from .._engine.kinds import Head, read_head, value_before
-from .._engine.saves import SaveReader, retry_if_purged
 from .._errors import CorruptionError
-from .._segment.advice import salvage_advice
-from .._segment.batch import MAKERS, STATE_MACHINE
-from .._segment.format import RecordType
-from .._segment.truncation import Truncation, decode_truncation
-from .._wal.coverage import Coverage
-from .._wal.head import read_truncation
-from .._wal.records.defaults import SnapshotMarker
-from .._wal.snapshots import Snapshotter
 
 
 @dataclass

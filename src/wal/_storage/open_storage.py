@@ -9,13 +9,13 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal, Unpack, overload
 
+from .._core.engine import directory
+from .._core.engine.locks import wait_for_owner
+from .._core.options import Options, Settings
+from .._core.records import NewEntryT, NewStateT, RecordRegistry, resolve_registry
 from .._deprecation import legacy
 from .._disk.files import OPERATING_SYSTEM, FileSystem
-from .._engine import directory
-from .._engine.locks import wait_for_owner
 from .._options import flag
-from .._wal.options import Options, Settings
-from .._wal.records import NewEntryT, NewStateT, RecordRegistry, resolve_registry
 from .file_storage import FileStorage, open_file_storage
 from .location import Location, locate, resolve
 from .recovered import Recovered

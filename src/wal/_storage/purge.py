@@ -7,15 +7,15 @@ import os
 from pathlib import Path
 from typing import Any
 
+from .._core.engine.removal import remove_segments
+from .._core.engine.saves import SaveReader, retry_if_purged
+from .._core.records import RecordRegistry, Snapshot, snapshot_index
+from .._core.segment.encoder import rewrite_unsynced
+from .._core.snapshots import Snapshotter
 from .._deprecation import legacy
 from .._disk.files import OPERATING_SYSTEM, READ_WRITE, File, FileSystem
-from .._engine.removal import remove_segments
-from .._engine.saves import SaveReader, retry_if_purged
 from .._errors import SnapshotNotFoundError, WALNotFoundError
 from .._locations import local_path
-from .._segment.encoder import rewrite_unsynced
-from .._wal.records import RecordRegistry, Snapshot, snapshot_index
-from .._wal.snapshots import Snapshotter
 from .recovery import scan_log
 
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 
 from typing import Any, Generic, NamedTuple, Self
 
+from .._core.engine.repair import RepairReport
+from .._core.records import EntriesT, EntryT, StateT
+from .._core.snapshots import SnapshotData
 from .._deprecation import legacy
-from .._engine.repair import RepairReport
 from .._errors import CorruptionError
-from .._wal.records import EntriesT, EntryT, StateT
-from .._wal.snapshots import SnapshotData
 
 
 class _RecoveredItems(NamedTuple, Generic[EntryT, StateT, EntriesT]):

@@ -12,14 +12,14 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from .._core.engine.saves import retry_if_purged
+from .._core.records import RecordRegistry
+from .._core.recovery.head import start_reading
+from .._core.recovery.replay import Replay
+from .._core.recovery.runs import EntryList
+from .._core.snapshots import SnapshotData, Snapshotter, log_damage
 from .._disk.files import OPERATING_SYSTEM, FileSystem
-from .._engine.saves import retry_if_purged
 from .._errors import CorruptionError, SnapshotNotFoundError
-from .._wal.head import start_reading
-from .._wal.records import RecordRegistry
-from .._wal.replay import Replay
-from .._wal.runs import EntryList
-from .._wal.snapshots import SnapshotData, Snapshotter, log_damage
 from .layout import find_files
 from .recovered import Recovered
 

@@ -25,10 +25,10 @@ from crash.powercut.disks import CANNOT_DELETE, TYPES, why_not
 from support.faults import Mortal
 from support.logs import Child, in_child
 from wal._disk.files import OPERATING_SYSTEM, FileSystem
-from wal._engine.owned_file import OwnedFile
-from wal._log.log import Log, Pending
 from wal._queue.attempts import Job
 from wal._queue.dispatcher import Dispatcher
+from wal._values.log import Log, Pending
+from wal._values.owned_file import OwnedFile
 
 pytestmark = [pytest.mark.proof, pytest.mark.skipif(bool(why_not()), reason=f"no disks to record: {why_not()}")]
 

@@ -15,7 +15,7 @@ from crash.powercut.disks import CANNOT_DELETE, TYPES, loop_device, make_image, 
 from support.formats import BOTH_FORMATS, stream_in_chunks_of, write_in_pieces_above
 from wal import Entry
 from wal._disk.files import OperatingSystem
-from wal._log.log import Log
+from wal._values.log import Log
 
 pytestmark = [pytest.mark.proof, pytest.mark.skipif(bool(why_not()), reason=f"no disks to record: {why_not()}")]
 

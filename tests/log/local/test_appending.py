@@ -17,11 +17,11 @@ from support.damage import overwrite
 from support.frames import frames
 from support.logs import comes_to_its_end, files_in, segments
 from support.value_logs import small, values
+from wal._core.engine import locks, observer
+from wal._core.engine.tail import published
 from wal._disk.files import OPERATING_SYSTEM, OperatingSystem, open_directory
-from wal._engine import locks, observer
-from wal._engine.tail import published
-from wal._log import log as log_module
-from wal._log.local import shared_writer
+from wal._values import log as log_module
+from wal._values.local import shared_writer
 
 
 def test_mistakes_are_explained(path: Path) -> None:

@@ -15,11 +15,11 @@ import wal
 from support.faults import FaultyFileSystem
 from support.logs import comes_to_its_end, logged
 from support.value_logs import small, values
+from wal._core.engine.tail import published
 from wal._disk import processes
 from wal._disk.files import OperatingSystem
-from wal._engine.tail import published
-from wal._log.local.tail_file import TailFile
-from wal._log.log import Log
+from wal._values.local.tail_file import TailFile
+from wal._values.log import Log
 
 
 def test_a_signal_handler_can_close_the_log(path: Path) -> None:

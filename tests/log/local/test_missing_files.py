@@ -12,11 +12,11 @@ import pytest
 
 import wal
 from support.value_logs import small, values
+from wal._core.engine import tail
+from wal._core.engine.tail import published
 from wal._disk import processes
 from wal._disk.files import OperatingSystem
-from wal._engine import tail
-from wal._engine.tail import published
-from wal._log.local import shared_writer
+from wal._values.local import shared_writer
 
 
 def test_a_closed_log_that_was_cut_short_is_not_continued(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

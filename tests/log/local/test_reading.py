@@ -16,7 +16,7 @@ from support.logs import HANG, Child, comes_to_its_end
 from support.value_logs import small, values
 from wal._disk import watch
 from wal._disk.files import OPERATING_SYSTEM
-from wal._log.local.cursor import LocalValues
+from wal._values.local.cursor import LocalValues
 
 
 def test_a_log_is_read_without_a_lock_or_a_change(path: Path) -> None:

@@ -86,7 +86,7 @@ def test_keep_bounds_the_log(path: Path) -> None:
 def test_old_segments_are_removed_quickly(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Others cannot append meanwhile. So an append removes only some, and does not look at all that are kept."""
     disk = FaultyFileSystem()
-    monkeypatch.setattr("wal._log.local.backend.MAX_REMOVED", 10)
+    monkeypatch.setattr("wal._values.local.backend.MAX_REMOVED", 10)
     with small(path, fs=disk) as log:
         for _ in range(100):
             log.append(bytes(5000))

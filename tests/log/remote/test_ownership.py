@@ -18,10 +18,10 @@ import wal
 from support.failing_store import FailingStore
 from support.logs import HANG, fork, refused_in_child
 from support.servers import S3
-from wal._log.remote import source
 from wal._remote import log as remote_log
 from wal._remote import values
 from wal._remote.stores.memory import MemorySeries
+from wal._values.remote import source
 from wal.stores import MemoryStore, Store
 
 

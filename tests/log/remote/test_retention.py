@@ -14,10 +14,10 @@ import pytest
 import wal
 from support.unreliable import UnreliableStore
 from support.waiting import Period
-from wal._log.remote import backend as remote_log
-from wal._log.remote import registry
 from wal._remote import log as stored_log
 from wal._remote import requests
+from wal._values.remote import backend as remote_log
+from wal._values.remote import registry
 from wal.stores import MemoryStore, Store
 
 CONSUMED = wal.Keep(consumed=True)

@@ -7,8 +7,8 @@ from functools import partial
 import pytest
 
 from support.shops import local_shops, remote_shops, shops  # noqa: F401  # fixtures
-from wal._log.log import Log
-from wal._log.state_machine import machine as state_machine
+from wal._machine import machine as state_machine
+from wal._values.log import Log
 
 
 @pytest.fixture

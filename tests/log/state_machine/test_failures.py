@@ -23,7 +23,7 @@ import wal
 from support.logs import Interrupt, fork, in_child
 from support.machines import count, tally
 from wal._disk.files import OPERATING_SYSTEM, OperatingSystem
-from wal._log.state_machine import snapshots
+from wal._machine import snapshots
 
 
 class TimeLimit(Exception):

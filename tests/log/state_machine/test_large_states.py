@@ -16,7 +16,7 @@ from support.machines import REGISTRY, nothing
 from support.shops import Gate, Shop, careful, careless, order, place
 from support.waiting import wait_until
 from wal._disk.files import OperatingSystem
-from wal._log.state_machine import snapshots
+from wal._machine import snapshots
 
 LARGE = order(1, "a" * 1_100_000)
 """Makes the state larger than 1 MB."""

@@ -18,7 +18,7 @@ import pytest
 import wal
 from support.commands import run
 from support.machines import REGISTRY, Books, Checkpoint, Payment, Progress, books_after, count, pay, payment
-from wal._engine import locks
+from wal._core.engine import locks
 
 
 def open_books(path, **options):

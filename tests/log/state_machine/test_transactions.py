@@ -16,8 +16,8 @@ from support.logs import HANG, logged
 from support.machines import REGISTRY, Payment, Progress
 from support.shops import Shop, Unnumbered, careful, careless, order, place, shop_after
 from support.waiting import wait_until
-from wal._log import encoding
-from wal._wal import marshal
+from wal._core.save import marshal
+from wal._values import encoding
 from wal.stores import MemoryStore
 
 
@@ -303,7 +303,7 @@ def test_a_save_that_the_log_rejects_late_stops_the_machine(path, monkeypatch):
     with logged(), wal.StateMachine(path, lambda size, event: size + len(event), 0) as machine:
         machine.update(b"1")
         with monkeypatch.context() as patch:
-            patch.setattr("wal._log.local.shared_writer.pack", Mock(side_effect=MemoryError))
+            patch.setattr("wal._values.local.shared_writer.pack", Mock(side_effect=MemoryError))
             with pytest.raises(wal.WALFailedError):
                 machine.update(b"22")
         with pytest.raises(wal.WALFailedError):

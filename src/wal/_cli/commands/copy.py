@@ -10,14 +10,14 @@ from typing import Annotated, Any
 from ..._backup.copy import NeedsReplicaError, copy_from_store, copy_log
 from ..._backup.upload import copy_to_store
 from ..._disk.shell import shell_quote
-from ..._engine.progress import Progress
 from ..._locations import is_url, local_path
 from ..._remote.urls import open_store
-from ..._rows.read_only_store import ReadOnlyStore
+from ..._storage.progress import Progress
 from ..arguments import LogLocation, RegistryOption, argument, location
 from ..exits import ArgumentsError, Exit
 from ..output import complain, python_call, say
 from ..progress import progress_bar
+from ..rows.read_only_store import ReadOnlyStore
 from ..snapshots import explain_external_snapshots, explain_unchecked
 from ..units import size
 

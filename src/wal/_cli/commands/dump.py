@@ -9,16 +9,16 @@ from typing import Annotated
 
 import wal
 
-from ..._rows import open_rows
-from ..._rows.local import LocalRows
-from ..._rows.remote import RemoteRows
-from ..._rows.row import Row
-from ..._segment.truncation import decode_truncation
+from ..._core.segment.truncation import decode_truncation
 from ..arguments import AsJson, Full, Last, LogLocations, RegistryOption, index_number, option, select_indexes
 from ..display import show
 from ..exits import ArgumentsError, Exit, for_each, report_damage
 from ..output import is_output_to_file
 from ..progress import progress_bar
+from ..rows import open_rows
+from ..rows.local import LocalRows
+from ..rows.remote import RemoteRows
+from ..rows.row import Row
 
 
 def dump(

@@ -5,11 +5,11 @@ from __future__ import annotations
 
 import time
 
-from ..._rows import open_rows
 from ..arguments import AsJson, Full, Last, LogLocations, RegistryOption
 from ..display import show
 from ..exits import Exit
 from ..output import write_output
+from ..rows import open_rows
 
 _PAUSE_S = 0.1
 

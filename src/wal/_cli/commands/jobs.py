@@ -10,13 +10,11 @@ import typer
 
 import wal
 
+from ..._core.engine.findings import Use, is_fatal
 from ..._disk.processes import foreign_owner
 from ..._disk.shell import shell_quote
-from ..._engine.findings import Use, is_fatal
 from ..._locations import is_url
 from ..._queue.jobs import DeadLetters, FailedJob, JobCounts
-from ..._rows import open_rows
-from ..._rows.row import Row
 from ..arguments import AsJson, Full, LogLocation, argument, index_number
 from ..display import shorten
 from ..exits import ArgumentsError, Exit, report_damage
@@ -24,6 +22,8 @@ from ..monitoring.findings import retries
 from ..monitoring.meter import queue_status
 from ..output import complain, explain, say, say_json, text_or_hex
 from ..progress import progress_bar
+from ..rows import open_rows
+from ..rows.row import Row
 from ..units import plural
 
 _REMOTE_ADVICE = "Call queue.retry() or queue.discard() in the process that owns the queue."

@@ -10,7 +10,6 @@ from typing import Annotated
 
 from ..._errors import CorruptionError
 from ..._locations import check_not_a_store, is_url, local_path
-from ..._rows.remote import RemoteRows, StoredStatus, restorable_status
 from ..arguments import SEARCH_HELP, AsJson, argument, location
 from ..exits import Exit, for_each
 from ..monitoring.findings import findings
@@ -18,6 +17,7 @@ from ..monitoring.monitor import SAMPLES, Monitor, report_denied
 from ..monitoring.table import table_lines
 from ..output import complain, say, say_json
 from ..progress import progress_bar
+from ..rows.remote import RemoteRows, StoredStatus, restorable_status
 
 MEASURED_S = 1.0
 

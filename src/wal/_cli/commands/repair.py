@@ -11,16 +11,16 @@ import typer
 
 import wal
 
-from ..._engine.findings import LostJobsError
-from ..._engine.repair import NOTHING_TO_REPAIR
-from ..._rows.local import LocalRows
-from ..._rows.row import Row
-from ..._segment.advice import salvage_advice
+from ..._core.engine.findings import LostJobsError
+from ..._core.engine.repair import NOTHING_TO_REPAIR
+from ..._core.segment.advice import salvage_advice
 from ..._storage.layout import find_layout
 from ..arguments import AsJson, argument, directory
 from ..exits import Exit, for_each
 from ..output import explain, say_json
 from ..progress import progress_bar
+from ..rows.local import LocalRows
+from ..rows.row import Row
 
 
 def repair(

@@ -14,8 +14,8 @@ from ..._backup.cut import Limit
 from ..._backup.replica import is_empty
 from ..._backup.restore import restore_to
 from ..._backup.staging import is_unfinished
+from ..._core.engine.kinds import is_shared
 from ..._deprecation import LegacyFormatError
-from ..._engine.kinds import is_shared
 from ..._options import integer
 from ..._remote.urls import open_store
 from ..._storage.layout import find_layout

@@ -13,11 +13,11 @@ import wal
 from ..._backup.salvage import Salvaged, UnsalvageableError, salvage_entries_as_values, salvage_values, salvage_wal
 from ..._backup.scan import LogScan
 from ..._backup.staging import new_directory
+from ..._core.engine.locks import is_in_use
+from ..._core.segment.batch import LOG, MAKERS, QUEUE
 from ..._disk.processes import open_files
 from ..._disk.shell import shell_quote
-from ..._engine.locks import is_in_use
 from ..._locations import local_path
-from ..._segment.batch import LOG, MAKERS, QUEUE
 from ..arguments import AsJson, LogPath, NewPath, RegistryOption
 from ..exits import Exit, describe
 from ..monitoring.processes import process_names, users

@@ -17,12 +17,11 @@ import wal
 from ..._backup.indexed import add_range, missing_ranges
 from ..._backup.scan import LogScan
 from ..._codec.drift import checks_all
+from ..._core.engine.findings import LostSavesError, Use, is_fatal
+from ..._core.engine.kinds import check_not_shared
 from ..._disk.files import OPERATING_SYSTEM
-from ..._engine.findings import LostSavesError, Use, is_fatal
-from ..._engine.inspection import list_findings
-from ..._engine.kinds import check_not_shared
 from ..._locations import check_not_a_store, is_url, local_path
-from ..._rows.remote import RemoteRows
+from ..._storage.inspection import list_findings
 from ..._storage.layout import find_files
 from ..._storage.recovery import read_file_storage
 from ..arguments import AsJson, LogLocations, RegistryOption
@@ -30,6 +29,7 @@ from ..exits import ArgumentsError, Exit, for_each, report_damage
 from ..monitoring.monitor import Denied, find_logs, report_denied
 from ..output import complain, explain, say, say_json
 from ..progress import progress_bar
+from ..rows.remote import RemoteRows
 from ..snapshots import explain_external_snapshots, explain_only_replayable, explain_unchecked
 from ..units import index_range, plural
 

@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from enum import IntEnum
 from typing import NamedTuple
 
+from ..._core.engine.removal import replica_advice
 from ..._disk.shell import shell_quote
-from ..._engine.removal import replica_advice
 from ..exits import describe, next_step
 from ..units import duration, plural, size
 from .processes import process_names

@@ -14,26 +14,26 @@ from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
 
+from ..._core.engine.directory import SegmentName, list_segments, segment_size
+from ..._core.engine.findings import find_closed_end
+from ..._core.engine.kinds import read_metadata
+from ..._core.engine.live import read_live
+from ..._core.engine.locks import has_writer
+from ..._core.engine.removal import Copied, read_copies
+from ..._core.engine.tail import ATTEMPTS, CONSUMERS, FAILED, FULL, OWNED, Tail, published
+from ..._core.segment.batch import QUEUE
 from ..._disk.files import OPERATING_SYSTEM
 from ..._disk.probe import is_held
 from ..._disk.processes import locking_pid
 from ..._disk.system import disk_space
-from ..._engine.directory import SegmentName, list_segments, segment_size
-from ..._engine.findings import find_closed_end
-from ..._engine.kinds import read_metadata
-from ..._engine.live import read_live
-from ..._engine.locks import has_writer
-from ..._engine.removal import Copied, read_copies
-from ..._engine.tail import ATTEMPTS, CONSUMERS, FAILED, FULL, OWNED, Tail, published
 from ..._errors import CompactedError, CorruptionError, WALError, WALNotFoundError
-from ..._log.local.cursor import Cursor, LocalValues, first_index, last_index
-from ..._log.local.locator import Locator
-from ..._log.local.position import committed_positions, position_files
 from ..._queue.attempts import AttemptsFile
 from ..._queue.jobs import JobCounts
-from ..._segment.batch import QUEUE
 from ..._storage.diagnosis import check_quickly
 from ..._storage.layout import find_files
+from ..._values.local.cursor import Cursor, LocalValues, first_index, last_index
+from ..._values.local.locator import Locator
+from ..._values.local.position import committed_positions, position_files
 from .processes import OpenFiles, describe_processes
 from .status import ConsumerStatus, LogStatus, QueueStatus, ReplicaStatus
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ..._disk.processes import command_line, process_state
-from ..._log.local.position import position_files
+from ..._values.local.position import position_files
 
 OpenFiles = Mapping[str, set[int]]
 """Paths, and the ids of the processes that have them open."""

@@ -8,12 +8,12 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
+from ..._core.segment.batch import QUEUE
 from ..._disk.shell import shell_quote
 from ..._remote.values import KINDS
-from ..._rows.remote import StoredStatus
-from ..._segment.batch import QUEUE
 from ..._times import format_time
 from ..output import line_width, wrap
+from ..rows.remote import StoredStatus
 from ..units import duration, plural, size
 from .findings import findings, retries
 from .processes import process_names

@@ -16,10 +16,10 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
+from ..._core.segment.protobuf import read_varint, varint
 from ..._deprecation import LegacyFormatError
 from ..._disk.clock import monotonic
 from ..._errors import StoreRefusedError, StoreUnavailableError
-from ..._segment.protobuf import read_varint, varint
 from ..._times import Duration, seconds
 from ..connections import Connections, check_process
 from ..store import Series, Store

@@ -9,14 +9,14 @@ from pathlib import Path
 from queue import Empty
 from typing import Any, Protocol
 
+from ..._core.segment.batch import unpack
 from ..._disk.clock import monotonic
 from ..._disk.threads import SimpleQueue
-from ..._engine.value_cursor import ValueCursor
 from ..._errors import (
     CorruptionError,
     StoreUnavailableError,
 )
-from ..._segment.batch import unpack
+from ..._readers.value_cursor import ValueCursor
 from ..objects import LogObject, LogObjects
 from .extent import Extent
 

@@ -6,13 +6,13 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import TypeVar
 
+from ..._core.segment.batch import LOG, STATE_MACHINE, unpack
 from ..._disk.clock import monotonic
 from ..._errors import (
     CompactedError,
     CorruptionError,
     WALExistsError,
 )
-from ..._segment.batch import LOG, STATE_MACHINE, unpack
 from ..objects import LogObject, LogObjects
 from ..store import Store
 from .cursor import LIST_S, StoredCursor

@@ -6,16 +6,16 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any
 
+from ..._core.lookup.entries import limited
+from ..._core.records import RecordCodec
+from ..._core.recovery.runs import decode_error
+from ..._core.segment.batch import unpack
+from ..._core.segment.index import SegmentIndex
 from ..._disk.threads import Lock
 from ..._errors import CompactedError, CorruptionError
 from ..._options import check_range
 from ..._remote.objects import LogObject
 from ..._remote.values import StoredValues
-from ..._segment.batch import unpack
-from ..._segment.index import SegmentIndex
-from ..._wal.entries import limited
-from ..._wal.records import RecordCodec
-from ..._wal.runs import decode_error
 
 SINGLE_READS = 8
 """A lookup fetches this many objects individually. After that it pays for a listing, and the store prefetches."""

@@ -5,15 +5,15 @@ from __future__ import annotations
 
 from typing import Any
 
+from ..._core.records import RecordRegistry
+from ..._core.recovery.replay import LogRecord
+from ..._core.segment.format import RecordType
+from ..._core.segment.truncation import Truncation
 from ..._disk.clock import monotonic
 from ..._errors import CompactedError
+from ..._readers.follower import BaseFollower
 from ..._remote.values import StoredCursor, StoredValues
-from ..._segment.format import RecordType
-from ..._segment.truncation import Truncation
 from ..._times import Duration
-from ..._wal.follower import BaseFollower
-from ..._wal.records import RecordRegistry
-from ..._wal.replay import LogRecord
 from .format import Marker, find_markers, read_records
 
 

@@ -6,15 +6,15 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from ..._engine.kinds import unknown_type
+from ..._core.engine.kinds import unknown_type
+from ..._core.records import RecordRegistry
+from ..._core.recovery.runs import read_index, unmarshal_record
+from ..._core.segment.format import Payload, RecordType
+from ..._core.segment.truncation import decode_truncation
+from ..._core.snapshots import SnapshotData
+from ..._core.state import LogState
 from ..._errors import CorruptionError, RecordDecodeError
 from ..._remote.values import Extent, StoredValues
-from ..._segment.format import Payload, RecordType
-from ..._segment.truncation import decode_truncation
-from ..._wal.records import RecordRegistry
-from ..._wal.runs import read_index, unmarshal_record
-from ..._wal.snapshots import SnapshotData
-from ..._wal.state import LogState
 from ..recovered import Recovered
 from .entries import RemoteEntries
 from .format import Marker, decode_record, find_markers, read_payloads
@@ -119,7 +119,7 @@ class Recovery:
             self._add_run(run, number, len(payloads) - len(run))
 
     def _decode_entry(self, data: bytes, path: Path, offset: int, next_index: int) -> Any:
-        """Return an entry, or a stand-in. Without its index, it may have replaced any entry: see ``_wal.replay``."""
+        """Return an entry, or a stand-in. Without its index, it may have replaced any entry: see ``Replay``."""
         codec, first, refused = self._registry.entry_codec, self.index.first_index, None
         try:
             entry = unmarshal_record(codec, data, path, offset)

@@ -23,7 +23,9 @@ from functools import partial
 from io import BytesIO
 from pathlib import Path
 
-from ..._engine.logger import log_warning
+from ..._core.segment.checksum import extend
+from ..._core.snapshot_streams import PartReader, PartWriter
+from ..._core.snapshots import SnapshotData, Snapshotter, unloaded_snapshot
 from ..._errors import (
     CorruptionError,
     EntryTooLargeError,
@@ -33,12 +35,10 @@ from ..._errors import (
     WALClosedError,
     WALExistsError,
 )
+from ..._logger import log_warning
 from ..._remote.requests import RepeatedRequests
 from ..._remote.store import Store
 from ..._remote.values import StoredValues
-from ..._segment.checksum import extend
-from ..._wal.snapshot_streams import PartReader, PartWriter
-from ..._wal.snapshots import SnapshotData, Snapshotter, unloaded_snapshot
 
 PART_BITS = 16
 PART_BYTES = 8 << 20

@@ -8,16 +8,16 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Any
 
+from ..._core.engine.observer import Observer
+from ..._core.lookup.lazy import LazyEntries
+from ..._core.options import Settings
+from ..._core.records import EntryT, RecordRegistry, Snapshot, StateT, snapshot_index
+from ..._core.snapshot_streams import PartWriter
+from ..._core.snapshots import SnapshotData
 from ..._deprecation import legacy
-from ..._engine.observer import Observer
 from ..._errors import CompactedError, CorruptionError, StoreUnavailableError, WALError
 from ..._remote.store import Store
 from ..._remote.values import ValueWriter
-from ..._wal.lazy import LazyEntries
-from ..._wal.options import Settings
-from ..._wal.records import EntryT, RecordRegistry, Snapshot, StateT, snapshot_index
-from ..._wal.snapshot_streams import PartWriter
-from ..._wal.snapshots import SnapshotData
 from ..base import BaseStorage
 from ..recovered import Recovered
 from ..retention import Retention

@@ -1,0 +1,139 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+Calls from a signal handler.
+
+A signal handler runs in the middle of whatever its thread is doing. If that is a call of the same object, another call
+could wait for a lock that this thread holds, or see a state that is half changed. So it raises ``RuntimeError``. Only
+``close`` is possible there: it happens when the interrupted call is done. The same goes for an observer, a logging
+handler, or another function that the object calls, and for a ``__del__``.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import sys
+from collections.abc import Callable, Iterable, Iterator
+from inspect import getargvalues
+from itertools import pairwise
+from threading import get_ident, main_thread
+from traceback import walk_stack, walk_tb
+from types import CodeType, FrameType
+from typing import Any, TypeVar
+
+from ._disk import forks
+from ._errors import WALClosedError, WALError
+from ._logger import log_error
+
+_T = TypeVar("_T")
+
+
+def _signal_handlers() -> set[CodeType]:
+    """Return the code of all signal handlers that are installed now. This takes about 0.1 ms."""
+    handlers: Iterable[Any] = filter(callable, map(signal.getsignal, range(1, signal.NSIG)))
+    # A handler may also be a functools.partial, or an object.
+    functions: list[Any] = [part for each in handlers for part in (each, getattr(each, "func", None), each.__call__)]
+    return {function.__code__ for function in functions if hasattr(function, "__code__")}
+
+
+def _has_interrupted(called: FrameType, caller: FrameType) -> bool:
+    """
+    Return whether a function was called as a signal handler. Only then is the frame of its caller its last argument.
+
+    The handler may have installed another one since, so that a second Ctrl-C kills the process.
+    """
+    names, rest, _, values = getargvalues(called)
+    arguments = [value for name, value in values.items() if name in (*names, rest)]
+    return any((each[-1] if type(each) is tuple and each else each) is caller for each in arguments)
+
+
+def is_in_signal_handler() -> bool:
+    if get_ident() != main_thread().ident:
+        return False
+    frames = [frame for frame, _ in walk_stack(sys._getframe())]
+    return any(_has_interrupted(called, caller) for called, caller in pairwise(frames))
+
+
+def causes(error: BaseException) -> Iterator[BaseException]:
+    """
+    Yield a caught exception, and those that have led to it, the newest first.
+
+    If the callers of the function that has caught it were handling another one already, that has nothing to do with it.
+    """
+    callers: set[FrameType] = set()
+    caller = error.__traceback__ and error.__traceback__.tb_frame.f_back
+    while caller:
+        callers.add(caller)
+        caller = caller.f_back
+    cause: BaseException | None = error
+    while cause is not None and not (cause.__traceback__ and cause.__traceback__.tb_frame in callers):
+        yield cause
+        cause = cause.__context__
+
+
+def find_interrupt(error: BaseException) -> BaseException | None:
+    """Return what a signal handler has raised, if that has led to this exception."""
+    handlers = _signal_handlers()  # one that has deleted its arguments is only found here
+    for cause in causes(error):
+        frames = [frame for frame, _ in walk_tb(cause.__traceback__)]
+        if any(called.f_code in handlers or _has_interrupted(called, caller) for caller, called in pairwise(frames)):
+            return cause
+    return None
+
+
+def raise_interrupt(error: BaseException) -> None:
+    """If a signal handler has raised an exception, and that has led to this one, raise that again."""
+    if (interrupt := find_interrupt(error)) is not None:
+        raise interrupt
+
+
+class Calls:
+    """The calls of one object, and its ``close``. ``name`` is the path or the URL of the log, for messages."""
+
+    def __init__(self, name: object) -> None:
+        self._name = name
+        self._process = os.getpid()  # and not ``current_process``, which calls this in a forked child
+        self._in_call: dict[int, Callable[[], None] | None] = {}  # for each thread in a call, its ``close``
+
+    def call(self, call: Callable[..., _T], *arguments: Any) -> _T:
+        """
+        Run a call. If a signal handler closes the object meanwhile, do that afterwards.
+
+        Raises:
+            RuntimeError: This thread is in the middle of another call.
+            WALClosedError: The object belongs to the parent of this process.
+        """
+        process = forks.current_process()  # first, since this may change ``self._process``
+        if self._process != process:
+            raise WALClosedError(f"{self._name} was opened by process {self._process}; a forked child cannot use it")
+        thread = get_ident()
+        if thread in self._in_call:
+            raise RuntimeError(
+                f"a signal handler, an observer, a logging handler, or a __del__ has called {self._name} in the middle"
+                " of another call; only close() can be called there"
+            )
+        self._in_call[thread] = None
+        try:
+            return call(*arguments)
+        finally:
+            close = self._in_call[thread]  # Python runs no signal handler between this line and the next
+            del self._in_call[thread]
+            if close is not None:
+                self._close_late(close)
+
+    def call_close(self, close: Callable[[], None]) -> None:
+        """
+        Run ``close``; in a signal handler that has interrupted a call, when that call is done.
+
+        In a forked child, do nothing: the threads and connections are those of its parent.
+        """
+        if get_ident() in self._in_call:
+            self._in_call[get_ident()] = close
+        elif forks.current_process() == self._process:
+            self.call(close)
+
+    def _close_late(self, close: Callable[[], None]) -> None:
+        try:
+            self.call(close)
+        except (WALError, OSError) as error:  # the handler that wanted this has returned
+            log_error("close_failed", self._name, "closed after a signal, but not everything was saved: %s", error)

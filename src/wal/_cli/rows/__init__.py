@@ -1,0 +1,22 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The contents of a log of any kind, local or remote, as rows that need none of its classes."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+from ..._core.records.registry import RecordRegistry
+from ..._locations import is_url
+from ..._storage.progress import Progress
+from .local import LocalRows
+from .remote import RemoteRows
+
+
+def open_rows(
+    location: str, registry: RecordRegistry[Any] | None = None, progress: Progress | None = None
+) -> LocalRows | RemoteRows:
+    """Open a log for reading."""
+    if is_url(location):
+        return RemoteRows(location, registry, progress)
+    return LocalRows(Path(location), registry, progress)

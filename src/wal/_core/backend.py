@@ -1,0 +1,63 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Where a ``WAL`` stores its records: a directory of segments (see ``local``), or a remote store."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any, Protocol
+
+from .engine.commit import GroupCommit
+from .engine.repair import RepairReport
+from .save.marshal import Marshaller
+from .segment.format import Records
+from .snapshots import SnapshotData
+
+
+class Backend(Protocol):
+    """
+    The storage behind a ``WAL``. The ``WAL`` validates saves; the backend makes them durable, and reads them back.
+
+    Attributes:
+        path, metadata, repaired, packed: As in ``WAL``.
+        marshaller: Validates saves, and turns them into records.
+        commits: Writes them. Its state is a ``LogState``.
+        owner: The ``WAL``, which sets this.
+    """
+
+    path: Path
+    metadata: bytes
+    repaired: RepairReport | None
+    packed: bool
+    marshaller: Marshaller
+    commits: GroupCommit
+    owner: object
+
+    def first_index(self) -> int:
+        """See ``WAL.first_index``."""
+
+    def starts_before(self, index: int) -> bool:
+        """Return whether ``first_index`` is below an index, as far as the segments from that entry on can tell."""
+
+    def entries(self, lo: int, hi: int, max_size: int | None) -> list[Any]:
+        """See ``WAL.entries``."""
+
+    def rewrite(self, index: int) -> Records:
+        """Return records that save an entry again, unchanged; or none, to get a ``TRUNCATE`` record instead."""
+
+    def store_snapshot(self, snapshot: SnapshotData) -> object:
+        """Store the data of a snapshot durably."""
+
+    def release(self, index: int) -> None:
+        """Allow the removal of what is not needed to read the entries after ``index``."""
+
+    def reclaim(self, first_index: int) -> None:
+        """Free the space of the entries before ``first_index``, whose truncation is durable."""
+
+    def has_old_states(self, index: int) -> bool:
+        """Return whether a log that ends at this index has written enough hard states since to start afresh."""
+
+    def close(self) -> None:
+        """See ``WAL.close``."""
+
+    def abandon(self) -> None:
+        """Release all resources without writing. Called when an open log is garbage-collected."""

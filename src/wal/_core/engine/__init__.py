@@ -1,0 +1,1 @@
+"""A directory of segments: group commit, locks, rotation, findings and repair."""

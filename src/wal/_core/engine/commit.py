@@ -1,0 +1,380 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+Group commit: concurrent saves share one write and one sync.
+
+A save is queued first. The first thread that waits for its save and finds no leader becomes the leader, and writes the
+queue as one group while the others sleep. It then wakes one thread to lead the next group, and the first of those whose
+saves are done, which wakes the second, and so on. There is no background thread, and no save waits for others to come.
+
+A save that finds the log idle skips the queue: see ``GroupCommit.commit``.
+
+The caller passes a function, ``place``, rather than records, because a save depends on the one before it: it may take
+the next index, or be refused.
+
+Python runs signal handlers only at calls and at the end of a loop. So a run of assignments is atomic for them, and if
+Ctrl-C interrupts the leader, either its group is done or the log stops.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from queue import Empty
+from typing import Any
+
+from ..._calls import Calls
+from ..._disk.threads import Lock, SimpleQueue
+from ..._errors import WALClosedError
+from ..._logger import log_afterwards
+
+MAX_GROUP_SAVES = 1000
+MAX_GROUP_BYTES = 16_000_000
+
+MAX_SLEEP_S = 1.0
+"""Wake up after this time in case the thread that was to lead next was interrupted."""
+
+Report = Callable[[], None] | None
+"""What to call once a group is done, such as an observer."""
+
+Placed = tuple[list[Any], int, Any]
+"""The records of a save, their number of bytes, and the state of the log after them."""
+
+Place = Callable[[Any], Placed]
+"""Gives a save its place, after the state that the previous one leaves. If it raises, nothing has changed."""
+
+WriteOne = Callable[[list[Any], int, Any, bool], tuple[range, Report]]
+"""Writes what ``Place`` has returned, given ``sync``. Returns the indexes that it assigns, if any, and a report."""
+
+
+class Rejected(Exception):
+    """
+    Raised by a write function that has written nothing: its saves raise ``error``, and the log continues.
+
+    Only for logs without a state, since later saves would already build on the state of the rejected ones.
+    """
+
+    def __init__(self, error: Exception) -> None:
+        super().__init__(error)
+        self.error = error
+
+
+@dataclass(slots=True, eq=False, repr=False)
+class PendingSave:
+    """
+    A submitted save. Call ``wait`` to complete it.
+
+    Any thread that waits for a later save, or syncs or closes the log, also completes this one.
+    """
+
+    _commits: GroupCommit
+    number: int
+    """Its position in the order of all saves."""
+    records: list[Any]
+    size: int
+    """The number of bytes in its records."""
+    sync: bool
+    """Whether it must be durable before it is done."""
+    alone: bool
+    """Whether it must be a group by itself."""
+    state: Any
+    """What the log needs to know about itself after this save."""
+    _rejection: Exception | None = None
+    indexes: range = range(0)
+    """The indexes of its entries."""
+
+    @property
+    def done(self) -> bool:
+        """Whether ``wait`` would return or raise immediately. Do not poll it: nothing saves in the background."""
+        return self.number <= self._commits._completed or self._commits.failure is not None
+
+    def wait(self) -> None:
+        """
+        Block until the save is durable. Thread-safe and idempotent.
+
+        Raises:
+            WALFailedError: The save failed, and the log has stopped.
+        """
+        self._commits.call(self._commits._wait_for, self.number)
+        if self._rejection is not None:
+            raise self._rejection
+
+    def __repr__(self) -> str:
+        return f"<PendingSave {self.number} {'done' if self.done else 'pending'}>"
+
+
+class GroupCommit(Calls):
+    """
+    Writes saves in groups, in the order in which they were submitted.
+
+    Args:
+        name: The path or the URL of the log, for messages.
+        state: The state of the log before the first save.
+        write: Writes a group. One thread at a time calls it. If it raises, its group and all later saves fail.
+        error: Builds the error for a failed save from the first failure.
+        write_one: Like ``write``, for a save that skips the queue. Without it, every save is queued.
+        max_bytes: The limit for a group. A larger save is a group by itself.
+
+    Attributes:
+        state: The state of the log after the last save that was written.
+        submitted_state: The state after the last one that was submitted.
+        failure: The exception that has stopped the log.
+        closed: Whether the log is closed.
+    """
+
+    def __init__(
+        self,
+        name: object,
+        state: Any,
+        write: Callable[[list[PendingSave]], Report],
+        error: Callable[[BaseException], BaseException],
+        *,
+        write_one: WriteOne | None = None,
+        max_bytes: int = MAX_GROUP_BYTES,
+    ) -> None:
+        super().__init__(name)
+        self.state = self.submitted_state = state
+        self.failure: BaseException | None = None
+        self.closed = self._is_closing = False
+        self._write = write
+        self._write_one = write_one
+        self._error = error
+        self._max_bytes = max_bytes
+        self._queue: list[PendingSave] = []
+        self._submitted = self._completed = 0  # the numbers of the last such saves
+        self._leader_lock = Lock()
+        self._submit_lock = Lock()  # never held during I/O, or while waiting for the other lock
+        self._new_waker: Callable[[], SimpleQueue[None]] = type(SimpleQueue())
+        self._asleep: dict[SimpleQueue[None], int] = {}  # with the number of the save that each waits for
+        self._to_wake: deque[SimpleQueue[None]] = deque()  # those whose saves are done
+
+    @property
+    def queued_bytes(self) -> int:
+        return sum(save.size for save in self._queue.copy())
+
+    def commit(self, place: Place, sync: bool) -> range:
+        """Like ``submit`` and ``wait``, but skip the queue if possible. Return the indexes that writing assigned."""
+        indexes: range = self.call(log_afterwards, self._commit, place, sync)
+        return indexes
+
+    def submit(self, place: Place, sync: bool, *, alone: bool = False, indexes: range = range(0)) -> PendingSave:
+        """
+        Put a save in the queue.
+
+        Args:
+            place: Makes the save. One thread at a time calls such a function, in the order of the saves.
+            sync: Whether the save must be durable before it is done.
+            alone: Whether the save must be a group by itself.
+            indexes: The indexes that the save must get, for a write function that assigns them.
+        """
+        return self.call(self._submit, place, sync, alone, indexes)
+
+    def flush(self) -> None:
+        """Complete every save that was submitted so far."""
+        self.call(self._wait_for, self._submitted)
+
+    def between_groups(self, call: Callable[[], None], *, must_succeed: bool = False) -> None:
+        """Call a function while no group is written. If it fails and must not, the log stops."""
+        self.call(log_afterwards, self._between_groups, call, must_succeed)
+
+    def close(self, close_files: Callable[[], None]) -> None:
+        """
+        Write and sync everything that was submitted, and refuse later saves.
+
+        In a signal handler that has interrupted a call, this returns immediately, and happens when that call is done.
+
+        Args:
+            close_files: Called at the end, also after a failure, and by each later ``close``.
+        """
+        self.call_close(partial(log_afterwards, self._close, close_files))
+
+    def check_open(self) -> None:
+        """Raise if the log is closed or has stopped."""
+        if self.closed:
+            raise WALClosedError(f"{self._name} is closed")
+        if self.failure is not None:
+            raise self._error(self.failure) from self.failure
+
+    # --------------------------------------------------------------------------------------------- the queue
+
+    def _commit(self, place: Place, sync: bool) -> range:
+        if self._write_one is not None and len(self._in_call) == 1:  # no other thread is in a call
+            try:
+                with self._leader_lock:
+                    indexes = self._write_directly(self._write_one, place, sync)
+            finally:
+                if self._asleep:
+                    self._wake()
+            if indexes is not None:
+                return indexes
+        save = self._submit(place, sync, alone=False, indexes=range(0))
+        self._wait_for(save.number)
+        if save._rejection is not None:
+            raise save._rejection
+        return save.indexes
+
+    def _write_directly(self, write: WriteOne, place: Place, sync: bool) -> range | None:
+        """Place and write one save, as the leader. Return ``None``, and do neither, unless the log is idle and open."""
+        number = 0  # until the save has its place. From then on, an error stops the log
+        try:
+            with self._submit_lock:
+                if self._queue or self.closed or self._is_closing or self.failure is not None:
+                    return None
+                records, size, state = place(self.submitted_state)
+                self.submitted_state = state
+                self._submitted = number = self._submitted + 1
+            indexes, report = write(records, size, state, sync)
+            self.state, self._completed = state, number
+        except Rejected as rejected:
+            self._completed = number
+            raise rejected.error from None
+        except BaseException as error:
+            if number:
+                self.failure = error
+                if isinstance(error, Exception):
+                    raise self._error(error) from error
+            raise
+        if report is not None:
+            report()
+        return indexes
+
+    def _submit(self, place: Place, sync: bool, alone: bool, indexes: range) -> PendingSave:
+        with self._submit_lock:
+            if self.closed or self._is_closing:
+                raise WALClosedError(f"{self._name} is closed")
+            if self.failure is not None:
+                raise self._error(self.failure) from self.failure
+            records, size, state = place(self.submitted_state)
+            save = PendingSave(self, self._submitted + 1, records, size, sync, alone, state, None, indexes)
+            self.submitted_state, self._submitted = state, save.number
+            self._queue.append(save)
+        return save
+
+    def _between_groups(self, call: Callable[[], None], must_succeed: bool) -> None:
+        try:
+            with self._leader_lock:
+                self.check_open()
+                try:
+                    call()
+                except BaseException as error:
+                    if must_succeed:
+                        self.failure = error
+                        if isinstance(error, Exception):
+                            raise self._error(error) from error
+                    raise
+        finally:
+            self._wake()
+
+    def _close(self, close_files: Callable[[], None]) -> None:
+        earlier = self.failure
+        try:
+            with self._submit_lock:
+                self._is_closing = True  # first, or busy threads could keep the leader lock indefinitely
+            with self._leader_lock:
+                try:
+                    self._drain()
+                except BaseException as interrupt:
+                    self.failure = interrupt if self.failure is None else self.failure
+                    raise
+                finally:
+                    self.closed = True
+                    close_files()
+        finally:
+            self._wake()
+        if self.failure is not None and earlier is None:
+            raise self._error(self.failure) from self.failure
+
+    def _drain(self) -> None:
+        """Write the whole queue, and sync."""
+        if not self.closed:
+            self._queue.append(PendingSave(self, self._submitted + 1, [], 0, True, False, self.submitted_state))
+            while self._queue and self.failure is None:
+                self._write_group()
+
+    # -------------------------------------------------------------------------------------------- the leader
+
+    def _lead(self) -> None:
+        try:
+            with self._leader_lock:
+                self._write_group()
+        finally:
+            if self._asleep:
+                self._wake()
+
+    def _write_group(self) -> None:
+        group, report = self._next_group(), None
+        if not group or self.failure is not None:
+            return
+        try:
+            try:
+                report = self._write(group)
+            except Rejected as rejected:
+                for save in group:
+                    save._rejection = rejected.error
+            del self._queue[: len(group)]
+            self.state, self._completed = group[-1].state, group[-1].number
+        except BaseException as error:
+            self.failure = error
+            if not isinstance(error, Exception):
+                raise
+            return
+        for save in group:
+            save.records = []  # callers may keep their saves
+        if report is not None:
+            report()
+
+    def _next_group(self) -> list[PendingSave]:
+        group, size = self._queue[:MAX_GROUP_SAVES], 0
+        for count, save in enumerate(group):
+            size += save.size
+            if size > self._max_bytes or save.alone:
+                return group[: count or 1]
+        return group
+
+    # ----------------------------------------------------------------------------------------------- waiting
+
+    def _wait_for(self, number: int) -> None:
+        """Wait until a save is done. Lead if no other thread does."""
+        try:
+            while number > self._completed:
+                if self.failure is not None and number > self._completed:  # a later group may have failed just now
+                    raise self._error(self.failure) from self.failure
+                if self._leader_lock.locked():
+                    self._sleep(number)
+                else:
+                    log_afterwards(self._lead)
+        finally:
+            if self._to_wake:
+                self._wake_next()
+
+    def _sleep(self, number: int) -> None:
+        waker = self._new_waker()
+        self._asleep[waker] = number
+        try:
+            if self._leader_lock.locked():  # otherwise the leader may not have seen this thread
+                waker.get(True, MAX_SLEEP_S)
+        except Empty:
+            pass
+        finally:
+            del self._asleep[waker]
+
+    def _wake(self) -> None:
+        """Wake one thread to lead the next group, and start waking those whose saves are done."""
+        asleep = self._asleep.copy().items()
+        done = self._completed if self.failure is None else self._submitted
+        self._to_wake += [waker for waker, number in asleep if number <= done]
+        for waker, number in asleep:
+            if number > done:
+                waker.put(None)
+                break
+        self._wake_next()
+
+    def _wake_next(self) -> None:
+        """Wake one thread whose save is done. Woken all at once, they would compete with the leader for the GIL."""
+        try:
+            while (waker := self._to_wake.popleft()) not in self._asleep:
+                pass  # it is awake already
+        except IndexError:
+            return
+        waker.put(None)

@@ -1,0 +1,67 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+Creating a segment: write its head under a temporary name, sync it, and rename it.
+
+So a segment that has its name always has a complete head.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from ..._disk.files import CREATE, File, FileSystem
+from ..segment.encoder import Encoder, encode
+from ..segment.format import Payload, RecordType
+
+_TEMPORARY = ".tmp"
+
+
+def create_temporary(fs: FileSystem, directory: Path, name: str, previous: File | None) -> File:
+    """Create the file for a new segment, with the permissions of the previous one."""
+    file = File(fs, directory / f"{name}{_TEMPORARY}", CREATE)
+    try:
+        if previous:
+            file.inherit_permissions(previous.path)
+    except BaseException:
+        file.close()
+        raise
+    return file
+
+
+def write_head(
+    file: File, crc: int, metadata: bytes, records: Sequence[Payload], *, marked: bool = True, zeros: int = 0
+) -> Encoder:
+    """
+    Write and sync the head of a new segment, and return the encoder that continues it.
+
+    Args:
+        file: The result of ``create_temporary``.
+        crc: The CRC of everything before the segment.
+        metadata: The metadata of the log.
+        records: What else belongs in the head.
+        marked: Whether to write save marks.
+        zeros: How many zeros follow.
+    """
+    save = [(RecordType.CRC.value, b""), (RecordType.METADATA.value, metadata), *records]
+    head, crc = encode([save], crc, synced=True, marked=marked)
+    file.write(head + bytes(zeros), 0)
+    file.fs.fsync(file.fd)
+    encoder = Encoder(file, len(head), crc, marked=marked)
+    encoder.zeros_end += zeros
+    return encoder
+
+
+def seal(encoder: Encoder) -> None:
+    """Truncate a segment to its last save, and sync it. This must precede ``install`` of its successor."""
+    file = encoder.file
+    file.fs.truncate(file.fd, encoder.offset)
+    file.fs.fsync(file.fd)
+
+
+def install(file: File, directory: File) -> None:
+    """Durably give a new segment its name."""
+    path = file.path.with_name(file.path.name.removesuffix(_TEMPORARY))
+    file.fs.rename(file.path, path)
+    file.path = path
+    file.fs.fsync(directory.fd)

@@ -1,0 +1,321 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+Whether a log is whole. A *finding* is a ``CorruptionError``, and ``FATAL_FOR`` says whom each kind stops.
+
+Segments cannot show that their end is gone: a file that was cut short looks like a torn write, or like a shorter log.
+That takes a *witness*: the file ``tail`` of a shared log, or ``live`` of a ``WAL``. It is written after each sync, so
+any version of it that a power cut leaves is a lower bound. If the log ends before its witness does, the first row that
+applies counts:
+
+==========================================================================================  ==================
+the segment is damaged (see ``_core.segment.ending``)                                            that damage
+the witness names this segment, and is marked as failed or unsynced                         torn, or whole
+``live``: the file stops inside the very last record                                        torn: see below
+part of a save follows                                                                      saves are lost
+``tail``: the log was closed there, or it is from this boot                                 saves are lost
+``live``: the segment stops at its last save, so it was cut short or had a successor        saves are lost
+``live``: no footer follows, and the file is not a copy                                     saves are lost
+anything else: the witness may be from another log, or was copied later than the segments   whole
+==========================================================================================  ==================
+
+The manual of 0.1 imitated a crash by taking a few bytes off the last record, and programs that do so must keep working.
+
+Nor can segments show that their start is gone: that looks like a trim. For a queue, the tail is the witness of that too
+(rule 18 of ``shared_writer``). An outdated one may predate a trim, so it does not count.
+
+A copy that is put over another one leaves files of two times. A segment loses its zeros and its footer when it gets a
+successor, so one that still has them is from the earlier time. The witness is from the copy that came last. If it names
+a later segment, the old ones are *leftovers* that the log has purged since, as in a directory for daily backups.
+Otherwise a backup was put over its log, and to open that at its newest state would ignore the backup.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import suppress
+from enum import Flag, auto
+from itertools import pairwise
+from pathlib import Path
+
+from ..._disk import processes
+from ..._disk.files import CREATE, OPERATING_SYSTEM, READ, File, FileSystem, is_from_handler, sync_directory
+from ..._errors import CorruptionError, SnapshotNotFoundError, TornWriteError, WALError, WALNotFoundError
+from ..segment.batch import LOG, QUEUE, STATE_MACHINE
+from ..segment.decoder import Decoder, Position
+from ..segment.ending import classify, ends_with_footer, was_closed
+from ..segment.format import ALIGNMENT
+from .directory import SegmentName, exists, first_needed, list_segments
+from .kinds import is_shared, read_head, read_metadata, value_before
+from .live import is_original
+from .tail import ATTEMPTS, FAILED, LIVE, NOTHING, TAIL, UNSYNCED, Tail, is_from_this_boot, is_latest, read_tail
+
+_ACCEPT = "To accept the loss, call wal.repair(path, force=True)"
+
+
+class LostSavesError(CorruptionError):
+    """The log is known to have lost acknowledged saves at its end."""
+
+
+class LostJobsError(LostSavesError):
+    """A queue has lost its oldest segments, which it still needed."""
+
+
+class CutRecordError(TornWriteError):
+    """The file of a ``WAL`` stops inside its last record, which was acknowledged."""
+
+
+class LostSnapshotError(CorruptionError):
+    """No intact snapshot covers the start of a log."""
+
+
+class DamagedSnapshotError(CorruptionError):
+    """A snapshot file is damaged. The log may still open with another one."""
+
+
+class Use(Flag):
+    """What a log is read for. ``OPEN`` is recovery, and any reader; ``FORCE`` is ``repair(force=True)``."""
+
+    OPEN = auto()
+    COPY = auto()
+    VERIFY = auto()
+    REPAIR = auto()
+    FORCE = auto()
+
+
+FATAL_FOR: dict[type[CorruptionError], Use] = {
+    TornWriteError: Use(0),  # readers and copies stop before it, and writers truncate it
+    CutRecordError: Use.COPY,
+    CorruptionError: ~Use.FORCE,  # which changes only the last segment
+    LostSavesError: ~Use.FORCE,
+    LostJobsError: ~Use.FORCE,
+    LostSnapshotError: ~Use.OPEN,  # recovery has the classes and the caller's snapshot, so it asks ``Coverage`` itself
+    DamagedSnapshotError: Use.VERIFY,
+}
+
+
+def is_fatal(finding: CorruptionError, use: Use) -> bool:
+    return use in FATAL_FOR.get(type(finding), FATAL_FOR[CorruptionError])
+
+
+def raise_fatal(findings: Iterable[CorruptionError | None], use: Use) -> None:
+    for finding in findings:
+        if finding and is_fatal(finding, use):
+            raise finding
+
+
+def judge_end(file: File, segment: Decoder, *, is_last: bool, is_current: bool = False) -> CorruptionError | None:
+    """
+    Return what is wrong with the end of a segment, or ``None``. This needs no lock.
+
+    Args:
+        segment: The decoder of the file, which has read all of it.
+        is_last: Whether it is the last segment of the log.
+        is_current: Readers rely on the tail (see ``published``), so the log must reach it, durable or not.
+    """
+    found = classify(segment, file.path, is_last=is_last)
+    is_damaged = found and not isinstance(found, TornWriteError)
+    witness = _find_witness(file, segment.end.offset) if is_last and not is_damaged else None
+    if not found and not witness:
+        return None
+    # Look again, now that the witness was read: a writer may have completed or truncated a save, or added one.
+    again = Decoder(file.read, file.size(), segment.end, segment.missing_head)
+    if next(iter(again), None):
+        return None
+    found = found if found and classify(again, file.path, is_last=True) else None
+    if witness and list_segments(file.fs, file.path.parent)[-1:] == [SegmentName.parse(file.path.name)]:
+        return _find_loss(file.path, again, *witness, is_torn=bool(found), is_current=is_current) or found
+    return found
+
+
+def _find_witness(last: File, end: int) -> tuple[str, Tail] | None:
+    """Return the name and the content of the witness, if it says that the log was longer."""
+    fs, path, sequence = last.fs, last.path.parent, SegmentName.parse(last.path.name).sequence
+    for name, tail in (TAIL, read_tail(path / TAIL, fs)), (LIVE, _read_live(fs, path)):
+        if tail and (sequence, end) < (tail.sequence, tail.end) and is_shared(path, fs=fs) == (name == TAIL):
+            return name, tail
+    return None
+
+
+def _read_live(fs: FileSystem, path: Path) -> Tail | None:
+    try:
+        live = read_tail(path / LIVE) if fs is OPERATING_SYSTEM else None
+    except OSError as error:  # the log works without it
+        if is_from_handler(error):
+            raise
+        return None
+    if live and live.entry == live.value and any(live.latencies[:8]) and not is_from_this_boot(live):
+        return live._replace(flags=live.flags | UNSYNCED)  # 0.1 counted commits without a sync, but set no flag
+    return live
+
+
+def _find_loss(
+    last: Path, segment: Decoder, name: str, tail: Tail, *, is_torn: bool, is_current: bool
+) -> CorruptionError | None:
+    """Apply the table at the top to a log that ends before its witness."""
+    newest, end, stop = SegmentName(tail.sequence, tail.first_entry), segment.end.offset, segment.stop.offset
+    if last.name == str(newest) and not is_current:
+        if tail.flags & (FAILED | UNSYNCED):
+            return None
+        record_end = stop + 8 + int.from_bytes(segment.read(stop, 4), "little")
+        if name == LIVE and is_torn and segment.size < tail.end and 0 <= tail.end - record_end < ALIGNMENT:
+            return CutRecordError(last, end, "the file was cut short inside this acknowledged save")
+    if name == TAIL:
+        is_lost = is_current or tail.zeros_end == tail.end or tail.boot == processes.boot_id()
+    else:
+        is_lost = segment.size < end + ALIGNMENT or (is_original(last.parent, tail) and not was_closed(segment))
+    reason = (
+        f"the rest of the log is damaged or missing, and was acknowledged: the log had reached index {tail.value} in"
+        f" {newest}. To keep it, put back the segments that were deleted or changed. {_ACCEPT}"
+    )
+    return LostSavesError(last, end, reason) if is_torn or is_lost else None
+
+
+def find_closed_end(fs: FileSystem, path: Path, names: list[SegmentName]) -> Tail | None:
+    """Return the witness if the footer of the last segment confirms it. Then nothing is torn or lost."""
+    tail = read_tail(path / TAIL, fs) or _read_live(fs, path)
+    if not tail or tail.flags & FAILED or names[-1:] != [tail[:2]]:
+        return None
+    with File(fs, path / str(names[-1]), READ) as file:
+        return tail if was_closed(Decoder(file.read, file.size(), Position(tail.end, tail.crc or None))) else None
+
+
+def judge_start(fs: FileSystem, path: Path, names: list[SegmentName]) -> LostSavesError | None:
+    """Return a finding if the segments that were just listed lack the oldest ones of a queue, or all of any log."""
+    if not names:
+        tail = read_tail(path / TAIL, fs) or _read_live(fs, path)
+        if tail and (tail.value or any(tail.latencies)) and not exists(path, fs=fs):
+            reason = f"all segments are missing. To keep the log, put them back. {_ACCEPT}"
+            return LostSavesError(path / str(SegmentName(*tail[:2])), 0, reason)
+    elif names[0].sequence and (tail := read_tail(path / TAIL, fs)) and (needed := tail.first_needed):
+        with suppress(WALError, FileNotFoundError):  # whatever reads that segment reports it
+            last = value_before(fs, path, names[0])
+            is_lost = needed <= last and is_latest(fs, path, tail)
+            if is_lost and (read_tail(path / TAIL, fs) or NOTHING).first_needed == needed:  # or a writer has just come
+                reason = (
+                    f"the segments before this one are missing, with the jobs among records {needed} to {last}."
+                    f" To keep them, put those segments back. {_ACCEPT}"
+                )
+                return LostJobsError(path / str(names[0]), 0, reason)
+    return None
+
+
+def had_log(fs: FileSystem, path: Path) -> bool:
+    """Return whether a directory has a log, or is known to have lost one."""
+    return exists(path, fs=fs) or bool(judge_start(fs, path, []))
+
+
+def judge_gap(path: Path, before: SegmentName, after: SegmentName) -> CorruptionError | None:
+    """Return a finding about ``path`` unless one segment follows the other."""
+    if after.sequence == before.sequence + 1:
+        return None
+    return CorruptionError(path, 0, f"the segments between {before} and {after} are missing")
+
+
+def _judge_skipped(fs: FileSystem, path: Path, names: list[SegmentName]) -> CorruptionError | None:
+    """Return a finding if the segments that recovery may skip show a backup over its log. This reads no records."""
+    live = _read_live(fs, path) if names else None
+    for name in names:
+        with suppress(FileNotFoundError), File(fs, path / str(name), READ) as file:
+            is_open = live and live[:2] == name and file.read(live.end, ALIGNMENT) == bytes(ALIGNMENT)
+            if is_open or (ends_with_footer(file.read, file.size()) and not _is_passed(fs, path / LIVE, name)):
+                reason = (
+                    "the log ended in this segment, but later ones exist. If a backup was copied over the log, put it"
+                    " in an empty directory instead"
+                )
+                return CorruptionError(file.path, 0, reason)
+    return None
+
+
+def _without_leftovers(fs: FileSystem, path: Path, names: list[SegmentName]) -> list[SegmentName]:
+    """
+    Drop the segments before the last gap if they are leftovers.
+
+    That takes a state machine or a truncated log, whose recovery checks that it needs none of them. A storage is read
+    from its snapshot on, and never sees the gap.
+    """
+    gaps = [position for position in range(1, len(names)) if judge_gap(path, names[position - 1], names[position])]
+    if gaps:
+        with suppress(CorruptionError, FileNotFoundError):
+            head, before = read_head(fs, path, names[-1]), names[gaps[-1] - 1]
+            knows_start, witness = head.metadata == STATE_MACHINE or head.truncation, TAIL if head.is_shared else LIVE
+            if knows_start and _is_passed(fs, path / witness, before) and _was_last(fs, path, before):
+                return names[gaps[-1] :]
+    return names
+
+
+def _is_passed(fs: FileSystem, witness: Path, name: SegmentName) -> bool:
+    """Return whether a witness, which may be from ``add_witness``, names a later segment than this one."""
+    with suppress(FileNotFoundError, PermissionError, IsADirectoryError, ValueError), File(fs, witness, READ) as file:
+        tail = read_tail(witness, fs)
+        return (tail[:2] if tail else SegmentName.parse(file.read(0, len(str(name))).decode())) > name
+    return False
+
+
+def _was_last(fs: FileSystem, path: Path, name: SegmentName) -> bool:
+    """Return whether a segment is intact, and still has its zeros or its footer."""
+    with File(fs, path / str(name), READ) as file:
+        segment = Decoder(file.read, file.size(), Position(0, None))
+        for _ in segment.blocks():
+            pass
+        return segment.end.offset < segment.size and classify(segment, file.path, is_last=False) is None
+
+
+def segments_after(fs: FileSystem, path: Path, start: int | SegmentName | None) -> list[SegmentName]:
+    """
+    Return the segments that hold everything after an entry, or those from a segment on. ``None`` stands for all.
+
+    Raises:
+        WALNotFoundError: There is no log, or the segment was purged.
+        SnapshotNotFoundError: The log starts after the entry.
+        CorruptionError: A segment is missing.
+    """
+    last = None
+    while True:
+        names = list_segments(fs, path, missing_ok=True)
+        if start is None or not names:
+            raise_fatal([judge_start(fs, path, names)], Use.OPEN)
+        if not names:
+            raise WALNotFoundError(path, "there is no log in this directory")
+        if isinstance(start, SegmentName):
+            if start not in names:
+                raise WALNotFoundError(path / str(start), "the segment was purged while the log was read")
+            names = names[names.index(start) :]
+        elif start is not None:
+            if (position := first_needed(names, start)) is None:
+                reason = f"{path}: entries after {start} were purged. Open the log at a snapshot from valid_snapshots()"
+                raise SnapshotNotFoundError(start, reason)
+            raise_fatal([_judge_skipped(fs, path, names[:-1][: position + 1])], Use.OPEN)
+            names = names[position:]
+        else:
+            names = _without_leftovers(fs, path, names)
+        gap = next(filter(None, (judge_gap(path, *pair) for pair in pairwise(names))), None)
+        if not gap:
+            return names
+        if names == last:  # otherwise, the directory has changed while it was listed
+            raise gap
+        last = names
+
+
+def add_witness(fs: FileSystem, path: Path) -> None:
+    """
+    Give a backup a witness that only names its last segment. To all but ``_is_passed``, that is no witness at all.
+
+    If the backup is put over other files, it replaces their witness.
+    """
+    metadata = read_metadata(fs, path)
+    if metadata not in (None, LOG, QUEUE):  # in the last two, leftovers are an error anyway
+        witness = path / (TAIL if metadata == STATE_MACHINE else LIVE)
+        with suppress(FileExistsError), File(fs, witness, CREATE) as file:
+            file.write(str(list_segments(fs, path)[-1]).encode(), 0)
+
+
+def forget_witness(fs: FileSystem, path: Path) -> None:
+    """
+    Durably remove the record of how long a log was. This must precede making it shorter, or starting a new one.
+
+    A queue's count of attempts goes too, since new jobs will get the indexes of the lost ones.
+    """
+    if names := sorted({TAIL, LIVE, ATTEMPTS}.intersection(fs.listdir(path))):
+        for name in names:
+            fs.unlink(path / name)
+        sync_directory(fs, path)

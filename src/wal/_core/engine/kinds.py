@@ -1,0 +1,154 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+What the head of a segment says, and so which kind of log a directory holds.
+
+The metadata in each segment's head decides. ``wal.open``, ``Queue`` and ``StateMachine`` write the reserved values in
+``MAKERS``; their logs are *shared* between processes. Any other metadata belongs to a ``WAL``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+from ..._disk.files import OPERATING_SYSTEM, READ, File, FileSystem
+from ..._errors import CorruptionError, WALExistsError
+from ..segment.advice import salvage_advice
+from ..segment.batch import LOG, MAKERS, QUEUE, STATE_MACHINE
+from ..segment.decoder import HEAD, Block, Frame, Position, Read, read_into
+from ..segment.format import UNMARKED, RecordType
+from ..segment.protobuf import read_varint
+from .directory import SegmentName, list_segments
+
+_HEAD_BYTES = 256
+
+
+class Head(NamedTuple):
+    """
+    The data of the records with which a segment starts; ``None`` for each that it lacks.
+
+    Attributes:
+        metadata: The metadata of the log.
+        state: The last hard state before the segment. In a shared log, the index of the last value before it.
+        marker: The marker of the snapshot with which the log starts or restarts here.
+        truncation: The bounds of a truncated log.
+    """
+
+    metadata: bytes
+    state: bytes | None
+    marker: bytes | None
+    truncation: bytes | None
+
+    @classmethod
+    def parse(cls, read: Read, size: int) -> Head | None:
+        """Return the head of a segment, or ``None`` if its intact frames do not start like one."""
+        block = Block.at(Position(0, None))
+        while not _count_head(frames := list(block.frames())) and read_into(block, read, size, _HEAD_BYTES):
+            pass
+        if tuple(frame.type for frame in frames[:2]) != HEAD:
+            return None
+        data = {frame.type: frame.data for frame in frames[: _count_head(frames)]}
+        marker = None if frames[0].mark is UNMARKED else data.get(RecordType.SNAPSHOT)  # it may be a later save
+        return cls(frames[1].data, data.get(RecordType.STATE), marker, data.get(RecordType.TRUNCATE))
+
+    @property
+    def is_shared(self) -> bool:
+        """Whether the log was created by ``wal.open``, a queue or a state machine."""
+        return self.metadata in MAKERS
+
+
+def _count_head(frames: Sequence[Frame]) -> int | None:
+    """Return how many frames belong to the head, or ``None`` if more may follow. Without save marks, assume three."""
+    ends = (n for n, frame in enumerate(frames, 1) if (n == 3 if frame.mark is UNMARKED else frame.mark.ends_save))
+    return next(ends, None)
+
+
+def read_head(fs: FileSystem, path: Path, name: SegmentName) -> Head:
+    """Return the head of a segment. Raise ``CorruptionError`` if it is damaged."""
+    with File(fs, path / str(name), READ) as file:
+        if head := Head.parse(file.read, file.size()):
+            return head
+    raise _damaged_head(path, name)
+
+
+def _damaged_head(path: Path, name: SegmentName) -> CorruptionError:
+    return CorruptionError(path / str(name), 0, f"the head of the segment is damaged. {salvage_advice(path)}")
+
+
+def read_metadata(fs: FileSystem, path: Path) -> bytes | None:
+    """Return the metadata of a log, or ``None`` if no segment has an intact head."""
+    for name in list_segments(fs, path):
+        with suppress(CorruptionError, FileNotFoundError):  # it may just have been purged
+            return read_head(fs, path, name).metadata
+    return None
+
+
+def is_shared(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> bool:
+    """Return whether a log was created by ``wal.open``, a queue or a state machine."""
+    return read_metadata(fs, path) in MAKERS
+
+
+def check_not_shared(fs: FileSystem, path: Path) -> None:
+    """Raise ``WALExistsError`` if a directory holds a log to which a ``WAL`` must not append."""
+    with suppress(FileNotFoundError):
+        if (found := read_metadata(fs, path)) and found in MAKERS:
+            raise wrong_kind(path, found)
+
+
+def check_not_split(fs: FileSystem, path: Path) -> None:
+    """Raise ``WALExistsError`` if a new log in this directory would hide a storage in ``wal/`` and ``snap/``."""
+    segments = path / "wal"
+    if fs.is_directory(path / "snap") and fs.is_directory(segments) and list_segments(fs, segments):
+        reason = "this is a storage with the directories wal/ and snap/. Open it with wal.open_storage"
+        raise WALExistsError(path, reason)
+
+
+def check_appendable(fs: FileSystem, path: Path, wanted: bytes) -> bytes:
+    """Return the metadata with which a shared writer continues a log. Raise ``WALExistsError`` for another kind."""
+    found = read_metadata(fs, path)
+    if found is None:
+        check_not_split(fs, path)
+        return wanted
+    if found != wanted and (found, wanted) != (LOG, STATE_MACHINE):  # any log of events can get a state
+        raise wrong_kind(path, found)
+    return found
+
+
+def wrong_kind(path: Path, found: bytes) -> WALExistsError:
+    """Return the error for a call that cannot open a log with this metadata."""
+    advice = {
+        LOG: "Open it with wal.open, or use WALReader",
+        QUEUE: "Open it with wal.Queue",
+        STATE_MACHINE: 'To read it, call wal.open(path, "r"). It holds values, so a StateMachine needs codec=',
+    }.get(found, "Open it with WAL.open or read_wal, or with StateMachine(registry=...)")
+    return WALExistsError(path, f"this log was created by {MAKERS.get(found, 'WAL.create')}. {advice}")
+
+
+def unknown_type(path: Path, offset: int, type: int) -> CorruptionError:
+    """Return the error for an intact record whose type has no rule in this release."""
+    return CorruptionError(path, offset, f"record type {type} is unknown; a newer release may have written it")
+
+
+def metadata_differs(path: Path, offset: int, metadata: bytes) -> CorruptionError:
+    """Return the error for a segment that has other metadata than the one before."""
+    return CorruptionError(path, offset, f"the segment is from another log, with the metadata {metadata!r:.40}")
+
+
+def value_before(fs: FileSystem, path: Path, name: SegmentName) -> int:
+    """
+    Return the index of the last value before a segment of a shared log.
+
+    Raises:
+        WALExistsError: This is the log of a ``WAL``.
+        CorruptionError: The segment's head is damaged.
+    """
+    head = read_head(fs, path, name)
+    if not head.is_shared:
+        raise wrong_kind(path, head.metadata)
+    if not name.sequence:
+        return 0
+    if head.state is None:
+        raise _damaged_head(path, name)
+    return read_varint(head.state, 1)[0]

@@ -1,0 +1,114 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+Waiting for the locks of a log, and finding out from them whether it is in use.
+
+Locks are visible across containers and users; process lists are not.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import TypeVar
+
+from ..._disk.clock import monotonic
+from ..._disk.files import OPERATING_SYSTEM, File, FileSystem, list_if_present, open_directory
+from ..._disk.probe import is_held
+from ..._errors import WALLockedError
+from ..._logger import attributes, logger
+from .directory import has_exclusive_writer, lock_holder, locking_process
+from .tail import CONSUMERS, OWNED, TAIL, has_shared_writer, read_tail
+
+LOCK_TIMEOUT_S = 30.0
+"""How long to wait for another process before giving up. It has the lock for one commit, so it must be stopped."""
+LOCK_WARNING_S = 10.0
+"""How often to log who has the lock."""
+OWNER_CHECK_S = 1.0
+"""How often to look whether another process owns the log. At first, it may be about to close it."""
+LOCK_POLL_S = 0.001
+"""How often to try to lock a log, after the first moments. This is the same for all who wait, so each gets its turn."""
+OWNER_POLL_S = 0.02
+"""The pause between two attempts to take over a log."""
+
+_T = TypeVar("_T")
+
+
+def has_writer(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> bool:
+    """Return whether any process, including this one or a Go program, has a log open for appending."""
+    return has_shared_writer(fs, path) or has_exclusive_writer(fs, path)
+
+
+def is_in_use(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> bool:
+    """Return whether a log has a writer or a running consumer."""
+    consumers = path / CONSUMERS
+    return has_writer(path, fs=fs) or any(is_held(fs, consumers / name) for name in list_if_present(fs, consumers))
+
+
+def wait_for_lock(directory: File, timeout_s: float = LOCK_TIMEOUT_S) -> None:
+    """
+    Lock a directory, and wait for other processes if necessary.
+
+    Raises:
+        WALLockedError: A process has kept the lock for ``timeout_s`` seconds, or it owns the log.
+    """
+    fs, fd, start = directory.fs, directory.fd, 0.0
+    warning: threading.Thread | None = None
+    while True:
+        try:
+            return fs.relock_directory(fd)
+        except BlockingIOError:
+            if not start:
+                start = monotonic()
+                next_look, next_warning = start + OWNER_CHECK_S, start + LOCK_WARNING_S
+        now = monotonic()
+        if now > next_look:
+            next_look = now + OWNER_CHECK_S
+            if now > start + timeout_s or _is_owned(directory):
+                raise WALLockedError(directory.path, f"the log is locked by {lock_holder(directory.path)}")
+        if now > next_warning and not (warning and warning.is_alive()):
+            next_warning = now + LOCK_WARNING_S
+            extra = attributes("waits_for_lock", directory.path, seconds=now - start)
+            message = "%s: still waiting after %.0f seconds for the lock held by %s"
+            arguments = message, directory.path, now - start, locking_process(directory.path)
+            # In a thread, since a logging handler may wait for this one: see ``log_afterwards``.
+            warning = threading.Thread(target=logger.warning, args=arguments, kwargs={"extra": extra}, daemon=True)
+            with suppress(RuntimeError):  # there are too many threads, or the program ends
+                warning.start()
+        # The system could wake us when the lock is free, but then we could not look at anything else meanwhile.
+        time.sleep(0.0001 if now < start + 0.01 else LOCK_POLL_S)
+
+
+def wait_for_owner(open_log: Callable[[], _T], timeout_s: float | None) -> _T:
+    """Repeat an opening while it raises ``WALLockedError``, for this long, or until ``wal.aio`` cancels it."""
+    start = monotonic()
+    while True:
+        try:
+            return open_log()
+        except WALLockedError:
+            is_late = timeout_s is not None and monotonic() - start >= timeout_s
+            if is_late or getattr(threading.current_thread(), "is_cancelled", False):
+                raise
+        time.sleep(OWNER_POLL_S)
+
+
+def _is_owned(directory: File) -> bool:
+    tail = read_tail(directory.path / TAIL, directory.fs)
+    return tail is not None and bool(tail.flags & OWNED) and has_shared_writer(directory.fs, directory.path)
+
+
+@contextmanager
+def retention_lock(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> Iterator[None]:
+    """Keep others from registering consumers and from removing segments."""
+    directory = path / CONSUMERS
+    if not fs.is_directory(directory):
+        with suppress(FileExistsError):
+            fs.mkdir(directory)
+    with open_directory(fs, directory) as file:
+        wait_for_lock(file)
+        try:
+            yield
+        finally:
+            fs.unlock_directory(file.fd)

@@ -1,0 +1,161 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+Repair: truncate a torn write at the end of a log, and keep a copy.
+
+The copy is durable before the segment is truncated, so a crash in between leaves the same torn log and another copy.
+"""
+
+from __future__ import annotations
+
+import errno
+from dataclasses import dataclass, replace
+from itertools import count
+from pathlib import Path
+
+from ..._disk.files import CREATE, READ, File, FileSystem, sync_directory
+from ..._errors import CorruptionError, TornWriteError, WALLockedError
+from ..._logger import log_warning
+from ..segment.advice import without_advice
+from ..segment.decoder import find_frames
+from .directory import LogDirectory, list_segments
+from .findings import Use, forget_witness, judge_start, raise_fatal, segments_after
+from .saves import SaveReader, retry_if_purged
+from .tail import has_shared_writer
+
+COPY_BYTES = 1 << 20
+NOTHING_TO_REPAIR = "nothing to repair"
+
+
+@dataclass(frozen=True, slots=True)
+class RepairReport:
+    """
+    The result of a repair.
+
+    Attributes:
+        path: The last segment.
+        offset: Where its last complete save ends.
+        bytes_cut: The number of bytes removed after that, not counting trailing zeros.
+        backup: The ``.broken`` file that holds them. ``None`` for a dry run, if nothing was removed, or if ``wal.open``
+            had no disk space for it.
+        reason: What was wrong.
+    """
+
+    path: Path
+    offset: int
+    bytes_cut: int
+    backup: Path | None
+    reason: str
+
+
+def repair_end(fs: FileSystem, directory: Path, use: Use, *, dry_run: bool) -> RepairReport:
+    """Truncate a log at what is wrong with its end, unless that is fatal for this use. See ``wal.repair``."""
+    if dry_run:
+        return retry_if_purged(lambda: _repair(fs, directory, use, None))
+    lock = LogDirectory(fs, directory)
+    try:
+        if has_shared_writer(fs, directory):  # it locks the directory only to append
+            raise WALLockedError(directory, "the log is open for appending. Close it there first")
+        return _repair(fs, directory, use, lock)
+    finally:
+        lock.close()
+
+
+def _repair(fs: FileSystem, directory: Path, use: Use, lock: LogDirectory | None) -> RepairReport:
+    """``lock`` is ``None`` for a dry run."""
+    names = list_segments(fs, directory, missing_ok=True)
+    if not (lost := judge_start(fs, directory, names)):
+        return _repair_last(SaveReader(fs, directory, segments_after(fs, directory, None)), use, lock)
+    raise_fatal([lost], use)
+    report = RepairReport(lost.path, 0, 0, None, without_advice(lost.reason) if lock else lost.reason)
+    if names:
+        end = _repair_last(SaveReader(fs, directory, segments_after(fs, directory, names[0])), use, lock)
+        if end.reason != NOTHING_TO_REPAIR:
+            report = replace(end, reason=f"{without_advice(lost.reason)}; {end.reason}")
+    if lock:
+        forget_witness(fs, directory)
+    return report
+
+
+def _repair_last(reader: SaveReader, use: Use, lock: LogDirectory | None) -> RepairReport:
+    if lock:  # only the last one is written to. But etcd unlocks a new segment for a moment, and never the one before
+        lock.open_segments(reader.names[-2:])
+    for _ in reader.blocks():
+        pass
+    finding = reader.judge_end()
+    path, segment = reader.path, reader.segment
+    offset = 0 if segment.missing_head else segment.end.offset
+    if finding is None:
+        return RepairReport(path, offset, 0, None, NOTHING_TO_REPAIR)
+    with File(reader.fs, path, READ) as file:
+        raise_fatal([finding], use if offset or _ends_at(file, segment.stop.offset) else Use.REPAIR)
+        if lock is None:
+            return RepairReport(path, offset, _used_bytes(file, offset) - offset, None, finding.reason)
+    return truncate_tail(lock.newest[1], offset, finding)
+
+
+def _ends_at(file: File, offset: int) -> bool:
+    """Return whether at most part of a frame follows. A whole one may be a newer release's, or can be salvaged."""
+    length, size = int.from_bytes(file.read(offset, 7), "little"), file.size()
+    if offset + 8 + length <= size and _used_bytes(file, offset) > offset:
+        return False
+    return not any(frame.offset > offset for frame in find_frames(file.read, size, offset))
+
+
+def truncate_tail(file: File, offset: int, finding: CorruptionError, *, must_copy: bool = True) -> RepairReport:
+    """
+    Truncate a segment to its last complete save, which ends at ``offset``. Remove it if not even its head is left.
+
+    Unless ``must_copy``, do so even if the disk has no room for a copy. Otherwise a log that has filled its disk could
+    not be opened to remove old values.
+    """
+    fs, end, reason = file.fs, _used_bytes(file, offset), without_advice(finding.reason)  # too late to follow it
+    if type(finding) is not TornWriteError:
+        forget_witness(fs, file.path.parent)
+    backup = None
+    try:
+        backup = _back_up(file, offset, end) if end > offset or not offset else None
+    except OSError as error:
+        if must_copy or error.errno not in (errno.ENOSPC, errno.EDQUOT):
+            raise
+    if offset:
+        fs.truncate(file.fd, offset)
+        fs.fsync(file.fd)
+    else:
+        fs.unlink(file.path)
+        sync_directory(fs, file.path.parent)
+    fate = f"kept in {backup.name}" if backup else "lost, since the disk is full" if end > offset else "removed"
+    log_warning("repaired", file.path, "truncated at byte %d (%s); %d bytes are %s", offset, reason, end - offset, fate)
+    return RepairReport(file.path, offset, end - offset, backup, reason)
+
+
+def _used_bytes(file: File, start: int) -> int:
+    """Return where the zeros at the end of a file start."""
+    end = file.size()
+    while end > start:
+        begin = max(start, end - COPY_BYTES)
+        if used := file.read(begin, end - begin).rstrip(b"\0"):
+            return begin + len(used)
+        end = begin
+    return start
+
+
+def _back_up(file: File, start: int, end: int) -> Path:
+    """Copy a part of a segment to a new file. When this returns, the file is durable."""
+    for number in count():
+        suffix = f".{start:016x}{f'.{number}' if number else ''}.broken"
+        try:
+            backup = File(file.fs, file.path.with_name(file.path.name + suffix), CREATE)
+            break
+        except FileExistsError:
+            continue
+    with backup:
+        try:
+            backup.inherit_permissions(file.path)
+            for offset in range(start, end, COPY_BYTES):
+                backup.write(file.read(offset, min(COPY_BYTES, end - offset)), offset - start)
+            file.fs.fsync(backup.fd)
+            sync_directory(file.fs, file.path.parent)
+        except BaseException:
+            file.fs.unlink(backup.path)
+            raise
+    return backup.path

@@ -1,0 +1,255 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+The file ``tail``: where a shared log ends, as its writers have last published it.
+
+Each writer reads it before a commit and writes it after. Followers read it to see what is durable. No commit syncs it,
+and nothing is lost with it: the log itself says where it ends.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import time
+from contextlib import suppress
+from itertools import islice
+from pathlib import Path
+from struct import Struct
+from typing import NamedTuple
+from zlib import crc32
+
+from ..._disk import probe, processes
+from ..._disk.files import OPERATING_SYSTEM, READ, File, FileSystem, is_from_handler
+from ..segment.decoder import Decoder, Position
+from .directory import SegmentName, list_segments
+
+TAIL = "tail"
+LIVE = "live"
+"""The same for a log that has one writer: see ``live``."""
+CONSUMERS = "consumers"
+ATTEMPTS = "attempts"
+
+FAILED = 1
+"""A write or a sync has failed. Nobody appends until somebody opens the log."""
+UNSYNCED = 2
+"""A writer with ``sync=False`` has left something that is not durable."""
+OWNED = 4
+"""The writer keeps the lock until it closes the log."""
+FULL = 8
+"""The last append found the log at its limit. Only monitoring uses this."""
+NEEDED_SHIFT = 8
+NEEDED = -1 << NEEDED_SHIFT
+"""The other bits: the first index that a queue needs, or 0. Writers up to 0.2 clear them, as they do unknown flags."""
+
+LATENCIES = 24
+
+_MAGIC = b"waltail1"
+_FIELDS, _COUNT, _CHECK = Struct(f"<8s11Q{8 * LATENCIES}s"), Struct("<Q"), Struct("<I")
+_END_AT, _WRITER_AT, _LATENCIES_AT, _CHECK_AT = 8, 64, 96, _FIELDS.size
+_pack_end, _pack_writer, _pack_check = Struct("<7Q").pack_into, Struct("<4Q").pack_into, _CHECK.pack_into
+TAIL_BYTES = _FIELDS.size + _CHECK.size
+
+
+class Tail(NamedTuple):
+    """
+    Where a log ends.
+
+    Attributes:
+        sequence: The number of the last segment.
+        first_entry: The other number in its name.
+        end: Where in it the last save ends.
+        crc: The CRC there.
+        entry: The index of the last entry, which is a batch.
+        value: The index of the last value.
+        zeros_end: Up to where the segment has been filled with zeros.
+        flags: ``FAILED``, ``UNSYNCED``, ``OWNED``, ``FULL``, ``NEEDED``.
+        process: Who has published this.
+        time_ns: When, in nanoseconds since 1970.
+        boot: The publisher's boot id, or 0. It is only a hint: see ``published``.
+        latencies: How many syncs took less than 1 µs, 2 µs, 4 µs, and so on: 8 bytes for each number.
+    """
+
+    sequence: int
+    first_entry: int
+    end: int
+    crc: int
+    entry: int
+    value: int
+    zeros_end: int
+    flags: int
+    process: int
+    time_ns: int
+    boot: int
+    latencies: bytes
+
+    @property
+    def first_needed(self) -> int:
+        """See ``NEEDED``."""
+        return self.flags >> NEEDED_SHIFT
+
+
+NOTHING = Tail(0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, bytes(8 * LATENCIES))
+
+
+class TailWriter:
+    """
+    Publishes one tail after another. That is part of each commit, so it encodes them in place.
+
+    Attributes:
+        file: Where to write, or ``None``.
+        segment, entry, flags: The fields that ``commit`` takes no argument for.
+        data: What was published last.
+        latencies: A view of that field in ``data``.
+    """
+
+    is_optional = False
+    """Whether the log works without the file, so that errors are ignored."""
+
+    def __init__(self, file: File | None = None, latencies: bytes = NOTHING.latencies) -> None:
+        self.file, self.segment, self.entry, self.flags = file, (0, 0), 0, 0
+        self.data = bytearray(_MAGIC.ljust(_LATENCIES_AT, b"\0") + latencies + bytes(_CHECK.size))
+        self._view = memoryview(self.data)
+        self._fields = self._view[:_CHECK_AT]
+        self.latencies = self._fields[_LATENCIES_AT:]
+        self._process, self._boot = os.getpid(), processes.boot_id()
+
+    def commit(
+        self, end: int, value: int, sync_s: float | None, time_ns: int = 0, crc: int = 0, zeros_end: int = 0
+    ) -> None:
+        """Publish the end of the log. ``sync_s`` is 0 for a commit without a sync, and ``None`` if there was none."""
+        file, data, flags, (sequence, first) = self.file, self.data, self.flags, self.segment
+        if sync_s is not None:
+            bucket = int(sync_s * 1e6).bit_length()
+            at = _LATENCIES_AT + 8 * (bucket if bucket < LATENCIES else LATENCIES - 1)
+            if data[at] < 0xFF:  # the low byte of the count
+                data[at] += 1
+            else:
+                _COUNT.pack_into(data, at, _COUNT.unpack_from(data, at)[0] + 1)
+            flags = flags if sync_s else flags | UNSYNCED
+        _pack_end(data, _END_AT, sequence, first, end, crc, self.entry, value, zeros_end or end)
+        _pack_writer(data, _WRITER_AT, flags, self._process, time_ns or time.time_ns(), self._boot)
+        _pack_check(data, _CHECK_AT, crc32(self._fields))
+        try:
+            if file:
+                file.fs.pwrite(file.fd, self._view, 0)
+        except OSError as error:
+            if not self.is_optional or is_from_handler(error):
+                raise
+
+
+def publish_failure(file: File, last: bytes | None, flags: int = 0) -> None:
+    """Publish that the log has stopped at the tail ``last``. The disk may have failed, so errors are ignored."""
+    tail = decode_tail(last or b"") or NOTHING
+    writer = TailWriter(file, tail.latencies)
+    writer.segment, writer.entry, writer.flags = tail[:2], tail.entry, flags | FAILED | tail.flags & NEEDED
+    with suppress(OSError):
+        writer.commit(tail.end, tail.value, None, tail.time_ns, tail.crc, tail.zeros_end)
+
+
+def decode_tail(data: bytes) -> Tail | None:
+    """Parse a tail file. Return ``None`` if it is empty or torn."""
+    if len(data) < TAIL_BYTES or _CHECK.unpack_from(data, _CHECK_AT)[0] != crc32(data[:_CHECK_AT]):
+        return None
+    magic, *fields = _FIELDS.unpack_from(data)
+    return Tail._make(fields) if magic == _MAGIC else None
+
+
+class PublishedEnd:
+    """
+    The ``limit`` of a reader that returns only what is durable (rule 9 of shared_writer).
+
+    A power cut or a copy can leave any earlier tail behind. So the tail applies only while a writer is alive, or if the
+    segments agree with it. Otherwise every complete save may be read, and ``refresh`` makes them durable.
+    """
+
+    def __init__(self, fs: FileSystem, path: Path) -> None:
+        self._fs, self._path = fs, path
+        self.tail: Tail | None = None
+        self.applies = False
+
+    def refresh(self) -> tuple[int, int] | None:
+        """Read the tail file again. Return the segment and the offset at which to stop, if there are any."""
+        fs, path = self._fs, self._path
+        while True:
+            is_live = has_shared_writer(fs, path)  # first: a writer takes this lock after it has published
+            self.tail = tail = read_tail(path / TAIL, fs)
+            self.applies = tail is not None and (is_live or _is_current(fs, path, tail))
+            if tail is None or self.applies:
+                return tail and (tail.sequence, tail.end)
+            if not tail.flags & UNSYNCED:
+                _sync_last_segment(fs, path)
+            if tail == read_tail(path / TAIL, fs):  # otherwise a writer has opened the log meanwhile
+                return None
+
+
+def published(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> Tail | None:
+    """Return the end up to which a log may be read, or ``None`` if every complete save in it may be."""
+    end = PublishedEnd(fs, path)
+    return end.tail if end.refresh() else None
+
+
+def has_shared_writer(fs: FileSystem, path: Path) -> bool:
+    try:
+        return probe.is_locked(fs, path / TAIL)
+    except FileNotFoundError:
+        return False
+
+
+def is_from_this_boot(tail: Tail) -> bool:
+    """Return whether a tail was certainly published since the last boot."""
+    return tail.boot == processes.boot_id() != 0
+
+
+def _is_current(fs: FileSystem, path: Path, tail: Tail) -> bool:
+    """Return whether nothing was acknowledged after the tail of a log that has no writer."""
+    name, around = SegmentName(tail.sequence, tail.first_entry), _read_around(fs, path, tail)
+    is_at_end = around[8:] == bytes(8)
+    if is_from_this_boot(tail) or (tail.flags & FAILED and tail.boot == processes.boot_id()):
+        return is_at_end or not _was_continued(fs, path, name, Position(tail.end, tail.crc))
+    return is_at_end and any(around) and not tail.flags & UNSYNCED
+
+
+def is_latest(fs: FileSystem, path: Path, tail: Tail) -> bool:
+    """Return whether a tail is not outdated. Unlike in ``published``, it may be ahead of what is durable."""
+    return _read_around(fs, path, tail)[8:] == bytes(8) or has_shared_writer(fs, path) or _is_current(fs, path, tail)
+
+
+def _read_around(fs: FileSystem, path: Path, tail: Tail) -> bytes:
+    with suppress(FileNotFoundError), File(fs, path / str(SegmentName(*tail[:2])), READ) as file:
+        return file.read(max(tail.end - 8, 0), 16)
+    return b""
+
+
+def _was_continued(fs: FileSystem, path: Path, name: SegmentName, end: Position) -> bool:
+    """Return whether more follows a published end than the one save that a killed or failed writer can leave."""
+    names = [later for later in list_segments(fs, path) if later >= name]
+    if names[:1] != [name]:
+        return bool(names)
+    saves = len(names) - 1  # the head of each later segment is one
+    for each, start in zip(names, (end, Position(0, None)), strict=False):
+        with suppress(FileNotFoundError), File(fs, path / str(each), READ) as file:
+            saves += len(list(islice(Decoder(file.read, file.size(), start), each != name, 2)))
+    return saves > 1
+
+
+def _sync_last_segment(fs: FileSystem, path: Path) -> None:
+    """Make the last save of a killed writer durable before a reader returns it."""
+    for name in list_segments(fs, path)[-1:]:
+        try:
+            with File(fs, path / str(name), READ) as file:
+                file.sync()
+        except OSError as error:  # read-only volumes refuse, and have nothing to sync
+            if error.errno in (None, errno.EIO):
+                raise
+
+
+def read_tail(path: Path, fs: FileSystem = OPERATING_SYSTEM) -> Tail | None:
+    """Return what a file says, whenever that was published, or ``None``."""
+    try:
+        with File(fs, path, READ) as file:
+            for _ in range(3):  # a write may be under way
+                if tail := decode_tail(file.read(0, TAIL_BYTES)):
+                    return tail
+    except (FileNotFoundError, IsADirectoryError):
+        pass
+    return None

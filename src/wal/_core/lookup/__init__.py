@@ -1,0 +1,1 @@
+"""Reading entries by index. Start with ``entries``."""

@@ -1,0 +1,256 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+Reading entries by index.
+
+The first lookup scans the log to build its index (see ``index``), unless recovery has done that. Later ones scan only
+what was written since, and a writer skips most of that (see ``stretches``).
+
+A single entry is read by itself. If its span is asked for repeatedly, all of that is verified and cached (see
+``recent``), but only while the writer's lock keeps the segment from being purged.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from itertools import chain
+from pathlib import Path
+from typing import Any, Generic, NamedTuple
+
+from ..._calls import raise_interrupt
+from ..._disk.files import READ, File, FileSystem
+from ..._disk.forks import call_in_child
+from ..._disk.threads import RLock
+from ..._errors import CorruptionError, RecordDecodeError
+from ..._options import check_range
+from ..engine.saves import Limit, retry_if_purged
+from ..records import EntryT, RecordRegistry, entry_size, resolve_registry
+from ..recovery.head import segments_with, start_reading
+from ..recovery.index import EntryIndex, Span
+from ..recovery.replay import Replay
+from ..recovery.runs import EntryRun, split_block, unmarshal_run
+from ..recovery.stretches import Stretches
+from ..segment.decoder import LONGEST_CHUNK, Block, read_into
+from ..segment.lookup import read_entry
+from .recent import RecentEntries
+
+PAGE_BYTES = 1 << 18
+
+_FEW_ENTRIES = 256
+"""A longer range bypasses the cache."""
+
+_Piece = tuple[EntryRun, int, int]
+"""A run, and the range of indexes to take from it."""
+
+
+class Writer(NamedTuple):
+    """
+    What a log's writer knows about it.
+
+    Attributes:
+        limit: Returns where its completed saves end.
+        version: Returns the sequence number of its oldest locked segment and its ``LogState.generation``, or ``None``
+            once it is closed. While that stays the same, the entries in the locked segments do.
+        stretches: What it has appended.
+    """
+
+    limit: Limit
+    version: Callable[[], tuple[int, int] | None]
+    stretches: Stretches
+
+
+class EntryReader(Generic[EntryT]):
+    """Reads the entries after ``start`` by index, continuing from a finished ``replay`` if any. Thread-safe."""
+
+    def __init__(
+        self,
+        fs: FileSystem,
+        path: Path,
+        start: int | None = None,
+        registry: RecordRegistry[EntryT, Any] | None = None,
+        writer: Writer | None = None,
+        replay: Replay | None = None,
+    ) -> None:
+        self._fs = fs
+        self._path = path
+        self._start = start
+        self._registry: RecordRegistry[EntryT, Any] = resolve_registry(registry)
+        self._writer = writer
+        self._recent = RecentEntries()
+        self._lock = RLock()  # reentrant, since a signal handler may ask for an entry, too
+        self._replay = replay
+        call_in_child(self, EntryReader._reset)  # another thread may have been reading
+
+    def _reset(self) -> None:
+        self._lock, self._replay = RLock(), None
+
+    @property
+    def first_index(self) -> int:
+        with self._lock:
+            index = self._catch_up().index
+            self._forget_purged(index)
+            return index.first_index
+
+    def _forget_purged(self, index: EntryIndex) -> None:
+        while index.first_index <= index.last_index:
+            span = index.find(index.first_index)
+            with suppress(FileNotFoundError), File(self._fs, span.path, READ):
+                return
+            index.forget(span.sequence)
+
+    @property
+    def last_index(self) -> int:
+        with self._lock:
+            replay = self._catch_up()
+            replay.check_certain(max(replay.index.last_index, replay.rules.last_snapshot + 1))
+            return replay.index.last_index
+
+    def entries(self, lo: int, hi: int, max_size: int | None = None) -> list[EntryT]:
+        recent = self._recent
+        version = self._writer.version() if self._writer else None  # before the index, which must not be older
+        if hi == lo + 1 and recent.version == version and (record := recent.records.get(lo)):
+            try:
+                if (entry := self._registry.entry_codec.unmarshal(record)).index == lo:
+                    return [entry]
+            except Exception as error:
+                raise_interrupt(error)
+        with self._lock:
+            parts = self._read(self._index_with(lo, hi), lo, hi, version)
+            return limited(chain.from_iterable(parts), max_size)
+
+    def page(self, lo: int, hi: int) -> list[EntryT]:
+        """Like ``entries``, but stop after about ``PAGE_BYTES`` of the log, which takes no ``size()`` calls."""
+        found: list[EntryT] = []
+        size = 0
+        with self._lock:
+            for run, start, stop in self._find(self._index_with(lo, hi), lo, hi):
+                found += run.decode(self._registry.entry_codec, start, stop)
+                size += run.block.offsets[run.numbers[-1] + 1] - run.offset(start)
+                if size >= PAGE_BYTES:
+                    break
+        return found
+
+    def marshalled(self, index: int) -> bytes:
+        """Return the stored bytes of an entry."""
+        with self._lock:
+            [(run, _, _)] = self._find(self._index_with(index, index + 1), index, index + 1)
+            return run.marshalled(index, index + 1)[0]
+
+    def _index_with(self, lo: int, hi: int) -> EntryIndex:
+        """Return the index, or raise if it lacks these entries."""
+        replay = self._catch_up()
+        check_range(lo, hi, replay.index.first_index, replay.index.last_index)
+        if lo < hi:
+            replay.check_certain(lo)
+        return replay.index
+
+    def _read(self, index: EntryIndex, lo: int, hi: int, version: tuple[int, int] | None) -> Iterable[list[EntryT]]:
+        """Return entries in parts, the cheapest way. If a shortcut fails, the decoder finds out why."""
+        codec, remember = self._registry.entry_codec, False
+        if 0 < hi - lo <= _FEW_ENTRIES:
+            if self._recent.version != version or self._recent.index_version is not index.version:
+                self._recent = RecentEntries(version, index.version)
+            if not (records := self._recent.get(lo, hi)):
+                span = index.find(lo)
+                remember = (
+                    version is not None and span.sequence >= version[0] and self._recent.note_miss(span.first_index)
+                )
+                records = self._read_one(span, lo) if hi - lo == 1 and not remember else None
+            if records and (entries := unmarshal_run(codec, records, lo)):
+                return [entries]
+        return (run.decode(codec, start, stop) for run, start, stop in self._find(index, lo, hi, remember))
+
+    def _read_one(self, span: Span, index: int) -> list[bytes] | None:
+        if span.is_consecutive and not span.is_stretch:
+            with suppress(FileNotFoundError), File(self._fs, span.path, READ) as file:
+                record = read_entry(file.read, span.start, span.end, span.first_index, index)
+                return None if record is None else [record]
+        return None
+
+    def _find(self, index: EntryIndex, lo: int, hi: int, remember: bool = False) -> Iterator[_Piece]:
+        at = lo
+        while at < hi:
+            span = index.find(at)
+            try:
+                if span.is_stretch:
+                    index.divide(span, self._read_runs(span, LONGEST_CHUNK))
+                    continue
+                runs = list(self._read_runs(span, span.end))
+            except FileNotFoundError:
+                index.forget(span.sequence)
+                check_range(lo, hi, index.first_index, index.last_index)
+                raise
+            if remember and self._replay:
+                with suppress(RecordDecodeError):  # it may concern only entries that were not asked for
+                    self._replay.check_certain(first := max(span.first_index, index.first_index))
+                    for run, start, stop in _select(runs, span, first, span.next_index):
+                        self._recent.add(start, run.marshalled(start, stop))
+            yield from _select(runs, span, at, min(span.next_index, hi))
+            at = span.next_index
+
+    def _read_runs(self, span: Span, chunk_bytes: int) -> Iterator[EntryRun]:
+        """Verify a span, in blocks of about this size, and yield its runs."""
+        block = Block.at(span.start)
+        with File(self._fs, span.path, READ) as file:
+            size = file.size()
+            while (at := block.offsets[-1]) < span.end:
+                if not read_into(block, file.read, size, min(span.end - at, chunk_bytes)):
+                    raise CorruptionError(span.path, at, "this record was damaged after the log was indexed")
+                if block.offsets[-1] >= min(span.end, block.offsets[0] + chunk_bytes):
+                    parts = split_block(block, span.path, self._registry.entry_codec, lambda: 0)  # it has no gap
+                    yield from (part for part in parts if isinstance(part, EntryRun))
+                    block = Block.at(block.position(-1))
+
+    def _catch_up(self) -> Replay:
+        replay = self._replay
+        if replay and self._writer and self._writer.limit() == replay.place:
+            return replay
+        return retry_if_purged(self._scan)
+
+    def _scan(self) -> Replay:
+        known, self._replay = self._replay, None  # if this is interrupted, the next call starts over
+        fs, path = self._fs, self._path
+        replay = known or Replay(*start_reading(fs, path, None, self._registry, segments_with(fs, path, self._start)))
+        segment = replay.reader.name
+        for stretch in self._writer.stretches.after(*replay.place) if self._writer else ():
+            replay.skip(stretch)
+        written = self._writer.limit() if self._writer else None
+        replay.scan(until=written)
+        replay.snapshots.clear()
+        # Without these checks, damage would look like the end of the log.
+        if written and replay.place < written:
+            raise CorruptionError(replay.reader.path, replay.place[1], "this save was damaged after it was written")
+        if known is None and not written:
+            replay.reader.check_end()
+        if replay.reader.name != segment:  # nobody reports a purge, so look for one whenever the index grows
+            replay.reader.forget_earlier_segments()
+            self._forget_purged(replay.index)
+        self._replay = replay
+        return replay
+
+
+def _select(runs: list[EntryRun], span: Span, lo: int, hi: int) -> list[_Piece]:
+    """Return the pieces of a span's runs that make up a range. Of entries with the same index, the last one wins."""
+    pieces = []
+    for run in reversed(runs):
+        if run.unplaced:
+            raise run.unplaced
+        if run.first < hi <= run.stop:
+            pieces.append((run, max(run.first, lo), hi))
+            if (hi := run.first) <= lo:
+                return pieces[::-1]
+    raise CorruptionError(span.path, span.start.offset, f"entry {hi - 1} has disappeared since the log was indexed")
+
+
+def limited(entries: Iterable[EntryT], max_size: int | None) -> list[EntryT]:
+    """Return the first entries, up to this many bytes in total, but at least one."""
+    if max_size is None:
+        return list(entries)
+    found: list[EntryT] = []
+    size = 0
+    for entry in entries:
+        size += entry_size(entry)
+        if size > max_size and found:
+            break
+        found.append(entry)
+    return found

@@ -1,0 +1,143 @@
+# SPDX-License-Identifier: Apache-2.0
+"""``read_wal``: open a log for appending, and return its contents."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from typing import Any, Generic, Literal, NamedTuple, Unpack, overload
+
+from .._codec.messages import warn_caller
+from .._errors import WALNotFoundError
+from .._locations import local_path
+from .._options import flag
+from .engine.directory import list_segments
+from .engine.locks import wait_for_owner
+from .local import LocalBackend
+from .options import Options, Settings
+from .records import EntryT, NewEntryT, NewStateT, RecordRegistry, Snapshot, StateT, snapshot_index
+from .recovery.opening import Opened, create_if_missing, open_log
+from .recovery.runs import EntryList
+from .save.marshal import Marshaller
+from .wal import WAL
+
+
+class OpenedLog(NamedTuple, Generic[EntryT, StateT]):
+    """
+    The result of ``read_wal``.
+
+    Attributes:
+        wal: The log, ready for appending. Close it when you are done.
+        metadata: The bytes that it was created with.
+        state: The last hard state, or the registered class's ``empty()``.
+        entries: The entries after the snapshot, without those that were replaced or truncated.
+    """
+
+    wal: WAL[EntryT, StateT]
+    metadata: bytes
+    state: StateT
+    entries: list[EntryT]
+
+
+class LazyOpenedLog(NamedTuple, Generic[EntryT, StateT]):
+    """The result of ``read_wal(lazy=True)``: like ``OpenedLog``, but ``entries`` is a read-only sequence."""
+
+    wal: WAL[EntryT, StateT]
+    metadata: bytes
+    state: StateT
+    entries: Sequence[EntryT]
+
+
+@overload
+def read_wal(  # type: ignore[overload-overlap]  # a list is a sequence, too
+    path: str | os.PathLike[str],
+    snapshot: Snapshot | None = None,
+    *,
+    registry: RecordRegistry[NewEntryT, NewStateT] | None = None,
+    create: bool = False,
+    metadata: bytes = b"",
+    lazy: Literal[False] = False,
+    **options: Unpack[Options],
+) -> OpenedLog[NewEntryT, NewStateT]: ...
+@overload
+def read_wal(
+    path: str | os.PathLike[str],
+    snapshot: Snapshot | None = None,
+    *,
+    registry: RecordRegistry[NewEntryT, NewStateT] | None = None,
+    create: bool = False,
+    metadata: bytes = b"",
+    lazy: bool,
+    **options: Unpack[Options],
+) -> LazyOpenedLog[NewEntryT, NewStateT]: ...
+def read_wal(
+    path: str | os.PathLike[str],
+    snapshot: Snapshot | None = None,
+    *,
+    registry: RecordRegistry[Any, Any] | None = None,
+    create: bool = False,
+    metadata: bytes = b"",
+    lazy: bool = False,
+    **options: Unpack[Options],
+) -> OpenedLog[Any, Any] | LazyOpenedLog[Any, Any]:
+    """
+    Open a log for appending, recovering it if necessary, and return ``(log, metadata, state, entries)``.
+
+    A torn write at the end is moved to a ``.broken`` file. On return, everything in the log is durable.
+
+    >>> log, metadata, state, entries = read_wal("data", create=True)
+    >>> with log:
+    ...     indexes = log.save(None, [Entry(NEXT, b"hello")])
+
+    Args:
+        path: The directory of the log.
+        snapshot: Return only the entries after this snapshot. By default, start at the oldest snapshot in the log, or
+            where it was truncated.
+        registry: The record classes.
+        create: Create the log if there is none, unless ``snapshot`` shows that there should be one.
+        metadata: The metadata of a new log. An existing log keeps its own.
+        lazy: Return the entries as a sequence that reads them from disk on demand. Use it while the log is open.
+        options: ``sync=True``, ``packed=False``, ``segment_bytes=64_000_000``, ``max_record_bytes=10_000_000``,
+            ``save_marks=True``, ``replace``, ``lock_timeout_s=0``, ``observer``, and ``fs``. See ``wal.Options``.
+
+    Raises:
+        WALNotFoundError: There is no log.
+        WALLockedError: Another writer has the log open.
+        WALExistsError: The log was created by ``wal.open``, a queue, or a state machine on values.
+        SnapshotNotFoundError: The log lacks this snapshot, or some of the entries after it.
+        RecordDecodeError: The registered classes cannot decode a record.
+        CorruptionError: The log is damaged beyond a torn write. Nothing has changed.
+
+    Warns:
+        RuntimeWarning: No snapshot was given, but the entries start after one, because earlier ones were purged.
+    """
+    directory, start = local_path(path), 0 if snapshot is None else snapshot_index(snapshot)
+    marshaller = Marshaller(registry, Settings(**options))
+    entries = None if flag("lazy", lazy, default=False) else EntryList(after=start)
+    may_create = flag("create", create, default=False) and not start
+
+    def begin() -> Opened:
+        created = create_if_missing(directory, metadata, marshaller) if may_create else None
+        return created or open_log(directory, snapshot, marshaller, entries)
+
+    try:
+        opened = wait_for_owner(begin, marshaller.settings.lock_timeout_s)
+    except WALNotFoundError as error:
+        if error.path == directory and not start:
+            error.reason += ". To create a log, pass create=True"
+        raise
+    try:
+        is_partial = snapshot is None and opened.covered >= max(opened.state.first_entry, 1)  # not just truncated
+        if is_partial and list_segments(marshaller.settings.fs, directory)[0].sequence > 0:
+            warn_caller(
+                f"{directory}: the entries start after snapshot {opened.covered}, because the earlier ones were"
+                " purged. Load that snapshot and pass it to read_wal, or use open_storage, which does both"
+            )
+        backend = LocalBackend(opened)
+        log: WAL[Any, Any] = WAL(backend)
+        if entries is None:
+            return LazyOpenedLog(log, log.metadata, log.state, backend.lazy_entries(opened.covered))
+        return OpenedLog(log, log.metadata, log.state, entries.after(opened.covered))
+    except BaseException:
+        opened.directory.close()
+        raise

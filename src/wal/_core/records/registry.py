@@ -1,0 +1,354 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The registry maps each record type to the application's classes."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Sequence
+from functools import cached_property, partial
+from inspect import isclass, isfunction, signature
+from types import UnionType
+from typing import TYPE_CHECKING, Any, Generic, NoReturn, TypeVar, Union, get_args, get_origin, overload
+
+from ..._codec.classes import field_names
+from ..._codec.messages import redefinition
+from ..._errors import RecordTypeError
+from ..segment.format import RecordType
+from .base import HardState, LogEntry, Record, Snapshot
+from .defaults import CommitState, Entry, EntryT, NewEntryT, NewStateT, SnapshotMarker, StateT
+from .inheritance import find_method
+from .json_record import is_plain_json, json_codec
+
+if TYPE_CHECKING:
+    from typing_extensions import TypeForm
+
+_RecordT = TypeVar("_RecordT", bound=Record)
+
+_BASES: dict[int, type[Any]] = {
+    RecordType.ENTRY: LogEntry,
+    RecordType.STATE: HardState,
+    RecordType.SNAPSHOT: Snapshot,
+}
+INITIAL = b"\n"
+"""Follows a JSON hard state that was the empty one when it was saved. A later version may have other defaults."""
+
+SAVE_ADVICE = "the hard state comes first, and the entries in a list, as in save(state, [entry]) or save(None, [entry])"
+
+_NO_RETURN = "unmarshal has returned None. Make it return the record"
+
+_JSON_RECORD = re.compile(rb'\{"([^"]+)":[{\[]')
+
+
+class RecordCodec:
+    """
+    Serializes the records of one type. Use it rather than their methods, which a field can hide.
+
+    Attributes:
+        declared: What was registered: a class, or a union of entry classes.
+        classes: The same as a tuple.
+        name: The same as text.
+        key: The attribute that the log itself relies on.
+        noun: What messages call a record of this type.
+        checks_round_trip: Whether ``marshal`` itself rejects a record that would be read back changed.
+    """
+
+    def __init__(self, base: type, declared: Any) -> None:
+        self.declared, self._base = declared, base
+        self.classes: tuple[Any, ...] = _members(declared)
+        self.key = "committed" if base is HardState else "index"
+        self.noun = "an entry" if base is LogEntry else "a hard state" if base is HardState else "a snapshot marker"
+        for cls in self.classes:
+            _check_subclass(cls, base)
+        self.name = " | ".join(cls.__name__ for cls in self.classes)
+        self.checks_round_trip = all(map(is_plain_json, self.classes))
+        if len(self.classes) > 1 and base is not LogEntry:
+            raise RecordTypeError(f"a log has only one {base.__name__} class, not {self.name}")
+        if len(self.classes) > 1 and not self.checks_round_trip:
+            raise RecordTypeError(
+                f"the classes in {self.name} must inherit marshal and unmarshal from wal.JSONRecord. For your own"
+                " format, register a common base class whose unmarshal returns the right subclass"
+            )
+
+    def check_fields(self) -> None:
+        """Reject unusable JSON classes. A class decorator runs too early for this: annotations may not resolve yet."""
+        if self.checks_round_trip:
+            json_codec(*self.classes)
+            for cls in self.classes:
+                if self.key not in (field_names(cls) or ()) and not hasattr(cls, self.key):
+                    raise RecordTypeError(missing_key(cls, self.key))
+
+    def check(self, record: object) -> None:
+        """Reject an object that cannot be saved as a record of this type."""
+        if not isinstance(record, self.classes):
+            raise RecordTypeError(f"{record!r:.80} is not of the registered class {self.name}: {self._advise(record)}")
+        if self.key == "index" and not hasattr(record, "index"):
+            raise RecordTypeError(missing_key(type(record), "index"))
+
+    def _advise(self, record: object) -> str:
+        name = type(record).__name__
+        if isinstance(record, self._base):
+            if advice := redefinition(record, self.classes):
+                return advice
+            if self._base is LogEntry and self.checks_round_trip and is_plain_json(type(record)):
+                return f"add it to the union, as in RecordRegistry(entry={self.name} | {name})"
+        elif self._base is not Snapshot and isinstance(record, (LogEntry, HardState, list, tuple, Iterator)):
+            return SAVE_ADVICE
+        elif self.declared is Entry and isinstance(record, (bytes, bytearray, memoryview)):
+            return "wrap it, as in wal.Entry(wal.NEXT, data)"
+        return "pass your classes in a RecordRegistry"
+
+    @cached_property
+    def marshal(self) -> Callable[[Any], bytes]:
+        return json_codec(*self.classes).encode if self.checks_round_trip else _marshal
+
+    @cached_property
+    def unmarshal(self) -> Callable[[bytes], Any]:
+        if self.checks_round_trip:
+            return json_codec(*self.classes).decode
+        method: Callable[[bytes], Any] = find_method(self.classes[0], "unmarshal")
+        if _lacks_classmethod(method):
+            return _refuse_undecorated
+        if self._base is not LogEntry:  # a reader that ignores these may have a stub for the method
+            return method
+
+        def unmarshal(data: bytes) -> Any:
+            if (entry := method(data)) is None:
+                raise TypeError(_NO_RETURN)
+            return entry
+
+        return unmarshal
+
+    def unmarshal_many(self, datas: Sequence[bytes]) -> list[Any]:
+        """Deserialize a run of records. Raise what ``unmarshal`` raises for the first one that it rejects."""
+        if self.checks_round_trip:
+            return json_codec(*self.classes).decode_many(datas)
+        return [*map(self.unmarshal, datas)]
+
+    def explain(self, data: bytes, error: Exception) -> str:
+        """Say why ``unmarshal`` has rejected a record, and what to do about it."""
+        stored = _JSON_RECORD.match(data)
+        if self.checks_round_trip and stored:
+            return str(error)
+        reason = f"{self.name}.unmarshal refused {len(data):,} intact bytes: {error}"
+        if stored:
+            reason = f"it was stored as {stored[1].decode(errors='replace')}, and {reason}"
+        if not self.checks_round_trip and self.declared not in (Entry, CommitState, SnapshotMarker):
+            return f"{reason}. It must read every format that is still in the log"
+        return str(error) if "stored_as" in str(error) else f"{reason}. Pass the registry that the log was written with"
+
+    def is_initial(self, data: bytes | None) -> bool:
+        """Return whether a log with this hard state has only ever had the empty one, which limits no snapshot."""
+        return data is None or (self.checks_round_trip and data.endswith(INITIAL))
+
+    def empty(self) -> Any:
+        """Return the state or the marker of a new log."""
+        try:
+            return (find_method(self.classes[0], "empty") or self.classes[0])()
+        except (TypeError, ValueError) as error:
+            advice = "Give every field a default, or define the class method empty()"
+            raise RecordTypeError(f"a new log needs an empty {self.name}. {advice} ({error})") from error
+
+
+class RecordRegistry(Generic[EntryT, StateT]):
+    """
+    The classes of a log's records. Pass it as ``registry=`` wherever you open or read the log.
+
+    Type checkers infer the types of entries and states from it. A writer copies the registry when it opens the log, so
+    later registrations do not affect it.
+
+    Args:
+        entry: A subclass of ``LogEntry``, or a union of ``JSONRecord`` entries such as ``Put | Delete``.
+        state: A subclass of ``HardState``.
+        snapshot: A subclass of ``Snapshot``.
+
+    Raises:
+        RecordTypeError: A class is abstract, has the wrong base class, or cannot be serialized.
+    """
+
+    # The first overload serves type checkers that do not support TypeForm (PEP 747).
+    @overload
+    def __init__(
+        self: RecordRegistry[NewEntryT, NewStateT],
+        *,
+        entry: type[NewEntryT] = Entry,  # type: ignore[assignment]
+        state: type[NewStateT] = CommitState,  # type: ignore[assignment]
+        snapshot: type[Snapshot] = SnapshotMarker,
+    ) -> None: ...
+    @overload
+    def __init__(
+        self: RecordRegistry[NewEntryT, NewStateT],
+        *,
+        entry: TypeForm[NewEntryT],
+        state: type[NewStateT] = CommitState,  # type: ignore[assignment]
+        snapshot: type[Snapshot] = SnapshotMarker,
+    ) -> None: ...
+    def __init__(self, *, entry: Any = Entry, state: Any = CommitState, snapshot: Any = SnapshotMarker) -> None:
+        self.entry_codec = RecordCodec(LogEntry, entry)
+        self.state_codec = RecordCodec(HardState, state)
+        self.snapshot_codec = RecordCodec(Snapshot, snapshot)
+        for codec in self.entry_codec, self.state_codec, self.snapshot_codec:
+            codec.check_fields()
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        for name, value in state.items():
+            setattr(self, name, value)  # pickles of version 0.1 hold the classes, which go through the properties
+
+    @property
+    def entry(self) -> type[EntryT]:
+        """The class of entries, or a union of classes."""
+        cls: type[EntryT] = self.entry_codec.declared
+        return cls
+
+    @entry.setter
+    def entry(self, cls: type[EntryT]) -> None:
+        self.entry_codec = RecordCodec(LogEntry, cls)
+
+    @property
+    def state(self) -> type[StateT]:
+        """The class of hard states."""
+        cls: type[StateT] = self.state_codec.declared
+        return cls
+
+    @state.setter
+    def state(self, cls: type[StateT]) -> None:
+        self.state_codec = RecordCodec(HardState, cls)
+
+    @property
+    def snapshot(self) -> type[Snapshot]:
+        """The class of snapshot markers."""
+        cls: type[Snapshot] = self.snapshot_codec.declared
+        return cls
+
+    @snapshot.setter
+    def snapshot(self, cls: type[Snapshot]) -> None:
+        self.snapshot_codec = RecordCodec(Snapshot, cls)
+
+    @overload
+    def register(self, type: type[_RecordT]) -> type[_RecordT]: ...
+    @overload
+    def register(self, type: RecordType) -> Callable[[type[_RecordT]], type[_RecordT]]: ...
+    @overload
+    def register(self, type: RecordType, cls: type[_RecordT]) -> type[_RecordT]: ...
+    @overload
+    def register(self, type: UnionType) -> UnionType: ...
+    def register(self, type: Any, cls: Any = None) -> Any:
+        """
+        Use a class for all records of its type, replacing the previous one, and return the class.
+
+        ``register(Put)`` and the bare decorator infer the record type from the base class.
+        ``register(RecordType.ENTRY, Put)`` and the decorator ``register(RecordType.ENTRY)`` state it explicitly.
+        ``wal.register_record`` is this method of the default registry, which applies wherever ``registry=`` is omitted.
+        """
+        if cls is None:
+            return partial(self.register, type) if isinstance(type, int) else self.register(_infer_type(type), type)
+        if type not in _BASES:
+            raise RecordTypeError(f"the record type must be RecordType.ENTRY, STATE, or SNAPSHOT, not {type!r}")
+        setattr(self, RecordType(type).name.lower(), cls)
+        return cls
+
+    def copy(self) -> RecordRegistry[EntryT, StateT]:
+        """Return an independent registry with the same classes."""
+        return RecordRegistry(entry=self.entry, state=self.state, snapshot=self.snapshot)
+
+    def __eq__(self, other: object) -> bool:
+        if not isinstance(other, RecordRegistry):
+            return NotImplemented
+        return (self.entry, self.state, self.snapshot) == (other.entry, other.state, other.snapshot)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return partial(RecordRegistry, entry=self.entry, state=self.state, snapshot=self.snapshot), ()
+
+    def __repr__(self) -> str:
+        entry, state, snapshot = self.entry_codec.name, self.state_codec.name, self.snapshot_codec.name
+        return f"RecordRegistry(entry={entry}, state={state}, snapshot={snapshot})"
+
+
+def _marshal(record: Any) -> Any:
+    if record is None:  # ``check`` has rejected the caller's, so it is what a record was read back as
+        raise TypeError(_NO_RETURN)
+    return record.marshal()
+
+
+def _lacks_classmethod(method: Any) -> bool:
+    """Return whether ``unmarshal`` needs a class before the data, but is not bound to one."""
+    if not isfunction(method):
+        return False
+    parameters = signature(method, follow_wrapped=False).parameters.values()
+    return sum(each.default is each.empty and each.kind <= each.POSITIONAL_OR_KEYWORD for each in parameters) == 2
+
+
+def _refuse_undecorated(data: bytes) -> NoReturn:
+    raise TypeError("unmarshal is not a class method. Decorate it with @classmethod")
+
+
+def has_committed(state: object) -> bool:
+    """Return whether a hard state has a ``committed`` of its own, and not just the 0 that ``HardState`` provides."""
+    owners = [getattr(state, "__dict__", ()), *(vars(cls) for cls in type(state).__mro__ if cls is not HardState)]
+    return hasattr(state, "committed") and any("committed" in each or "__getattr__" in each for each in owners)
+
+
+def missing_key(cls: type, key: str) -> str:
+    """Return the advice for a class without ``index`` or ``committed``. The Go module has getters instead."""
+    advice = f"{cls.__name__} needs a field or a property named {key}"
+    return f"{advice}. The log does not call get_{key}()" if hasattr(cls, f"get_{key}") else advice
+
+
+def resolve_registry(registry: RecordRegistry[Any, Any] | None) -> RecordRegistry[Any, Any]:
+    """Validate a ``registry=`` argument, and apply its default."""
+    if registry is None:
+        return DEFAULT_REGISTRY
+    if not isinstance(registry, RecordRegistry):
+        raise TypeError(f"registry must be a wal.RecordRegistry, not {registry!r:.80}")
+    return registry
+
+
+def _members(declared: Any) -> tuple[Any, ...]:
+    if type(declared).__name__ == "TypeAliasType":  # type Command = Put | Delete
+        return _members(declared.__value__)
+    if get_origin(declared) in (Union, UnionType):
+        return tuple(dict.fromkeys(cls for member in get_args(declared) for cls in _members(member)))
+    return (declared,)
+
+
+def _infer_type(declared: Any) -> RecordType:
+    cls = _members(declared)[0]
+    types = [type for type, base in _BASES.items() if isclass(cls) and issubclass(cls, base)]
+    if len(types) != 1:
+        reason = "it must be a subclass of exactly one of LogEntry, HardState, and Snapshot"
+        raise RecordTypeError(f"cannot infer the record type of {cls!r:.80}: {reason}")
+    return RecordType(types[0])
+
+
+def _check_subclass(cls: object, base: type) -> None:
+    if not isclass(cls):
+        advice = ". For several entry classes, write entry=Put | Delete" if isinstance(cls, (list, tuple, set)) else ""
+        if isclass(origin := get_origin(cls)) and issubclass(origin, base):
+            advice = (
+                f". Records do not store type arguments, so register a subclass: class Concrete({origin.__name__}[...])"
+            )
+        raise RecordTypeError(f"expected a subclass of {base.__name__}, not {cls!r:.80}{advice}")
+    problem = f"{cls.__name__} is not a concrete subclass of {base.__name__}"
+    if not issubclass(cls, base):
+        raise RecordTypeError(f"{problem}. Inherit from it, or decorate the class with @wal.{base.__name__}.register")
+    missing = {name for name in ("marshal", "unmarshal") if find_method(cls, name) is None}
+    missing.update(getattr(cls, "__abstractmethods__", ()))
+    if missing:
+        advice = ", or inherit from wal.JSONRecord" if "marshal" in missing else ""
+        raise RecordTypeError(f"{problem}. Define {' and '.join(sorted(missing))}{advice}")
+
+
+DEFAULT_REGISTRY: RecordRegistry[Any, Any] = RecordRegistry()
+register_record = DEFAULT_REGISTRY.register
+"""Use a class in every log that is opened without a registry. See ``RecordRegistry.register``."""
+
+
+def snapshot_index(snapshot: Any) -> int:
+    """Return the index of a ``snapshot`` argument, or raise ``TypeError`` if it is something else."""
+    if isinstance(snapshot, RecordRegistry):
+        raise TypeError("expected a snapshot, not a RecordRegistry. Pass the registry by keyword: registry=...")
+    index: int | None = getattr(snapshot, "index", None)
+    if index is None and isinstance(snapshot, Snapshot):
+        raise RecordTypeError(missing_key(type(snapshot), "index"))
+    if index is None or callable(index):  # str, bytes and list have an index() method
+        raise TypeError(f"expected a snapshot such as wal.SnapshotMarker(index), not {snapshot!r:.80}")
+    return index

@@ -1,0 +1,1 @@
+"""From segments to the entries that count, and their index. Start with ``opening``."""

@@ -1,0 +1,117 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+The head of a ``WAL`` segment: what a reader that starts there must know about the segments before it::
+
+    CRC  METADATA  [STATE]  [SNAPSHOT]  [TRUNCATE]  [BATCH]
+
+A truncated log repeats its bounds in every head, and a packed log has an empty ``BATCH`` there. Neither record type
+ever appears in a segment whose head lacks it. So a reader that does not know them rejects the head, instead of taking
+such a record for a torn write and removing it.
+"""
+
+from __future__ import annotations
+
+from contextlib import closing, suppress
+from itertools import islice, pairwise
+from pathlib import Path
+from typing import Any
+
+from ..._disk.files import FileSystem
+from ..._errors import CorruptionError, SnapshotNotFoundError
+from ..engine.directory import SegmentName, first_needed, list_segments
+from ..engine.findings import segments_after
+from ..engine.kinds import read_head
+from ..engine.saves import SaveReader
+from ..records import RecordCodec, RecordRegistry, resolve_registry
+from ..segment.format import Payload, RecordType
+from ..segment.truncation import Truncation, decode_truncation
+from ..state import LogState
+from .rules import Rules
+from .runs import unmarshal_record
+
+
+def extensions(state: LogState, *, packed: bool) -> list[Payload]:
+    """Return the records of a head that etcd's format lacks."""
+    records = [state.truncation_record()] if state.first_entry else []
+    return [*records, (RecordType.BATCH, b"")] if packed else records
+
+
+def read_first_entry(fs: FileSystem, path: Path, newest: SegmentName) -> int:
+    """Return ``LogState.first_entry``."""
+    found = read_truncation(fs, path, newest)
+    return found[0].first_index if found else 0
+
+
+def read_truncation(fs: FileSystem, path: Path, newest: SegmentName) -> tuple[Truncation, bytes] | None:
+    """Return the last truncation and marker. This reads the newest segment, or only its head if there is none."""
+    found = None
+    with suppress(CorruptionError, FileNotFoundError, ValueError):  # replay reports these when it gets there
+        if read_head(fs, path, newest).truncation:
+            for block in SaveReader(fs, path, [newest]).blocks():
+                if (number := block.types.rfind(RecordType.TRUNCATE)) >= 0:
+                    found = decode_truncation(block.data[number])
+                if found and (later := block.types.rfind(RecordType.SNAPSHOT)) > number:
+                    found = found[0], block.data[later]
+    return found
+
+
+def starts_empty(fs: FileSystem, path: Path, name: SegmentName) -> bool:
+    """Return whether the head of a segment says that truncation had left no entry."""
+    with suppress(CorruptionError, ValueError):
+        first, last = decode_truncation(read_head(fs, path, name).truncation or b"")[0]
+        return first > last
+    return False
+
+
+def segments_with(fs: FileSystem, path: Path, index: int | None) -> list[SegmentName]:
+    """Like ``segments_after``, but return all segments if the log starts later."""
+    try:
+        return segments_after(fs, path, index)
+    except SnapshotNotFoundError:
+        return segments_after(fs, path, None)
+
+
+def segments_from(fs: FileSystem, path: Path, start: int | None) -> list[SegmentName]:
+    """Like ``segments_after``, except that covered entries, and those dropped by truncation, may be missing."""
+    try:
+        return segments_after(fs, path, start)
+    except (SnapshotNotFoundError, CorruptionError) as error:
+        names = list_segments(fs, path)
+        after_gaps = [later for name, later in pairwise(names) if later.sequence != name.sequence + 1]
+        if start and names and (first := max([names[0], *after_gaps])).first_index == start + 1:
+            return segments_after(fs, path, first)
+        if isinstance(error, CorruptionError):
+            raise
+        names = segments_after(fs, path, None)
+        if first_needed(names, read_first_entry(fs, path, names[-1]) - 1) is None:
+            raise
+        return names
+
+
+def start_reading(
+    fs: FileSystem,
+    path: Path,
+    start: int | None,
+    registry: RecordRegistry[Any] | None,
+    names: list[SegmentName] | None = None,
+) -> tuple[SaveReader, Rules]:
+    """Return a reader and the rules for a pass from a snapshot on, or over all. ``names`` selects the segments."""
+    classes, names = resolve_registry(registry), names or segments_from(fs, path, start)
+    named = min(name.first_index for name in names)
+    for position, name in enumerate(names):
+        # If the log ended at the snapshot, and its marker starts a segment, no earlier segment is needed.
+        is_next = start and position and name.first_index == start + 1
+        if is_next and _opening_marker(SaveReader(fs, path, names[position:]), classes.snapshot_codec) == start:
+            names = names[position:]
+            break
+    complete_after = start if start and named == start + 1 else named
+    return SaveReader(fs, path, names), Rules(classes, start, names[0], complete_after)
+
+
+def _opening_marker(reader: SaveReader, codec: RecordCodec) -> int | None:
+    """Return the index of the snapshot that is the first save after the head of a segment."""
+    with closing(iter(reader)) as saves:
+        save = next(islice(saves, 1, None), None)
+    if not save or (last := save[-1]).type != RecordType.SNAPSHOT:
+        return None
+    return int(unmarshal_record(codec, last.data, reader.path, last.offset).index)

@@ -1,0 +1,132 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+Where the entries of a ``WAL`` are on disk.
+
+Each checkpoint stands for a *span*: the frames that start within ``CHECKPOINT_BYTES`` of it. To find an entry, decode
+its span::
+
+    checkpoints                  1                     130                     255
+    segment     [CRC][METADATA] | [1][2] ... [129]    | [130][131] ... [254]  | [255] ...
+
+An entry that replaces others removes their checkpoints. Within a span, the last entry with an index wins. So the number
+of checkpoints depends on the size of the log, and not on the number of entries or replacements.
+
+A writer's index starts with one long span for each of its ``stretches``, which is divided when it is first read.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import NamedTuple
+
+from ..segment.decoder import Position
+from ..segment.index import CHECKPOINT_BYTES, SegmentIndex
+from .runs import EntryRun
+
+
+class Span(NamedTuple):
+    """The frames that start from ``start`` up to offset ``end``. Entries from ``next_index`` on are elsewhere."""
+
+    path: Path
+    sequence: int
+    start: Position
+    end: int
+    first_index: int
+    next_index: int
+    is_consecutive: bool
+    is_stretch: bool
+
+
+@dataclass(slots=True)
+class _Segment:
+    path: Path
+    end: int = 0  # of its last entry
+    irregular: set[int] = field(default_factory=set)  # the offsets of the spans whose indexes are not consecutive
+    stretches: dict[int, int] = field(default_factory=dict)  # the start and end of those that are still undivided
+
+
+class EntryIndex:
+    """The spans of a log. Not thread-safe."""
+
+    def __init__(self, last_index: int) -> None:
+        self.last_index = last_index
+        self.version = object()  # becomes another one whenever entries are replaced or dropped
+        self._floor = self._last_stop = 0
+        self._checkpoints = SegmentIndex()
+        self._segments: dict[int, _Segment] = {}
+
+    @property
+    def first_index(self) -> int:
+        """The index of the first entry, or of the next one if there is none."""
+        return max(self._checkpoints[0].first_index, self._floor) if self._checkpoints else self.last_index + 1
+
+    def add(self, run: EntryRun, sequence: int) -> None:
+        """Add the next run of the log, which is in the segment with this sequence number."""
+        checkpoints, offsets, numbers = self._checkpoints, run.block.offsets, run.numbers
+        if run.first > self.last_index + 1:  # a snapshot covers the gap, and so everything before it
+            self.truncate(run.first, run.first - 1)
+        elif run.first <= self.last_index:
+            self.version = object()
+        segment, span_end = self._segment(sequence, run.path), 0
+        if checkpoints and (current := checkpoints[-1]).segment == sequence:
+            span_end = current.offset + CHECKPOINT_BYTES
+            if offsets[numbers[0]] < span_end and run.first != self._last_stop:
+                segment.irregular.add(current.offset)
+                if run.first < current.first_index:
+                    checkpoints.add(run.first, *current[1:])
+        while (count := bisect_left(numbers, span_end, key=offsets.__getitem__)) < len(numbers):
+            number = numbers[count]
+            checkpoints.add(run.starts[count], sequence, offsets[number], run.block.crcs[number])
+            span_end = offsets[number] + CHECKPOINT_BYTES
+        segment.end = offsets[numbers[-1] + 1]
+        self._floor, self.last_index, self._last_stop = min(self._floor, run.first), run.stop - 1, run.stop
+
+    def add_stretch(self, path: Path, sequence: int, start: Position, end: int, last: int) -> None:
+        """Add the next entries up to ``last`` as one span, which must be at least ``CHECKPOINT_BYTES`` long."""
+        self._checkpoints.add(self.last_index + 1, sequence, start.offset, start.crc or 0)
+        segment = self._segment(sequence, path)
+        segment.end = segment.stretches[start.offset] = end
+        self.last_index, self._last_stop = last, last + 1
+
+    def divide(self, stretch: Span, runs: Iterable[EntryRun]) -> None:
+        """Replace the span of a stretch with ordinary ones, given its runs."""
+        finer = EntryIndex(stretch.first_index - 1)
+        for run in runs:
+            finer.add(run, stretch.sequence)
+        finer._checkpoints.drop_after(stretch.next_index - 1)
+        self._checkpoints.refine(finer._checkpoints)
+        del self._segments[stretch.sequence].stretches[stretch.start.offset]
+
+    def _segment(self, sequence: int, path: Path) -> _Segment:
+        return self._segments.get(sequence) or self._segments.setdefault(sequence, _Segment(path))
+
+    def truncate(self, first: int, last: int) -> None:
+        """Drop the entries outside a range."""
+        self._checkpoints.drop_after(last if first <= last else 0)
+        self._checkpoints.drop_before(first)
+        if (first, last) != (self._floor, self.last_index):  # each head of a truncated log repeats its bounds
+            self.version = object()
+        self._floor, self.last_index = first, last
+        self._prune_segments()
+
+    def forget(self, sequence: int) -> None:
+        """Drop the entries in a segment that was purged, and all before them."""
+        self._checkpoints.drop_segments(sequence)
+        self._prune_segments()
+
+    def _prune_segments(self) -> None:
+        if not self._checkpoints:
+            self._segments.clear()
+        while self._segments and (oldest := next(iter(self._segments))) < self._checkpoints[0].segment:
+            del self._segments[oldest]
+
+    def find(self, index: int) -> Span:
+        """Return the span that holds an entry."""
+        (first, sequence, offset, crc), following = self._checkpoints.find(index)
+        segment, start, stop = self._segments[sequence], Position(offset, crc), following or self.last_index + 1
+        end = segment.stretches.get(offset) or min(offset + CHECKPOINT_BYTES, segment.end)
+        is_consecutive, is_stretch = offset not in segment.irregular, offset in segment.stretches
+        return Span(segment.path, sequence, start, end, first, stop, is_consecutive, is_stretch)

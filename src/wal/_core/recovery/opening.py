@@ -1,0 +1,137 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Creating a log, and recovering one for appending."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from ..._disk.files import make_directories, remove_directories, sync_parent
+from ..._errors import RecordTypeError, WALExistsError, WALLockedError
+from ..._locations import check_not_a_store
+from ..engine.directory import LogDirectory, SegmentName, list_segments
+from ..engine.findings import forget_witness, had_log
+from ..engine.kinds import check_not_shared, check_not_split
+from ..engine.repair import RepairReport, truncate_tail
+from ..records import Snapshot, snapshot_index
+from ..save.marshal import Marshaller
+from ..segment.encoder import Encoder, rewrite_unsynced
+from ..state import LogState
+from .head import extensions, segments_from, start_reading
+from .replay import Replay
+from .runs import EntryList
+
+
+class Opened(NamedTuple):
+    """
+    A log that is locked and ready for appending. If building its ``WAL`` fails, close ``directory``.
+
+    Attributes:
+        encoder: Appends to the last segment.
+        snapshots: The markers of the snapshots at which it can be opened.
+        full_at: The size at which the last segment is full. 0 if it has no save marks, like one from a Go program: a
+            torn write after such records would look like damage, so the log continues in a new segment.
+        repaired: What recovery removed, or ``None``.
+        start: The snapshot at which it was opened.
+        covered: The index after which the recovered entries start.
+        replay: The scan that recovered it.
+    """
+
+    marshaller: Marshaller
+    directory: LogDirectory
+    encoder: Encoder
+    state: LogState
+    metadata: bytes
+    snapshots: list[Any]
+    full_at: int
+    repaired: RepairReport | None = None
+    start: Snapshot | None = None
+    covered: int = 0
+    replay: Replay | None = None
+
+
+def create_log(path: Path, metadata: bytes, marshaller: Marshaller) -> Opened:
+    """Create a log, durably. If this raises, nothing has changed. See ``WAL.create``."""
+    settings, metadata = marshaller.settings, marshaller.check_bytes("metadata", metadata)
+    empty = marshaller.registry.snapshot_codec.empty()
+    if snapshot_index(empty) != 0:
+        raise RecordTypeError(f"the empty snapshot marker must have index 0, but it is {empty!r:.80}")
+    marker = marshaller.marshal_snapshot(empty)
+    marshaller.packed = settings.packed
+    fs, state = settings.fs, LogState(marker=marker[1])
+    head, marked = [marker, *extensions(state, packed=settings.packed)], settings.save_marks or settings.packed
+    check_not_a_store(path)
+    made = make_directories(fs, path)
+    try:
+        directory = LogDirectory(fs, path)
+    except WALLockedError:
+        raise  # the directory is in use
+    except BaseException:
+        remove_directories(fs, made)
+        raise
+    try:
+        if list_segments(fs, path):
+            raise WALExistsError(path, "a log already exists here. Open it with WAL.open or read_wal")
+        check_not_split(fs, path)
+        directory.remove_temporary_files()
+        forget_witness(fs, path)  # of an earlier log
+        sync_parent(fs, path)
+        encoder = directory.start_segment(SegmentName(0, 0), 0, metadata, head, marked=marked)
+        return Opened(marshaller, directory, encoder, state, metadata, [empty], settings.segment_bytes)
+    except BaseException:
+        remove_directories(fs, made[-1:])  # while it is locked
+        directory.close()
+        remove_directories(fs, made[:-1])  # on Windows, its name can remain until it is closed
+        raise
+
+
+def create_if_missing(path: Path, metadata: bytes, marshaller: Marshaller) -> Opened | None:
+    """Like ``create_log``, but return ``None`` if there is a log, or one was lost: a new one would hide that."""
+    if had_log(fs := marshaller.settings.fs, path):
+        return None
+    try:
+        return create_log(path, metadata, marshaller)
+    except WALExistsError:
+        if had_log(fs, path):  # another process was faster
+            return None
+        raise
+
+
+def open_log(path: Path, snapshot: Snapshot | None, marshaller: Marshaller, entries: EntryList | None = None) -> Opened:
+    """Lock and recover a log, and collect its ``entries`` if given. On return, everything in it is durable."""
+    settings = marshaller.settings
+    fs, start = settings.fs, None if snapshot is None else snapshot_index(snapshot)
+    check_not_shared(fs, path)
+    directory = LogDirectory(fs, path)
+    try:
+        names = segments_from(fs, path, start)
+        directory.open_segments(names)  # from now on, none of them can be purged
+        directory.remove_temporary_files()
+        directory.sync()
+
+        replay = Replay(*start_reading(fs, path, start, marshaller.registry, names))
+        replay.scan_to_end(entries)
+        covered = replay.find_start()
+
+        decoder, (_, file) = replay.reader.segment, directory.newest
+        repaired = truncate_tail(file, decoder.end.offset, replay.tail) if replay.tail else None
+        rewrite_unsynced(file, decoder)
+
+        marshaller.packed = replay.packed
+        marked = settings.save_marks or bool(extensions(replay.log_state, packed=replay.packed))
+        return Opened(
+            marshaller,
+            directory,
+            Encoder(file, decoder.end.offset, decoder.end.crc or 0, marked=marked),
+            replay.log_state,
+            replay.rules.metadata or b"",
+            replay.valid_snapshots(),
+            full_at=settings.segment_bytes if decoder.marked or not marked else 0,
+            repaired=repaired,
+            start=snapshot,
+            covered=covered,
+            replay=replay,
+        )
+    except BaseException:
+        directory.close()
+        raise

@@ -1,0 +1,191 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+Replay: scanning a log run by run, to index its entries and to collect them for recovery. See ``rules`` for which count.
+
+Only the entries that are returned need their class. An unplaced run (see ``runs``) is assumed to have the next indexes,
+which are the greatest that it can have. It may instead have replaced any entry, so every entry up to its end is
+uncertain until it is dropped, and returning one is an error.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Generic, NamedTuple
+
+from ..._errors import CorruptionError, RecordDecodeError, SnapshotNotFoundError, TornWriteError
+from ..engine.directory import SegmentName
+from ..engine.saves import SaveReader
+from ..records import EntryT, StateT
+from ..segment.format import RecordType
+from ..segment.index import CHECKPOINT_BYTES
+from ..state import LogState
+from .index import EntryIndex
+from .rules import Rules
+from .runs import EntryList, EntryRun, split_block
+from .stretches import Stretch
+
+
+class LogRecord(NamedTuple):
+    """
+    A record, and where it is on disk.
+
+    Attributes:
+        type: ``METADATA``, ``ENTRY``, ``STATE``, ``SNAPSHOT``, or ``TRUNCATE``.
+        value: Bytes for the metadata, a ``Truncation`` for ``TRUNCATE``, and otherwise one of the registered classes.
+        path: The segment.
+        offset: The offset of its frame. In a packed log, the entries of a save share a frame.
+    """
+
+    type: RecordType
+    value: Any
+    path: Path
+    offset: int
+
+
+class LogContents(NamedTuple, Generic[EntryT, StateT]):
+    """
+    The contents of a log.
+
+    Attributes:
+        metadata: The bytes that the log was created with.
+        state: The last hard state, or the registered class's ``empty()``.
+        entries: The entries after the snapshot at which reading started.
+        tail: The torn write at the end, if there is one.
+    """
+
+    metadata: bytes
+    state: StateT
+    entries: list[EntryT]
+    tail: TornWriteError | None
+
+
+class Replay:
+    """One resumable scan of a log, from where ``start_reading`` has left the reader and the rules."""
+
+    def __init__(self, reader: SaveReader, rules: Rules) -> None:
+        self.reader, self.rules = reader, rules
+        self.index = EntryIndex(rules.last_entry)
+        self.snapshots: list[Any] = []
+        self.outdated: set[int] = set()  # the snapshots that cover an entry which was saved after their marker
+        self.packed = False
+        self.tail: TornWriteError | None = None
+        self.last_entry_segment: SegmentName | None = None  # the newest that holds an entry, even a dropped one
+        self._last_run: EntryRun | None = None
+        self._uncertain_to = 0
+        self._unplaced: RecordDecodeError | None = None  # why the entries up to that index are uncertain
+
+    def scan(self, entries: EntryList | None = None, until: tuple[int, int] | None = None) -> None:
+        """Apply and index the new saves, up to a ``place`` if given. Entries become objects only for a list."""
+        reader, rules = self.reader, self.rules
+        reader.limit = lambda: until
+        for block in reader.blocks():
+            self.packed = self.packed or RecordType.BATCH in block.types
+            for part in split_block(block, reader.path, rules.registry.entry_codec, lambda: rules.last_snapshot):
+                if isinstance(part, int):
+                    self._add_record(block.types[part], block.data[part], block.offsets[part], entries)
+                else:
+                    self._add_run(part, entries)
+
+    def _add_run(self, run: EntryRun, entries: EntryList | None) -> None:
+        rules = self.rules
+        if run.unplaced:
+            run.place_at(rules.last_index + 1)
+            if self._uncertain_to <= max(rules.start or 0, rules.first_entry - 1):  # no earlier one needs reporting
+                self._unplaced = run.unplaced
+        self._uncertain_to = run.stop - 1 if run.unplaced else min(self._uncertain_to, run.first - 1)
+        self._last_run, self.last_entry_segment = run, self.reader.name
+        if run.first < rules.marked.stop:
+            self.outdated.update(marker.index for marker in self.snapshots if marker.index >= run.first)
+        rules.add_entries(run.first, run.stop - 1, run.path, run.block.offsets[run.numbers[0]])
+        self.index.add(run, self.reader.name.sequence)
+        if entries:
+            entries.add(run, rules.registry.entry_codec)
+
+    def _add_record(self, type: int, data: bytes, offset: int, entries: EntryList | None) -> None:
+        _, kept, marker = self.rules.apply(type, data, self.reader.name, self.reader.path, offset)
+        if marker is not None:
+            self.snapshots.append(marker)
+        if kept:
+            uncertain_to = min(self._uncertain_to, kept.last_index)
+            self._uncertain_to = uncertain_to if uncertain_to >= kept.first_index else 0
+            self.index.truncate(*kept)
+            if entries:
+                entries.truncate(*kept)
+
+    def skip(self, stretch: Stretch) -> None:
+        """Scan up to a stretch, and index what is left of it without reading that."""
+        reader, rules = self.reader, self.rules
+        if self.place < (start := (stretch.sequence, stretch.start.offset)):
+            self.scan(until=start)
+        is_within = start <= self.place <= (stretch.sequence, stretch.end.offset - CHECKPOINT_BYTES)
+        if is_within and rules.last_entry + 1 in stretch.entries:
+            position, last = reader.segment.end, stretch.entries[-1]
+            rules.add_entries(rules.last_entry + 1, last, reader.path, position.offset)
+            rules.last_snapshot = max(rules.last_snapshot, stretch.last_snapshot)
+            self.index.add_stretch(reader.path, stretch.sequence, position, stretch.end.offset, last)
+            reader.segment.end = stretch.end
+
+    def scan_to_end(self, entries: EntryList | None = None) -> None:
+        """Scan the whole log and check how it ends. A ``CorruptionError`` carries the entries before the damage."""
+        try:
+            self.scan(entries)
+            self.tail = self.reader.check_end()
+            if entries:
+                with suppress(SnapshotNotFoundError):  # ``find_start`` reports that
+                    entries.after(self.rules.find_start(self.reader.directory))  # fail before anything is repaired
+        except CorruptionError as error:
+            if entries:
+                with suppress(RecordDecodeError):
+                    entries.after(0)
+            error.entries = entries.after(0) if entries else []
+            raise
+
+    def find_start(self) -> int:
+        """
+        Return the index after which the recovered entries start. By default, that is as early as possible.
+
+        Raises:
+            SnapshotNotFoundError: The log lacks the snapshot, or some of the entries after it.
+            RecordDecodeError: The hard state or the last entry cannot be decoded, or the entries are uncertain.
+        """
+        start = self.rules.find_start(self.reader.directory)
+        self.check_certain(start + 1)
+        _ = self.rules.state  # fail before anything is repaired
+        run, last, self._last_run = self._last_run, self.rules.last_entry, None
+        if run and last > start and run.first <= last < run.stop:  # a lazy open must notice a wrong registry, too
+            run.decode(self.rules.registry.entry_codec, last, last + 1)
+        return start
+
+    def check_certain(self, first: int) -> None:
+        """Raise ``RecordDecodeError`` if an unplaced run may hold, or may have replaced, an entry from this one on."""
+        if self._unplaced and first <= self._uncertain_to:
+            raise self._unplaced.with_traceback(None)
+
+    def valid_snapshots(self) -> list[Any]:
+        """Return the markers of the snapshots at which the scanned log can be opened."""
+        valid = [marker for marker in self.snapshots if self.can_start_at(marker.index)]
+        marshal = self.rules.registry.snapshot_codec.marshal
+        if len(valid) > 1 and 0 < valid[0].index == valid[1].index and marshal(valid[0]) == marshal(valid[1]):
+            del valid[0]  # salvage starts a log with a copy of its first marker, and must keep the original too
+        newest = max((marker.index for marker in valid), default=0)
+        if newest > self.rules.last_entry:  # it covers entries that the log lacks, so older ones would leave a gap
+            valid = [marker for marker in valid if marker.index == newest]
+        return valid
+
+    def can_start_at(self, index: int) -> bool:
+        """Return whether the log can be opened at one of its snapshots."""
+        rules = self.rules
+        is_committed = rules.registry.state_codec.is_initial(rules.state_data) or index <= rules.committed
+        return is_committed and rules.coverage.opens_at(index)
+
+    @property
+    def place(self) -> tuple[int, int]:
+        """The sequence number of the segment and the offset at which reading continues."""
+        return self.reader.name.sequence, self.reader.segment.end.offset
+
+    @property
+    def log_state(self) -> LogState:
+        """The state from which a writer continues."""
+        rules, marker = self.rules, self.rules.newest_marker[1]
+        return LogState(rules.last_entry, rules.last_snapshot, rules.state_data, 0, rules.first_entry, marker)

@@ -1,0 +1,161 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+What the records of a log mean, in the order in which they were written.
+
+* Every segment starts with the same metadata.
+* The last hard state wins.
+* An entry with index i replaces all earlier entries from i on. It follows the previous entry or a snapshot.
+* Reading from a snapshot returns the entries after it. The log must contain its marker.
+* A snapshot from another node restarts the log: nothing before it counts (see ``restart``).
+* A truncation drops the entries outside its bounds. The newest snapshot remains valid, but an older one only if no
+  entry after it was dropped.
+
+The rules do no I/O and hold no entries. ``Replay`` and ``RecordStream`` read a log, and pass each record to them.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from ..._errors import CorruptionError, SnapshotNotFoundError
+from ..engine.directory import SegmentName
+from ..engine.kinds import metadata_differs, unknown_type
+from ..records import RecordRegistry
+from ..restart import has_restarted
+from ..segment.format import RecordType
+from ..segment.truncation import Truncation, truncation_at
+from .coverage import Coverage
+from .runs import unmarshal_record
+
+
+class Effect(NamedTuple):
+    """A record's value, if readers have a use for it; the entries that it leaves; and the marker that it adds."""
+
+    value: Any = None
+    kept: Truncation | None = None
+    marker: Any = None
+
+
+class Rules:
+    """
+    The state of a log after the records so far, for a pass from the snapshot ``start``, or from as early as possible.
+
+    According to their names, its segments have every entry after ``complete_after``.
+    """
+
+    def __init__(
+        self, registry: RecordRegistry[Any, Any], start: int | None, first_segment: SegmentName, complete_after: int
+    ) -> None:
+        self.registry = registry
+        self.start = start
+        self.metadata: bytes | None = None
+        self.state_data: bytes | None = None
+        self.first_entry = 0
+        self.last_entry = self.last_snapshot = max(first_segment.first_index - 1, 0)
+        self.newest_marker = -1, b""
+        self.marked = range(0)  # spans the markers since the last restart, also those that a storage has passed over
+        self._state_at = Path(), 0
+        self._complete_after = complete_after
+        self._missing = 0  # the last entry that the log lacks because a snapshot covers it
+        self._has_start = False
+        self._oldest_snapshot: int | None = None
+        self._is_in_head = True
+
+    def add_entries(self, first: int, last: int, path: Path, offset: int) -> None:
+        """Apply entries with consecutive indexes."""
+        if first != self.last_entry + 1 or last >> 64:
+            if not 0 < first <= max(self.last_index, self.start or 0) + 1 or first < self.first_entry or last >> 64:
+                reason = f"entry {first} follows index {self.last_index}: the entries between are missing"
+                raise CorruptionError(path, offset, reason)
+            if first > self.last_entry:
+                self._missing, self._oldest_snapshot = first - 1, self.last_snapshot
+        self.last_entry, self._is_in_head = last, False
+
+    def apply(self, type: int, data: bytes, segment: SegmentName, path: Path, offset: int) -> Effect:
+        """Apply a record other than an entry. A hard state needs its class only when ``state`` is asked for."""
+        if type == RecordType.SNAPSHOT:
+            return self._apply_snapshot(data, segment, path, offset)
+        if type == RecordType.TRUNCATE:
+            return self._apply_truncation(data, path, offset)
+        if type == RecordType.METADATA:
+            if self.metadata not in (None, data):
+                raise metadata_differs(path, offset, data)
+            self.metadata, self._is_in_head = data, True
+            return Effect(data)
+        if type == RecordType.STATE:
+            self.state_data, self._state_at = data, (path, offset)
+        elif type != RecordType.CRC:
+            raise unknown_type(path, offset, type)
+        return Effect()
+
+    def _apply_snapshot(self, data: bytes, segment: SegmentName, path: Path, offset: int) -> Effect:
+        marker, kept = unmarshal_record(self.registry.snapshot_codec, data, path, offset), None
+        if has_restarted(segment, marker.index, lambda: self.committed, is_in_head=self._is_in_head):
+            kept = Truncation(marker.index + 1, marker.index)
+            self.first_entry = marker.index + 1 if self.first_entry else 0
+            self.last_entry = self.last_snapshot = self._missing = marker.index
+            self._oldest_snapshot, self.newest_marker, self.marked = None, (-1, b""), range(0)
+        self._add_marker(marker.index, data)
+        return Effect(marker, kept, marker)
+
+    def _apply_truncation(self, data: bytes, path: Path, offset: int) -> Effect:
+        truncation, marker_data = truncation_at(data, path, offset)
+        first, last = truncation
+        if self.last_entry < last <= self.last_snapshot:
+            # The writer opened at a snapshot, and took its index for the last entry. Use the real one.
+            last = max(self.last_entry, first - 1)
+        if first <= last > self.last_entry:
+            reason = f"the log was truncated after entry {last}, but the entries after {self.last_entry} are missing"
+            raise CorruptionError(path, offset, reason)
+        marker = unmarshal_record(self.registry.snapshot_codec, marker_data, path, offset)
+        is_repeated = truncation == (self.first_entry, self.last_entry)  # every head repeats the bounds
+        self.first_entry, self.last_entry, self.last_snapshot, self._is_in_head = first, last, marker.index, False
+        self.newest_marker = marker.index, marker_data  # a lower one, if a storage passed over an uncommitted marker
+        if is_new := not self.marked.start <= marker.index < self.marked.stop:
+            self._add_marker(marker.index, marker_data)
+        return Effect(None if is_repeated else truncation, Truncation(first, last), marker if is_new else None)
+
+    def _add_marker(self, index: int, data: bytes) -> None:
+        self.last_snapshot = max(self.last_snapshot, index)
+        if index >= self.newest_marker[0]:
+            self.newest_marker = index, data
+        self.marked = range(min(self.marked.start, index) if self.marked else index, max(self.marked.stop, index + 1))
+        self._has_start = self._has_start or index == self.start
+        if index >= self.coverage.complete_after and (self._oldest_snapshot is None or index < self._oldest_snapshot):
+            self._oldest_snapshot = index
+
+    def find_start(self, directory: Path) -> int:
+        """Return the index after which the recovered entries start, or raise ``SnapshotNotFoundError``."""
+        truncated = self.first_entry - 1
+        if self.start is not None:
+            if self._has_start and self.coverage.opens_at(self.start):
+                return max(self.start, truncated)
+        elif truncated >= self.coverage.complete_after:
+            return truncated
+        elif self._oldest_snapshot is not None:
+            return max(self._oldest_snapshot, truncated)
+        raise SnapshotNotFoundError(
+            self.start or 0,
+            f"{directory} cannot be read from snapshot {self.start or 0} on: the log has no such snapshot, or"
+            " lacks entries after it. valid_snapshots() lists the snapshots at which it can be opened",
+        )
+
+    @property
+    def coverage(self) -> Coverage:
+        return Coverage(max(self._missing, self._complete_after), self.first_entry, self.last_snapshot)
+
+    @property
+    def state(self) -> Any:
+        """The last hard state."""
+        codec = self.registry.state_codec
+        return codec.empty() if self.state_data is None else unmarshal_record(codec, self.state_data, *self._state_at)
+
+    @property
+    def committed(self) -> int:
+        """The index up to which the last hard state commits entries."""
+        return getattr(self.state, "committed", 0)
+
+    @property
+    def last_index(self) -> int:
+        return max(self.last_entry, self.last_snapshot)

@@ -1,0 +1,300 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+Runs: entries with consecutive indexes, as found in a block of frames.
+
+Recovery and lookups work on runs, in both formats. A run knows its indexes without decoding its entries, so they become
+objects only if a caller asks for them.
+
+An ``ENTRY`` record has its index only in the application's bytes. If the registered class refuses those, the index is
+still known if the record is a ``JSONRecord``, follows a known entry in the same save, or lies between two known entries
+that leave no other choice. Otherwise the run is *unplaced*: it may have replaced any earlier entry.
+"""
+
+from __future__ import annotations
+
+import re
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from itertools import chain, compress, groupby, pairwise, repeat
+from pathlib import Path
+from typing import Any
+
+from ..._codec.bulk import convert_run
+from ..._errors import CorruptionError, RecordDecodeError
+from ..records import Entry, RecordCodec
+from ..segment.decoder import Block
+from ..segment.entries import batch_bounds, decode_plain, encode_plain, join_batches
+from ..segment.format import RecordType
+
+_ENTRY, _STATE, _BATCH = RecordType.ENTRY, RecordType.STATE, RecordType.BATCH
+
+_SECTIONS = re.compile(b"%c[%c%c]*|%c[%c%c]*|." % (_ENTRY, _ENTRY, _STATE, _BATCH, _BATCH, _STATE), re.DOTALL)
+
+
+@dataclass(slots=True)
+class EntryRun:
+    """
+    Entries with consecutive indexes.
+
+    Attributes:
+        numbers: The numbers of their frames in ``block``.
+        starts: The index of the first entry in each of these frames.
+        stop: The index after the last entry.
+        unplaced: Why the indexes are unknown, if they are. They then count from 0, until ``place_at`` assumes others.
+    """
+
+    path: Path
+    block: Block
+    numbers: Sequence[int]
+    starts: Sequence[int]
+    stop: int
+    unplaced: RecordDecodeError | None = None
+
+    @property
+    def first(self) -> int:
+        return self.starts[0]
+
+    def place_at(self, first: int) -> None:
+        """Number the entries of an unplaced run."""
+        self.stop = first + len(self.numbers)
+        self.starts = range(first, self.stop)
+
+    def offset(self, index: int) -> int:
+        """Return the offset of the frame that holds an entry."""
+        return self.block.offsets[self.numbers[bisect_right(self.starts, index) - 1]]
+
+    def marshalled(self, lo: int, hi: int) -> list[bytes]:
+        """Return some entries as ``marshal`` returned them."""
+        values, plain = self._values(lo, hi)
+        return encode_plain(lo, values) if plain else values
+
+    def decode(self, codec: RecordCodec, lo: int, hi: int) -> list[Any]:
+        """Return the entries from ``lo`` up to, but not including, ``hi``. The run must contain them."""
+        data = self.plain_data(codec, lo, hi)
+        return list(map(Entry, range(lo, hi), data)) if data else self.unmarshal(codec, lo, hi)
+
+    def plain_data(self, codec: RecordCodec, lo: int, hi: int) -> list[bytes] | None:
+        """Return the ``data`` of some entries if they are plain, or ``None`` if they need ``unmarshal``."""
+        if codec.classes[0] is not Entry:
+            return None
+        values, plain = self._values(lo, hi)
+        return values if plain else decode_plain(lo, values)
+
+    def unmarshal(self, codec: RecordCodec, lo: int, hi: int) -> list[Any]:
+        """Like ``decode``, but always through the registered class."""
+        records = self.marshalled(lo, hi)
+        if entries := unmarshal_run(codec, records, lo):
+            return entries
+        entries = []  # one by one, to tell which one is wrong
+        for index, record in enumerate(records, lo):
+            entry = unmarshal_record(codec, record, self.path, self.offset(index), index)
+            if entry.index != index:
+                raise CorruptionError(self.path, self.offset(index), f"found entry {entry.index} in place of {index}")
+            entries.append(entry)
+        return entries
+
+    def _values(self, lo: int, hi: int) -> tuple[list[bytes], bool]:
+        """Return the bytes of some entries, and whether they are the data of plain entries rather than records."""
+        start, stop = bisect_right(self.starts, lo) - 1, bisect_left(self.starts, hi)
+        data, numbers = self.block.data, self.numbers[start:stop]
+        frames = data[numbers.start : numbers.stop] if isinstance(numbers, range) else [data[at] for at in numbers]
+        if self.block.types[self.numbers[0]] == _ENTRY:
+            return frames, False
+        joined, all_plain = join_batches(frames)
+        del joined[hi - self.starts[start] :], joined[: lo - self.starts[start]]
+        return joined, all_plain
+
+
+def unmarshal_run(codec: RecordCodec, records: list[bytes], first: int) -> list[Any] | None:
+    """Decode the entries from index ``first`` on in one call. Return ``None`` if any fails or has another index."""
+    entries = convert_run(codec.unmarshal_many, records) or []
+    return entries if [entry.index for entry in entries] == [*range(first, first + len(records))] else None
+
+
+def split_block(
+    block: Block, path: Path, codec: RecordCodec, last_snapshot: Callable[[], int]
+) -> Iterator[EntryRun | int]:
+    """Yield the runs in a block, and the numbers of its other frames. Superseded hard states may be skipped."""
+    types, stop = block.types, 0
+    for section in _SECTIONS.findall(types):  # each ``finditer`` leaves a string in CPython's method cache
+        start, stop = stop, stop + len(section)
+        if types[start] not in (_ENTRY, _BATCH):
+            yield start
+            continue
+        numbers: Sequence[int] = range(start, stop)
+        last_state = types.rfind(_STATE, start, stop)
+        if last_state >= 0:
+            numbers = list(compress(numbers, section.replace(b"%c" % _STATE, b"\0")))
+        if types[start] == _ENTRY:
+            yield from _entry_runs(block, numbers, path, codec, last_snapshot())
+        else:
+            yield from _batch_runs(block, numbers, path)
+        if last_state >= 0:
+            yield last_state
+
+
+def _entry_runs(
+    block: Block, numbers: Sequence[int], path: Path, codec: RecordCodec, last_snapshot: int
+) -> Iterator[EntryRun]:
+    # Indexes skip ahead only to the end of a snapshot. Past it, they either grow by one or go back. So if the last one
+    # is where counting puts it, all of them are.
+    def are_consecutive(first: object, last: object, distance: int) -> bool:
+        return isinstance(first, int) and first > last_snapshot and last == first + distance
+
+    def read(number: int) -> int | Exception:
+        return read_index(codec, block.data[number])
+
+    first, count = read(numbers[0]), len(numbers)
+    if isinstance(first, int) and (count == 1 or are_consecutive(first, read(numbers[-1]), count - 1)):
+        yield EntryRun(path, block, numbers, range(first, first + count), first + count)
+        return
+
+    # Entries form a run if they have the same ``shift``: their index minus their position.
+    indexes = list(map(read, numbers))
+    shifts = [index - at if isinstance(index, int) else None for at, index in enumerate(indexes)]
+    for before, after in pairwise(at for at, shift in enumerate(shifts) if shift is not None):
+        if after > before + 1 and are_consecutive(indexes[before], indexes[after], after - before):
+            shifts[before:after] = [shifts[before]] * (after - before)
+    for at in range(1, count):
+        if shifts[at] is None and numbers[at] == numbers[at - 1] + 1 and not block.marks[numbers[at - 1]].ends_save:
+            shifts[at] = shifts[at - 1]
+    start = 0
+    for shift, members in groupby(shifts):
+        stop = start + len(list(members))
+        known = range(stop - start) if shift is None else range(start + shift, stop + shift)
+        run = EntryRun(path, block, numbers[start:stop], known, known.stop)
+        if shift is None and isinstance(error := indexes[start], Exception):
+            run.unplaced = decode_error(codec, block.data[numbers[start]], path, run.offset(0), error)
+            run.unplaced.__cause__ = error
+        yield run
+        start = stop
+
+
+def read_index(codec: RecordCodec, data: bytes) -> int | Exception:
+    """Return the index of a marshalled entry, or, if only its class could tell, what ``unmarshal`` has raised."""
+    try:
+        index: int = codec.unmarshal(data).index
+    except Exception as error:
+        if codec.checks_round_trip:  # in another format, a field named "index" could mean anything
+            import json
+
+            with suppress(ValueError, LookupError, TypeError, AttributeError, RecursionError):
+                fields, *_ = json.loads(data).values()
+                if type(index := fields["index"]) is int:
+                    return index
+        return error
+    return index
+
+
+def _batch_runs(block: Block, numbers: Sequence[int], path: Path) -> Iterator[EntryRun]:
+    members: list[int] = []
+    starts: list[int] = []
+    stop = 0
+    bounds = batch_bounds(map(block.data.__getitem__, numbers))
+    for number in numbers:
+        try:
+            first, count = next(bounds)
+        except ValueError as error:
+            raise CorruptionError(path, block.offsets[number], str(error)) from None
+        if count:
+            if first != stop and members:
+                yield EntryRun(path, block, members, starts, stop)
+                members, starts = [], []
+            members.append(number)
+            starts.append(first)
+            stop = first + count
+    if members:
+        yield EntryRun(path, block, members, starts, stop)
+
+
+def frame_run(block: Block, number: int, path: Path, codec: RecordCodec) -> EntryRun | None:
+    """Return the run in an ``ENTRY`` or ``BATCH`` frame, unless that is empty."""
+    is_packed = block.types[number] == _BATCH
+    return next(_batch_runs(block, [number], path) if is_packed else _entry_runs(block, [number], path, codec, 0), None)
+
+
+def unmarshal_record(codec: RecordCodec, data: bytes, path: Path, offset: int, index: int | None = None) -> Any:
+    try:
+        return codec.unmarshal(data)
+    except Exception as error:
+        raise decode_error(codec, data, path, offset, error, index) from error
+
+
+def decode_error(
+    codec: RecordCodec, data: bytes, path: Path, offset: int, error: Exception, index: int | None = None
+) -> RecordDecodeError:
+    """Return the error for an intact record that the registered class cannot decode."""
+    record = codec.noun if index is None else f"entry {index}"
+    return RecordDecodeError(path, offset, f"{record} cannot be read: {codec.explain(data, error)}")
+
+
+class EntryList:
+    """
+    Collects the entries of a replay as objects. Those up to the index ``after`` are not decoded.
+
+    Plain entries are built at the end, all at once. Allocating them triggers full garbage collections, which are much
+    cheaper while the objects are still empty.
+
+    A run that cannot be decoded stands in for each of its entries, since a later record may drop them.
+    """
+
+    def __init__(self, *, after: int = 0) -> None:
+        self._skipped = after
+        self._first = 0
+        self._entries: list[Any] = []
+        self._unbuilt: list[tuple[bytes, ...]] = []  # the data of plain entries that follow those
+        self._unbuilt_stop = 0
+        self._refusing: RecordCodec | None = None  # the codec, if it has refused a run
+
+    def add(self, run: EntryRun, codec: RecordCodec) -> None:
+        """Add a run, which replaces all entries from its first index on."""
+        first = max(run.first, self._skipped + 1)
+        data = run.plain_data(codec, first, run.stop) if first < run.stop and not run.unplaced else None
+        if not (data and self._unbuilt and first == self._unbuilt_stop):
+            self._build()
+            if not self._first <= first <= self._first + len(self._entries):
+                self._first = first
+            del self._entries[first - self._first :]
+        if data:
+            self._unbuilt.append(tuple(data))
+            self._unbuilt_stop = run.stop
+        elif first < run.stop:
+            try:
+                self._entries += run.unmarshal(codec, first, run.stop)
+            except RecordDecodeError:
+                self._entries += repeat(run, run.stop - first)
+                self._refusing = codec
+
+    def _build(self) -> None:
+        if self._unbuilt:
+            indexes = range(self._first + len(self._entries), self._unbuilt_stop)
+            entries = list(map(object.__new__, repeat(Entry, len(indexes))))
+            for entry, index, data in zip(entries, indexes, chain.from_iterable(self._unbuilt), strict=True):
+                entry.index, entry.data, entry.type = index, data, 0
+            self._entries += entries
+            self._unbuilt = []
+
+    def truncate(self, first: int, last: int = 1 << 64) -> None:
+        """Drop the entries outside a range."""
+        self._build()
+        del self._entries[max(last + 1 - self._first, 0) :]
+        del self._entries[: max(first - self._first, 0)]
+        self._first = max(self._first, first)
+
+    def after(self, index: int) -> list[Any]:
+        """
+        Drop the entries up to an index, and return the rest.
+
+        Raises:
+            RecordDecodeError: One of the rest cannot be decoded. The list now ends before its run.
+        """
+        self.truncate(index + 1)
+        if codec := self._refusing:
+            entries, self._entries, self._refusing = self._entries, [], None
+            for _, group in groupby(entries, id):
+                same, first = list(group), self._first + len(self._entries)
+                is_run = isinstance(same[0], EntryRun)
+                self._entries += same[0].unmarshal(codec, first, first + len(same)) if is_run else same
+        return self._entries

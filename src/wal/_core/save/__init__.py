@@ -1,0 +1,1 @@
+"""From the caller's objects to the records of a save. Start with ``saving``."""

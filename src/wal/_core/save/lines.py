@@ -1,0 +1,101 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+The one shortcut of ``marshal``: a list of JSON entries, whose lines of text the codec makes in bulk.
+
+Entries with ``NEXT`` are numbered while they are encoded if possible, since copying a record costs more than encoding
+it. The result is what numbered copies would give: the classes are exact (see ``exactness``), so none of their code sees
+the index, and that check admits ``NEXT`` in the field ``index`` and nowhere else.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+from functools import partial
+from operator import countOf
+from typing import Any
+
+from ..._codec.bulk import convert_run, dump_run
+from ..._codec.classes import import_msgspec
+from ..records.json_record import json_codec
+from ..segment.entries import encode_batches
+from ..segment.format import Records, RecordType
+from ..state import MAX_INDEX
+from .numbering import NEXT, numbered
+
+PART_ENTRIES = 256
+"""The lines are made in parts, whose memory the next part can reuse."""
+
+LINES_BATCH_BYTES = 32 << 10
+"""Batches are small, because looking up one entry reads and verifies its batch."""
+
+MarshalledEntries = tuple[Records, int, range]
+"""The records of some entries, their size, and their indexes."""
+
+_ENTRY = RecordType.ENTRY.value
+
+
+class Lines:
+    """Marshals lists of entries. Where it returns ``None``, the loop takes over, and words any error."""
+
+    def __init__(self, classes: tuple[type, ...], max_bytes: int, max_total: int) -> None:
+        from ..._codec.exactness import exactness_check  # like the codec, on first use
+        from ..._codec.serializers import encoder
+        from ..._codec.shapes import Shape
+
+        self._codec = json_codec(*classes)
+        self._max_bytes, self._max_total = max_bytes, max_total
+        self._ends = {cls: (start, b"}") for cls, (start, _) in self._codec._encoders.items()}
+        self._checks: dict[type, Callable[[Iterable[Any]], bool]] = {}
+        for cls, (_, plan) in self._codec._encoders.items():
+            fields = {field.name: field for field in plan.shape.fields}
+            is_plain = not plan.adapter.is_needed and plan.dump == encoder().encode
+            if is_plain and "index" in fields and fields["index"].shape.origin is int:
+                fields["index"] = replace(fields["index"], shape=Shape(type(NEXT), type(NEXT)))
+                self._checks[cls] = exactness_check(replace(plan.shape, fields=[*fields.values()]))
+
+    def marshal_explicit(self, entries: list[Any], packed: bool) -> MarshalledEntries | None:
+        """Marshal entries that have explicit indexes."""
+        first = getattr(entries[0], "index", None)
+        if type(first) is not int:
+            return None
+        return self._marshal_in_parts(self._explicit, entries, first, packed)
+
+    def marshal_next(self, entries: list[Any], first: int, packed: bool) -> MarshalledEntries | None:
+        """Marshal entries that have ``NEXT``, numbered from this index on."""
+        return self._marshal_in_parts(self._numbered, entries, first, packed)
+
+    def _marshal_in_parts(
+        self, encode: Callable[[int, list[Any]], list[bytes] | None], entries: list[Any], first: int, packed: bool
+    ) -> MarshalledEntries | None:
+        if not 0 < first <= MAX_INDEX + 1 - len(entries):
+            return None
+        records: list[Any] = []
+        size = 0
+        for start in range(0, len(entries), PART_ENTRIES):
+            lines = convert_run(partial(encode, first + start), entries[start : start + PART_ENTRIES])
+            if not lines:
+                return None
+            length = sum(map(len, lines))
+            size += length
+            if size > self._max_total or (length > self._max_bytes and max(map(len, lines)) > self._max_bytes):
+                return None
+            records += encode_batches(first + start, lines, length, False, LINES_BATCH_BYTES) if packed else lines
+        return records if packed else [(_ENTRY, records)], size, range(first, first + len(entries))
+
+    def _explicit(self, first: int, entries: list[Any]) -> list[bytes] | None:
+        found = [entry.index for entry in entries]
+        is_in_order = countOf(map(type, found), int) == len(found) and found == [*range(first, first + len(found))]
+        return self._codec._encode_bulk(entries) if is_in_order else None
+
+    def _numbered(self, first: int, entries: list[Any]) -> list[bytes]:
+        classes = [*map(type, entries)]
+        distinct = set(classes)
+        if distinct <= self._checks.keys() and all(
+            self._checks[cls](entries if len(distinct) == 1 else [each for each in entries if type(each) is cls])
+            for cls in distinct
+        ):
+            next_index = partial(next, iter(range(first, first + len(entries))))  # msgspec asks it for each NEXT
+            bodies = dump_run(import_msgspec().json.Encoder(enc_hook=next_index).encode, entries)
+            return [*map(bytes.join, bodies, map(self._ends.__getitem__, classes))]
+        return self._codec._encode_bulk([*numbered(entries, first)])

@@ -1,0 +1,256 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+Turning the application's records into bytes, and rejecting those that a log cannot store or read back.
+
+This runs the application's code, and keeps no state. Whether a save fits the log is checked later, in ``transitions``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from itertools import islice
+from typing import Any
+
+from ..._codec.messages import warn_caller
+from ..._errors import EntryTooLargeError, IndexOrderError, RecordTypeError
+from ..options import Settings
+from ..records import CommitState, Entry, HardState, RecordCodec, RecordRegistry, Snapshot, SnapshotMarker
+from ..records.registry import has_committed, missing_key, resolve_registry
+from ..segment.entries import batch_records, encode_batches, encode_one_plain, encode_plain
+from ..segment.format import Payload, Records, RecordType, flatten
+from ..state import MAX_INDEX
+from .lines import Lines, MarshalledEntries
+from .numbering import NEXT, copy_with, is_next, mixed_indexes, numbered, warn_if_leaked
+from .round_trip import check_round_trip
+
+MAX_SAVE_BYTES = 256_000_000
+MAX_SAVE_ENTRIES = 10_000_000
+"""The limits of a save, which is held in memory as a whole when it is written and when it is read."""
+
+_MAX_PLAIN_OVERHEAD = 17  # the index and the length of a plain entry, with their tags
+
+_DEFAULT_CLASSES = frozenset([Entry, CommitState, SnapshotMarker])
+
+_ENTRY, _SNAPSHOT = RecordType.ENTRY.value, RecordType.SNAPSHOT.value
+
+
+@dataclass(slots=True)
+class Marshalled:
+    """
+    A save as bytes.
+
+    Attributes:
+        records: The records of its entries.
+        size: The number of bytes that it counts for.
+        indexes: The indexes of its entries.
+        state_data: Its hard state, if it has one. The state transition decides whether that must be written.
+        committed: The index that this state commits, if known. It spares decoding the state.
+    """
+
+    records: Records
+    size: int
+    indexes: range
+    state_data: bytes | None
+    committed: int | None
+
+
+class Marshaller:
+    """
+    Marshals the records of one log.
+
+    Attributes:
+        packed: Whether entries become ``BATCH`` records. Opening the log sets it.
+        empty_state: The marshalled hard state of a new log.
+    """
+
+    def __init__(self, registry: RecordRegistry[Any, Any] | None, settings: Settings) -> None:
+        if not 0 < settings.max_record_bytes <= MAX_SAVE_BYTES:
+            raise ValueError(f"max_record_bytes must be from 1 to {MAX_SAVE_BYTES:,}")
+        self.registry = registry = resolve_registry(registry).copy()
+        self.settings = settings
+        self.max_record_bytes = settings.max_record_bytes
+        self.packed = False
+        self._has_default_entries = registry.entry is Entry
+        self._lines = None
+        if registry.entry_codec.checks_round_trip:
+            self._lines = Lines(registry.entry_codec.classes, self.max_record_bytes, MAX_SAVE_BYTES)
+        empty = registry.state_codec.empty()
+        self.empty_state = registry.state_codec.marshal(empty)
+        if hasattr(type(empty), "get_committed") and not has_committed(empty):
+            warn_caller(f"no entry will count as committed: {missing_key(type(empty), 'committed')}")
+
+    # ------------------------------------------------------------------------------------------------- saves
+
+    def marshal_save(self, state: HardState | None, entries: Iterable[Any]) -> Marshalled:
+        """Marshal a save whose entries have explicit indexes."""
+        entries = _limited(entries)
+        in_bulk = None
+        if self._lines is not None and type(entries) is list and len(entries) > 1:
+            in_bulk = self._lines.marshal_explicit(entries, self.packed)
+        records, size, indexes = in_bulk or self._marshal_entries(entries)
+        if state is None:
+            return Marshalled(records, size, indexes, None, None)
+        state_data, committed = self._marshal_state_at(state, indexes.stop - 1)
+        return Marshalled(records, size, indexes, state_data, committed)
+
+    def marshal_next(self, state: HardState | None, entries: Iterable[Any], last_index: int) -> Marshalled:
+        """Marshal a save whose entries have ``NEXT``, for a log that ends at this index."""
+        entries = _limited(entries)
+        in_bulk = None
+        if self._lines is not None and type(entries) is list and len(entries) > 1:
+            in_bulk = self._lines.marshal_next(entries, last_index + 1, self.packed)
+        records, size, indexes = in_bulk or self._marshal_entries(numbered(entries, last_index + 1))
+        state_data = committed = None
+        if state is not None:
+            state_data, committed = self._marshal_state_at(state, last_index + len(indexes))
+        warn_if_leaked([] if self._has_default_entries else records, state_data)
+        return Marshalled(records, size, indexes, state_data, committed)
+
+    def _marshal_entries(self, entries: Iterable[Any]) -> MarshalledEntries:
+        """Marshal entries one by one. While all are plain (see ``segment.entries``), only their data is collected."""
+        codec = self.registry.entry_codec
+        are_plain, max_plain = self._has_default_entries, self.max_record_bytes - _MAX_PLAIN_OVERHEAD
+        values: list[bytes] = []
+        cls, size, last = None, 0, 0
+        for entry in entries:
+            if type(entry) is not cls:
+                cls = type(entry)
+                if cls not in codec.classes or not hasattr(entry, "index"):
+                    codec.check(entry)
+            index = entry.index
+            if type(index) is not int or not (index == last + 1 or (last == 0 and 0 < index <= MAX_INDEX)):
+                raise _index_error(entry, last)
+
+            if not are_plain:
+                data = self._marshal_record(entry, codec)
+            elif cls is Entry and entry.type == 0 and type(entry.data) is bytes and len(entry.data) <= max_plain:
+                data = entry.data
+            else:  # the first entry that is not plain, so those before it need their full form, too
+                are_plain = False
+                values = encode_plain(index - len(values), values)
+                size = sum(map(len, values))
+                data = self._marshal_record(entry, codec)
+
+            size += len(data)
+            if size > MAX_SAVE_BYTES:
+                raise _too_many_bytes(size)
+            values.append(data)
+            last = index
+
+        count = len(values)
+        if count > MAX_SAVE_ENTRIES:
+            raise _too_many_entries()
+        if last > MAX_INDEX:
+            raise _index_out_of_range(last)
+        first = last + 1 - count
+        records: Records
+        if not count:
+            records = []
+        elif self.packed:
+            records = encode_batches(first, values, size, are_plain)
+        elif count == 1:
+            records = [(_ENTRY, encode_one_plain(first, data) if are_plain else data)]
+        else:
+            records = [(_ENTRY, encode_plain(first, values) if are_plain else values)]
+        return records, size, range(first, last + 1)
+
+    def _marshal_state_at(self, state: HardState, last_index: int) -> tuple[bytes, int]:
+        """Return the state of a save after which the log ends at this index, and the index that it commits."""
+        committed = getattr(state, "committed", 0)
+        if isinstance(committed, int) and committed == NEXT:
+            committed = last_index
+            state = copy_with(state, "committed", committed)
+        codec = self.registry.state_codec
+        if type(state) not in codec.classes:
+            codec.check(state)
+        return self._marshal_record(state, codec), committed
+
+    def save_overhead(self, state_data: bytes | None) -> int:
+        """Return how much of the size of a save with this state is not that of its entries."""
+        return 0
+
+    def check_size(self, size: int, count: int) -> None:
+        """Raise if so many bytes or entries are too much for one save."""
+        if size > MAX_SAVE_BYTES:
+            raise _too_many_bytes(size)
+        if count > MAX_SAVE_ENTRIES:
+            raise _too_many_entries()
+
+    def unmarshal_entries(self, save: Marshalled) -> list[Any]:
+        """Return the entries of a save as recovery will."""
+        unmarshal = self.registry.entry_codec.unmarshal
+        entries: list[Any] = []
+        for type, data in flatten(save.records):
+            entries += map(unmarshal, [data] if type == _ENTRY else batch_records(data))
+        return entries
+
+    # ---------------------------------------------------------------------------------------- single records
+
+    def marshal_state(self, state: HardState) -> bytes:
+        """Marshal the hard state that comes with a snapshot."""
+        if is_next(state, "committed"):
+            raise IndexOrderError(NEXT, 0, "the state of a snapshot must commit an explicit index, not wal.NEXT")
+        self.registry.state_codec.check(state)
+        return self._marshal_record(state, self.registry.state_codec)
+
+    def marshal_snapshot(self, snapshot: Snapshot) -> Payload:
+        self.registry.snapshot_codec.check(snapshot)
+        data = self._marshal_record(snapshot, self.registry.snapshot_codec)
+        if type(snapshot.index) is not int or not 0 <= snapshot.index <= MAX_INDEX:
+            reason = f"{snapshot!r:.80} must have an index from 0 to {MAX_INDEX}"
+            raise IndexOrderError(snapshot.index, MAX_INDEX, reason)
+        return _SNAPSHOT, data
+
+    def _marshal_record(self, record: Any, codec: RecordCodec) -> bytes:
+        """Marshal a record of a registered class, and check that it fits and can be read back."""
+        is_json = codec.checks_round_trip
+        data: bytes = codec.marshal(record) if is_json else record.marshal()
+        if type(data) is not bytes or len(data) > self.max_record_bytes:
+            data = self.check_bytes(f"the result of {type(record).__name__}.marshal", data)
+        if not is_json and type(record) not in _DEFAULT_CLASSES:
+            check_round_trip(record, data, codec)
+        return data
+
+    def check_bytes(self, name: str, data: Any) -> bytes:
+        """Return a bytes-like object as ``bytes``, if it fits in a record."""
+        if not isinstance(data, (bytes, bytearray, memoryview)):
+            raise RecordTypeError(f"{name} must be bytes, not {type(data).__name__}")
+        size = memoryview(data).nbytes
+        if size > self.max_record_bytes:
+            raise EntryTooLargeError(size, self.max_record_bytes)
+        return bytes(data)
+
+
+def _limited(entries: Iterable[Any]) -> Iterable[Any]:
+    """Reject a list that is too long. Cut an iterator short, at the first entry that makes its save too long."""
+    if type(entries) is not list:
+        return islice(entries, MAX_SAVE_ENTRIES + 1)
+    if len(entries) > MAX_SAVE_ENTRIES:
+        raise _too_many_entries()
+    return entries
+
+
+def _index_error(entry: Any, previous: int) -> Exception:
+    """Return the error for an index that cannot follow the previous one, which is 0 at the start of a save."""
+    index = entry.index
+    if is_next(entry, "index"):
+        return mixed_indexes(entry) if previous else _index_out_of_range(MAX_INDEX + 1)
+    if type(index) is not int:
+        return RecordTypeError(f"the index of {entry!r:.80} is not an int")
+    if previous:
+        return IndexOrderError(index, previous + 1, f"entry {index} cannot follow entry {previous}")
+    return _index_out_of_range(index)
+
+
+def _too_many_bytes(size: int) -> EntryTooLargeError:
+    return EntryTooLargeError(size, MAX_SAVE_BYTES, f"a save is limited to {MAX_SAVE_BYTES:,} bytes; split it")
+
+
+def _too_many_entries() -> EntryTooLargeError:
+    reason = f"a save is limited to {MAX_SAVE_ENTRIES:,} entries; split it"
+    return EntryTooLargeError(MAX_SAVE_ENTRIES + 1, MAX_SAVE_ENTRIES, reason)
+
+
+def _index_out_of_range(index: int) -> IndexOrderError:
+    return IndexOrderError(index, 1, f"the index of an entry must be from 1 to {MAX_INDEX}, not {index}")

@@ -1,0 +1,101 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+State transitions: how a save changes the ``LogState``, and whether it may.
+
+They run in the order of the saves, each on the state that the previous one leaves. They change nothing themselves, so
+calling one and discarding its result is a dry run.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+
+from ..._errors import IndexOrderError
+from ..engine.commit import Placed
+from ..records.registry import INITIAL, has_committed, missing_key
+from ..restart import must_restart
+from ..segment.format import Payload, RecordType
+from ..state import LogState
+from .marshal import Marshalled, Marshaller
+
+_STATE = RecordType.STATE.value
+
+_make_state = partial(tuple.__new__, LogState)  # the constructor of a named tuple is a Python function
+
+
+class Transitions:
+    """Given the state before a save, returns the records to write, their size, and the state after them."""
+
+    def __init__(self, marshaller: Marshaller) -> None:
+        self.state_codec = marshaller.registry.state_codec
+        self._empty_state = marshaller.empty_state
+
+    def save(self, before: LogState, save: Marshalled, is_append: bool = False) -> Placed:
+        """Apply entries and a hard state. The state remembers which entries were meant to append (see ``races``)."""
+        last_entry, last_snapshot, state_data, restarted_at, first_entry, marker, generation, appended_to = before
+        records, indexes = save.records, save.indexes
+        if indexes:
+            if indexes.start != last_entry + 1:  # the save replaces entries, or follows a snapshot
+                _check_first_index(before, indexes.start)
+                generation += 1
+            last_entry = indexes.stop - 1
+            if is_append:
+                appended_to = last_entry
+            elif appended_to >= indexes.start:
+                appended_to = indexes.start - 1
+
+        new_state = save.state_data
+        if new_state is not None:
+            is_json = self.state_codec.checks_round_trip
+            if is_json and new_state + INITIAL == (state_data or self._empty_state + INITIAL):
+                new_state += INITIAL  # the log has still had no state but the empty one
+            old_state = self._empty_state if state_data is None else state_data
+            # As in etcd, an unchanged state is repeated only next to entries.
+            if new_state != old_state or (indexes and state_data is not None):
+                records = [*records, (_STATE, new_state)]
+                state_data = new_state
+
+        after = (last_entry, last_snapshot, state_data, restarted_at, first_entry, marker, generation, appended_to)
+        return records, save.size, _make_state(after)
+
+    def snapshot(self, before: LogState, marker: Payload, index: int, state_data: bytes | None) -> Placed:
+        """Apply the marker of a snapshot, and an optional hard state."""
+        _, marker_data = marker
+        records, _, after = self.save(before, Marshalled([], 0, range(0), state_data, None))
+        if must_restart(index, self.committed(before), has_state=state_data is not None):
+            committed = self.committed(after)
+            if index > committed:
+                reason = f"the state commits entries up to {committed}, but the snapshot covers {index}"
+                raise IndexOrderError(index, committed, self.lacks_committed(after) or reason)
+            after = LogState(
+                last_entry=index,
+                last_snapshot=index,
+                state_data=after.state_data,
+                restarted_at=index,
+                first_entry=index + 1 if before.first_entry else 0,
+                marker=marker_data,
+                generation=before.generation + 1,
+            )
+        elif index >= before.last_snapshot:
+            after = after._replace(last_snapshot=index, marker=marker_data)
+        return [*records, marker], len(marker_data) + len(state_data or b""), after
+
+    def committed(self, state: LogState) -> int:
+        """Return the index of the last committed entry."""
+        if state.state_data is None:
+            return 0
+        return getattr(self.state_codec.unmarshal(state.state_data), "committed", 0)
+
+    def lacks_committed(self, state: LogState) -> str | None:
+        """Return advice if the hard state cannot commit anything, since its class has no such attribute."""
+        found = self.state_codec.unmarshal(self._empty_state if state.state_data is None else state.state_data)
+        return None if has_committed(found) else f"to commit a snapshot, {missing_key(type(found), 'committed')}"
+
+
+def _check_first_index(before: LogState, first: int) -> None:
+    next_index = before.last_index + 1
+    if first > next_index:
+        raise IndexOrderError(first, next_index, f"entry {first} would leave a gap; the next index is {next_index}")
+    if first < before.first_entry:
+        reason = f"entry {first} cannot be saved, because the log was truncated to start at {before.first_entry}"
+        raise IndexOrderError(first, next_index, reason)

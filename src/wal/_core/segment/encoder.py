@@ -1,0 +1,229 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The encoder: turns saves into frames and appends them to a segment."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from io import BytesIO
+from itertools import accumulate, repeat
+from struct import Struct
+
+from ..._disk.files import File
+from ..._errors import CorruptionError
+from .checksum import extend
+from .crc_digits import DIGITS, encode_crcs
+from .decoder import Decoder, Position
+from .ending import footer
+from .format import ALIGNMENT, Payload, Run
+from .layout import template
+from .protobuf import varint
+from .values import split_values
+
+ZEROS_AHEAD = 64 << 10
+MAX_ZEROS_AHEAD = 512 << 10
+"""
+Saves are followed by zeros, and the next ones overwrite them.
+
+A sync takes longer if the file has grown, because the file system must store its new length, too. This way, most saves
+find the file long enough. More zeros at once would leave large pages in the cache, which make each later sync slower.
+"""
+
+PIECE_BYTES = 1 << 20
+"""A larger save is framed and written in pieces of about this size, so that its frames are never all in memory."""
+
+_MIN_COLUMN_RUN = 12
+"""A shorter run is faster frame by frame."""
+
+_pack_digits, _pack_four_digits = Struct(f"{DIGITS}B").pack, Struct("4B").pack
+
+
+def encode(
+    saves: Iterable[Sequence[Payload | Run]], crc: int, *, synced: bool, marked: bool = True, whole: bool = True
+) -> tuple[bytes, int]:
+    """
+    Return the frames of some saves, and the CRC after them.
+
+    Args:
+        saves: The records of each save.
+        crc: The CRC before them.
+        synced: Whether everything before them in the segment is synced.
+        marked: Whether to write save marks.
+        whole: ``False`` for a piece of a save that has more records to come.
+    """
+    frames: list[bytes] = []
+    for save in saves:
+        left = len(save) if whole else len(save) + 1
+        for type, data in save:
+            left -= 1
+            if isinstance(data, bytes):
+                frame, crc = encode_frame(type, data, crc, synced, not left, marked)
+            else:
+                frame, crc = _encode_run(type, data, crc, synced, not left, marked)
+            frames.append(frame)
+            synced = False
+    return frame if len(frames) == 1 else b"".join(frames), crc
+
+
+def encode_frame(
+    type: int, data: bytes, crc: int, synced: bool, ends_save: bool, marked: bool = True
+) -> tuple[bytes, int]:
+    """Return the frame of one record, and the CRC after it."""
+    crc = extend(crc, data)
+    if high := crc >> 28:
+        digits = _pack_digits(crc & 127 | 128, crc >> 7 & 127 | 128, crc >> 14 & 127 | 128, crc >> 21 & 127 | 128, high)
+    else:
+        digits = _short_varint(crc)
+    return template(type, len(data), len(digits), synced, ends_save, marked) % (digits, data), crc
+
+
+def _encode_run(
+    type: int, records: list[bytes], crc: int, synced: bool, ends_save: bool, marked: bool
+) -> tuple[bytes, int]:
+    """Like ``encode_frame`` for each record. The templates are joined, and filled in by a single ``%``."""
+    count, last = len(records), len(records) - 1
+    if count < _MIN_COLUMN_RUN:
+        frames = []
+        for number, data in enumerate(records):
+            frame, crc = encode_frame(type, data, crc, synced and not number, ends_save and number == last, marked)
+            frames.append(frame)
+        return b"".join(frames), crc
+
+    crcs, lengths = list(accumulate(records, extend, initial=crc))[1:], list(map(len, records))
+    by_length = {length: template(type, length, DIGITS, False, False, marked) for length in set(lengths)}
+    templates = list(map(by_length.__getitem__, lengths)) if len(by_length) > 1 else [*by_length.values()] * count
+    digits = encode_crcs(crcs)
+    values = [b""] * (2 * count)
+    values[::2], values[1::2] = map(BytesIO(digits).read, repeat(DIGITS, count)), records
+
+    # The exceptions are the frames with a short CRC, and the two that can have a flag.
+    for number in 0, last, *map(re.Match.start, re.finditer(b"\0", digits[DIGITS - 1 :: DIGITS])):
+        values[2 * number] = exact = _short_varint(crcs[number])
+        templates[number] = template(
+            type, lengths[number], len(exact), synced and not number, ends_save and number == last, marked
+        )
+    return b"".join(templates) % tuple(values), crcs[last]
+
+
+def _short_varint(crc: int) -> bytes:
+    """Return ``varint(crc)``, without a loop for the usual short one. Protobuf omits a field that is 0."""
+    if 1 << 21 <= crc < 1 << 28:
+        return _pack_four_digits(crc & 127 | 128, crc >> 7 & 127 | 128, crc >> 14 & 127 | 128, crc >> 21)
+    return varint(crc) if crc else b""
+
+
+def _split_save(save: Sequence[Payload | Run]) -> Iterator[list[Payload | Run]]:
+    """Divide the records of a save into pieces of at most ``PIECE_BYTES``. A longer record is a piece by itself."""
+    piece: list[Payload | Run] = []
+    size = 0
+    for type, data in save:
+        for run in split_values([data] if isinstance(data, bytes) else data, PIECE_BYTES):
+            length = sum(map(len, run))
+            if piece and size + length > PIECE_BYTES:
+                yield piece
+                piece, size = [], 0
+            piece.append((type, run[0]) if len(run) == 1 else (type, list(run)))
+            size += length
+    yield piece
+
+
+def zeros_after(length: int, limit: int) -> int:
+    """Return how many zeros to add to a write of this length that extends its segment."""
+    if length >= MAX_ZEROS_AHEAD:
+        return ALIGNMENT  # after a long save, expect another one, which would not fit in the zeros
+    return min(max(ZEROS_AHEAD, 4 * length), limit)
+
+
+class Encoder:
+    """
+    Appends saves to a segment.
+
+    If a method raises, the file may hold part of a save, and the encoder must not be used again.
+
+    Args:
+        file: The segment.
+        offset: Where its saves end.
+        crc: The CRC there.
+        marked: Whether to write save marks.
+
+    Attributes:
+        synced: Whether everything before ``offset`` is durable. Set it after you have synced the file yourself.
+        zeros_end: Up to where the file has been filled with zeros.
+    """
+
+    def __init__(self, file: File, offset: int, crc: int, *, marked: bool = True) -> None:
+        self.file = file
+        self.offset = offset
+        self.crc = crc
+        self.synced = True
+        self._marked = marked
+        self.zeros_end = offset
+
+    def write(
+        self, saves: Iterable[Sequence[Payload | Run]], max_zeros: int = MAX_ZEROS_AHEAD, whole: bool = True
+    ) -> None:
+        """Append saves. They are durable after the next ``sync``. ``max_zeros`` may follow them."""
+        data, self.crc = encode(saves, self.crc, synced=self.synced, marked=self._marked, whole=whole)
+        if not data:
+            return
+        self.synced = False
+        end = self.offset + len(data)
+        if end > self.zeros_end:
+            zeros = zeros_after(len(data), max_zeros)
+            data = data.ljust(len(data) + zeros, b"\0")  # this also overwrites the footer
+            self.zeros_end = end + zeros
+        file = self.file
+        if (written := file.fs.pwrite(file.fd, data, self.offset)) < len(data):
+            file.finish_write(data, self.offset, written)
+        self.offset = end
+
+    def write_in_pieces(self, save: Sequence[Payload | Run], max_zeros: int) -> None:
+        """Append one large save. Only its last piece ends the save, so recovery returns all of it or nothing."""
+        *pieces, last = _split_save(save)
+        for piece in pieces:
+            self.write([piece], max_zeros, whole=False)
+        self.write([last], max_zeros)
+
+    def sync(self) -> None:
+        """Make everything that was written durable."""
+        if not self.synced:
+            self.file.fs.fdatasync(self.file.fd)
+            self.synced = True
+
+    def write_footer(self) -> None:
+        """Record on disk that the log was closed after a sync of all its saves."""
+        if self._marked:
+            self.file.write(*footer(self.offset, self.crc))
+            self.file.sync()
+
+
+def rewrite_unsynced(file: File, segment: Decoder) -> None:
+    """
+    Write everything after the last successful sync once more, and sync it.
+
+    When a sync fails, Linux keeps the pages in its cache and marks them as written. Reading returns them, but they are
+    not on disk, and syncing again does not write them. So a log must not be continued after such pages.
+
+    Args:
+        file: The last segment.
+        segment: Its decoder, which has read all of it.
+
+    Raises:
+        CorruptionError: The cache has dropped such a page since the segment was read.
+    """
+
+    def read_and_write_back(offset: int, length: int) -> bytes:
+        data = file.read(offset, length)
+        file.write(data, offset)
+        return data
+
+    end = segment.end
+    expected, offset = footer(end.offset, end.crc or 0)
+    was_closed = file.read(offset, len(expected)) == expected
+    start = end if was_closed else segment.last_sync or Position(0, None)
+    written = Decoder(read_and_write_back, end.offset, start)
+    for _ in written.blocks():
+        pass
+    file.sync()
+    if written.end != end:
+        raise CorruptionError(file.path, written.end.offset, "the log changed while it was being opened; open it again")

@@ -1,0 +1,391 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+Snapshot files.
+
+A file is named ``<index>.snap``, with 16 hexadecimal digits, and holds two protobuf messages, one in the other::
+
+    file      08 CRC-32C of the payload    12 length  payload
+    payload   08 index    12 length  data    1a length  metadata
+
+Go programs write the same. A file is written and synced under a temporary name, and then renamed. So it is complete
+or not there. Whatever else can be wrong with it is damage, which the CRC shows.
+
+The head, up to the length of the data, consists of varints, so its size is known only at the end. A writer leaves the
+room that it expects to need, and moves the data if it was wrong: for one large snapshot in 16, whose CRC is short.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import time
+from collections.abc import Callable, Container, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass
+from functools import partial
+from io import BufferedReader, BytesIO
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, BinaryIO, cast
+
+from .._calls import raise_interrupt
+from .._disk.files import (
+    CREATE,
+    OPERATING_SYSTEM,
+    READ,
+    READ_WRITE,
+    File,
+    FileSystem,
+    make_directories,
+    sync_directory,
+    sync_parent,
+)
+from .._errors import CorruptionError, RecordTypeError, WALClosedError
+from .._locations import local_path
+from .._logger import attributes, logger
+from .engine.observer import Observer, SnapshotSave, notify
+from .records import RecordRegistry, Snapshot
+from .segment.checksum import extend
+from .segment.protobuf import data_field, read_varint, varint
+from .snapshot_streams import PartReader, PartWriter
+
+CHUNK_BYTES = 1 << 18
+
+_STREAM_BYTES = 1 << 30
+"""The size that a stream is expected to have. Any from 256 MiB to 32 GiB needs the same head."""
+
+_SYNC_BYTES = 32 << 20
+"""A large snapshot is synced at this interval. One sync of gigabytes would stall every save on the same disk."""
+
+_ONES = 0xFFFFFFFF
+
+_NAME = re.compile(r"([0-9a-f]{16})\.snap(\.tmp)?", re.ASCII)
+
+
+class _Unloaded:
+    """Gives ``SnapshotData`` a slot that is not a field, and so is not compared, copied or pickled."""
+
+    __slots__ = ("_open",)
+    _open: Callable[[], PartReader] | None
+
+
+@dataclass(frozen=True, slots=True)
+class SnapshotData(_Unloaded):
+    """
+    A snapshot of the application's state.
+
+    Attributes:
+        index: The index of the last entry that it covers.
+        data: The state, in the application's own format. After ``open_storage(lazy=True)``, it is read on first use.
+        metadata: Additional bytes, such as the cluster membership.
+    """
+
+    index: int
+    data: bytes = b""
+    metadata: bytes = b""
+
+    def open(self) -> BinaryIO:
+        """
+        Return ``data`` as a seekable binary file. After ``open_storage(lazy=True)``, it takes bounded memory.
+
+        Raises:
+            SnapshotNotFoundError: The data was never read, and ``release`` has deleted it from its store. In a
+                directory it stays readable, and keeps its disk space, until you read ``data`` or drop this object.
+        """
+        open = getattr(self, "_open", None)
+        return BufferedReader(open()) if open else BytesIO(self.data)
+
+    if not TYPE_CHECKING:
+
+        def __getattr__(self, name: str) -> bytes:
+            if name != "data":
+                raise AttributeError(f"'SnapshotData' object has no attribute {name!r}", name=name, obj=self)
+            with self.open() as file:
+                object.__setattr__(self, "data", file.read())
+            object.__setattr__(self, "_open", None)
+            return self.data
+
+
+def unloaded_snapshot(index: int, open: Callable[[], PartReader], metadata: bytes) -> SnapshotData:
+    """Return a snapshot whose data is read only if it is used."""
+    snapshot = SnapshotData(index, b"", metadata)
+    object.__delattr__(snapshot, "data")
+    object.__setattr__(snapshot, "_open", open)
+    return snapshot
+
+
+def marker_of(registry: RecordRegistry[Any], snapshot: Snapshot | SnapshotData, marker: Snapshot | None) -> Snapshot:
+    """Return the marker for the arguments of ``save_snap``. By default, it is built from the snapshot's index."""
+    codec = registry.snapshot_codec
+    if not isinstance(snapshot, SnapshotData):
+        if not isinstance(snapshot, codec.classes):
+            raise RecordTypeError(
+                f"{snapshot!r:.80} is neither a SnapshotData nor of the registered class {codec.name}"
+            )
+        if marker is not None:
+            raise RecordTypeError("marker= accompanies a SnapshotData, but the snapshot is itself a marker")
+        return cast(Snapshot, snapshot)
+    for name in "data", "metadata":
+        if not isinstance(value := getattr(snapshot, name), bytes | bytearray | memoryview):
+            raise RecordTypeError(f"SnapshotData.{name} must be bytes, not {type(value).__name__}")
+    try:
+        found: Snapshot = codec.classes[0](index=snapshot.index) if marker is None else marker
+    except (TypeError, ValueError) as error:
+        raise RecordTypeError(f"{codec.name} needs more than an index ({error}); pass marker=") from error
+    if getattr(found, "index", None) != snapshot.index:
+        raise RecordTypeError(f"the marker {found!r:.80} must have the snapshot's index, {snapshot.index}")
+    return found
+
+
+class Snapshotter:
+    """
+    The snapshot files in a directory. Other files are ignored.
+
+    Only one process may save and remove snapshots at a time; ``FileStorage`` enforces this. Any number may read them.
+
+    Attributes:
+        path: The directory.
+        skipped: The errors for damaged snapshots that the last ``load`` skipped, newest first.
+    """
+
+    def __init__(
+        self, path: str | os.PathLike[str], *, observer: Observer | None = None, fs: FileSystem = OPERATING_SYSTEM
+    ) -> None:
+        self.path = local_path(path)
+        self.skipped: tuple[CorruptionError, ...] = ()
+        self._observer = observer
+        self._fs = fs
+
+    def save(self, snapshot: SnapshotData) -> Path:
+        """
+        Write a snapshot durably, and return its path.
+
+        A snapshot with the same index is replaced atomically.
+        """
+        if not isinstance(snapshot, SnapshotData):
+            raise RecordTypeError(f"{snapshot!r:.80} is not a SnapshotData")
+        if snapshot.index < 1:
+            raise ValueError(f"a snapshot covers at least entry 1, not {snapshot.index}")
+        with self._write(snapshot.index, snapshot.metadata, memoryview(snapshot.data).nbytes) as file:
+            file.write(snapshot.data)
+        return self._file(snapshot.index)
+
+    @contextmanager
+    def _write(self, index: int, metadata: bytes, size: int | None = None) -> Iterator[PartWriter]:
+        """Yield a file for the data of a snapshot, which is durable after the block. An exception leaves nothing."""
+        fs, path, started = self._fs, self._file(index), time.perf_counter()
+        temporary, process = path.with_name(f"{path.name}.tmp"), os.getpid()
+        make_directories(fs, self.path)
+        sync_parent(fs, self.path)  # the process that created the directory may have been killed before
+        with suppress(FileNotFoundError):
+            fs.unlink(temporary)
+        # Once a storage is closed, its next owner may write another file under the temporary name.
+        with File(fs, temporary, CREATE) as file:
+            try:
+                try:
+                    fs.lock(file.fd)
+                except OSError as error:  # saving also works on a file system without locks
+                    raise_interrupt(error)
+                with _encode(file, index, bytes(metadata), _STREAM_BYTES if size is None else size) as writer:
+                    yield writer
+                size, written = file.size() if self._observer is not None else 0, time.perf_counter()
+                fs.fsync(file.fd)
+                sync_s = time.perf_counter() - written
+                if not fs.is_at(file.fd, temporary):
+                    raise WALClosedError(f"{temporary} was removed, as when the storage is closed and opened again")
+                fs.rename(temporary, path)
+            except BaseException:
+                with suppress(OSError):  # a forked child leaves the block too, while its parent is still writing
+                    if os.getpid() == process and fs.is_at(file.fd, temporary):
+                        fs.unlink(temporary)
+                raise
+        sync_directory(fs, self.path)
+        if self._observer is not None:
+            event = SnapshotSave(path, size, sync_s, time.perf_counter() - started)
+            notify(self._observer.saved_snapshot, event)
+
+    def load(self, indexes: Container[int] | None = None) -> SnapshotData | None:
+        """
+        Return the newest intact snapshot, or ``None`` if there are no snapshots.
+
+        Args:
+            indexes: Consider only these.
+
+        Raises:
+            CorruptionError: There are snapshots, but none is intact. The error describes the newest.
+            OSError: A file cannot be read. It is not treated as damaged.
+        """
+        self.skipped = ()
+        for index in self.indexes():
+            if indexes is None or index in indexes:
+                try:
+                    return self.read(index)
+                except FileNotFoundError:
+                    continue  # it has just been removed
+                except CorruptionError as error:
+                    log_damage(error)
+                    self.skipped += (error,)
+        if self.skipped:
+            raise self.skipped[0]
+        return None
+
+    def read(self, index: int) -> SnapshotData:
+        """Return one snapshot. Raise ``CorruptionError`` if it is damaged."""
+        return self._read(index, lazy=False)
+
+    def _read(self, index: int, *, lazy: bool) -> SnapshotData:
+        """Verify a snapshot, and return it. With ``lazy``, data of more than one chunk stays on disk."""
+        with ExitStack() as reading:
+            file = reading.enter_context(File(self._fs, self._file(index), READ))
+            data, metadata, open_data = check_snapshot(file, index)
+            if lazy and len(data) > CHUNK_BYTES:
+                snapshot = unloaded_snapshot(index, open_data, _read(file, metadata))
+                reading.pop_all()  # the open file outlasts a ``release``, and closes when nothing refers to it
+                return snapshot
+            return SnapshotData(index, _read(file, data), _read(file, metadata))
+
+    def is_intact(self, index: int) -> bool:
+        """Read a snapshot, and return whether it exists and is intact."""
+        try:
+            self._verify(index)
+        except FileNotFoundError:
+            return False
+        except CorruptionError as error:
+            log_damage(error)
+            return False
+        return True
+
+    def _verify(self, index: int) -> None:
+        """Like ``read``, but in bounded memory, and without a result."""
+        with File(self._fs, self._file(index), READ) as file:
+            check_snapshot(file, index)
+
+    def indexes(self) -> list[int]:
+        """Return the indexes of all snapshots, the newest first."""
+        return sorted((int(match[1], 16) for match in self._list() if not match[2]), reverse=True)
+
+    def remove_before(self, index: int) -> None:
+        """Remove the snapshots that are older than this index. When this returns, the removal is durable."""
+        older = [self._file(found) for found in reversed(self.indexes()) if found < index]
+        for path in older:
+            with suppress(FileNotFoundError):
+                self._fs.unlink(path)
+        if older:
+            sync_directory(self._fs, self.path)
+
+    def remove_temporary_files(self) -> None:
+        """Remove incomplete snapshots left by a crash."""
+        for match in self._list():
+            if match[2]:
+                with suppress(IsADirectoryError):
+                    self._fs.unlink(self.path / match[0])
+
+    def _remove_abandoned_files(self) -> None:
+        """Like ``remove_temporary_files``, while others may be saving. They lock a file before they write to it."""
+        for name in (match[0] for match in self._list() if match[2]):
+            try:
+                with File(self._fs, self.path / name, READ_WRITE) as file:
+                    if file.size():
+                        self._fs.lock(file.fd)
+                        self._fs.unlink(file.path)
+            except OSError as error:  # it is in use, or gone, or belongs to another user
+                raise_interrupt(error)
+
+    def _list(self) -> list[re.Match[str]]:
+        try:
+            names = self._fs.listdir(self.path)
+        except FileNotFoundError:
+            return []
+        return [match for match in map(_NAME.fullmatch, names) if match]
+
+    def _file(self, index: int) -> Path:
+        return self.path / f"{index:016x}.snap"
+
+
+@contextmanager
+def _encode(file: File, index: int, metadata: bytes, expected_bytes: int) -> Iterator[PartWriter]:
+    """Write a snapshot whose data comes from the block."""
+    end = data_field(len(metadata)) + metadata
+
+    def payload_start(size: int) -> bytes:
+        return b"\x08" + varint(index) + (b"\x12" + varint(size) if size else b"")
+
+    def head(size: int, crc: int) -> bytes:
+        start = payload_start(size)
+        return (b"\x08" + varint(crc) if crc else b"") + b"\x12" + varint(len(start) + size + len(end)) + start
+
+    def write(chunk: bytes, offset: int) -> None:
+        file.write(chunk, room + offset)
+        if offset and not offset % _SYNC_BYTES:
+            file.sync()
+
+    room = len(head(expected_bytes, _ONES))
+    with PartWriter(write, CHUNK_BYTES) as writer:
+        yield writer
+    size, last = writer.tell(), writer.finish(end)
+    chunks = range(0, writer.stored, CHUNK_BYTES)
+
+    # A CRC is linear: that of A + B is that of B, plus what remains of that of A after as many zeros as B has bytes.
+    crc, zeros = extend(0, payload_start(size)) ^ _ONES, bytes(CHUNK_BYTES if chunks else 0)
+    for _ in chunks:
+        crc = extend(crc, zeros)
+    first = head(size, extend(crc ^ _ONES ^ writer.crc, last))
+    if chunks and len(first) != room:
+        old, room = room, len(first)
+        for offset in chunks if room < old else reversed(chunks):
+            write(file.read(old + offset, CHUNK_BYTES), offset)
+        file.fs.truncate(file.fd, room + writer.stored)
+    file.write(first, 0)
+    file.write(last, len(first) + writer.stored)
+
+
+def _read(file: File, field: range) -> bytes:
+    """Read a large field. Joining chunks would hold it twice, whereas ``getvalue`` hands over the buffer."""
+    buffer = BytesIO()
+    for at in field[::CHUNK_BYTES]:
+        buffer.write(file.read(at, min(CHUNK_BYTES, field.stop - at)))
+    return buffer.getvalue()
+
+
+def check_snapshot(file: File, index: int) -> tuple[range, range, Callable[[], PartReader]]:
+    """Verify a file in chunks. Return the offsets of its data and its metadata, and a function that opens the data."""
+
+    def number(at: int, tag: int) -> tuple[int, int]:
+        """Return the number of the field at this place, and where it ends. A field that is 0 is left out."""
+        if at > size:
+            raise ValueError("the previous field extends past the end of the file")
+        field = file.read(at, 11)
+        if field[:1] != bytes([tag]):
+            return 0, at
+        value, length = read_varint(field, 1)
+        return value, at + length
+
+    def read_chunk(position: int) -> bytes:
+        return file.read(start + position * CHUNK_BYTES, CHUNK_BYTES)
+
+    size = file.size()
+    try:
+        expected, at = number(0, 0x08)
+        length, start = number(at, 0x12)
+        found, at = number(start, 0x08)
+        data_length, data = number(at, 0x12)
+        metadata_length, metadata = number(data + data_length, 0x1A)
+    except (ValueError, IndexError):
+        raise CorruptionError(file.path, 0, "this is not a snapshot, or its start is damaged") from None
+    if start + length != size or metadata + metadata_length != size:
+        raise CorruptionError(file.path, 0, f"the file has {size:,} bytes, which is not the length of this snapshot")
+    crcs = [0]
+    for at in range(start, size, CHUNK_BYTES):
+        crcs.append(extend(crcs[-1], file.read(at, CHUNK_BYTES)))
+    if crcs[-1] != expected:
+        raise CorruptionError(file.path, 0, "the checksum is wrong")
+    if found != index:
+        raise CorruptionError(file.path, 0, f"this is snapshot {found}, under a wrong name")
+    window = range(data - start, data - start + data_length)
+    open_data = partial(PartReader, file.path, read_chunk, CHUNK_BYTES, crcs, window)
+    return range(data, data + data_length), range(metadata, size), open_data
+
+
+def log_damage(error: CorruptionError) -> None:
+    """Report a snapshot that is passed over."""
+    extra = attributes("damaged_snapshot", error.path, offset=error.offset)
+    logger.error("%s. The snapshot is ignored; save a new snapshot", error, extra=extra)

@@ -1,0 +1,337 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+``WAL``: a log with a single writer.
+
+A save becomes a write request (``saving``), which is turned into bytes (``marshal``) and checked against the state of
+the log (``transitions``). It then joins any concurrent saves (``engine.commit``), and the backend writes and syncs
+them (``local``).
+"""
+
+from __future__ import annotations
+
+import os
+import warnings
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from functools import partial
+from typing import Any, Unpack
+
+from .._codec.messages import warn_caller
+from .._disk.ownership import Closing, Uncopyable
+from .._locations import local_path
+from .._options import default_range, integer
+from .backend import Backend
+from .engine.commit import PendingSave
+from .engine.locks import wait_for_owner
+from .local import LocalBackend
+from .options import Options, Settings
+from .protocol import Storage
+from .records import EntryT, NewEntryT, NewStateT, RecordRegistry, Snapshot, StateT, snapshot_index
+from .recovery.opening import Opened, create_log, open_log
+from .save.marshal import Marshaller
+from .save.saving import Saver
+from .save.transitions import Transitions
+from .snapshots import SnapshotData, marker_of
+from .truncation import Bounds, keep_from, keep_nothing, keep_through, truncate
+
+
+class WAL(Uncopyable, Closing, Storage[EntryT, StateT]):
+    """
+    A write-ahead log, open for appending.
+
+    Get one from ``read_wal``, ``WAL.create``, or ``WAL.open``. It is thread-safe, and closes itself as a context
+    manager. A forked child cannot use its parent's log.
+
+    >>> with WAL.create("example") as log:
+    ...     log.save(CommitState(1), [Entry(NEXT, b"one"), Entry(NEXT, b"two")])
+    range(1, 3)
+
+    Attributes:
+        path: The directory of the log.
+        registry: The record classes.
+        metadata: The bytes that the log was created with.
+        packed: Whether the log is in the packed format.
+        repaired: The torn write that was removed when the log was opened, or ``None``.
+    """
+
+    _process = 0  # until the log is ready
+    _transitions_class = Transitions
+
+    def __init__(self, opened: Backend) -> None:
+        if not hasattr(opened, "commits"):
+            raise TypeError("use WAL.create, WAL.open, or wal.read_wal")
+        self.path = opened.path
+        self.registry: RecordRegistry[EntryT, StateT] = opened.marshaller.registry
+        self.metadata = opened.metadata
+        self.packed = opened.packed
+        self.repaired = opened.repaired
+        self._backend = opened
+        self._marshaller = opened.marshaller
+        self._transitions = self._transitions_class(opened.marshaller)
+        self._saver = Saver(opened, self._transitions)
+        self._commits = opened.commits
+        opened.owner = self  # pending saves and lazy entries keep the log from being collected and closed
+        self._process = os.getpid()
+
+    @classmethod
+    def create(
+        cls,
+        path: str | os.PathLike[str],
+        metadata: bytes = b"",
+        *,
+        registry: RecordRegistry[NewEntryT, NewStateT] | None = None,
+        **options: Unpack[Options],
+    ) -> WAL[NewEntryT, NewStateT]:
+        """
+        Create a log, durably. If this raises, nothing has changed.
+
+        Args:
+            path: A directory without a log. It is created if necessary.
+            metadata: Bytes that every reader gets, such as the name of a node.
+            registry: The record classes.
+            options: ``sync=True``, ``packed=False``, ``segment_bytes=64_000_000``, ``max_record_bytes=10_000_000``,
+                ``save_marks=True``, ``replace``, ``lock_timeout_s=0``, ``observer``, and ``fs``. See ``wal.Options``.
+
+        Raises:
+            WALExistsError: The directory already has a log. Use ``read_wal(path, create=True)`` to create or open one.
+            WALLockedError: Another writer is using the directory.
+        """
+        return _take_over(partial(create_log, local_path(path), metadata), Marshaller(registry, Settings(**options)))
+
+    @classmethod
+    def open(
+        cls,
+        path: str | os.PathLike[str],
+        snapshot: Snapshot | None = None,
+        *,
+        registry: RecordRegistry[NewEntryT, NewStateT] | None = None,
+        **options: Unpack[Options],
+    ) -> WAL[NewEntryT, NewStateT]:
+        """
+        Open a log for appending, recovering it if necessary.
+
+        Like ``read_wal``, this verifies every checksum, and raises the same errors. It does not load the entries.
+
+        Args:
+            path: The directory of the log.
+            snapshot: Read only from this snapshot on.
+            registry: The record classes.
+            options: ``sync=True``, ``segment_bytes=64_000_000``, ``max_record_bytes=10_000_000``, ``save_marks=True``,
+                ``replace``, ``lock_timeout_s=0``, ``observer``, and ``fs``. See ``wal.Options``.
+        """
+        return _take_over(partial(open_log, local_path(path), snapshot), Marshaller(registry, Settings(**options)))
+
+    # ------------------------------------------------------------------------------------------------ saving
+
+    def save(self, state: StateT | None, entries: Iterable[EntryT] | None) -> range:
+        """
+        Append entries and the hard state atomically, and return the indexes of the entries once they are durable.
+
+        Args:
+            state: The new hard state, or ``None`` to keep the last one. If its ``committed`` is ``wal.NEXT``, that is
+                saved as the last index after this save.
+            entries: Entries whose index is ``wal.NEXT``: the log numbers copies of them, in the order of the saves. Or
+                entries with consecutive indexes, which replace all entries from the first of them on, unless the log
+                was opened with ``replace=False``. A save is limited to 256 MB and 10 million entries.
+
+        Raises:
+            IndexOrderError, EntryTooLargeError, RecordTypeError: An argument is invalid, or the index is taken: with
+                ``replace=False`` by any save, and by default by a concurrent one. Nothing has changed.
+            WALClosedError: The log is closed.
+            WALFailedError: This save or an earlier one failed, and the log has stopped. Open it again.
+            KeyboardInterrupt: The save was interrupted, and may or may not be in the log.
+
+        Warns:
+            RuntimeWarning: The save replaces entries that are committed or covered by a snapshot; it replaces any
+                without ``replace=True`` or a hard state that leaves them uncommitted; or a record will be read back as
+                its parent class.
+        """
+        return self._saver.save(state, entries)
+
+    def submit(self, state: StateT | None, entries: Iterable[EntryT] | None) -> PendingSave:
+        """
+        Validate and queue a save without waiting for the disk. Call ``wait()`` on the result to complete it.
+
+        Saves take effect in the order of submission. Those that are queued together share one write and one sync.
+        The result's ``indexes`` are known at once.
+        """
+        return self._saver.submit(self._saver.prepare(state, entries))
+
+    def save_entry(self, entries: Iterable[EntryT]) -> range:
+        """Append entries: ``save(None, entries)``."""
+        return self.save(None, entries)
+
+    def save_state(self, state: StateT) -> None:  # type: ignore[misc]  # StateT is covariant
+        """Append the hard state: ``save(state, None)``."""
+        self.save(state, None)
+
+    def save_snap(
+        self, snapshot: Snapshot | SnapshotData, state: StateT | None = None, *, marker: Snapshot | None = None
+    ) -> None:
+        """
+        Record a snapshot, at which the log can be opened later. It is durable on return.
+
+        Args:
+            snapshot: The marker of a snapshot that you have already stored durably. Or a ``SnapshotData``, which is
+                first written to the log's directory, where ``Snapshotter`` and ``open_storage`` find it.
+            state: A hard state to save atomically with the marker. Pass it with a snapshot from another node that
+                covers entries not yet committed here. The log then restarts at the snapshot: all its entries are
+                dropped, even those with a greater index.
+            marker: The marker for a ``SnapshotData``, if the registered class needs more than an index.
+
+        Raises:
+            IndexOrderError: The snapshot would restart the log, but the state does not commit all that it covers.
+
+        Warns:
+            RuntimeWarning: The log's first hard state comes with a snapshot that drops later entries.
+        """
+        marshaller, commits = self._marshaller, self._commits
+        record = marshaller.marshal_snapshot(marker_of(self.registry, snapshot, marker))
+        state_data = None if state is None else marshaller.marshal_state(state)
+        place = partial(self._transitions.snapshot, marker=record, index=snapshot.index, state_data=state_data)
+        self._warn_if_restart_is_unintended(snapshot.index, state)
+        if isinstance(snapshot, SnapshotData):
+            commits.call(commits.check_open)
+            place(commits.submitted_state)  # a dry run, since a rejected snapshot must leave no file
+            commits.call(self._backend.store_snapshot, snapshot)
+        commits.submit(place, marshaller.settings.sync, alone=True).wait()
+
+    def _warn_if_restart_is_unintended(self, index: int, state: StateT | None) -> None:
+        before = self._commits.submitted_state  # a Raft node saves a hard state before it gets a leader's snapshot
+        is_first = self.registry.state_codec.is_initial(before.state_data)
+        if is_first and 0 < index <= getattr(state, "committed", 0) and index < before.last_entry:
+            warn_caller(
+                f"a snapshot that is saved with a state restarts the log, which drops entries {index + 1} to"
+                f" {before.last_entry}. To keep them, call save_state first, and then save_snap without a state"
+            )
+
+    def sync(self) -> None:
+        """Make every save so far durable. This is needed only with ``sync=False`` or after ``submit``."""
+        self._commits.submit(lambda state: ([], 0, state), sync=True).wait()
+
+    # -------------------------------------------------------------------------------------- dropping entries
+
+    def truncate_after(self, index: int) -> None:
+        """
+        Drop the entries after ``index``, which becomes ``last_index``. ``first_index - 1`` empties the log.
+
+        Every truncation is atomic, is durable on return even with ``sync=False``, and leaves the hard state unchanged.
+        Go can still read the log if entry ``index`` exists and no snapshot covers it.
+
+        Raises:
+            CompactedError: The index is below ``first_index - 1`` or the newest snapshot. Nothing has changed.
+            UnavailableError: The index is above ``last_index``. Nothing has changed.
+        """
+        self._truncate(keep_through, integer("index", index))
+
+    def truncate_before(self, index: int) -> None:
+        """
+        Drop the entries before ``index``, which becomes ``first_index``. ``last_index + 1`` empties the log.
+
+        No snapshot is required. Segments that are no longer needed are deleted, except for the newest two. Go cannot
+        read the log afterwards; if it must, use ``release`` and ``wal.purge`` instead.
+
+        Raises:
+            CompactedError: The index is below ``first_index``. Nothing has changed.
+            UnavailableError: The index is above ``last_index + 1``. Nothing has changed.
+        """
+        self._truncate(keep_from, integer("index", index))
+
+    def reset(self, next_index: int) -> None:
+        """
+        Drop all entries, and continue at ``next_index``. Go cannot read the log afterwards.
+
+        Raises:
+            CompactedError: The index is below ``first_index``, or a snapshot covers it. Nothing has changed.
+            IndexOrderError: The index is above 2**64 - 2. Nothing has changed.
+        """
+        self._truncate(keep_nothing, integer("next_index", next_index))
+
+    def _truncate(self, bounds: Bounds, index: int) -> None:
+        truncate(self._backend, bounds, index)
+
+    def release(self, snapshot: Snapshot | SnapshotData) -> None:
+        """Unlock the segments that are not needed from this snapshot on. This deletes nothing; ``wal.purge`` does."""
+        self._backend.release(snapshot_index(snapshot))
+
+    # ----------------------------------------------------------------------------------------------- reading
+
+    def entry(self, index: int) -> EntryT:
+        """Return one entry. See ``entries`` for the errors."""
+        entry: EntryT = self._commits.call(self._backend.entries, index, index + 1, None)[0]
+        return entry
+
+    def entries(self, lo: int | None = None, hi: int | None = None, max_size: int | None = None) -> list[EntryT]:
+        """
+        Read the entries from ``lo`` up to, but not including, ``hi``. Only completed saves are visible.
+
+        Args:
+            lo: At least ``first_index``, which is the default.
+            hi: At most ``last_index + 1``. By default, read to the last entry.
+            max_size: A limit on the total ``size()`` of the entries, in bytes. The first entry is always returned.
+
+        Raises:
+            CompactedError: Entry ``lo`` was purged or truncated.
+            UnavailableError: Entry ``hi - 1`` is past the end of the log.
+            CorruptionError: The log is damaged.
+        """
+        if lo is None or hi is None:
+            lo, hi = default_range(lo, hi, lambda: self.first_index, lambda: self._commits.state.last_entry)
+        return self._commits.call(self._backend.entries, lo, hi, max_size)
+
+    @property
+    def first_index(self) -> int:
+        """The index of the first entry, or of the next one if there is none."""
+        return self._commits.call(self._backend.first_index)
+
+    @property
+    def last_index(self) -> int:
+        """The index of the last entry or of the newest snapshot, whichever is greater, without saves in progress."""
+        return races.read_last_index() if (races := self._saver.races) else self._commits.state.last_index
+
+    @property
+    def state(self) -> StateT:
+        """The last hard state that was saved, or the registered class's ``empty()``."""
+        data, codec = self._commits.state.state_data, self.registry.state_codec
+        state: StateT = codec.empty() if data is None else codec.unmarshal(data)
+        return state
+
+    # ----------------------------------------------------------------------------------------------- closing
+
+    def close(self) -> None:
+        """
+        Sync, unlock, and close the log. Idempotent. If this raises, the log is closed anyway.
+
+        A closed log records where it ends, so that later damage is not mistaken for a torn write.
+
+        This is safe in a signal handler. If the handler has interrupted another call of this log, it returns
+        immediately, and the log closes when that call is done.
+
+        Raises:
+            WALFailedError: The last saves could not be synced.
+        """
+        self._backend.close()
+
+    @property
+    def closed(self) -> bool:
+        """Whether the log is closed."""
+        return self._commits.closed
+
+    def __del__(self) -> None:
+        if os.getpid() == self._process and not self.closed:
+            with suppress(Exception):
+                self._backend.abandon()
+            warnings.warn(f"{self!r} was not closed", ResourceWarning, stacklevel=2)
+
+    def __repr__(self) -> str:
+        status = "closed" if self.closed else "open" if self._commits.failure is None else "failed"
+        return f"<{type(self).__name__} {str(self.path)!r} {status}>"
+
+
+def _take_over(begin: Callable[[Marshaller], Opened], marshaller: Marshaller) -> WAL[Any, Any]:
+    opened = wait_for_owner(partial(begin, marshaller), marshaller.settings.lock_timeout_s)
+    try:
+        return WAL(LocalBackend(opened))
+    except BaseException:
+        opened.directory.close()
+        raise

@@ -1,1 +1,0 @@
-"""A directory of segments: group commit, rotation, recovery, repair and inspection."""

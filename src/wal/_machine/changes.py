@@ -1,0 +1,199 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+Finding the fields in which a snapshot differs from today's classes.
+
+``has_same_fields`` rules that out for less than the cost of decoding. If it cannot, the loaded state is encoded again,
+and ``changed_fields`` walks the parts that differ.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator
+from functools import lru_cache
+from types import GenericAlias
+from typing import Any, Union
+
+from .._calls import raise_interrupt
+from .._codec.classes import field_names, import_msgspec, is_model
+from .._codec.comparison import fields_of
+from .._codec.serializers import FieldNames
+from .._codec.shapes import Field, Shape, shape_of
+from .._codec.unset import KEY
+
+_ARRAYS = {*range(0x90, 0xA0), 0xDC, 0xDD}
+_MAPS = {**dict.fromkeys(range(0x80, 0x90), 0), 0xDE: 2, 0xDF: 4}
+"""The first bytes of MessagePack's arrays and maps. For a map, how many bytes of length follow."""
+
+
+def has_same_fields(data: bytes, shape: Shape, omitted: FieldNames = ()) -> bool:
+    """Return whether every object in a snapshot is known to have just its class's fields. It may lack ``omitted``."""
+    if any(each.origin is object for each in shape.walk()):  # it may hide a class
+        return False
+    try:
+        import_msgspec().msgpack.decode(data, type=_probe(shape, omitted, {}))
+    except Exception as error:  # the fields differ, or msgspec cannot tell the members of a union apart
+        raise_interrupt(error)
+        return False
+    return True
+
+
+def _probe(shape: Shape, omitted: FieldNames, structs: dict[Shape, Any]) -> Any:
+    """Return a type that requires the fields of each class, forbids others, and skips all values."""
+    skipped = import_msgspec().Raw
+    if not any(each.fields or field_names(each.origin) is not None for each in shape.walk() if _is_class(each)):
+        return skipped
+    if not shape.args:
+        return structs.get(shape) or _probe_class(shape, omitted, structs)
+    args = [_probe(each, omitted, structs) for each in shape.args]
+    if shape.is_choice:
+        return Union[*(each for each in args if each is not skipped), str, float, bool, None]
+    hashable = [Any if each is skipped else each for each in args]
+    if not shape.is_variadic:
+        return GenericAlias(tuple, (*hashable,))
+    return GenericAlias(dict, (hashable[0], args[1])) if len(args) == 2 else GenericAlias(tuple, (args[0], ...))
+
+
+def _is_class(shape: Shape) -> bool:
+    return isinstance(shape.origin, type) and not shape.is_choice
+
+
+def _probe_class(shape: Shape, omitted: FieldNames, structs: dict[Shape, Any]) -> Any:
+    msgspec, config = import_msgspec(), getattr(shape.origin, "__struct_config__", None)
+    fields: list[tuple[str, Any, Any]] = []
+    for number, field in enumerate(shape.fields):
+        default = None if (shape.origin, field.name) in omitted or _may_be_omitted(shape, field) else msgspec.NODEFAULT
+        fields.append((f"field{number}", None, msgspec.field(name=field.key, default=default)))
+    if is_model(shape.origin):
+        fields.append(("unset", msgspec.Raw, msgspec.field(name=KEY, default=None)))
+    options = {"tag": config.tag, "tag_field": config.tag_field} if config else {}
+    options["forbid_unknown_fields"] = getattr(shape.origin, "model_config", {}).get("extra") != "allow"
+    structs[shape] = struct = msgspec.defstruct(
+        "Probe", fields, kw_only=True, gc=False, eq=False, array_like=shape.is_positional, **options
+    )
+    for number, field in enumerate(shape.fields):  # only now, because the class may contain itself
+        struct.__annotations__[f"field{number}"] = _probe(field.shape, omitted, structs)
+    return struct
+
+
+def _may_be_omitted(shape: Shape, field: Field) -> bool:
+    """Return whether a class does not store a field while that has its default."""
+    if hasattr(shape.origin, "__total__"):  # a TypedDict
+        return True
+    if getattr(getattr(shape.origin, "__struct_config__", None), "omit_defaults", False):
+        return not field.has_factory or field.default in (list, dict, set)
+    return field.default is not None and not field.has_factory and field.default() is import_msgspec().UNSET
+
+
+def changed_fields(stored: bytes, current: bytes, value: Any) -> Iterator[str]:
+    """Describe each field that is in only one of two MessagePack forms of a value."""
+    if stored == current:
+        return
+    while getattr(value, "__pydantic_root_model__", False):
+        value = value.root
+    old, new = split(stored), split(current)
+    has_fields = field_names(value.__class__) is not None or hasattr(value, "_fields")
+    if isinstance(old, list) and isinstance(new, list):
+        if has_fields:
+            yield from _changed_positions(old, new, value)
+        elif isinstance(value, (set, frozenset)):
+            yield from _changed_members(old, new, value)
+        elif isinstance(value, (list, tuple, deque)):
+            for parts in zip(old, new, value, strict=False):
+                yield from changed_fields(*parts)
+    elif isinstance(old, dict) and isinstance(new, dict):
+        for each in old, new:
+            each.pop(import_msgspec().msgpack.encode(KEY), None)
+        if has_fields:
+            yield from _changed_attributes(old, new, value)
+        elif isinstance(value, dict):
+            yield from _changed_items(old, new, value)
+
+
+def _changed_attributes(stored: dict[bytes, bytes], current: dict[bytes, bytes], value: Any) -> Iterator[str]:
+    cls, decode = value.__class__, import_msgspec().msgpack.decode
+    names, fields = attributes_by_key(cls), fields_of(cls)
+    old, new = ({names.get(key := decode(raw), key): (key, each[raw]) for raw in each} for each in (stored, current))
+    # Whether a default or a cached property is stored depends on the instance, and not on its class.
+    known = fields.known if fields else set()
+    for name in old.keys() - new.keys():
+        if old[name][0] not in names and (name not in known or name in names.values()):
+            yield f"{cls.__name__}.{name} is dropped"
+    for name in new.keys() - old.keys() - _omissible(cls):
+        yield f"{cls.__name__}.{new[name][0]} gets its default"
+    for name in old.keys() & new.keys():
+        yield from changed_fields(old[name][1], new[name][1], getattr(value, str(name), None))
+
+
+def _changed_positions(old: list[bytes], new: list[bytes], value: Any) -> Iterator[str]:
+    cls = value.__class__
+    names = field_names(cls) or getattr(cls, "_fields", [])
+    tags = 1 if getattr(getattr(cls, "__struct_config__", None), "tag_field", None) else 0
+    if len(old) > tags + len(names):
+        yield f"{cls.__name__} has {tags + len(names) - len(old):+} fields"
+    elif not _omissible(cls).issuperset(names[len(old) - tags : len(new) - tags]):
+        yield f"{cls.__name__} has {len(new) - len(old):+} fields"
+    for stored, current, name in zip(old[tags:], new[tags:], names, strict=False):
+        yield from changed_fields(stored, current, getattr(value, name))
+
+
+def _changed_items(old: dict[bytes, bytes], new: dict[bytes, bytes], value: dict[Any, Any]) -> Iterator[str]:
+    if len(old) > len(new):  # as in a TypedDict that has lost a key
+        keys = (import_msgspec().msgpack.decode(key) for key in old.keys() - new.keys() if split(key) is None)
+        yield from (f"the key {key!r:.80} is dropped" for key in keys)
+    for old_key, new_key, (key, item) in zip(old, new, value.items(), strict=False):
+        old_key = new_key if new_key in old else old_key  # a key whose class has changed keeps its position
+        yield from changed_fields(old_key, new_key, key)
+        yield from changed_fields(old[old_key], new[new_key], item)
+
+
+def _changed_members(old: list[bytes], new: list[bytes], value: Any) -> Iterator[str]:
+    """A set has no lasting order. So compare each outline that only one side has with the nearest of the other side."""
+    if {*old} == {*new} or not new:
+        return
+    stored = {_outline(data): data for data in old}
+    current = {_outline(data): (data, item) for data, item in zip(new, value, strict=False)}
+    pairs = [(each, _nearest(each, [*current])) for each in stored.keys() - current.keys()]
+    pairs += [(_nearest(each, [*stored]), each) for each in current.keys() - stored.keys() if stored]
+    for before, after in pairs:
+        yield from changed_fields(stored[before], *current[after])
+
+
+def _nearest(outline: frozenset[bytes], others: list[frozenset[bytes]]) -> frozenset[bytes]:
+    return min(others, key=lambda other: (len(outline - other), len(other)))
+
+
+def _outline(data: bytes) -> frozenset[bytes]:
+    """Return the paths of the keys in an encoded value, and the lengths of its arrays."""
+    items = split(data)
+    if isinstance(items, dict):
+        return frozenset([b"{}", *(key + path for key, item in items.items() for path in (b"", *_outline(item)))])
+    if isinstance(items, list):
+        return frozenset([b"[%d]" % len(items), *(b"[]" + path for item in items for path in _outline(item))])
+    return frozenset()
+
+
+@lru_cache(maxsize=1024)
+def attributes_by_key(cls: type) -> dict[str, str]:
+    """Return the attribute for each key that a class reads."""
+    if not (fields := shape_of(cls, []).fields):  # its annotations cannot be resolved
+        return {name: name for name in field_names(cls) or ()}
+    return {alias: each.name for each in fields for alias in each.aliases} | {each.key: each.name for each in fields}
+
+
+@lru_cache(maxsize=1024)
+def _omissible(cls: type) -> set[str]:
+    shape = shape_of(cls, [])
+    return {field.name for field in shape.fields if _may_be_omitted(shape, field)}
+
+
+def split(data: bytes) -> Any:
+    """Return an array or a map with its items still encoded. A key may be an instance, which needs its class."""
+    if (size := _MAPS.get(data[0])) is not None:
+        count = int.from_bytes(data[1 : 1 + size]) if size else data[0] & 0x0F
+        items = split(b"\xdd" + (2 * count).to_bytes(4) + data[1 + size :])  # keys and values, as one array
+        return dict(zip(items[::2], items[1::2], strict=True))
+    if data[0] in _ARRAYS:
+        msgspec = import_msgspec()
+        return [*map(bytes, msgspec.msgpack.decode(data, type=GenericAlias(list, msgspec.Raw)))]
+    return None

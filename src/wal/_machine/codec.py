@@ -1,0 +1,227 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The default codec for snapshots of a state."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from inspect import get_annotations, signature
+from math import inf
+from typing import Any, Generic, TypeVar
+
+from .._calls import raise_interrupt
+from .._codec.adapting import Adapter
+from .._codec.classes import import_msgspec, is_model, why_unsupported
+from .._codec.comparison import find_difference, same, strict_comparison
+from .._codec.messages import LOST, explain_error
+from .._codec.serializers import expose_fields, model_functions
+from .._codec.shapes import Field, Shape, shape_of
+from .._codec.unset import MARK, add_unset, restore_unset, split_unset
+from .._errors import RecordTypeError
+from .changes import changed_fields, has_same_fields
+from .objects import class_defaults, find_shared, set_defaults
+from .plain import decode_plain, reconcile
+
+S = TypeVar("S")
+
+
+class StateCodec(Generic[S]):
+    """Stores states of one class as MessagePack, which is faster than JSON, and allows numbers as keys."""
+
+    def __init__(self, initial: S) -> None:
+        msgspec = import_msgspec("wal.StateMachine")
+        if isinstance(initial, type):
+            raise TypeError(f"the initial state is the class {initial.__name__}. Write {initial.__name__}()")
+        self.same = same
+        self._shape = shape = shape_of(type(initial), [])
+        self._fields = [(each.origin, field) for each in shape.walk() for field in each.fields]
+        self._encode = self._encoder(_lower_model)
+        with _annotated(shape):
+            if not is_model(type(initial)) and (why := why_unsupported(type(initial))):
+                raise RecordTypeError(f"{why}, or pass state_codec=")
+            self._build_model = partial(_build_model, msgspec.json.encode)
+            self._decode: Callable[[bytes], S] = _decoder(shape, self._build_model)
+            defaults = [(cls, field) for cls, field in self._fields if field.name in class_defaults(cls)]
+            self._omitted = {(cls, field.name) for cls, field in defaults if self._stays_on_class(cls, field)}
+        self._defaults: dict[type, list[str]] = {}
+        for cls, field in defaults:
+            if (cls, field.name) not in self._omitted:
+                self._defaults.setdefault(cls, []).append(field.name)
+
+    @strict_comparison()
+    def _stays_on_class(self, cls: Any, field: Field) -> bool:
+        """Return whether a field that is no argument has a default that cannot be stored, as in ``str = None``."""
+        try:
+            if field.is_argument and field.name in signature(cls.__init__).parameters:
+                return False
+            return not same(getattr(cls, field.name), self._read_back_default(cls, field))
+        except Exception as error:
+            raise_interrupt(error)
+            return True
+
+    def _read_back_default(self, cls: type, field: Field) -> Any:
+        return _decoder(field.shape, self._build_model)(self._encode(getattr(cls, field.name)))
+
+    def _encoder(self, hook: Callable[[Any], Any]) -> Callable[[Any], bytes]:
+        encode: Callable[[Any], bytes] = import_msgspec().msgpack.Encoder(enc_hook=hook).encode
+        if any(hasattr(cls, "__attrs_attrs__") and field.name.startswith("_") for cls, field in self._fields):
+            return lambda state: encode(expose_fields(state))
+        return encode
+
+    def load(self, data: bytes) -> tuple[S, list[str]]:
+        """Decode a snapshot that an earlier class may have written. Also return the fields that differ."""
+        if has_same_fields(data, self._shape, self._omitted):
+            return self._decode(data), []
+        state = self.decode(data)
+        try:
+            return state, sorted({*changed_fields(data, self._encode(state), state)})
+        except Exception as error:  # the next snapshot reports it
+            raise_interrupt(error)
+            return state, []
+
+    def decode(self, data: bytes) -> S:
+        """Decode a snapshot that an earlier class may have written."""
+        state = self._decode(data)
+        try:
+            if self._defaults and set_defaults(state, self._defaults):
+                return self._decode(self._encode(state))  # so that no two instances share a default
+        except Exception as error:  # the next snapshot reports it
+            raise_interrupt(error)
+        return state
+
+    def encode_initial(self, initial: S) -> bytes:
+        """Like ``encode``, but convert the defaults that would stay on their classes, if all fit: ``Decimal = 0``."""
+        data = self.encode(initial)
+        if not self._omitted:
+            return data
+        try:
+            lacked = set_defaults(state := self._decode(data), {cls: class_defaults(cls) for cls, _ in self._fields})
+            for cls, field in self._fields:
+                if (cls, field.name) in lacked:  # a converter further out would hide that it does not fit
+                    self._read_back_default(cls, field)
+            return self.encode(self._decode(self._encode(state)))
+        except Exception as error:
+            raise_interrupt(error)
+            return data
+
+    def decode_plain(self, data: bytes) -> Any:
+        """
+        Decode a snapshot of any class to dicts, lists and scalars.
+
+        Bytes, keys that are numbers, and datetimes with a time zone keep their types. Other times, UUIDs and decimals
+        are strings. A key that was an instance is a hashable dict. A pydantic model is its JSON, with strings as keys.
+        """
+        return decode_plain(data, {field.name for cls, field in self._fields if is_model(cls)})
+
+    @strict_comparison()
+    def convert(self, value: Any) -> S:
+        """
+        Return the state for what an upgrade has returned: plain data, instances of today's classes, or a mix of them.
+
+        Raises:
+            RecordTypeError: It does not fit the class, or a part of it would be lost or changed.
+        """
+        name = self._shape.origin.__name__
+        try:
+            data = self._encoder(_lower_given)(value)
+            state = _decoder(self._shape, partial(_build_model, _pydantic_json))(data)
+            difference = reconcile(value, state)
+        except Exception as error:
+            raise_interrupt(error)
+            raise RecordTypeError(f"the upgraded state does not fit {name}: {explain_error(error)}") from error
+        if difference:
+            is_unknown = difference.back is LOST
+            reason = f"{name}{difference.path} is not a field" if is_unknown else difference.explain(state)
+            raise RecordTypeError(f"the upgraded state does not fit {name}: {reason}")
+        return self._decode(self.encode(state))
+
+    @strict_comparison()
+    def encode(self, state: S, /, max_checked: float = inf, expected: bytes = b"") -> bytes:
+        """
+        Return the bytes to store. If they equal ``expected``, return that object, so that only one copy is in memory.
+
+        Raises:
+            RecordTypeError: They would not come back as the same state. If there are more than ``max_checked`` bytes,
+                this was not checked.
+        """
+        try:
+            if self._defaults:
+                set_defaults(state, self._defaults)
+            data = self._encode(state)
+            if data == expected:
+                data = expected
+            if len(data) > max_checked:
+                return data
+            difference = find_difference(state, self._decode(data))
+            shared = None if difference else find_shared(state)
+        except Exception as error:
+            raise_interrupt(error)
+            raise RecordTypeError(f"the state cannot be stored: {error}") from error
+        if shared is not None:
+            reason = "is referenced twice, and would be restored as two objects. Store it once and refer to it by key"
+            raise RecordTypeError(f"the state cannot be stored: {shared!r:.200} {reason}")
+        if difference:
+            raise RecordTypeError(f"the state cannot be stored: {difference.explain(state)}")
+        return data
+
+
+def _decoder(shape: Shape, hook: Callable[[Any, Any], Any]) -> Callable[[bytes], Any]:
+    msgspec = import_msgspec()
+    decode: Callable[[bytes], Any] = msgspec.msgpack.Decoder(shape.annotation, dec_hook=hook).decode
+    adapter = Adapter(shape, partial(msgspec.convert, dec_hook=hook), lambda default: default)
+    if adapter.built or any(field.is_foreign for each in shape.walk() for field in each.fields):
+        return lambda data: adapter.build(msgspec.msgpack.decode(data))
+    return decode
+
+
+@contextmanager
+def _annotated(root: Shape) -> Iterator[None]:
+    """
+    Annotate the fields that are declared with a bare ``attr.ib()`` for a while, if msgspec needs that, as 0.19 does.
+
+    msgspec remembers the fields of a class once it has made a decoder for it.
+    """
+    with ExitStack() as undo:
+        for shape in root.walk():
+            if not hasattr(cls := shape.origin, "__attrs_attrs__") or not why_unsupported(cls):
+                continue
+            inherited = {name for base in cls.__mro__ for name in get_annotations(base)}
+            if lacking := {each.name: each.shape.annotation for each in shape.fields if each.name not in inherited}:
+                undo.callback(setattr, cls, "__annotations__", own := cls.__annotations__)
+                cls.__annotations__ = own | lacking
+        yield
+
+
+def _lower_model(value: Any) -> Any:
+    """Return a pydantic model as its parsed JSON, which only pydantic can read back."""
+    if not is_model(cls := value.__class__):
+        raise TypeError(f"Encoding objects of type {cls.__name__} is unsupported")
+    return import_msgspec().json.decode(add_unset(model_functions(cls)[0](value), value, True))
+
+
+def _lower_given(value: Any) -> Any:
+    """Lower a part of an upgraded state. It may end up inside a model, where there is no place for unset fields."""
+    if is_model(cls := value.__class__):
+        return import_msgspec().json.decode(model_functions(cls)[0](value))
+    if "pydantic_core" not in sys.modules:
+        raise TypeError(f"Encoding objects of type {cls.__name__} is unsupported")
+    return import_msgspec().json.decode(_pydantic_json(value))
+
+
+def _pydantic_json(value: Any) -> bytes:
+    """Return JSON in which bytes and infinite numbers are as pydantic reads them."""
+    from pydantic_core import to_json
+
+    return to_json(value)
+
+
+def _build_model(to_json: Callable[[Any], bytes], cls: Any, stored: Any) -> Any:
+    if not is_model(cls):
+        return stored  # msgspec checks its type
+    body, unset = to_json(stored), frozenset[str]()
+    if MARK in body:
+        body, unset = split_unset(body)
+    restore_unset(model := model_functions(cls)[1](body), unset)
+    return model

@@ -1,0 +1,232 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+The steps of a transaction, which ``StateMachine`` orders with a lock, and its asyncio form with the event loop.
+
+Only events are logged, and the state is what ``apply`` makes of them. These rules keep memory and log consistent:
+
+1.  A transaction runs and is submitted in one step, so memory and log have the same order. Its events are one save.
+    ``apply`` gets each event as it will come back from the log. An ``update`` is a transaction of one event.
+2.  The caller waits for the disk afterwards, so that transactions share syncs. Every answer waits, also a read or a
+    refusal, since it may rest on events that a crash could still undo.
+3.  If a transaction fails once ``apply`` has been called, the state is reloaded from the log before its next use.
+4.  An ``update`` that ``apply`` refuses is the exception to rule 3, because refusals are common there, and a reload is
+    slow. ``apply`` must not have changed the state, but that cannot be detected cheaply. So the state is compared with
+    the log: at once for the first refusals in a short log, such as that of a test, and otherwise at the next snapshot.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from inspect import iscoroutinefunction, isgeneratorfunction
+from threading import get_ident
+from types import AsyncGeneratorType, CoroutineType, GeneratorType
+from typing import Any, Generic, TypeVar
+
+from .._calls import causes, find_interrupt, raise_interrupt
+from .._core.engine.commit import PendingSave
+from .._errors import WALClosedError, WALError
+from .differences import describe_difference
+from .records import RecordEvents
+from .reducer import Reducer, WrongResultError
+from .snapshots import Capture, Snapshots
+from .transaction import Transaction
+from .values import ValueEvents
+
+S = TypeVar("S")
+
+CHECKED_REFUSALS = 3
+SHORT_LOG_EVENTS = 1000
+"""While a log has at most this many events, so many refusals after opening it are checked at once (rule 4)."""
+
+
+@dataclass(slots=True)
+class Answer:
+    """How a transaction has ended. Its caller must not learn that before it is durable (rule 2)."""
+
+    result: Any
+    error: Exception | None
+    pending: PendingSave | None
+    """The save of the last event that it could have seen."""
+    needs_confirming: bool = False
+    """Whether ``confirm_owner`` must follow the save. Only a write would reveal a takeover otherwise."""
+
+
+class Core(Generic[S]):
+    """
+    A state and the log of its events.
+
+    Its methods must not overlap. Only ``snapshots.store`` may run beside them. ``update``, ``transact`` and ``capture``
+    do no I/O, and require that the state needs no reloading.
+
+    Attributes:
+        pending: The save of the last event in the state.
+        needs_reloading: Whether the state may lack events, or have others than the log.
+        needs_checking: Whether ``check_refusal`` is due.
+    """
+
+    def __init__(self, events: ValueEvents | RecordEvents, reducer: Reducer[S], snapshot_every: int | None) -> None:
+        self.events = events
+        self._reducer = reducer
+        self._last_index = events.last_index
+        opened = reducer.replay(events.path, events.starts(self._last_index), warns=True)
+        self.state = opened.state
+        self.snapshots = Snapshots(events, reducer, snapshot_every, opened)
+        self.pending: PendingSave | None = None
+        self.needs_reloading = False
+        self.needs_checking = False
+        self._running: tuple[int, Callable[..., Any]] | None = None  # the thread and the function of a transaction
+
+    # ------------------------------------------------------------------------------------------ transactions
+
+    def transact(self, function: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> Answer:
+        """Call a function with a transaction, and submit its events."""
+        self.events.commits.check_open()
+        transaction = self._begin()
+        try:
+            self._running = get_ident(), function
+            result = function(transaction, *args, **kwargs)
+            if isinstance(result, (CoroutineType, AsyncGeneratorType, GeneratorType)):
+                _check_has_run(function, result)
+            transaction._check_usable()  # the function may have caught an exception from apply
+        except Exception as error:
+            if not _has_applied(transaction):
+                self.needs_reloading = False
+            elif find_interrupt(error) is not None:
+                raise  # the signal handler wants this call to end, so the next one reloads the state
+            return Answer(None, error, self.pending, needs_confirming=True)
+        finally:
+            self._running = None
+            transaction._end()
+        self._commit(transaction)
+        return Answer(result, None, self.pending, needs_confirming=not transaction._prepared)
+
+    def update(self, encoded: Any) -> Answer:
+        """Apply and submit what ``events.encode`` has returned. The result is its index."""
+        transaction = self._begin()
+        try:
+            index = transaction._add(encoded)
+        except Exception as error:
+            if not _has_applied(transaction):
+                self.needs_reloading = False
+                raise
+            if not _is_refusal(error):
+                raise
+            self.snapshots.refusals += 1
+            self.needs_checking = self.snapshots.refusals <= CHECKED_REFUSALS and self._last_index <= SHORT_LOG_EVENTS
+            self.needs_reloading = False
+            return Answer(None, error, self.pending)
+        finally:
+            transaction._end()
+        self._commit(transaction)
+        return Answer(index, None, self.pending)
+
+    def _begin(self) -> Transaction[S, Any]:
+        self.needs_reloading = True  # until the outcome is known, since a signal handler can raise anywhere
+        return Transaction(self.events, self._reducer, self.state, self._last_index)
+
+    def _commit(self, transaction: Transaction[S, Any]) -> None:
+        before = self._last_index
+        if transaction._prepared:
+            self.pending = self.events.submit(transaction._prepared)
+            self.state = transaction._state
+            self._last_index = transaction._last_index
+        self.needs_reloading = False
+        self.snapshots.note_events(self.state, before, self._last_index)
+
+    def check_outside_transaction(self) -> None:
+        """Raise if this thread is running the function of a transaction."""
+        running = self._running
+        if running is not None and running[0] == get_ident():
+            raise RuntimeError(
+                f"{self.events.path} was called in the middle of another call, the transaction {_name(running[1])}. In"
+                " there, use the update and the state of the wal.Transaction that the function gets"
+            )
+
+    def capture(self) -> Capture | None:
+        """Encode the state for ``snapshots.store``, unless there has been no event since the last snapshot."""
+        return self.snapshots.capture(self.state, self._last_index)
+
+    # ----------------------------------------------------------------------------------- memory and the log
+
+    def reload(self) -> None:
+        """Complete all saves, and replace the state with one from the log."""
+        self.needs_reloading = True
+        with suppress(WALClosedError):  # then everything is on the disk
+            self._flush()
+        self._last_index = self.events.last_index
+        self.state = self.snapshots.replay(self._last_index)
+        self.snapshots.verified_refusals = self.snapshots.refusals
+        self.pending = None
+        self.needs_reloading = self.needs_checking = False
+
+    def check_refusal(self) -> None:
+        """Reload the state if a refusal has changed it. If this fails, the next snapshot finds that out."""
+        self.needs_checking = False
+        self._flush()
+        replayed = self.snapshots.replay(self._last_index)
+        if not self.snapshots.is_same(replayed, self.state):
+            self.state = replayed
+            self.snapshots.report_reload()
+        self.snapshots.verified_refusals = self.snapshots.refusals
+
+    def verify(self) -> None:
+        """Raise unless a restart would give the state that is in memory."""
+        self._flush()
+        path = self.events.path
+        try:
+            replayed = self.snapshots.replay(self._last_index)
+        except (WALError, OSError):
+            raise
+        except Exception as error:
+            raise_interrupt(error)
+            reason = ". ".join([repr(error), *getattr(error, "__notes__", ())])
+            raise WALError(f"{path}: a restart would fail with {reason}") from error
+        if difference := describe_difference(self.state, replayed, self._reducer.state_codec):
+            raise WALError(
+                f"{path}: a restart would give another state: {difference}. Only apply may change the state. It must be"
+                " deterministic, and must not raise after a change"
+            )
+
+    def _flush(self) -> None:
+        self.events.commits.flush()
+        self.events.commits.check_open()
+
+
+def check_function(function: Callable[..., Any]) -> None:
+    """Raise if a function is known not to run when it is called."""
+    if iscoroutinefunction(function):
+        raise _not_ordinary(function)
+
+
+def _check_has_run(function: Callable[..., Any], result: Any) -> None:
+    """Raise if a function has returned its work undone, as a lambda around a coroutine function does."""
+    if isinstance(result, CoroutineType):
+        result.close()  # Python would warn that it was never awaited
+    if isgeneratorfunction(function) or not isinstance(result, GeneratorType):
+        raise _not_ordinary(function)
+
+
+def _not_ordinary(function: Callable[..., Any]) -> TypeError:
+    return TypeError(
+        f"the transaction {_name(function)} must be an ordinary function, without await or yield, because nothing else"
+        " can run while it has the state"
+    )
+
+
+def _name(function: Callable[..., Any]) -> str:
+    function = getattr(function, "func", function)  # the repr of a partial would show its arguments
+    return getattr(function, "__qualname__", type(function).__qualname__)
+
+
+def _has_applied(transaction: Transaction[Any, Any]) -> bool:
+    return transaction._is_applying or bool(transaction._prepared)
+
+
+def _is_refusal(error: Exception) -> bool:
+    """Return whether ``apply`` has raised an exception where it refuses an event, and was not cut off anywhere."""
+    if isinstance(error, WrongResultError):
+        return False
+    is_cut_off = any(isinstance(cause, (MemoryError, RecursionError)) for cause in causes(error))
+    return not is_cut_off and find_interrupt(error) is None

@@ -1,0 +1,458 @@
+# SPDX-License-Identifier: Apache-2.0
+"""``StateMachine``: opens the log of a ``Core``, and lets any number of threads use it."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Mapping
+from contextlib import ExitStack
+from contextvars import copy_context
+from functools import partial
+from pathlib import Path
+from typing import Any, Concatenate, Generic, ParamSpec, TypedDict, TypeVar, Unpack, overload
+
+from .._calls import Calls, raise_interrupt
+from .._codec.codec import Codec, Serializer, check_codec
+from .._core.engine.locks import wait_for_owner
+from .._core.engine.observer import Observer
+from .._core.options import Options
+from .._core.records import LogEntry, RecordRegistry, resolve_registry
+from .._core.segment.batch import STATE_MACHINE
+from .._disk.files import OPERATING_SYSTEM, FileSystem
+from .._disk.ownership import Closing, Uncopyable
+from .._disk.threads import Lock, RLock
+from .._errors import IndexOrderError, RecordDecodeError, RecordTypeError, WALClosedError, WALError
+from .._logger import log_afterwards
+from .._options import flag
+from .._storage.location import Location, resolve
+from .._storage.open_storage import open_storage
+from .._storage.retention import Retention
+from .._times import Duration, timeout
+from .._values.backends import open_source
+from .._values.log import Log
+from .core import Answer, Core, check_function
+from .records import RecordEvents
+from .reducer import Reducer
+from .snapshots import Capture
+from .transaction import Transaction
+from .values import ValueEvents, rehearse_values
+
+S = TypeVar("S")
+E = TypeVar("E")
+R = TypeVar("R", bound=LogEntry)
+T = TypeVar("T")
+P = ParamSpec("P")
+
+
+class MachineOptions(TypedDict, Generic[S], total=False):
+    """The options that do not depend on the kind of events."""
+
+    state_codec: Codec[S] | Serializer[S] | None
+    version: int
+    upgrades: Mapping[int, Callable[[Any], S | dict[str, Any]]] | None
+    snapshot_every: int | None
+    keep_events: bool
+    lock_timeout_s: Duration | None
+    observer: Observer | None
+    fs: FileSystem
+
+
+class StateMachine(Uncopyable, Closing, Generic[S, E]):
+    """
+    An in-memory object that persists across crashes and restarts, by event sourcing::
+
+        @dataclass
+        class Bank:
+            balances: dict[str, int] = field(default_factory=dict)
+
+        def apply(bank: Bank, event: Deposit) -> None:
+            bank.balances[event.account] = bank.balances.get(event.account, 0) + event.amount
+
+        def deposit(tx: wal.Transaction[Bank, Deposit], account: str, amount: int) -> int:
+            if amount <= 0:
+                raise ValueError("the amount must be positive")
+            tx.update(Deposit(account, amount))
+            return tx.state.balances[account]
+
+        with wal.StateMachine("bank", apply, Bank(), codec=wal.JSON(Deposit)) as bank:
+            print(bank.transact(deposit, "alice", 5))
+
+    With ``registry=``, the events are entries in an ordinary storage, which ``read_wal`` and ``open_storage`` can open
+    too. Otherwise they are values, which others can read with ``wal.open(path, "r")`` or a consumer. Either kind adopts
+    an existing log. It is thread-safe, and one process at a time can open it.
+
+    If a signal handler raises during an update, the event may or may not be logged, and the state matches the log. If
+    that interrupts the write or the sync, the log stops and must be reopened. To time out an update safely, run it in
+    a thread.
+
+    Args:
+        path: A directory, a URL or a store, as for ``wal.open``. In a store, opening fences the previous owner.
+        apply: Called with the state and an event. It mutates the state or returns a new one. It must be deterministic
+            and free of side effects, because events are replayed on opening, for rollbacks and for some snapshots,
+            possibly in another thread.
+        initial: The state before the first event: a dataclass, an attrs class, a pydantic model, a msgspec Struct, or
+            a built-in such as a ``dict``. It is copied.
+        registry: The record classes, if the events are entries. If the log has a hard state, each update saves it again
+            with ``committed`` advanced.
+        codec: Converts events to bytes and back. By default, events are ``bytes``. It does not apply to snapshots.
+        state_codec: Converts the state to bytes and back, for other classes or to encrypt snapshots. The default is
+            MessagePack, which needs ``msgspec``.
+        version: Stored with each snapshot. Change it when the state's class or the meaning of ``apply`` changes.
+            Snapshots of another version are ignored, and the state is rebuilt from the events.
+        upgrades: Functions that load snapshots of other versions instead, as in ``{1: from_1}``. Each gets the old
+            state as plain data, or as ``state_codec`` decodes it, and returns a dict or the new state. It must be
+            deterministic. The events after the snapshot go through the new ``apply``.
+        snapshot_every: The number of events between snapshots. The default is 10,000 for each MB of the last snapshot,
+            and at least 10,000. In a store, it is 10,000.
+        keep_events: With ``False``, events are removed once two snapshots cover them and all consumers have committed
+            them.
+        lock_timeout_s: How long to wait for the previous owner of a directory to close it.
+        observer: Receives commits, failures and other events, for metrics.
+        fs: The file system. Directories only.
+
+    Raises:
+        WALLockedError: Another writer has the log open.
+        FencedError: Another process opened it in its store at the same time.
+        StoreUnavailableError, StoreRefusedError: The store is unreachable, or refused the request.
+        CorruptionError: The log is damaged, or all snapshots are and old events have been removed.
+        RecordTypeError: The state cannot be stored; its class does not match the snapshot; an upgrade has failed; or
+            the snapshots have another version, and old events have been removed.
+        IndexOrderError: The hard state leaves entries uncommitted.
+
+    Warns:
+        RuntimeWarning: The snapshot has this version, but other fields than the state's class.
+    """
+
+    @overload
+    def __init__(
+        self: StateMachine[S, bytes],
+        path: Location,
+        apply: Callable[[S, bytes], S | None],
+        initial: S,
+        *,
+        codec: None = None,
+        **options: Unpack[MachineOptions[S]],
+    ) -> None: ...
+    @overload
+    def __init__(
+        self,
+        path: Location,
+        apply: Callable[[S, E], S | None],
+        initial: S,
+        *,
+        codec: Codec[E] | Serializer[E],
+        **options: Unpack[MachineOptions[S]],
+    ) -> None: ...
+    @overload
+    def __init__(
+        self: StateMachine[S, R],
+        path: Location,
+        apply: Callable[[S, R], S | None],
+        initial: S,
+        *,
+        registry: RecordRegistry[R, Any],
+        **options: Unpack[MachineOptions[S]],
+    ) -> None: ...
+    def __init__(
+        self,
+        path: Location,
+        apply: Callable[[S, Any], S | None],
+        initial: S,
+        *,
+        registry: RecordRegistry[Any, Any] | None = None,
+        codec: Codec[Any] | Serializer[Any] | None = None,
+        state_codec: Codec[S] | Serializer[S] | None = None,
+        version: int = 0,
+        upgrades: Mapping[int, Callable[[Any], S | dict[str, Any]]] | None = None,
+        snapshot_every: int | None = None,
+        keep_events: bool = True,
+        lock_timeout_s: Duration | None = 0,
+        observer: Observer | None = None,
+        fs: FileSystem = OPERATING_SYSTEM,
+    ) -> None:
+        if registry is not None and codec is not None:
+            raise TypeError("pass registry= for entries, or codec= for other events, but not both")
+        if isinstance(codec, RecordRegistry):
+            raise TypeError("a RecordRegistry is not a codec. Pass it as registry=")
+        codec, state_codec = check_codec(codec), check_codec(state_codec)
+        if snapshot_every is not None and not hasattr(snapshot_every, "__float__"):
+            raise TypeError(f"snapshot_every must be a number of events, not {snapshot_every!r:.80}")
+        if snapshot_every is not None and not snapshot_every >= 1:
+            raise ValueError(f"snapshot_every must be at least 1, not {snapshot_every}")
+        reducer = Reducer(apply, initial, state_codec, version, upgrades)
+        keep_events = flag("keep_events", keep_events, default=True)
+        wait_s = timeout("lock_timeout_s", 0 if lock_timeout_s is None else lock_timeout_s)
+        with ExitStack() as undo:
+            events: ValueEvents | RecordEvents
+            if registry is None:
+                if (source := open_source(path, fs)).takes_over:
+                    _rehearse(rehearse_values, reducer, source, codec)
+                open_log = partial(Log, path, None, observer=observer, owned=True, metadata=STATE_MACHINE, fs=fs)
+                events = ValueEvents(undo.enter_context(wait_for_owner(open_log, wait_s)), codec, keep_events)
+            else:
+                registry, resolved = resolve_registry(registry), resolve(path)
+                retention = None if keep_events else Retention(1)  # the core releases the older of its two
+                if isinstance(resolved, Path):
+                    options: Options = {"lock_timeout_s": lock_timeout_s, "observer": observer, "fs": fs}
+                    storage, found = open_storage(
+                        resolved, registry=registry, retention=retention, lazy=True, **options
+                    )
+                    events = RecordEvents(undo.enter_context(storage), found)
+                else:
+                    from .remote_records import open_records, rehearse_records
+
+                    if fs not in (None, OPERATING_SYSTEM):
+                        raise TypeError("fs is an option for directories only")
+                    _rehearse(rehearse_records, reducer, resolved, registry)
+                    events = open_records(undo, resolved, registry, retention, observer)
+            self._core = Core(events, reducer, snapshot_every)
+            self.path = events.path
+            self._calls = Calls(self.path)
+            self._lock = Lock()  # guards the state
+            self._snapshot_lock = RLock()  # one snapshot runs at a time
+            self._snapshot_thread: threading.Thread | None = None
+            self._is_closed = False
+            undo.pop_all()
+
+    # ------------------------------------------------------------------------------------------ transactions
+
+    def transact(
+        self, function: Callable[Concatenate[Transaction[S, E], P], T], /, *args: P.args, **kwargs: P.kwargs
+    ) -> T:
+        """
+        Call ``function(tx, *args, **kwargs)`` as a transaction, and return its result.
+
+        The function runs once, while no other transaction or update does. It reads ``tx.state``, decides, and calls
+        ``tx.update`` for each event. Those events are one atomic save. This returns, or raises, only once they and all
+        earlier events are durable. In a store, a transaction without events confirms that this is still the owner.
+
+        If the function raises, nothing is logged. If it has already applied an event, the state is reloaded from the
+        log, which is slow. So check first, and update afterwards.
+
+        Raises:
+            TypeError: The function is a coroutine function.
+            RuntimeError: This was called inside a transaction.
+            WALClosedError, WALFailedError, FencedError: As for ``update``.
+            StoreUnavailableError, StoreRefusedError: The owner could not be confirmed. Nothing has changed.
+            Exception: Whatever the function or ``apply`` raised. No event was logged.
+        """
+        check_function(function)
+        result: T = self._call(self._run, self._core.transact, function, args, kwargs)
+        return result
+
+    def update(self, event: E) -> int:
+        """
+        Apply and log one event, and return its index. The event is durable on return.
+
+        An entry must have the index ``wal.NEXT``. ``apply`` gets a numbered copy, as replay will.
+
+        Here, ``apply`` may refuse the event by raising, but only before it has changed the state: unlike ``transact``,
+        this does not roll back. The exception is raised once all earlier events are durable.
+
+        Raises:
+            WALClosedError: The state machine is closed.
+            WALFailedError: A write or a sync failed, and the log has stopped. Close it and reopen it.
+            FencedError: Another process has opened it at the same URL.
+            Exception: Whatever ``apply`` or validating the event raised. The event was not logged.
+        """
+        index: int = self._call(self._update, event)
+        return index
+
+    def _call(self, function: Callable[..., Any], *arguments: Any) -> Any:
+        self._core.check_outside_transaction()
+        return self._calls.call(log_afterwards, function, *arguments)
+
+    def _update(self, event: E) -> Any:
+        return self._run(self._core.update, self._core.events.encode(event))
+
+    def _run(self, step: Callable[..., Answer], *arguments: Any) -> Any:
+        """Run a step of the core under the lock. Then wait until its answer is durable, and give it."""
+        core = self._core
+        with self._lock:
+            self._check_open()
+            self._reload_if_needed()
+            answer = step(*arguments)
+            if answer.error is not None:
+                self._remove_traces()
+        if answer.pending is not None:
+            answer.pending.wait()
+        if answer.needs_confirming:
+            core.events.confirm_owner()
+        if answer.error is not None:
+            try:
+                raise answer.error
+            finally:
+                del answer  # or the error would refer to itself, and keep the state from before a rollback alive
+        if core.snapshots.is_due:
+            self._snapshot_automatically()
+        return answer.result
+
+    def _remove_traces(self) -> None:
+        """Roll back a failed transaction, or check a refused update."""
+        try:
+            self._reload_if_needed()
+            if self._core.needs_checking:
+                self._core.check_refusal()
+        except Exception as error:  # the caller gets its own error, and the next call tries to reload again
+            raise_interrupt(error)
+
+    def _reload_if_needed(self) -> None:
+        if self._core.needs_reloading:
+            self._core.reload()
+
+    # ----------------------------------------------------------------------------------------------- reading
+
+    @property
+    def state(self) -> S:
+        """
+        The state after the last event. All events that it includes are durable.
+
+        This is the live object, not a copy: do not mutate it. While other threads update it, read it in ``transact``.
+        """
+        state: S = self._call(self._read_state)
+        return state
+
+    def _read_state(self) -> S:
+        with self._lock:
+            self._reload_if_needed()
+            state, pending = self._core.state, self._core.pending
+        if pending:
+            pending.wait()
+        return state
+
+    def verify(self) -> None:
+        """
+        Compute the state that a restart would give, and compare it with the one in memory. This changes nothing.
+
+        Call it at the end of a test. It exposes an ``apply`` that is not deterministic or that raises after a change,
+        and other code that mutates the state. Transactions wait meanwhile.
+
+        Raises:
+            WALError: The states differ, or a restart would fail. The message names the first difference.
+            WALClosedError, WALFailedError, FencedError: As for ``update``.
+        """
+        self._call(self._verify)
+
+    def _verify(self) -> None:
+        with self._lock:
+            self._check_open()
+            self._reload_if_needed()
+            self._core.verify()
+
+    # --------------------------------------------------------------------------------------------- snapshots
+
+    def snapshot(self) -> None:
+        """
+        Save a snapshot now, unless there has been no event since the last one. It is durable on return.
+
+        Raises:
+            RecordTypeError: The state cannot be stored.
+            OSError: The snapshot could not be written. The log is intact.
+            WALClosedError, WALFailedError, FencedError: As for ``update``.
+        """
+        self._call(self._snapshot_now)
+
+    def _snapshot_now(self) -> None:
+        with self._snapshot_lock:
+            self._check_open()
+            self._store(self._capture())
+
+    def _snapshot_automatically(self) -> None:
+        """Take the snapshot that is due, unless one is running. A large one is stored in a thread."""
+        try:
+            if not self._snapshot_lock.acquire(blocking=False):
+                return
+            # Another thread may have just taken it.
+            if self._core.snapshots.is_due and not self._is_thread_running() and not self._is_closed:
+                capture = self._capture()
+                if capture is not None and capture.is_large:
+                    self._start_thread(capture)
+                else:
+                    self._store(capture)
+        except Exception as error:  # the events are durable anyway
+            self._core.snapshots.report_failure(error)
+        finally:
+            try:  # noqa: SIM105  # a signal handler could raise in suppress(), or before a flag is set
+                self._snapshot_lock.release()
+            except RuntimeError:
+                pass  # this thread does not hold it
+
+    def _is_thread_running(self) -> bool:
+        return self._snapshot_thread is not None and self._snapshot_thread.is_alive()
+
+    def _start_thread(self, capture: Capture) -> None:
+        # The context holds settings that apply may depend on, such as the rounding of decimals.
+        store = partial(copy_context().run, self._call, self._store_in_thread, capture)
+        # It is no daemon, so a program that exits without closing the machine still gets its snapshot.
+        self._snapshot_thread = threading.Thread(target=store, name="wal", daemon=False)
+        try:
+            self._snapshot_thread.start()
+        except RuntimeError as error:  # the system has no thread left, or the interpreter is exiting
+            raise_interrupt(error)
+            self._store(capture)
+
+    def _store_in_thread(self, capture: Capture) -> None:
+        with self._snapshot_lock:
+            try:
+                self._store(capture)
+            except Exception as error:
+                self._core.snapshots.report_failure(error)
+
+    def _capture(self) -> Capture | None:
+        with self._lock:
+            self._reload_if_needed()
+            return self._core.capture()
+
+    def _store(self, capture: Capture | None) -> None:
+        if capture is not None:
+            self._core.snapshots.store(capture, self._reload)
+
+    def _reload(self) -> None:
+        with self._lock:
+            self._core.reload()
+
+    # ----------------------------------------------------------------------------------------------- closing
+
+    def _check_open(self) -> None:
+        if self._is_closed:
+            raise WALClosedError(f"{self.path} is closed")
+
+    def close(self) -> None:
+        """
+        Wait for any snapshot in progress, and close the log. Idempotent.
+
+        If a signal handler calls this in the middle of another call, it returns at once, and the log is closed when
+        that call finishes.
+        """
+        self._calls.call_close(self._close)
+
+    def _close(self) -> None:
+        self._is_closed = True
+        with self._snapshot_lock:  # from now on, no thread is started
+            thread = self._snapshot_thread
+        if thread is not None and thread.is_alive() and thread is not threading.current_thread():
+            thread.join()
+        with self._snapshot_lock:
+            try:
+                if thread is not None:
+                    log_afterwards(self._take_postponed_snapshot)
+            finally:
+                self._core.events.close()
+
+    def _take_postponed_snapshot(self) -> None:
+        """Take a snapshot that became due while the thread was storing the previous one."""
+        try:
+            if self._core.snapshots.is_due:
+                self._store(self._capture())
+        except Exception as error:
+            self._core.snapshots.report_failure(error)
+
+
+def _rehearse(replay: Callable[..., None], *arguments: Any) -> None:
+    """Replay without taking over a log in a store, so that a broken deployment does not fence a working one."""
+    try:
+        replay(*arguments)
+    except (RecordTypeError, RecordDecodeError, IndexOrderError):
+        raise
+    except WALError:
+        pass  # the current owner may be changing the log, and opening it reports any real problem

@@ -1,0 +1,101 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Visiting every object of a state. Objects of one class are taken together, so that the loops over them run in C."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator
+from dataclasses import is_dataclass
+from inspect import getattr_static, isdatadescriptor
+from itertools import chain, repeat
+from operator import attrgetter, contains
+from typing import Any
+
+from .._codec.classes import field_names, is_model
+from .._codec.comparison import SIMPLE, fields_of
+
+Level = dict[type, list[Any]]
+"""The objects at one depth of a state, by class."""
+
+
+def class_defaults(cls: Any) -> list[str]:
+    """Return the fields of a dataclass that an instance may leave to its class. msgspec does not encode those."""
+    if not (isinstance(cls, type) and is_dataclass(cls) and cls.__dictoffset__):
+        return []
+    names = (name for name in field_names(cls) or () if hasattr(cls, name))
+    return [name for name in names if not isdatadescriptor(getattr_static(cls, name))]
+
+
+def set_defaults(state: Any, names: dict[type, list[str]]) -> set[tuple[type, str]]:
+    """
+    Give each dataclass in a state its own attribute for the fields in ``names``. Return those that any lacked.
+
+    An instance lacks a field that has ``init=False``, or that was missing when msgspec decoded it.
+    """
+    lacked, level = set(), _by_class([[state]])
+    visited: dict[type, set[int]] = {}
+    while level:
+        for cls, objects in level.items():
+            if cls in visited:  # only a class that recurs can be part of a cycle
+                level[cls] = objects = _unvisited(objects, visited[cls])
+            visited.setdefault(cls, set())
+            for name in names.get(cls, ()):
+                if not all(map(contains, map(vars, objects), repeat(name))):
+                    lacked.add((cls, name))
+                    for instance in objects:
+                        instance.__dict__.setdefault(name, getattr(instance, name))
+        level = {cls: objects for cls, objects in level.items() if not is_model(cls)}  # pydantic omits nothing
+        keys = (chain.from_iterable(objects) for cls, objects in level.items() if issubclass(cls, (dict, frozenset)))
+        level = _by_class(chain(_contents(level), keys))
+    return lacked
+
+
+def _unvisited(objects: list[Any], visited: set[int]) -> list[Any]:
+    by_id = dict(zip(map(id, objects), objects, strict=True))
+    for number in visited.intersection(by_id):
+        del by_id[number]
+    visited.update(by_id)
+    return [*by_id.values()]
+
+
+def find_shared(state: Any) -> Any:
+    """Return a mutable object that a state references twice, or ``None``. It would be restored as two."""
+    seen: set[int] = set()
+    level = _by_class([[state]])
+    while level:
+        for objects in (objects for cls, objects in level.items() if _is_mutable(cls)):
+            ids = {*map(id, objects)}
+            if len(ids) < len(objects) or not ids.isdisjoint(seen):
+                counts = Counter(map(id, objects))
+                return next(each for each in objects if counts[id(each)] > 1 or id(each) in seen)
+            seen |= ids
+        level = _by_class(_contents(level))
+    return None
+
+
+def _is_mutable(cls: type) -> bool:
+    if fields_of(cls) is None:
+        return issubclass(cls, (dict, list, set, bytearray))
+    settings = getattr(cls, "__dataclass_params__", None) or getattr(cls, "__struct_config__", None)
+    is_frozen = getattr(settings, "frozen", False) or cls.__setattr__.__name__ == "_frozen_setattrs"  # attrs
+    return not (is_frozen or getattr(cls, "model_config", {}).get("frozen"))
+
+
+def _contents(level: Level) -> Iterator[Iterable[Any]]:
+    """Yield the values of each field, and the items of each kind of container, but not keys and frozen sets."""
+    for cls, objects in level.items():
+        if fields := fields_of(cls):
+            yield from (map(attrgetter(name), objects) for name in fields.names)
+        elif issubclass(cls, dict):
+            yield chain.from_iterable(map(dict.values, objects))
+        elif issubclass(cls, (list, tuple, set)):
+            yield chain.from_iterable(objects)
+
+
+def _by_class(columns: Iterable[Iterable[Any]]) -> Level:
+    level: Level = defaultdict(list)
+    for column in map(list, columns):
+        classes = {*map(type, column)}
+        for cls in classes - SIMPLE:
+            level[cls] += column if len(classes) == 1 else [each for each in column if type(each) is cls]
+    return level

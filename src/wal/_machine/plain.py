@@ -1,0 +1,135 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A snapshot as plain data, for the function that upgrades it, and the check of what that function returns."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable
+from itertools import chain
+from typing import Any
+
+from .._codec.classes import field_names, import_msgspec, parts
+from .._codec.comparison import find_difference
+from .._codec.messages import LOST, Difference
+from .._codec.unset import KEY, copy_unset, steps_of
+from .changes import attributes_by_key, split
+
+_SCALARS = frozenset((str, int, bool, type(None)))
+
+
+class _Key(dict[Any, Any]):
+    """The fields of a frozen instance that was the key of a dict."""
+
+    def __hash__(self) -> int:  # type: ignore[override]
+        return hash(frozenset(self.items()))
+
+
+def decode_plain(data: bytes, model_fields: set[str]) -> Any:
+    """Decode a snapshot without its class. ``model_fields`` are the names in today's pydantic models."""
+    try:
+        plain = import_msgspec().msgpack.decode(data)
+    except (TypeError, import_msgspec().DecodeError):  # a key is a map
+        plain = _decode_by_parts(data, is_key=False)
+    if KEY.encode() in data:
+        _remove_unset(plain, model_fields)
+    return plain
+
+
+def _decode_by_parts(data: bytes, is_key: bool) -> Any:
+    items = split(data)
+    if isinstance(items, dict):
+        pairs = ((_decode_by_parts(key, True), _decode_by_parts(item, is_key)) for key, item in items.items())
+        return _Key(pairs) if is_key else dict(pairs)
+    if isinstance(items, list):
+        return (tuple if is_key else list)(_decode_by_parts(item, is_key) for item in items)
+    return import_msgspec().msgpack.decode(data)
+
+
+def _remove_unset(plain: Any, model_fields: set[str]) -> None:
+    if isinstance(plain, dict) and _ends_with_unset(plain, model_fields):
+        del plain[KEY]  # only the outermost model has it
+    elif isinstance(plain, (dict, list)):
+        for item in plain.values() if isinstance(plain, dict) else plain:
+            _remove_unset(item, model_fields)
+
+
+def _ends_with_unset(plain: dict[Any, Any], model_fields: set[str]) -> bool:
+    """The old class is unknown, so tell a model from a dict with the same key: its last item is paths to its fields."""
+    paths = plain.get(KEY)
+    if not isinstance(paths, list) or next(reversed(plain)) != KEY or {*map(type, paths)} != {str}:
+        return False
+    starts = (name for path in paths for name, _, _ in steps_of(path)[:1])
+    return any(name in plain or name in model_fields or name == "root" for name in starts)
+
+
+def reconcile(given: Any, back: Any) -> Difference | None:
+    """
+    Return where decoding has lost or changed a part of what was given. A lost key comes back as ``LOST``.
+
+    Models that were given as instances get their unset fields back.
+    """
+    if type(given) in _SCALARS:
+        return None
+    if field_names(given.__class__) is not None:
+        copy_unset(given, back)
+        return find_difference(given, back)
+    if getattr(back, "__pydantic_root_model__", False):
+        return reconcile(given, back.root)
+    if isinstance(given, dict):
+        return _reconcile_dict(given, back)
+    if isinstance(given, (list, tuple, set, frozenset)):
+        return _reconcile_array(given, back)
+    if isinstance(given, float):  # JSON has no NaN, and pydantic may make a Decimal or a time of a number
+        return Difference("", given, back) if back is None else None
+    if isinstance(given, (bytes, bytearray)) and isinstance(back, (bytes, bytearray)):
+        return None if given == back else Difference("", given, back)
+    return find_difference(given, back)
+
+
+def _reconcile_dict(given: dict[Any, Any], back: Any) -> Difference | None:
+    if field_names(back.__class__) is not None:
+        names = {key: key for key in getattr(back, "__pydantic_extra__", None) or ()}
+        names |= attributes_by_key(back.__class__)
+        tag = getattr(getattr(back, "__struct_config__", None), "tag_field", None)
+        if unknown := [key for key in given if key not in names and key != tag]:
+            return Difference(f".{unknown[0]}", given[unknown[0]], LOST)
+        return _first((f".{names[key]}", given[key], getattr(back, names[key], None)) for key in given if key != tag)
+    if not isinstance(back, dict):
+        return None
+    if len(back) < len(given):  # a TypedDict lacks a key, or two keys have become one
+        key = next(key for key in given if key not in back)
+        return Difference(f"[{key!r}]", given[key], LOST)
+    # A key that was converted keeps its position.
+    keys = [(key, key if key in back else new) for key, new in zip(given, back, strict=False)]
+    return _first(chain.from_iterable((("", key, new), (f"[{new!r}]", given[key], back[new])) for key, new in keys))
+
+
+def _reconcile_array(given: Any, back: Any) -> Difference | None:
+    if isinstance(back, (set, frozenset)) or isinstance(given, (set, frozenset)):
+        return _reconcile_set(given, back)
+    if config := getattr(back, "__struct_config__", None):
+        given = given[bool(config.tag_field) :]
+    elif not isinstance(back, (list, tuple, deque)):
+        return None
+    items = [*parts(back)]
+    if len(given) > len(items):
+        return Difference(f"[{len(items)}]", given[len(items)], LOST)
+    return _first((step, old, new) for old, (step, new) in zip(given, items, strict=False))
+
+
+def _reconcile_set(given: Iterable[Any], back: Iterable[Any]) -> Difference | None:
+    """The items have no order to pair them by, so look only for keys that none of their classes has."""
+    known = {key for cls in {*map(type, back)} for key in attributes_by_key(cls)}
+    known |= {getattr(getattr(cls, "__struct_config__", None), "tag_field", "") for cls in {*map(type, back)}}
+    for number, item in enumerate(given):
+        for key in item if isinstance(item, dict) else ():
+            if key not in known:
+                return Difference(f"[{number}].{key}", item[key], LOST)
+    return None
+
+
+def _first(items: Iterable[tuple[str, Any, Any]]) -> Difference | None:
+    for step, given, back in items:
+        if found := reconcile(given, back):
+            return found.below(step)
+    return None

@@ -1,0 +1,131 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Events that are entries: an ordinary storage, as from ``open_storage``."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from .._core.engine.commit import PendingSave
+from .._core.records import RecordRegistry
+from .._core.save.marshal import Marshalled
+from .._core.save.numbering import NEXT, copy_with, is_next
+from .._core.snapshots import SnapshotData, marker_of
+from .._core.state import LogState
+from .._errors import IndexOrderError, RecordTypeError, SnapshotNotFoundError
+from .._storage.base import BaseStorage
+from .._storage.file_storage import FileStorage
+from .._storage.recovered import Recovered
+from .reducer import Start
+
+
+class RecordEvents:
+    """Like ``ValueEvents``, for a storage in a directory. Its retention is one snapshot, or ``None`` to keep events."""
+
+    is_remote = False
+
+    def __init__(self, storage: BaseStorage[Any, Any], recovered: Recovered[Any, Any, Any]) -> None:
+        self.path, self.commits, self.close = storage.path, storage._commits, storage.close
+        self._storage, self._marshaller, self._registry = storage, storage._marshaller, storage.registry
+        self._recovered = [recovered]  # for the first replay only
+        self._hard_state = None
+        if check_hard_state(self.path, self._registry, self.commits.state):
+            self._hard_state = copy_with(recovered.state, "committed", NEXT)
+
+    @property
+    def last_index(self) -> int:
+        index: int = self.commits.state.last_index
+        return index
+
+    def encode(self, event: Any) -> Any:
+        codec = self._registry.entry_codec
+        if not isinstance(event, codec.classes):
+            raise RecordTypeError(f"{event!r:.80} is not of the registered class {codec.name}")
+        if not is_next(event, "index"):
+            raise IndexOrderError(event.index, NEXT, f"the index of an update must be wal.NEXT, not {event.index!r}")
+        return event
+
+    def prepare(self, encoded: Any, index: int, earlier: list[Marshalled]) -> tuple[Any, Marshalled]:
+        save = self._marshaller.marshal_next(self._hard_state, [encoded], index - 1)
+        if earlier:  # each has the size of the whole transaction so far
+            previous = earlier[-1]
+            save.size += previous.size - self._marshaller.save_overhead(previous.state_data)
+            self._marshaller.check_size(save.size, len(earlier) + 1)
+        [event] = self._marshaller.unmarshal_entries(save)
+        return event, save
+
+    def submit(self, prepared: list[Marshalled]) -> PendingSave:
+        first, last = prepared[0], prepared[-1]  # the last hard state commits them all
+        records = [record for each in prepared for record in each.records]
+        indexes = range(first.indexes.start, last.indexes.stop)
+        save = Marshalled(records, last.size, indexes, last.state_data, last.committed)
+        saver = self._storage._saver
+        return saver.submit(saver.explicit_request(save))
+
+    def confirm_owner(self) -> None:
+        pass
+
+    def starts(self, last: int) -> Iterator[Start]:
+        storage = self._storage
+        assert isinstance(storage, FileStorage)
+        if self._recovered and storage._covered not in storage._outdated:
+            yield from recovered_start(self._recovered.pop(), last)
+        self._recovered.clear()
+        for index in filter(storage._can_fall_back_to, storage.snapshotter.indexes()):
+            yield storage.snapshotter.read(index), enumerate(storage._backend.lazy_entries(index, last), index + 1)
+        if storage._outdated and (storage.first_index > 1 or self.commits.state.last_entry < last):
+            index = max(storage._outdated)
+            reason = f"entries that snapshot {index} covers were replaced, and too few are left to rebuild the state"
+            raise SnapshotNotFoundError(index, f"{self.path}: {reason}")
+        if storage.first_index > 1:
+            raise first_entries_missing(self.path)
+        yield None, enumerate(storage._backend.lazy_entries(0, last), 1)
+
+    def save_snapshot(self, snapshot: SnapshotData) -> None:
+        try:
+            marker = marker_of(self._registry, snapshot, None)
+        except RecordTypeError:  # the class has other fields without defaults
+            marker = copy_with(self._registry.snapshot_codec.empty(), "index", snapshot.index)
+        if self._storage._has_snapshot_from(snapshot.index):  # ``save_snap`` would refuse to replace it
+            self._storage._save_snapshot(snapshot, marker, None)
+        else:
+            self._storage.save_snap(snapshot, marker=marker)
+
+    def release(self, index: int) -> None:
+        self._storage.release(SnapshotData(index))
+        if self._storage._retention is None:
+            self._remove_snapshots_before(index)
+
+    def _remove_snapshots_before(self, index: int) -> None:
+        assert isinstance(self._storage, FileStorage)
+        if self._storage._can_fall_back_to(index):
+            self._storage.snapshotter.remove_before(index)
+
+
+def check_hard_state(path: Path, registry: RecordRegistry[Any, Any], log: LogState) -> bool:
+    """Return whether a log has a hard state. Raise if updates could not simply advance its ``committed``."""
+    codec = registry.state_codec
+    if log.state_data is None or codec.is_initial(log.state_data):
+        return False
+    if (committed := getattr(codec.unmarshal(log.state_data), "committed", 0)) < log.last_index:
+        reason = (
+            f"{path}: entries {committed + 1} to {log.last_index} are not committed, and a state machine would apply"
+            f" them. Open it with wal.open_storage, and save a {codec.name} whose field committed is {log.last_index},"
+            f" or call truncate_after({committed})"
+        )
+        raise IndexOrderError(committed, log.last_index, reason)
+    return True
+
+
+def recovered_start(recovered: Recovered[Any, Any, Any], last: int) -> Iterator[Start]:
+    """Yield what recovery has found, unless entries are missing between the snapshot and the first one."""
+    covered = recovered.snapshot.index if recovered.snapshot else 0
+    if covered + len(recovered.entries) == last:
+        yield recovered.snapshot, enumerate(recovered.entries, covered + 1)
+
+
+def first_entries_missing(path: Path) -> SnapshotNotFoundError:
+    """Return the error for a storage that cannot be replayed from the beginning."""
+    reason = f"{path}: the first entries were removed, and there is no intact snapshot of the state after them"
+    return SnapshotNotFoundError(0, reason)

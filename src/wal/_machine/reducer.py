@@ -1,0 +1,161 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Computing a state from events: one at a time, or by replaying the log from its newest snapshot of this version."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from inspect import iscoroutinefunction
+from typing import Any, Generic, NamedTuple, TypeVar
+
+from .._calls import raise_interrupt
+from .._codec.codec import Codec
+from .._codec.comparison import strict_comparison
+from .._codec.messages import warn_caller
+from .._core.snapshots import SnapshotData
+from .._errors import RecordTypeError, SnapshotNotFoundError, add_context
+from .._logger import log_error
+from .._options import integer
+from .codec import StateCodec
+from .upgrades import check_upgrades, upgrade
+
+S = TypeVar("S")
+
+Start = tuple[SnapshotData | None, Iterable[tuple[int, Any]]]
+"""A snapshot, or ``None`` for the initial state, and the events after it with their indexes."""
+
+VERSION = b"wal.StateMachine version "
+"""The metadata of a snapshot is this, followed by the version in decimal."""
+
+_REBUILD = "To rebuild the state from the events, pass a new version="
+
+
+def replay_note(path: object, index: int) -> str:
+    return f"This happened while replaying event {index} of {path}"
+
+
+def _metadata(version: int) -> bytes:
+    return b"%b%d" % (VERSION, version)
+
+
+def _version_of(snapshot: SnapshotData) -> str:
+    return snapshot.metadata.removeprefix(VERSION).decode()
+
+
+class WrongResultError(TypeError):
+    """``apply`` has returned something that is not a state. Unlike a refusal, that comes after its changes."""
+
+
+class Replayed(NamedTuple, Generic[S]):
+    """A state from the log, and the snapshot that it started from."""
+
+    state: S
+    snapshot_index: int
+    """0 if there was none, or if it had to be upgraded: this version then still needs one of its own."""
+    snapshot_bytes: int
+
+
+class Reducer(Generic[S]):
+    """The user's definition of a state machine. See ``StateMachine`` for the arguments."""
+
+    def __init__(
+        self,
+        apply: Callable[[S, Any], S | None],
+        initial: S,
+        state_codec: Codec[S] | None,
+        version: int,
+        upgrades: Mapping[int, Callable[[Any], Any]] | None,
+    ) -> None:
+        if iscoroutinefunction(apply):
+            raise TypeError(f"apply must be an ordinary function of a state and an event, not {apply!r:.80}")
+        self._apply = apply
+        self.state_codec: Codec[S] = StateCodec(initial) if state_codec is None else state_codec
+        self._version = integer("version", version, minimum=0)
+        self.metadata = _metadata(self._version)
+        self._upgrades = {_metadata(old): function for old, function in check_upgrades(upgrades, self._version).items()}
+        self._initial_class = type(initial)
+        self._state_class: type[Any] = type(initial) if state_codec is None else object
+        codec = self.state_codec
+        with strict_comparison():
+            self._initial = codec.encode_initial(initial) if isinstance(codec, StateCodec) else codec.encode(initial)
+
+    def next_state(self, state: S, event: Any) -> S:
+        """Apply an event, and return the state after it."""
+        result = self._apply(state, event)
+        if result is None:
+            return state
+        if not isinstance(result, self._state_class):
+            advice = f"It must return the new {self._state_class.__name__}, or None after mutating it"
+            raise WrongResultError(f"apply returned {result!r:.80}. {advice}")
+        new: S = result
+        return new
+
+    def replay(self, path: object, starts: Iterable[Start], *, warns: bool = False) -> Replayed[S]:
+        """Compute the state after the events. ``warns``: look for fields that have changed since the snapshot."""
+        snapshot, events = self._choose(path, starts)
+        start, data = (snapshot.index, snapshot.data) if snapshot else (0, self._initial)
+        subject = f"{path}: the snapshot of the state after event {start}"
+        if snapshot and snapshot.metadata in self._upgrades:
+            state, own_snapshot = self._upgrade(snapshot, subject), 0
+        else:
+            state, own_snapshot = self._decode(data, subject, warns and snapshot is not None), start
+        expected, is_complete = start + 1, True
+        for index, event in events:
+            if index != expected:
+                message = "events %d to %d were lost when the log was salvaged; replaying without them"
+                log_error("lost_events", path, message, expected, index - 1)
+                is_complete = False
+            expected = index + 1
+            try:
+                state = self.next_state(state, event)
+            except Exception as error:
+                note = replay_note(path, index)
+                if not is_complete:
+                    note += ". It may depend on a lost event. Make apply accept or ignore it"
+                add_context(error, note)
+                raise
+        return Replayed(state, own_snapshot, len(data))
+
+    def _decode(self, data: bytes, subject: str, warns: bool) -> S:
+        codec = self.state_codec
+        try:
+            state, changes = codec.load(data) if warns and isinstance(codec, StateCodec) else (codec.decode(data), [])
+        except Exception as error:
+            raise_interrupt(error)
+            raise RecordTypeError(f"{subject} does not fit its class: {error!r}. {_REBUILD}") from error
+        if changes:
+            warn_caller(f"{subject} was saved with other fields: {', '.join(changes)}. {_REBUILD}")
+        return state
+
+    @strict_comparison()
+    def _upgrade(self, snapshot: SnapshotData, subject: str) -> S:
+        try:
+            return upgrade(self._upgrades[snapshot.metadata], snapshot.data, self.state_codec, self._initial_class)
+        except Exception as error:
+            raise_interrupt(error)
+            versions = f"from version {_version_of(snapshot)} to {self._version}"
+            raise RecordTypeError(f"{subject} cannot be upgraded {versions}: {error!r}") from error
+
+    def _choose(self, path: object, starts: Iterable[Start]) -> Start:
+        """Return the newest snapshot that has this version or can be upgraded, or else the beginning of the log."""
+        others = []
+        try:
+            for snapshot, events in starts:
+                if snapshot is None or snapshot.metadata == self.metadata or snapshot.metadata in self._upgrades:
+                    return snapshot, events
+                others.append((snapshot, events))
+        except SnapshotNotFoundError:
+            if not others:
+                raise
+        snapshot, events = others[0]
+        if snapshot.metadata.startswith(VERSION):
+            found = _version_of(snapshot)
+            problem = f"has version {found}"
+            advice = f"Open it with version={found}, or convert the snapshot with upgrades={{{found}: function}}"
+        elif self._version or isinstance(self.state_codec, StateCodec):
+            problem, advice = "was not saved by a state machine", "Pass version=0 and a state_codec= that reads it"
+        else:
+            return snapshot, events
+        raise RecordTypeError(
+            f"{path}: the snapshot after event {snapshot.index} {problem}, and the state cannot be rebuilt for version"
+            f" {self._version}, because earlier events were removed. {advice}"
+        )

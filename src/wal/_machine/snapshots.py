@@ -1,0 +1,209 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+When the snapshots of a state are due, and how they are verified and stored.
+
+1.  A snapshot takes time in proportion to its size. So by default the interval grows with the size, or updates would
+    slow down as the state grows.
+2.  A snapshot is stored only once its events are durable. Otherwise a crash would leave it ahead of the log.
+3.  A snapshot must decode to the same state, since the events before it may be removed. The default codec verifies
+    that. Verifying blocks updates, so a large snapshot is rebuilt from the log and verified there.
+4.  A refused update may have changed the state. Until memory has been compared with the log, every snapshot is rebuilt
+    from the log, too.
+5.  Two snapshots of this version are kept, with all events after the older one. Damage to the newer one loses nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, Generic, TypeVar
+
+from .._calls import raise_interrupt
+from .._codec.comparison import strict_comparison
+from .._core.snapshots import SnapshotData
+from .._disk.threads import Lock
+from .._errors import FencedError, WALClosedError, WALFailedError
+from .._logger import log_error
+from .codec import StateCodec
+from .differences import describe_difference, is_equal
+from .records import RecordEvents
+from .reducer import Reducer, Replayed
+from .values import ValueEvents
+
+S = TypeVar("S")
+
+LARGE_BYTES = 1_000_000
+"""Up to this length, a snapshot is verified and stored while updates wait."""
+
+DEFAULT_EVENTS = 10_000
+"""The default interval, for each ``LARGE_BYTES`` of the last snapshot."""
+
+EARLY_CHECKS = 1, 10, 100, 1000
+"""
+After these events, the state is encoded and verified, too. So if it can have no snapshot, people learn that before the
+first one is due, which may be long after the program was tested.
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class Capture:
+    """The state in memory, encoded."""
+
+    index: int
+    """The index of its last event."""
+    data: bytes
+    refusals: int
+    """The number of updates that had been refused by then."""
+    needs_verifying: bool
+    """Whether it must be compared with the log (rules 3 and 4)."""
+
+    @property
+    def is_large(self) -> bool:
+        return len(self.data) > LARGE_BYTES
+
+
+class Snapshots(Generic[S]):
+    """
+    The snapshots of an open machine. One ``store`` at a time may run, also beside the other methods.
+
+    Args:
+        every: The number of events between snapshots, or ``None`` for the default.
+        opened: The result of the first replay.
+
+    Attributes:
+        is_due: Whether it is time for an automatic snapshot.
+        refusals: The number of updates that ``apply`` has refused since opening.
+        verified_refusals: How many of those are known to have left no trace in memory.
+    """
+
+    def __init__(
+        self, events: ValueEvents | RecordEvents, reducer: Reducer[S], every: int | None, opened: Replayed[S]
+    ) -> None:
+        self._events = events
+        self._reducer = reducer
+        self._codec = reducer.state_codec
+        self._every = every
+        self._newest = opened.snapshot_index
+        self._next = opened.snapshot_index + self._interval(opened.snapshot_bytes)
+        self._files_lock = Lock()  # a replay must not meet a snapshot that is half stored or half removed
+        self.is_due = False
+        self.refusals = 0
+        self.verified_refusals = 0
+
+    def _interval(self, size: int) -> int:
+        if self._every is not None:
+            return self._every
+        if self._events.is_remote:  # there, replaying costs a request for each commit
+            return DEFAULT_EVENTS
+        return max(DEFAULT_EVENTS, DEFAULT_EVENTS * size // LARGE_BYTES)
+
+    def note_events(self, state: S, before: int, last: int) -> None:
+        """Take note that the events after index ``before`` have been applied, up to ``last``."""
+        if last == before:
+            return
+        self.is_due = last >= self._next
+        if before < EARLY_CHECKS[-1] and any(before < index <= last for index in EARLY_CHECKS):
+            try:
+                self._check_early(state)
+            except Exception as error:
+                self.report_failure(error)
+
+    @strict_comparison()
+    def _check_early(self, state: S) -> None:
+        if not self.is_due:  # otherwise the snapshot reports the same
+            self._encode(state)
+        if not isinstance(self._codec, StateCodec) and isinstance(state, (dict, list, tuple, set, frozenset)):
+            # A codec of the user's may convert on purpose, so this is no reason to refuse its snapshots.
+            decoded = self._codec.decode(self._codec.encode(state))
+            if not is_equal(state, decoded) and (difference := describe_difference(state, decoded, self._codec)):
+                message = "state_codec does not bring the state back, so it will differ after a restart: %s"
+                log_error("snapshot_differs", self._events.path, message, difference)
+
+    # ------------------------------------------------------------------------------------ taking a snapshot
+
+    def capture(self, state: S, index: int) -> Capture | None:
+        """Encode the state after an event for ``store``, unless the newest snapshot has it."""
+        self.is_due = False
+        if index == self._newest:
+            return None
+        self._next = index + self._interval(0)  # in case that encoding fails
+        data = self._encode(state)
+        self._next = index + self._interval(len(data))
+        is_verified = not isinstance(self._codec, StateCodec) or len(data) <= LARGE_BYTES
+        return Capture(index, data, self.refusals, self.refusals > self.verified_refusals or not is_verified)
+
+    def store(self, capture: Capture, reload: Callable[[], object]) -> None:
+        """Save a snapshot, and remove what it replaces. Call ``reload`` if the state in memory is found to be wrong."""
+        events, index, data = self._events, capture.index, capture.data
+        events.commits.flush()  # rule 2
+        if index < self._newest:  # a later capture has overtaken this one
+            return
+        if capture.needs_verifying:
+            replayed = self._reducer.replay(events.path, events.starts(index)).state
+            data = self._encode_verified(replayed, capture.data)
+            if self._is_same_encoded(replayed, data, capture.data):
+                self.verified_refusals = max(self.verified_refusals, capture.refusals)
+            else:
+                reload()
+                self.report_reload()
+        with self._files_lock:
+            previous = self._newest
+            if index == previous:  # two calls have captured the same state
+                return
+            events.save_snapshot(SnapshotData(index, data, self._reducer.metadata))
+            self._newest = index
+            if previous:
+                events.release(previous)
+
+    @strict_comparison()
+    def _encode(self, state: S) -> bytes:
+        """Return the state as bytes. Raise an exception if it would come back changed, unless it is large."""
+        codec = self._codec
+        return codec.encode(state, LARGE_BYTES) if isinstance(codec, StateCodec) else codec.encode(state)
+
+    @strict_comparison()
+    def _encode_verified(self, state: S, expected: bytes) -> bytes:
+        """Like ``_encode``, but also verify a large state."""
+        codec = self._codec
+        return codec.encode(state, expected=expected) if isinstance(codec, StateCodec) else codec.encode(state)
+
+    def report_failure(self, error: BaseException) -> None:
+        """Log why there is no snapshot. If a signal handler has raised the exception, raise that again instead."""
+        raise_interrupt(error)
+        if not isinstance(error, (WALClosedError, WALFailedError, FencedError)):  # the next update raises these
+            message = "cannot save a snapshot, so opening will replay all events since the last one: %s"
+            log_error("snapshot_failed", self._events.path, message, error)
+
+    # ------------------------------------------------------------------------ comparing memory with the log
+
+    def replay(self, index: int) -> S:
+        """Return the state after a durable event, as the log has it."""
+        with self._files_lock:
+            replayed = self._reducer.replay(self._events.path, self._events.starts(index))
+            self._newest = replayed.snapshot_index  # a newer one may have been damaged since
+        return replayed.state
+
+    def is_same(self, replayed: S, state: S) -> bool:
+        """Return whether a snapshot of the state in memory would have the replayed state."""
+        if describe_difference(state, replayed, self._codec) is None:
+            return True
+        try:
+            return self._is_same_encoded(replayed, self._encode(replayed), self._encode(state))
+        except Exception as error:  # one of them can have no snapshot
+            raise_interrupt(error)
+            return False
+
+    def _is_same_encoded(self, replayed: S, replayed_data: bytes, data: bytes) -> bool:
+        if replayed_data == data:
+            return True
+        decoded: Any = self._codec.decode(data)  # equal states can be encoded differently, as sets are
+        if not isinstance(self._codec, StateCodec) and is_equal(replayed, decoded):
+            return True
+        return describe_difference(decoded, replayed, self._codec) is None
+
+    def report_reload(self) -> None:
+        message = (
+            "the state differed from the log, and was reloaded. Either apply has changed the state and then raised an"
+            " exception, or apply is not deterministic, or other code has changed the state"
+        )
+        log_error("state_reloaded", self._events.path, message)

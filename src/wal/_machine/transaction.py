@@ -1,0 +1,88 @@
+# SPDX-License-Identifier: Apache-2.0
+"""``Transaction``: applies events as they come, and collects them for one save."""
+
+from __future__ import annotations
+
+from typing import Any, Generic, TypeVar
+
+from .._disk.ownership import Uncopyable
+from .records import RecordEvents
+from .reducer import Reducer
+from .values import ValueEvents
+
+S = TypeVar("S")
+E = TypeVar("E")
+
+
+class Transaction(Uncopyable, Generic[S, E]):
+    """
+    What ``StateMachine.transact`` passes to its function. It is valid until that function returns.
+
+    In annotations, it takes the class of the state and that of the events: ``wal.Transaction[Hall, Book | Cancel]``.
+    """
+
+    __slots__ = ("_events", "_failure", "_is_applying", "_is_open", "_last_index", "_prepared", "_reducer", "_state")
+
+    def __init__(self, events: ValueEvents | RecordEvents, reducer: Reducer[S], state: S, last_index: int) -> None:
+        self._events = events
+        self._reducer = reducer
+        self._state = state
+        self._last_index = last_index
+        self._prepared: list[Any] = []  # the events that were applied, ready to be submitted
+        self._is_open = True
+        self._is_applying = False  # stays set if applying an event fails
+        self._failure: BaseException | None = None
+
+    @property
+    def state(self) -> S:
+        """
+        The state, including this transaction's events so far.
+
+        This is the live object. Change it only through ``update``, and copy any mutable part that you return.
+
+        Raises:
+            RuntimeError: The transaction has ended.
+        """
+        self._check_usable()
+        return self._state
+
+    def update(self, event: E) -> int:
+        """
+        Apply an event, and return its index. It is logged when the transaction's function returns.
+
+        An entry must have the index ``wal.NEXT``. An event that is invalid, or that makes the transaction too large for
+        one save, is rejected before ``apply`` is called. You can catch that error and continue. An exception from
+        ``apply`` fails the whole transaction, even if you catch it.
+
+        Raises:
+            RuntimeError: The transaction has ended.
+        """
+        self._check_usable()
+        return self._add(self._events.encode(event))
+
+    def _add(self, encoded: Any) -> int:
+        """Apply what ``encode`` has returned for an event."""
+        index = self._last_index + 1
+        event, prepared = self._events.prepare(encoded, index, self._prepared)
+        self._is_applying = True
+        try:
+            self._state = self._reducer.next_state(self._state, event)
+            self._prepared.append(prepared)
+        except BaseException as error:
+            self._failure = error
+            raise
+        self._last_index = index
+        self._is_applying = False
+        return index
+
+    def _end(self) -> None:
+        self._is_open = False
+        self._failure = None  # its traceback refers to this object
+
+    def _check_usable(self) -> None:
+        if not self._is_open:
+            raise RuntimeError("this transaction has ended. Use it only inside the function that transact() has called")
+        if self._failure is not None:
+            raise self._failure
+        if self._is_applying:
+            raise RuntimeError("this transaction is applying an event. The function apply must not use it")

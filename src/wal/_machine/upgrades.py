@@ -1,0 +1,47 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Loading a snapshot of another version through a function of the user's."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from inspect import iscoroutinefunction
+from typing import Any, TypeVar
+
+from .._codec.classes import field_names
+from .._codec.codec import Codec
+from .._options import integer
+from .codec import StateCodec
+
+S = TypeVar("S")
+
+
+def check_upgrades(upgrades: Any, version: int) -> dict[int, Callable[[Any], Any]]:
+    """Return the option ``upgrades`` of a machine with this version, validated."""
+    if upgrades is None:
+        return {}
+    if not isinstance(upgrades, Mapping):
+        raise TypeError(f"upgrades must map old versions to functions, as in {{1: from_1}}, not {upgrades!r:.80}")
+    checked = {}
+    for key, function in upgrades.items():
+        old = integer("a version in upgrades", key, minimum=0)
+        if old == version:
+            raise ValueError(
+                f"upgrades has a function for version {old}, which is the current one. Pass a new version="
+            )
+        if not callable(function) or iscoroutinefunction(function):
+            raise TypeError(f"upgrades[{old}] must be an ordinary function of the old state, not {function!r:.80}")
+        checked[old] = function
+    return checked
+
+
+def upgrade(function: Callable[[Any], Any], data: bytes, codec: Codec[S], state_class: type) -> S:
+    """Return the state for an old snapshot, exactly as a new snapshot would bring it back."""
+    new = function(codec.decode_plain(data) if isinstance(codec, StateCodec) else codec.decode(data))
+    if new is None and state_class is not type(None):
+        raise TypeError("the function has returned None. It must return a dict or the new state")
+    if isinstance(codec, StateCodec):
+        state: S = codec.convert(new)
+        return state
+    if isinstance(new, dict) and field_names(state_class) is not None:
+        new = state_class(**new)  # a codec such as pickle would make the dict the state
+    return codec.decode(codec.encode(new))

@@ -1,0 +1,115 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Events that are values: a log as from ``wal.open``, with snapshots beside it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+from .._codec.codec import Codec
+from .._core.engine.commit import PendingSave
+from .._core.segment.values import LENGTH_BYTES
+from .._core.snapshots import SnapshotData, Snapshotter
+from .._errors import CorruptionError, SnapshotNotFoundError, WALExistsError
+from .._values.log import Log
+from .._values.log_reader import LogReader, decode_values
+from .._values.protocols import Source
+from .reducer import VERSION, Reducer, Start, replay_note
+
+
+class ValueEvents:
+    """An open log with its snapshots, as a ``Core`` needs it. ``RecordEvents`` has the same methods."""
+
+    def __init__(self, log: Log[bytes], codec: Codec[Any] | None, keep_events: bool) -> None:
+        self.path, self.commits, self.close = log.path, log._commits, log.close
+        self._log, self._codec, self._keep_events = log, codec, keep_events
+        self._snapshots = log._source.open_snapshots(log._observer)
+        self._snapshots.remove_temporary_files()
+        self.is_remote = log._source.takes_over
+
+    @property
+    def last_index(self) -> int:
+        return self._log.last_index
+
+    def encode(self, event: Any) -> Any:
+        """Do the part of validating an event that needs no lock."""
+        return self._log._encoder.encode(event if self._codec is None else self._codec.encode(event))
+
+    def prepare(self, encoded: bytes, index: int, earlier: list[tuple[bytes, int]]) -> tuple[Any, tuple[bytes, int]]:
+        """
+        Finish validating an event, which joins the ``earlier`` ones of its transaction.
+
+        Return it as replay will see it, and prepared for ``submit``: its bytes, and the size of the save so far.
+        """
+        size = len(encoded) + LENGTH_BYTES
+        if earlier:
+            size += earlier[-1][1]
+            self._log._encoder.check_size(size, len(earlier) + 1)
+        return encoded if self._codec is None else self._codec.decode(encoded), (encoded, size)
+
+    def submit(self, prepared: list[tuple[bytes, int]]) -> PendingSave:
+        """Queue the events of a transaction as one save."""
+        return self._log._submit([data for data, _ in prepared])._save
+
+    def confirm_owner(self) -> None:
+        """Raise unless this process still owns the log. In a directory, its lock guarantees that."""
+        if self.is_remote:
+            writer: Any = self._log._source
+            writer.confirm_owner(self.commits)
+
+    def starts(self, last: int) -> Iterator[Start]:
+        """
+        Yield each way to replay up to event ``last``: from the intact snapshots, newest first, then from the beginning.
+
+        Raises:
+            SnapshotNotFoundError: There is no further way, because events were removed.
+        """
+        return _find_starts(self._log, self._snapshots, self._codec, last)
+
+    def save_snapshot(self, snapshot: SnapshotData) -> None:
+        """Save a snapshot in place of any with its index, which is damaged or of another version."""
+        snapshots: Any = self._snapshots
+        try:
+            snapshots.save(snapshot)
+        except WALExistsError:  # a store cannot overwrite it
+            snapshots._log.look()  # raises FencedError if it may be that of a new owner
+            snapshots.remove(snapshot.index)
+            snapshots.save(snapshot)
+
+    def release(self, index: int) -> None:
+        """If this snapshot is intact, remove the older ones, and the events before it unless they are to be kept."""
+        if self._snapshots.is_intact(index):
+            self._snapshots.remove_before(index)
+            if not self._keep_events:
+                self._log._trim_consumed(index + 1)
+
+
+def rehearse_values(reducer: Reducer[Any], source: Source, codec: Codec[Any] | None) -> None:
+    """Replay a log without taking it over."""
+    with LogReader[bytes](source.path, None, source) as log:
+        reducer.replay(log.path, _find_starts(log, source.open_snapshots(None), codec, log.last_index))
+
+
+def _find_starts(log: LogReader[bytes], snapshots: Snapshotter, codec: Codec[Any] | None, last: int) -> Iterator[Start]:
+    first, index = log.first_index, 1 << 64
+    while index:
+        try:
+            snapshot = snapshots.load(range(index))
+        except CorruptionError:
+            snapshot = None
+        index = snapshot.index if snapshot else 0
+        if index > last:
+            reason = f"there is a snapshot of the state after event {index}, but the log ends at event {last}"
+            raise CorruptionError(log.path, 0, reason)
+        if index + 1 < first:
+            reason = f"events before {first} were removed, and there is no intact snapshot of the state after them"
+            if not snapshots.skipped:
+                raise SnapshotNotFoundError(first - 1, f"{log.path}: {reason}")
+            damage = snapshots.skipped[0]
+            raise CorruptionError(damage.path, damage.offset, f"{damage.reason}; {reason}") from damage
+        if snapshot and not snapshot.metadata.startswith(VERSION):  # releases up to 0.3 stored no version
+            snapshot = replace(snapshot, metadata=VERSION + b"0")
+        events = log.read(index + 1, last + 1)
+        yield snapshot, events if codec is None else decode_values(codec, events, partial(replay_note, log.path))

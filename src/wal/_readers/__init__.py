@@ -1,0 +1,1 @@
+"""Reading and following a log without writing it."""

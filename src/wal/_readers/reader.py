@@ -1,0 +1,159 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Reading without writing. Nothing here takes a lock or changes a file, so all of it works next to a live writer."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from typing import Any, Generic
+
+from .._core.engine.saves import retry_if_purged
+from .._core.lookup.entries import EntryReader
+from .._core.records import EntryT, RecordRegistry, Snapshot, StateT, snapshot_index
+from .._core.recovery.head import segments_from, start_reading
+from .._core.recovery.replay import LogContents, LogRecord, Replay
+from .._core.recovery.runs import EntryList
+from .._deprecation import legacy
+from .._disk.files import OPERATING_SYSTEM, FileSystem
+from .._errors import TornWriteError
+from .._locations import local_path
+from .._options import default_range
+from .._times import Duration
+from .follower import Follower
+from .record_stream import RecordStream
+
+
+@legacy
+class WALReader(Generic[EntryT, StateT]):
+    """
+    Reads a log without locking or changing it, even while it is being written.
+
+    ``read_all`` and ``entries`` return the current contents. Iterating, which can be repeated, yields the history
+    instead: a ``LogRecord`` for each record in the order of writing. There, an entry replaces all earlier ones from its
+    index on, and a ``TRUNCATE`` record drops those outside its bounds.
+
+    Args:
+        path: The directory of the log.
+        snapshot: Read only entries after this snapshot. By default, reading starts with the oldest segment, and
+            ``read_all`` returns the entries after the oldest snapshot in the log.
+        registry: The record classes.
+        fs: The file system.
+
+    Attributes:
+        tail: After reading, the torn write at the end of the log, or ``None``. With a live writer, it may be a save in
+            progress.
+
+    Raises:
+        WALNotFoundError: There is no log.
+        SnapshotNotFoundError: The log does not have the snapshot, or not all entries after it.
+    """
+
+    def __init__(
+        self,
+        path: str | os.PathLike[str],
+        snapshot: Snapshot | None = None,
+        *,
+        registry: RecordRegistry[EntryT, StateT] | None = None,
+        fs: FileSystem = OPERATING_SYSTEM,
+    ) -> None:
+        self.path = local_path(path)
+        self.tail: TornWriteError | None = None
+        self._fs = fs
+        self._start = None if snapshot is None else snapshot_index(snapshot)
+        self._registry = registry
+        self._entries = EntryReader(fs, self.path, self._start, registry)
+        segments_from(fs, self.path, self._start)
+
+    def __iter__(self) -> Iterator[LogRecord]:
+        self.tail = None
+        reader, rules = start_reading(self._fs, self.path, self._start, self._registry)
+        yield from RecordStream(reader, rules).read()
+        tail = reader.check_end()
+        if self._start is not None:
+            rules.find_start(self.path)
+        self.tail = tail
+
+    def read_all(self) -> LogContents[EntryT, StateT]:
+        """Return the contents of the log. A ``CorruptionError`` carries the entries before the damage."""
+        self.tail = None
+        return retry_if_purged(self._read_all)
+
+    def _read_all(self) -> LogContents[EntryT, StateT]:
+        replay = Replay(*start_reading(self._fs, self.path, self._start, self._registry))
+        entries = EntryList(after=self._start or 0)
+        replay.scan_to_end(entries)
+        state, found, self.tail = replay.rules.state, entries.after(replay.find_start()), replay.tail
+        return LogContents(replay.rules.metadata or b"", state, found, replay.tail)
+
+    def follow(self, index: int | None = None, timeout_s: Duration | None = None) -> Follower[EntryT]:
+        """
+        Return an iterator over the records of the log that waits for new ones. See ``Follower``.
+
+        >>> with WAL.create("followed") as log, WALReader("followed").follow() as records:
+        ...     indexes = log.save_entry([Entry(1, b"one")])
+        ...     [next(records).type.name for _ in range(3)]
+        ['METADATA', 'SNAPSHOT', 'ENTRY']
+
+        Args:
+            index: Start with this entry, which need not exist yet. By default, start where iterating over
+                the reader does.
+            timeout_s: End the iteration after this many seconds without a new record. By default, wait forever.
+
+        Raises:
+            CompactedError: Entry ``index`` was purged or truncated.
+            WALNotFoundError: There is no log.
+        """
+        return Follower(self._fs, self.path, self._start, index, self._registry, timeout_s)
+
+    # ------------------------------------------------------------------------------------- entries by index
+
+    @property
+    def first_index(self) -> int:
+        """The index of the first entry, or of the next one if there is none."""
+        return self._entries.first_index
+
+    @property
+    def last_index(self) -> int:
+        """The index of the last entry; one less than ``first_index`` if there is none."""
+        return self._entries.last_index
+
+    def entry(self, index: int) -> EntryT:
+        """Return one entry. See ``entries`` for the errors."""
+        return self.entries(index, index + 1)[0]
+
+    def entries(self, lo: int | None = None, hi: int | None = None, max_size: int | None = None) -> list[EntryT]:
+        """
+        Read the entries from ``lo`` up to, but not including, ``hi``; by default, all. See ``WAL.entries``.
+
+        The first call scans the log to index it; later calls scan only what was written since. Thread-safe.
+        """
+        lo, hi = default_range(lo, hi, lambda: self.first_index, lambda: self.last_index)
+        return self._entries.entries(lo, hi, max_size)
+
+    def __repr__(self) -> str:
+        return f"<WALReader {str(self.path)!r}>"
+
+
+def valid_snapshots(
+    path: str | os.PathLike[str],
+    *,
+    registry: RecordRegistry[Any] | None = None,
+    fs: FileSystem = OPERATING_SYSTEM,
+) -> list[Any]:
+    """
+    Return the markers of the snapshots at which the log can be opened, in the order in which they were saved.
+
+    They cover only committed entries, and the log has all entries after them. The exception is the newest snapshot,
+    which stays valid if ``truncate_before`` or ``reset`` drops entries after it.
+
+    Raises:
+        CorruptionError: The log is damaged.
+        WALNotFoundError: There is no log.
+    """
+
+    def markers() -> list[Any]:
+        replay = Replay(*start_reading(fs, local_path(path), None, registry))
+        replay.scan_to_end()
+        return replay.valid_snapshots()
+
+    return retry_if_purged(markers)

@@ -1,0 +1,293 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+Inspecting a log in any state: without a lock, without record classes, and past any damage.
+
+``salvage`` yields the records that can be trusted. ``inspect_segments`` counts them.
+
+What can be trusted after damage
+    The CRC of a record covers the data of all records before it, so where bytes are lost, that chain is lost, too. But
+    each record repeats the chain so far. If the record after a record A has the CRC that continues A's, then it is
+    intact, and reading resumes there, if a save starts there. A itself is left out: its data may be wrong. In the next
+    segment, the first record has the chain.
+
+    Two things look like that and are not: pieces of a log that were stored as data, where the damage hides the start of
+    that data; and old records of the same log, if the damage is that a disk wrote them to the wrong place. So what is
+    salvaged was written once, but perhaps not there.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Generator, Iterator, Sequence
+from dataclasses import dataclass, field
+from itertools import pairwise
+from pathlib import Path
+from typing import NamedTuple
+
+from .._core.engine.directory import SegmentName, list_segments, segment_size
+from .._core.engine.findings import Use, is_fatal, judge_end, judge_gap, judge_start, segments_after
+from .._core.engine.kinds import metadata_differs
+from .._core.engine.tail import has_shared_writer
+from .._core.segment.batch import is_batch, unpack
+from .._core.segment.checksum import extend
+from .._core.segment.decoder import FIRST_HEAD, HEAD, Decoder, Frame, Position, find_frames, read_frame
+from .._core.segment.entries import batch_range, batch_records
+from .._core.segment.format import RecordType
+from .._core.segment.truncation import decode_truncation
+from .._deprecation import legacy
+from .._disk.files import OPERATING_SYSTEM, READ, File, FileSystem
+from .._errors import CorruptionError, TornWriteError
+from .._locations import local_path
+from .progress import Progress, SegmentProgress
+
+_MAX_READS = 16
+"""A search reads no more than this many times the length of the segment, whatever bytes are there."""
+
+
+@legacy
+class RawRecord(NamedTuple):
+    """
+    An undecoded record, stored in the segment ``path`` from ``offset`` up to ``end``.
+
+    In a packed log, the entries of one batch share these offsets.
+    """
+
+    type: RecordType
+    data: bytes
+    path: Path
+    offset: int
+    end: int
+
+    @property
+    def values(self) -> list[tuple[int, bytes]]:
+        """The ``(index, value)`` pairs of a record written by ``wal.open``; otherwise empty."""
+        if self.type is not RecordType.ENTRY or not is_batch(self.data):
+            return []
+        batch = unpack(self.data)
+        return list(enumerate(batch.values, batch.first))
+
+
+@dataclass(slots=True)
+class SegmentReport:
+    """
+    The contents and the condition of one segment.
+
+    Attributes:
+        path: The file.
+        first_index: The log's last index plus one when the segment was started; 0 for the first segment. If it was
+            started by a snapshot or a truncation that left no entries, the last index itself.
+        size: The file size, including preallocated space.
+        bytes: Where the last intact save ends.
+        records: The number of intact records.
+        entries: How many of them are entries.
+        damage: The first damage in the segment, or ``None``. A torn write is in ``LogReport.tail``.
+    """
+
+    path: Path
+    first_index: int
+    size: int = 0
+    bytes: int = 0
+    records: int = 0
+    entries: int = 0
+    damage: CorruptionError | None = None
+
+
+@legacy
+@dataclass(slots=True)
+class LogReport:
+    """
+    The contents and the condition of a log, as returned by ``inspect`` and ``verify``.
+
+    Attributes:
+        path: The directory.
+        segments: Its segments, in order.
+        metadata: The bytes given to ``WAL.create``, or ``None`` if they are lost.
+        state: The bytes of the last hard state, or ``None``.
+        tail: The torn write at the end, or ``None``. It does not count as damage: ``read_wal`` truncates it.
+        snapshot_damage: The damage in each snapshot file, or else the lack of a snapshot that the log needs.
+    """
+
+    path: Path
+    segments: list[SegmentReport] = field(default_factory=list)
+    metadata: bytes | None = None
+    state: bytes | None = None
+    tail: TornWriteError | None = None
+    snapshot_damage: Sequence[CorruptionError] = ()
+
+    @property
+    def records(self) -> int:
+        """The number of intact records."""
+        return sum(segment.records for segment in self.segments)
+
+    @property
+    def entries(self) -> int:
+        """The number of intact entries, including replaced and truncated ones that are still on disk."""
+        return sum(segment.entries for segment in self.segments)
+
+    @property
+    def bytes(self) -> int:
+        """The bytes in use, excluding preallocated space."""
+        return sum(segment.bytes for segment in self.segments)
+
+    @property
+    def damage(self) -> CorruptionError | None:
+        """The first damage, or ``None``."""
+        return next((finding for finding in list_findings(self) if is_fatal(finding, Use.VERIFY)), None)
+
+
+def list_findings(report: LogReport) -> list[CorruptionError]:
+    """Return all that a report has found, whether it is fatal or not."""
+    findings = *(segment.damage for segment in report.segments), report.tail, *report.snapshot_damage
+    return [finding for finding in findings if finding]
+
+
+def inspect_segments(fs: FileSystem, directory: Path, progress: Progress | None) -> LogReport:
+    """Return the part of a report that is about the segments."""
+    if lost := judge_start(fs, directory, []):
+        return LogReport(directory, [SegmentReport(lost.path, SegmentName.parse(lost.path.name)[1], damage=lost)])
+    names = remaining_segments(fs, directory)
+    paths = {directory / str(n): n for n in names}
+    segments = {path: SegmentReport(path, n.first_index, segment_size(fs, directory, n)) for path, n in paths.items()}
+    report, meter = LogReport(directory), SegmentProgress(directory, names, progress, fs)
+    for found in salvage_segments(fs, directory, names):
+        segment = segments[found.path]
+        if report.tail:
+            continue  # what may be intact after a torn write was never acknowledged
+        if isinstance(found, TornWriteError):
+            report.tail = found
+        elif isinstance(found, CorruptionError):
+            segment.damage = segment.damage or found
+        else:
+            count = len(batch_range(found.data)) if found.type is RecordType.BATCH else 1
+            segment.records += count
+            if found.type in (RecordType.ENTRY, RecordType.BATCH):
+                segment.entries += count
+            segment.bytes = found.end
+            meter.advance(found.path, found.end)
+            if found.type is RecordType.STATE:
+                report.state = found.data
+            elif found.type is RecordType.METADATA:
+                if report.metadata not in (None, found.data):
+                    segment.damage = segment.damage or metadata_differs(found.path, found.offset, found.data)
+                report.metadata = found.data
+    meter.finish()
+    report.segments = [segment for segment in segments.values() if segment.size or segment.damage]  # others were purged
+    return report
+
+
+def salvage(
+    path: str | os.PathLike[str], *, fs: FileSystem = OPERATING_SYSTEM
+) -> Iterator[RawRecord | CorruptionError]:
+    """
+    Yield all intact records of a log as bytes, oldest first, and an error for each gap between them.
+
+    Only whole saves are returned. A torn write at the end is a gap, too. This takes no lock, changes nothing, and needs
+    no record classes. Replaced and truncated entries are included.
+
+    Raises:
+        WALNotFoundError: There is no log.
+    """
+    directory = local_path(path)
+    return expand_batches(salvage_segments(fs, directory, remaining_segments(fs, directory)))
+
+
+def expand_batches(records: Iterator[RawRecord | CorruptionError]) -> Iterator[RawRecord | CorruptionError]:
+    for found in records:
+        if isinstance(found, RawRecord) and found.type is RecordType.BATCH:
+            for data in batch_records(found.data):
+                yield RawRecord(RecordType.ENTRY, data, found.path, found.offset, found.end)
+        else:
+            yield found
+
+
+def remaining_segments(fs: FileSystem, directory: Path) -> list[SegmentName]:
+    """Return all segments, even if some are missing."""
+    try:
+        return segments_after(fs, directory, None)
+    except CorruptionError:
+        if names := list_segments(fs, directory):
+            return names
+        raise
+
+
+def salvage_segments(
+    fs: FileSystem, directory: Path, names: list[SegmentName]
+) -> Iterator[RawRecord | CorruptionError]:
+    """Like ``salvage`` for some of the segments, but leave the batches of a packed log as they are."""
+    if judge_start(fs, directory, names) and list_segments(fs, directory)[:1] == names[:1]:  # they may be a part
+        yield from filter(None, [judge_start(fs, directory, names)])  # which holds only if it follows the listing
+    crc = None if names[0].sequence else 0
+    for before, name in pairwise([None, *names]):
+        assert name
+        path = directory / str(name)
+        if before and (gap := judge_gap(path, before, name)):
+            yield gap
+            crc = None
+        try:
+            file = File(fs, path, READ)
+        except FileNotFoundError:
+            crc = None  # it was purged since it was listed
+            continue
+        with file:
+            crc = yield from _salvage_segment(file, name, crc, may_be_last=name == names[-1])
+
+
+def _salvage_segment(
+    file: File, name: SegmentName, crc: int | None, *, may_be_last: bool
+) -> Generator[RawRecord | CorruptionError, None, int | None]:
+    """Yield what is intact in a segment. Return the CRC at its end, or ``None`` if that is not known."""
+    segment = Decoder(file.read, file.size(), Position(0, crc), HEAD if name.sequence else FIRST_HEAD)
+    left = _MAX_READS * segment.size
+    is_damaged = False
+    while True:
+        for save in segment:
+            for frame in save:
+                if frame.type is not RecordType.CRC:
+                    yield _to_record(frame, file.path)
+        start, left = _find_save(segment, left)
+        damage: CorruptionError | None
+        if start and is_damaged:
+            damage = CorruptionError(file.path, segment.stop.offset, "more is damaged or missing here")
+        else:
+            is_last = may_be_last and list_segments(file.fs, file.path.parent)[-1:] == [name]
+            is_written = is_last and has_shared_writer(file.fs, file.path.parent)
+            damage = judge_end(file, segment, is_last=is_last)
+            if damage is None or (is_written and isinstance(damage, TornWriteError)):  # a save is under way
+                return segment.end.crc
+        yield damage
+        if start is None:
+            return None
+        segment = Decoder(file.read, segment.size, start)
+        is_damaged = True
+
+
+def _to_record(frame: Frame, path: Path) -> RawRecord | CorruptionError:
+    """Return the record in a frame, or an error if it is one of the library's own, and malformed."""
+    try:
+        if frame.type is RecordType.BATCH:
+            batch_range(frame.data)
+        elif frame.type is RecordType.TRUNCATE:
+            decode_truncation(frame.data)
+    except ValueError as error:
+        return CorruptionError(path, frame.offset, str(error))
+    return RawRecord(frame.type, frame.data, path, frame.offset, frame.end)
+
+
+def _find_save(segment: Decoder, left: int) -> tuple[Position | None, int]:
+    """
+    Find the place after damage where reading can resume.
+
+    Args:
+        segment: Its reader, which has stopped at the damage.
+        left: How many bytes of data may be read. Bytes that look like very long frames would take forever.
+
+    Returns:
+        The place, or ``None`` if there is none, and how much may still be read.
+    """
+    for before in find_frames(segment.read, segment.size, segment.stop.offset):
+        frame = read_frame(segment.read, segment.size, before.end) if left > 0 else None
+        if frame and (before.mark.ends_save or frame.mark.synced_before):
+            left -= len(frame.data)
+            if extend(before.crc, frame.data) == frame.crc:
+                return Position(before.end, before.crc), left
+    return None, left

@@ -1,0 +1,1 @@
+"""``wal.open``: ``Log`` and ``Consumer``, over a local and a remote backend."""

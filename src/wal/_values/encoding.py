@@ -1,0 +1,106 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Encoding the values of a save, within its limits."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from operator import countOf
+from typing import Any, Generic, NoReturn, TypeVar
+
+from .._codec.bulk import encode_run
+from .._codec.classes import check_not_a_class
+from .._codec.codec import Codec
+from .._codec.json import JSON
+from .._core.segment.batch import MAX_BATCH_BYTES
+from .._core.segment.values import LENGTH_BYTES
+from .._errors import EntryTooLargeError
+
+V = TypeVar("V")
+
+MAX_VALUE_BYTES = MAX_BATCH_BYTES
+MAX_SAVE_VALUES = 50_000_000
+
+
+def save_size(data: list[bytes]) -> int:
+    """Return the size of values, including their lengths."""
+    return sum(map(len, data)) + LENGTH_BYTES * len(data)
+
+
+class ValueEncoder(Generic[V]):
+    """
+    Converts values to bytes, and rejects what cannot be saved.
+
+    Args:
+        codec: ``None`` if values are ``bytes`` already.
+        max_save_bytes: The limit for ``save_size``.
+        limit_name: Describes that limit in errors.
+    """
+
+    def __init__(self, codec: Codec[V] | None, max_save_bytes: int, limit_name: str) -> None:
+        self._codec = codec
+        self._max_save_bytes = max_save_bytes
+        self._limit_name = limit_name
+        self.max_value_bytes = min(MAX_VALUE_BYTES, max_save_bytes - LENGTH_BYTES)
+
+    def encode(self, value: V) -> bytes:
+        """Encode one value."""
+        data: Any = value if self._codec is None else self._codec.encode(value)
+        if type(data) is not bytes or len(data) > self.max_value_bytes:
+            self._reject(data)
+        return data
+
+    def encode_all(self, values: Iterable[V]) -> tuple[list[bytes], int]:
+        """Return the encoded values and their size. An iterable is consumed only until it exceeds a limit."""
+        if self._codec is None and isinstance(values, (list, tuple)) and len(values) <= MAX_SAVE_VALUES:
+            data: list[Any] = list(values)
+            if countOf(map(type, data), bytes) == len(data) and (size := save_size(data)) <= self.max_value_bytes:
+                return data, size  # the usual case, checked without a Python loop
+        if type(self._codec) is JSON and isinstance(values, (list, tuple)) and len(values) <= MAX_SAVE_VALUES:
+            lengths = LENGTH_BYTES * len(values)
+            if run := encode_run(
+                self._codec._encode_bulk, values, self.max_value_bytes, self._max_save_bytes - lengths
+            ):
+                return run[0], run[1] + lengths
+        if isinstance(values, (bytes, str)):
+            raise TypeError(f"{values!r:.80} is one value. Call append(), or pass a list of values")
+        data, size, encode = [], 0, self.encode
+        for count, value in enumerate(values, 1):
+            encoded = encode(value)
+            size += len(encoded) + LENGTH_BYTES
+            if size > self._max_save_bytes:
+                raise self._too_large(size)
+            if count > MAX_SAVE_VALUES:
+                raise _too_many(count)
+            data.append(encoded)
+        return data, size
+
+    def check_size(self, size: int, count: int) -> None:
+        """Raise ``EntryTooLargeError`` if so many bytes or values are too much for one save."""
+        if size > self._max_save_bytes:
+            raise self._too_large(size)
+        if count > MAX_SAVE_VALUES:
+            raise _too_many(count)
+
+    def _reject(self, data: object) -> NoReturn:
+        if type(data) is not bytes:
+            name = type(data).__name__
+            if self._codec is not None:
+                raise TypeError(f"the result of the codec's encode() must be bytes, not {name}")
+            check_not_a_class(data)
+            if isinstance(data, (bytes, bytearray, memoryview)):
+                raise TypeError(f"a value must be bytes, not {name}. Pass bytes(value)")
+            raise TypeError(
+                f"a value must be bytes, not {name}. Encode it, or open the log with codec=wal.JSON({name})"
+            )
+        if len(data) > MAX_VALUE_BYTES:
+            reason = f"a value of {len(data):,} bytes exceeds the limit of {MAX_VALUE_BYTES:,}; split it"
+            raise EntryTooLargeError(len(data), MAX_VALUE_BYTES, reason)
+        raise self._too_large(len(data) + LENGTH_BYTES)
+
+    def _too_large(self, size: int) -> EntryTooLargeError:
+        reason = f"{size:,} bytes of values exceed {self._limit_name}; split them"
+        return EntryTooLargeError(size, self._max_save_bytes, reason)
+
+
+def _too_many(count: int) -> EntryTooLargeError:
+    return EntryTooLargeError(count, MAX_SAVE_VALUES, f"a save is limited to {MAX_SAVE_VALUES:,} values; split them")

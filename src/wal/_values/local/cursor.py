@@ -1,0 +1,283 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+Reading the values of ``wal.open`` by index, from any process, without a lock.
+
+A salvaged log has gaps where values are lost. Readers continue with the next value that is there.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Iterator
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Self
+
+from ..._core.engine.directory import SegmentName, exists
+from ..._core.engine.findings import segments_after
+from ..._core.engine.kinds import read_metadata, value_before
+from ..._core.engine.observer import Observer
+from ..._core.engine.saves import SaveReader, retry_if_purged
+from ..._core.engine.tail import TAIL, PublishedEnd, published, read_tail
+from ..._core.segment.advice import salvage_advice
+from ..._core.segment.batch import QUEUE, read_header, unpack, unpack_run
+from ..._core.segment.decoder import Block, Position
+from ..._core.segment.format import RecordType
+from ..._core.segment.protobuf import read_varint
+from ..._core.snapshots import Snapshotter
+from ..._disk.files import OPERATING_SYSTEM, READ, File, FileSystem, open_directory
+from ..._disk.watch import RECHECK_S, Watch
+from ..._errors import CompactedError, CorruptionError, WALExistsError, WALNotFoundError
+from ..._readers.value_cursor import ValueCursor
+from ..bookmark import Start
+from .locator import Locator
+from .position import LocalPosition, remove_position
+
+_LARGE_BLOCK_BYTES = 1 << 20
+
+
+class LocalValues:
+    """
+    The ``Source`` for a directory. Its cursors share one ``Locator``.
+
+    Any thread can use it, as can a signal handler or a forked child while another call is under way.
+    """
+
+    takes_over = is_polled = False
+    interval_s = RECHECK_S
+
+    def __init__(self, fs: FileSystem, path: Path) -> None:
+        self._fs = fs
+        self.path = path
+        self.name = str(path)
+        self._known: tuple[File, Locator] | None = None
+
+    def __reduce__(self) -> tuple[type[Self], tuple[FileSystem, Path]]:
+        return type(self), (self._fs, self.path)  # a copy must not share the open file
+
+    def locator(self) -> Locator:
+        """Return the locator, or a new one if the log was replaced or the process has forked."""
+        known = self._known
+        if known is None or known[0].fd < 0 or not self._fs.is_at(known[0].fd, known[0].path):
+            known = self._known = None  # or a traceback would keep the old file open
+            locator = Locator(self._fs, self.path)
+            known = self._known = self._open_identity(), locator
+        return known[1]
+
+    def _open_identity(self) -> File:
+        """Open a file that lasts as long as the log. While it is open, a replacement cannot reuse its inode number."""
+        try:
+            return File(self._fs, self.path / TAIL, READ)  # the directory may be emptied and used again
+        except (FileNotFoundError, PermissionError):
+            return open_directory(self._fs, self.path)
+
+    @property
+    def first_index(self) -> int:
+        if self._known is None:
+            return first_index(self.path, fs=self._fs)
+        return retry_if_purged(self.locator().first_index)
+
+    @property
+    def last_index(self) -> int:
+        if tail := published(self.path, fs=self._fs):
+            return tail.value
+        return retry_if_purged(self._read_last_index)
+
+    def _read_last_index(self) -> int:
+        with self.cursor(self.locator().last_checkpoint()) as cursor:
+            return cursor.skip_to_end()
+
+    def cursor(self, next_index: int) -> Cursor:
+        return Cursor(self.path, next_index, values=self, fs=self._fs)
+
+    def find_value(self, index: int) -> bytes | None:
+        with suppress(FileNotFoundError, CorruptionError):
+            return self.locator().read(index, lambda: self.last_index)
+        return None
+
+    def index_at(self, time_ns: int) -> int:
+        while True:
+            with suppress(CompactedError):  # a trim has overtaken the search
+                return retry_if_purged(lambda: self._bisect(time_ns))
+
+    def _bisect(self, time_ns: int) -> int:
+        times: dict[range, int] = {}
+
+        def is_late(index: int) -> bool:
+            with _Probe(self.path, index, values=self, fs=self._fs) as probe:
+                return not probe.find_time(times) or probe.time_ns >= time_ns
+
+        stop, locator = self.last_index + 1, self.locator()
+        names = locator.segments(None)
+        late = bisect_left(names, True, lo=1, key=lambda name: is_late(locator.start_of(name)))
+        indexes = range(locator.start_of(names[late - 1]), locator.start_of(names[late]) if names[late:] else stop)
+        index = indexes.start + bisect_left(indexes, True, key=is_late)
+        with _Probe(self.path, index, values=self, fs=self._fs) as probe:
+            probe.find_time(times)  # skips a gap
+            return probe.next_index
+
+    def watch(self) -> Watch:
+        return Watch(self.path)
+
+    def change_token(self) -> object:
+        return published(self.path, fs=self._fs)
+
+    def check_kind(self) -> None:
+        if exists(self.path, fs=self._fs) and read_metadata(self._fs, self.path) == QUEUE:
+            raise WALExistsError(self.path, "this is a queue. Open it with wal.Queue")
+
+    def open_position(self, name: str, start: Start, resolve: Callable[[Start], int]) -> LocalPosition:
+        return LocalPosition(self._fs, self.path, name, start, resolve)
+
+    def remove_position(self, name: str) -> None:
+        remove_position(self._fs, self.path, name)
+
+    def open_snapshots(self, observer: Observer | None) -> Snapshotter:
+        return Snapshotter(self.path, observer=observer, fs=self._fs)
+
+    def close(self) -> None:
+        """Release the locator and its file. The next call opens them again."""
+        self._known = None
+
+
+class Cursor(ValueCursor):
+    """A position in the log in a directory. It returns published values only, and shares the locator of ``values``."""
+
+    def __init__(
+        self, path: Path, next_index: int, *, values: LocalValues | None = None, fs: FileSystem = OPERATING_SYSTEM
+    ) -> None:
+        super().__init__(next_index)
+        self.path = path
+        self._fs = fs
+        self.time_ns = 0  # when the first wanted value of the last block was appended
+        self._values = values
+        self._locator: Locator | None = None
+        self._reader: SaveReader | None = None
+        self._blocks: Iterator[Block] | None = None
+        self._limit = PublishedEnd(fs, path)  # not a method: a cycle would keep a dropped cursor's file open
+        self._trimmed: Path | None = None
+
+    def skip_to_end(self) -> int:
+        """Read and discard the remaining values, and return the last index."""
+        while self.read_batch(1 << 62):
+            pass
+        return self.next_index - 1
+
+    def _read_save(self) -> bool:
+        try:
+            return self._read_next()
+        except WALNotFoundError as error:  # a segment was trimmed, maybe with the next value
+            if error.path == self._trimmed:
+                raise CorruptionError(error.path, 0, f"this segment is missing. {salvage_advice(self.path)}") from None
+            self._trimmed = error.path
+            self._blocks = self._reader = None
+            self._reader = retry_if_purged(self._find)
+            return True
+
+    def _read_next(self) -> bool:
+        reader = self._reader = self._reader or retry_if_purged(self._find)
+        block = next(self._blocks, None) if self._blocks else None
+        if block is None:  # the iterator knows only what was published when it started
+            self._blocks = reader.blocks()
+            block = next(self._blocks, None)
+        if block is None:
+            self._check_end(reader)
+            self._blocks = None
+            return False
+        if not self._limit.applies and read_tail(self.path / TAIL, self._fs) != self._limit.tail:
+            self._blocks = self._reader = None  # a writer has opened the log, so this may not be durable yet
+        else:
+            self._add_values(reader.name, block)
+            reader.forget_earlier_segments()
+        return True
+
+    def _add_values(self, name: SegmentName, block: Block) -> None:
+        if (state := block.types.find(RecordType.STATE)) >= 0:  # the last value before this segment, which may be lost
+            self.next_index = max(self.next_index, read_varint(block.data[state], 1)[0] + 1)
+        if (start := block.types.find(RecordType.ENTRY)) < 0:
+            return
+        if self._locator:
+            self._locator.remember(name, block)
+        first, time_ns, count = read_header(block.data[start])
+        if first + count <= self.next_index:
+            start = bisect_right(block.data, self.next_index, start, key=lambda data: read_header(data)[0]) - 1
+            first, time_ns, count = read_header(block.data[start])
+        if first + count > self.next_index:
+            self.time_ns = time_ns
+            self._add_batches(first, block, start)
+
+    def _add_batches(self, first: int, block: Block, start: int) -> None:
+        """Queue the values of the frames from ``start`` on. The first of them has the index ``first``."""
+        batches = block.data[start:]
+        if block.offsets[-1] - block.offsets[0] <= _LARGE_BLOCK_BYTES:
+            values = unpack_run(batches)
+        else:  # free each batch as it is unpacked, or a large save would be in memory twice
+            block.data.clear()  # the decoder still refers to the block
+            batches.reverse()
+            values = []
+            while batches:
+                values += unpack(batches.pop()).values
+        self._batches.append((first, values))
+
+    def _find(self) -> SaveReader:
+        """Return a reader that starts at or before the next value."""
+        tail = published(self.path, fs=self._fs)
+        start: Position | None
+        if tail and tail.value < self.next_index:
+            names, start = [SegmentName(tail.sequence, tail.first_entry)], Position(tail.end, tail.crc)
+        else:
+            self._locator = self._values.locator() if self._values else None
+            names, start = (self._locator or Locator(self._fs, self.path)).find(self.next_index, tail)
+        return SaveReader(self._fs, self.path, names, start=start, limit=self._limit.refresh)
+
+    def _check_end(self, reader: SaveReader) -> None:
+        """Raise ``CorruptionError`` if something is missing at the end of what was read."""
+        tail, end = self._limit.tail, reader.segment.end.offset
+        if not (tail and self._limit.applies and (reader.name.sequence, end) >= (tail.sequence, tail.end)):
+            reader.check_end(is_current=self._limit.applies)
+
+    def close(self) -> None:
+        self._blocks = self._reader = None
+
+
+class _Probe(Cursor):
+    """One step of a search by time. It unpacks no values."""
+
+    _save = range(0)
+    """The indexes of the save with the next value, once that was read."""
+
+    def find_time(self, times: dict[range, int]) -> bool:
+        """
+        Move past any gap to the next value and set ``time_ns``, or return ``False`` if there is none.
+
+        Args:
+            times: The timestamps of the saves that earlier steps have read; this adds to them. A save has one
+                timestamp but can only be read as a whole, so without them each step would read a large one again.
+        """
+        while not (save := next((save for save in times if self.next_index in save), None)):
+            if not self._read_save():
+                return False
+            if self._save:
+                times[self._save] = self.time_ns
+        self.time_ns = times[save]
+        return True
+
+    def _add_batches(self, first: int, block: Block, start: int) -> None:
+        self.next_index, end = max(self.next_index, first), start
+        while start and not block.marks[start - 1].ends_save:
+            start -= 1
+        while not block.marks[end].ends_save:
+            end += 1
+        last_first, _, count = read_header(block.data[end])
+        self._save = range(read_header(block.data[start])[0], last_first + count)
+
+
+def first_index(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> int:
+    """Return the index of the first value that is there, or of the next one if there is none."""
+    return retry_if_purged(lambda: value_before(fs, path, segments_after(fs, path, None)[0]) + 1)
+
+
+def last_index(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> int:
+    """Return the index of the last published value, or 0."""
+    with closing(LocalValues(fs, path)) as values:
+        return values.last_index

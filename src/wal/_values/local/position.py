@@ -1,0 +1,152 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+The position of a consumer in a directory.
+
+The file ``consumers/NAME`` holds two copies of a ``Bookmark``, in separate sectors. A commit overwrites one and syncs
+it, then overwrites the other, which the next commit syncs. So one copy is always intact and durable. Retention honors
+the lower position, which moves only once the commit is durable.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from pathlib import Path
+
+from ..._core.engine.directory import check_not_moved
+from ..._core.engine.locks import retention_lock
+from ..._core.engine.tail import CONSUMERS
+from ..._disk.files import CREATE, OPERATING_SYSTEM, READ, File, FileSystem, make_directories, sync_directory
+from ..._disk.names import from_file_name, to_file_name
+from ..._errors import CorruptionError
+from ..bookmark import BOOKMARK_BYTES, NAME, Bookmark, Start
+from ..owned_file import OwnedFile
+
+_SECTOR_BYTES = 4096
+
+
+class LocalPosition:
+    """The ``ConsumerPosition`` for a directory. A lock on its file claims the name."""
+
+    def __init__(self, fs: FileSystem, path: Path, name: str, start: Start, resolve: Callable[[Start], int]) -> None:
+        self._fs = fs
+        self._path = path
+        self._resolve = resolve
+        self._file = self._open(name, start)
+        try:
+            copies = _read_copies(self._file)
+            if not copies:
+                reason = (
+                    f"both copies of the position are damaged. Call remove_consumer({str(path)!r}, {name!r}), and"
+                    " restart the consumer with start= set to the index where it should continue"
+                )
+                raise CorruptionError(self._file.path, 0, reason)
+            # After a kill or a failed sync, the newest copy may be in memory only. Retention must not act on it, or the
+            # consumer would miss values after a power cut.
+            self._write(max(copies))
+        except BaseException:
+            self._file.close()
+            raise
+
+    def _open(self, name: str, start: Start) -> OwnedFile:
+        fs, directory = self._fs, self._path / CONSUMERS
+        if not fs.is_directory(directory):
+            self._resolve(start)  # raises before anything is created
+            make_directories(fs, directory)
+        with retention_lock(self._path, fs=fs):  # rule 13 of shared_writer
+            entries = fs.listdir(directory)
+            path = directory / to_file_name(name, entries)
+            if path.name not in entries:
+                self._create(path, self._resolve(start))
+            return OwnedFile(fs, path, f"consumer {name!r} is in use by {{}}. Close it there, or choose another name")
+
+    def _create(self, path: Path, position: int) -> None:
+        fs, temporary = self._fs, path.with_name(f".{path.name}.tmp")
+        with suppress(FileNotFoundError):
+            fs.unlink(temporary)  # left by a crash
+        with File(fs, temporary, CREATE) as file:
+            for number in (0, 1):
+                file.write(Bookmark(number, position, 0).encode(), number * _SECTOR_BYTES)
+            file.sync()
+        fs.rename(temporary, path)
+        sync_directory(fs, path.parent)
+        sync_directory(fs, self._path)
+
+    def save(self, index: int, checksum: int) -> None:
+        self._write(Bookmark(self.committed.number + 1, index, checksum))
+
+    def _write(self, bookmark: Bookmark) -> None:
+        data, offset = bookmark.encode(), bookmark.number % 2 * _SECTOR_BYTES
+        self._file.write(data, offset)
+        self._file.sync()  # if this fails, the next commit rewrites the same copy, and the other one remains valid
+        self.committed: Bookmark = bookmark
+        self._file.write(data, _SECTOR_BYTES - offset)
+
+    def seek(self, start: Start) -> None:
+        with retention_lock(self._path, fs=self._fs):
+            self.save(self._resolve(start), 0)
+
+    def refresh(self) -> None:
+        pass  # after a failed save, retention still honors the previous bookmark
+
+    def check(self) -> None:
+        check_not_moved(self._path, self._file)
+
+    def close(self) -> None:
+        self._file.close()
+
+
+def remove_position(fs: FileSystem, path: Path, name: str) -> None:
+    """Delete a position file, unless it is in use."""
+    directory = path / CONSUMERS
+    if fs.is_directory(directory):
+        with retention_lock(path, fs=fs):
+            if file := position_files(path, fs=fs).get(name):
+                with OwnedFile(fs, file, f"consumer {name!r} is in use by {{}}. Close it there first"):
+                    fs.unlink(file)
+                sync_directory(fs, directory)
+                return
+    raise FileNotFoundError(f"{path} has no consumer {name!r}")
+
+
+def slowest_consumer(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> int | None:
+    """Return the first index that any consumer needs, or ``None`` without consumers. Hold the ``retention_lock``."""
+    # If one copy gets damaged, the consumer resumes at the other. If both are, it may need anything.
+    positions = (min((copy.position for copy in copies), default=0) for _, copies in _read_all(fs, path))
+    return min((position + 1 for position in positions), default=None)
+
+
+def committed_positions(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> dict[str, int]:
+    return {name: max(copies).position if copies else 0 for name, copies in _read_all(fs, path)}
+
+
+def position_files(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> dict[str, Path]:
+    """Return the position file of each consumer, sorted by name."""
+    directory = path / CONSUMERS
+    if not fs.is_directory(directory):
+        return {}
+    files = sorted((from_file_name(entry), directory / entry) for entry in fs.listdir(directory))
+    return {name: file for name, file in files if NAME.fullmatch(name) and not fs.is_directory(file)}
+
+
+def limit_position(file: bytes, last: int) -> bytes:
+    """Return the content of a position file for a log that was cut back to index ``last``."""
+    if all(copy.position <= last for copy in intact_copies(file)):
+        return file
+    return Bookmark(0, last, 0).encode().ljust(_SECTOR_BYTES, b"\0") + Bookmark(1, last, 0).encode()
+
+
+def _read_all(fs: FileSystem, path: Path) -> Iterator[tuple[str, list[Bookmark]]]:
+    for name, file_path in position_files(path, fs=fs).items():
+        with suppress(FileNotFoundError), File(fs, file_path, READ) as file:
+            yield name, _read_copies(file)
+
+
+def _read_copies(file: File) -> list[Bookmark]:
+    return intact_copies(file.read(0, _SECTOR_BYTES + BOOKMARK_BYTES))
+
+
+def intact_copies(file: bytes) -> list[Bookmark]:
+    """Return the intact copies in the content of a position file."""
+    copies = (Bookmark.decode(file[offset : offset + BOOKMARK_BYTES]) for offset in (0, _SECTOR_BYTES))
+    return [copy for copy in copies if copy]

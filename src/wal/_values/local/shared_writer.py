@@ -1,0 +1,437 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+Appending to one log from several processes.
+
+The writers take turns. For each commit, a writer locks the log's directory, reads in the file ``tail`` where the log
+ends, writes, syncs, and publishes the new end there. Any of them may be killed at any moment, the machine may lose
+power, a sync may fail, and someone may delete ``tail``. So the file only saves time: whatever it says is checked, and
+the log itself decides.
+
+These are the rules, and what goes wrong without each:
+
+1.  Read the tail, write, sync, and publish, all under the lock. Acknowledge after that.
+    *Two processes write to the same place, or acknowledged values exist in memory only.*
+2.  Before writing, look at the bytes after the published end. If they are not zero, a writer has died there.
+    *Parts of what it wrote follow the log's end.*
+3.  Keep its whole saves, but make them durable before the next write.
+    *The next save says that everything before it was synced. That would be false, and a torn write look like damage.*
+4.  Truncate its torn write before writing over it.
+    *Parts of it follow the log's end, and look like damage later.*
+5.  If no other writer is alive, ignore the tail, and read the last segment. Exception: the footer confirms the tail.
+    *After a power cut, the start of a torn write may read as zeros, so rule 2 does not notice it.*
+6.  After a failed write or sync, publish that. Nobody appends until somebody opens the log, and starts a new segment.
+    *The system may drop what it could not write, at any time. Others would build on it. And Linux reports the failure
+    once to everybody who has the old segment open, so their next syncs would fail, too.*
+7.  The next process that opens the log writes everything after the last successful sync again.
+    *After a failed sync, Linux keeps the data in memory and takes it for written. The next sync does nothing.*
+8.  Publish a failure in the open tail file, and in the one that is there now.
+    *If someone has deleted the file, some writers have the old one open, and others the new one.*
+9.  Readers never read past the published end (see ``cursor``).
+    *They see values that a power cut then takes back.*
+10. Truncate the old segment before a new one gets its name. A writer that finds the end of the file looks for a new
+    segment.
+    *A writer that is killed before it publishes the new segment leaves others appending to the old one.*
+11. A writer that finds no tail starts a new segment. Others then find the end of the file, and open ``tail`` by its
+    path again. They also look ten times a second whether it is still there, for the readers.
+    *Two groups of writers, with a tail file each, miss each other's failures.*
+12. A forked child closes its copies at once, and opens the log again when it first uses it (see ``Log``).
+    *If the parent is killed while it has the lock, everybody waits until the child exits.*
+13. Register consumers, and remove segments, under a lock of their own (see ``retention_lock``).
+    *A segment is removed that a new consumer was about to read.*
+14. Never remove the segment that the tail names, even if there is a newer one.
+    *If a writer was killed before it published the newer one, readers do not find the end.*
+15. Stop if the files are not at their paths any more. Look for that ten times a second, and before using a path.
+    *Someone replaces the log, for example by a salvaged one. A writer continues in the old files, or writes to both.*
+16. Take the shared lock on the tail only once the tail is right. Readers trust it while that lock is held.
+    *After a power cut, readers stop at a stale tail while the first writer recovers.*
+17. Stop if the segment is shorter than the published end.
+    *Someone truncates it, as logrotate does. Values are acknowledged after a hole, where nobody can read them.*
+18. Before trimming a queue, publish the first index that it still needs, and sync the tail. A writer that opens a queue
+    alone publishes where it starts. (Earlier releases trim without this, but append first, which clears that index.)
+    *A deleted segment passes for a trimmed one, and its jobs are lost silently; or a trim passes for a loss.*
+
+``tests/log/test_model.py`` searches all orders of events for a failure, with these rules and without each of
+them. It does not know 12, 13, and 15 to 18.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from pathlib import Path
+from time import perf_counter
+
+from ..._core.engine.commit import Rejected
+from ..._core.engine.directory import CHECK_S, check_not_moved, list_segments
+from ..._core.engine.findings import Use, find_closed_end, judge_start, raise_fatal
+from ..._core.engine.kinds import check_appendable, value_before
+from ..._core.engine.locks import LOCK_TIMEOUT_S, wait_for_lock
+from ..._core.engine.sizing import max_file_bytes
+from ..._core.engine.tail import CONSUMERS, FAILED, FULL, OWNED, TAIL_BYTES, decode_tail, has_shared_writer
+from ..._core.segment.batch import LOG, QUEUE, pack
+from ..._core.segment.encoder import MAX_ZEROS_AHEAD, encode_frame, zeros_after
+from ..._core.segment.format import RecordType
+from ..._core.segment.values import LENGTH_BYTES, split_values
+from ..._disk import processes
+from ..._disk.clock import monotonic
+from ..._disk.files import (
+    FileSystem,
+    is_from_handler,
+    make_directories,
+    open_directory,
+    sync_parent,
+)
+from ..._disk.forks import call_in_child
+from ..._errors import CorruptionError, EntryTooLargeError, IndexOrderError, WALLockedError
+from ..._logger import log_warning
+from .active_segment import ZEROS, ActiveSegment
+
+LONG_SYNC_S = 0.01
+FREE_PART = 0.02
+"""
+After a sync that took longer than ``LONG_SYNC_S``, leave the log unlocked for this part of its time.
+
+A writer that has its next values ready would take the lock again within microseconds. On a fast disk, the others still
+get it soon, since it is free so often. On a slow one, they would wait for minutes.
+"""
+
+RETRY_S = 1.0
+"""How often to try to create a segment."""
+
+BATCH_BYTES = 1 << 20
+"""A larger save is encoded and written in batches of about this size, so that it is never copied as a whole."""
+
+_FRAMING_BYTES = 128  # an upper bound for each batch
+_HEAD_AND_FOOTER_BYTES = 8192
+_ENTRY = RecordType.ENTRY.value
+
+
+Written = tuple[int, int, float, float]
+"""A commit: the index of its first value, its length in the segment, and how long the write and the sync took."""
+
+
+class SharedWriter:
+    """
+    Appends values to the log in a directory, in turns with other processes. Creates the log if there is none.
+
+    One thread at a time may call it.
+
+    Args:
+        segment_bytes: Start a new segment once this one reaches this many bytes.
+        sync: Whether values must be durable before ``commit`` returns.
+        owned: Keep all other writers out, until ``close``.
+        metadata: Says who makes this log, as in ``MAKERS``.
+        timeout_s: How long to wait for a process that has the lock.
+
+    Attributes:
+        events: New segments and repairs. Clear the list after you have reported them.
+
+    Raises:
+        WALExistsError: There is a log that somebody else has made.
+        WALLockedError: Another process owns the log; or any has it open, and ``owned`` was asked for.
+        CorruptionError: The last segment is damaged, and not just by a torn write.
+    """
+
+    def __init__(
+        self,
+        fs: FileSystem,
+        path: Path,
+        *,
+        segment_bytes: int,
+        sync: bool,
+        owned: bool = False,
+        metadata: bytes = LOG,
+        timeout_s: float = LOCK_TIMEOUT_S,
+    ) -> None:
+        self.path = path
+        self._fs = fs
+        self._sync = sync
+        self._owned = owned
+        max_file = max_file_bytes(fs)
+        self._max_zeros = min(segment_bytes, MAX_ZEROS_AHEAD, max_file // 128 * 8)
+        self._max_offset = max_file - self._max_zeros - _HEAD_AND_FOOTER_BYTES
+        self._free_until = self._create_at = self._check_at = 0.0
+        if fs.is_directory(path):
+            check_appendable(fs, path, metadata)  # also before the lock, which a WAL would never release
+        make_directories(fs, path / CONSUMERS)  # rule 13 needs it, and later, a full disk may have no room for it
+        self._directory = open_directory(fs, path)
+        call_in_child(self, SharedWriter.abandon)  # rule 12
+        try:
+            wait_for_lock(self._directory, timeout_s)
+            try:
+                metadata = check_appendable(fs, path, metadata)
+                self._active = ActiveSegment(self._directory, metadata, segment_bytes, owned=owned)
+                self.events = self._active.events
+                self._join(is_queue=metadata == QUEUE and sync)  # salvage does not sync, and trims on its own
+            finally:
+                self._unlock()
+        except BaseException:
+            self.abandon()
+            raise
+
+    @property
+    def last_value(self) -> int:
+        """The index of the last value that this writer knows of."""
+        return self._active.value
+
+    def _join(self, *, is_queue: bool) -> None:
+        """Find the end of the log, or create it, and show that this writer is alive."""
+        active, names = self._active, list_segments(self._fs, self.path)
+        raise_fatal([judge_start(self._fs, self.path, names)], Use.OPEN)
+        if names:
+            value_before(self._fs, self.path, names[-1])  # raises if the head is damaged
+        is_alone = not has_shared_writer(self._fs, self.path)
+        if self._owned and not is_alone:
+            raise WALLockedError(self.path, "the log is also open for appending elsewhere. Close it there first")
+        tail = decode_tail(active.tail_file.read())
+        has_failed = tail is not None and tail.flags & FAILED
+        needed = tail.first_needed if tail and names else 0
+        if not is_alone:  # otherwise it may be outdated, and recovery must not publish it
+            active.set_needed(needed)
+        if not names:
+            sync_parent(self._fs, self.path)
+            active.create_first()
+        elif tail is None or (has_failed and not is_alone):
+            active.restart_in_new_segment()
+        elif is_alone and not find_closed_end(self._fs, self.path, names):
+            active.recover_last_segment(tail)
+        else:
+            self._catch_up()
+            if not active.encoder.synced or tail.boot != processes.boot_id() or self._owned:
+                active.encoder.sync()
+                active.publish()
+        if is_queue and is_alone:
+            with suppress(CorruptionError):  # whatever reads that segment reports it
+                active.set_needed(max(needed, value_before(self._fs, self.path, names[0]) + 1 if names else 1))
+                active.publish()
+        if has_failed:
+            active.tail_file.file.sync()  # readers stop at a failure, so a power cut must not bring it back
+            if active.encoder.offset >= active.full_at:
+                self._try_to_rotate()  # the disk may be full, and retention cannot remove the newest segment
+        active.tail_file.join()  # rule 16
+
+    # ------------------------------------------------------------------------------------------------ commit
+
+    def commit(
+        self, values: Sequence[bytes], size: int, time_ns: int = 0, expected_index: int | None = None
+    ) -> Written:
+        """
+        Append values atomically. When this returns, they are durable.
+
+        Args:
+            values: The values. If there are none, only ``expected_index`` is checked.
+            size: Their total length.
+            time_ns: When they were first appended, if another log had them before.
+            expected_index: The index that the first one must get.
+
+        Raises:
+            Rejected: Nothing was written, because of ``expected_index``, the file-size limit, or a lack of memory.
+        """
+        fs, active = self._fs, self._active
+        if self._free_until:
+            time.sleep(max(self._free_until - monotonic(), 0.0))
+            self._free_until = 0.0
+        try:
+            try:
+                fs.relock_directory(self._directory.fd)  # rule 1
+            except BlockingIOError:
+                wait_for_lock(self._directory, math.inf)
+            if (
+                monotonic() >= self._check_at
+                or fs.pread(active.tail_file.file.fd, TAIL_BYTES, 0) != active.mirrored
+                or fs.pread(active.encoder.file.fd, 8, active.encoder.offset) != ZEROS  # rule 2
+            ):
+                self._catch_up()
+            first = active.value + 1
+            if expected_index is not None and expected_index != first:
+                reason = f"{self.path}: expected_index is {expected_index}, but the next index is {first}"
+                raise Rejected(IndexOrderError(expected_index, first, reason))
+            written = self._write(values, size, time_ns or time.time_ns()) if values else (first, 0, 0.0, 0.0)
+            if not self._owned:
+                fs.unlock_directory(self._directory.fd)
+        except BaseException:
+            self._unlock()
+            raise
+        return written
+
+    def _write(self, values: Sequence[bytes], size: int, time_ns: int) -> Written:
+        """Write one save at the end of the log, sync it, and publish it."""
+        fs, active = self._fs, self._active
+        size += LENGTH_BYTES * len(values)
+        if active.encoder.offset >= active.full_at or active.encoder.offset + 2 * size > self._max_offset:
+            self._make_room(size)
+        encoder, entry, value = active.encoder, active.entry, active.value
+        first, last, start, file = value + 1, value + len(values), encoder.offset, encoder.file
+        started = perf_counter()
+        try:
+            for batch in (values,) if size <= BATCH_BYTES else split_values(values, BATCH_BYTES):
+                entry += 1
+                data = pack(entry, value + 1, time_ns, batch)
+                value += len(batch)
+                data, crc = encode_frame(_ENTRY, data, encoder.crc, encoder.synced, value == last)
+                offset, end = encoder.offset, encoder.offset + len(data)
+                if end > encoder.zeros_end and value == last:
+                    data += bytes(zeros_after(end - start, self._max_zeros))  # this also overwrites the footer
+                    encoder.zeros_end = offset + len(data)
+                encoder.offset, encoder.crc, encoder.synced = end, crc, False
+                if (count := fs.pwrite(file.fd, data, offset)) < len(data):
+                    file.finish_write(data, offset, count)
+            written = synced = perf_counter()
+            if self._sync:
+                fs.fdatasync(file.fd)
+                encoder.synced, synced = True, perf_counter()
+            active.entry, active.value, active.time_ns = entry, value, time_ns
+            active.flags &= ~FULL
+            active.publish(synced - written)
+        except MemoryError as error:
+            if encoder.offset == start:
+                raise Rejected(error) from None
+            raise
+        except OSError as error:
+            if not is_from_handler(error):
+                active.publish_failure(active.mirrored)
+            raise
+        if synced - written > LONG_SYNC_S:
+            self._free_until = monotonic() + FREE_PART * (synced - written)
+        return first, encoder.offset - start, written - started, synced - written
+
+    def _catch_up(self) -> None:
+        """Move to the end of the log, whatever other processes have done."""
+        active, now = self._active, monotonic()
+        is_due = now >= self._check_at
+        try:
+            is_at_end = (
+                not (is_due and active.tail_file.was_deleted())
+                and active.follow_tail() is not None
+                and self._fs.pread(active.encoder.file.fd, len(ZEROS), active.encoder.offset) == ZEROS  # rule 2
+            )
+        except FileNotFoundError:
+            is_at_end = False  # someone has deleted the tail file, and then the log was trimmed
+        if not is_at_end:
+            active.resync_tail()
+        if is_due:
+            check_not_moved(self.path, active.encoder.file)  # rule 15
+            self._check_at = now + CHECK_S
+
+    def check_not_moved(self) -> None:
+        """Raise ``WALFailedError`` if the log is not at its path any more. Any thread can call this."""
+        check_not_moved(self.path, self._directory)
+
+    def publish_full(self) -> None:
+        """Tell others that the log has reached its limit. The next commit takes this back."""
+
+        def publish() -> None:
+            self._active.flags |= FULL
+            self._active.publish()
+
+        self._call_at_end(publish)
+
+    def prepare_trim(self, before: int) -> None:
+        """Durably tell others that a queue needs nothing before this index (rule 18)."""
+
+        def publish() -> None:
+            self._active.set_needed(before)
+            self._active.publish()
+            self._stop_on_error(self._active.tail_file.file.sync)
+
+        self._call_at_end(publish)
+
+    def _call_at_end(self, call: Callable[[], None]) -> None:
+        """Make a call with the lock, at the end of the log."""
+        try:
+            wait_for_lock(self._directory, math.inf)  # however long that takes, nothing is wrong with the log
+            self._catch_up()
+            call()
+            self._unlock()
+        except BaseException:
+            self._unlock()
+            raise
+
+    def _unlock(self) -> None:
+        # Callers unlock in ``try`` and again in ``except``: an interrupt at the start of ``finally`` would skip it.
+        if not self._owned:
+            self._fs.unlock_directory(self._directory.fd)
+
+    # ---------------------------------------------------------------------------------------------- rotation
+
+    def rotate(self, next_value: int = 0) -> None:
+        """
+        Start a new segment, so that everything before it can be removed. If the last one is empty, do nothing.
+
+        The next value gets the index ``next_value`` if that is later. So a salvaged log has a gap where values are
+        lost, and the others keep their indexes.
+        """
+
+        def rotate() -> None:
+            value = max(self._active.value, next_value - 1)
+            if value != value_before(self._fs, self.path, self._active.name):
+                self._stop_on_error(self._active.rotate, self._active.prepare_next(value), value)
+
+        self._call_at_end(rotate)
+
+    def _make_room(self, size: int) -> None:
+        """Rotate if the segment is full, or if a save of this size would take it past the file-size limit."""
+        size += _FRAMING_BYTES * (2 * size // BATCH_BYTES + 1)
+        if size > self._max_offset:
+            reason = f"a save of {size:,} bytes does not fit in the file-size limit (ulimit -f); split it"
+            raise Rejected(EntryTooLargeError(size, self._max_offset, reason))
+        if self._active.encoder.offset >= min(self._active.full_at, self._max_offset - size):
+            self._try_to_rotate()
+
+    def _try_to_rotate(self) -> None:
+        """Rotate. If no segment can be created, nothing is wrong with the log: the old one gets longer."""
+        if monotonic() < self._create_at:
+            return
+        try:
+            new = self._active.prepare_next(self._active.value)
+        except OSError as error:
+            if is_from_handler(error):
+                raise
+            self._create_at = monotonic() + RETRY_S
+            log_warning("not_rotated", self.path, "cannot start a new segment: %s", error)
+        else:
+            self._stop_on_error(self._active.rotate, new, self._active.value)
+
+    def _stop_on_error(self, call: Callable[..., None], *arguments: object) -> None:
+        """Make a call that writes or syncs, and publish its failure (rule 6)."""
+        before = self._active.mirrored
+        try:
+            call(*arguments)
+        except OSError as error:
+            if not is_from_handler(error):
+                self._active.publish_failure(before)
+            raise
+
+    # ------------------------------------------------------------------------------------------------- close
+
+    def close(self) -> None:
+        """Leave the log. The last writer syncs it, and records on disk where it ends."""
+        active = self._active
+        try:
+            wait_for_lock(self._directory)
+            active.flags &= ~OWNED
+            active.tail_file.leave()
+            tail = decode_tail(active.tail_file.read())
+            if not has_shared_writer(self._fs, self.path) and not (tail and tail.flags & FAILED):
+                self._catch_up()
+                active.encoder.sync()
+                active.encoder.write_footer()
+                active.encoder.zeros_end = active.encoder.offset  # the next write must overwrite the footer
+                active.publish()
+        finally:
+            try:
+                active.tail_file.close()
+            finally:  # even after Ctrl-C, or all others would wait
+                try:
+                    self._fs.unlock_directory(self._directory.fd)
+                finally:
+                    self.abandon()
+
+    def abandon(self) -> None:
+        """Close everything, but unlock nothing: a forked child shares its parent's locks."""
+        if hasattr(self, "_active"):
+            self._active.tail_file.close(unlock=False)
+            self._active.close_segment()
+        self._directory.close()

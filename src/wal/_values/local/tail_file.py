@@ -1,0 +1,55 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A writer's handle on the tail file."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from ..._core.engine.tail import TAIL, TAIL_BYTES
+from ..._disk import probe
+from ..._disk.files import CREATE, READ_WRITE, File, FileSystem
+
+
+class TailFile:
+    """
+    The open tail file of a writer. Call its methods only while you have the commit lock.
+
+    It also shows which writers are alive: each has a shared lock on it.
+    """
+
+    def __init__(self, fs: FileSystem, path: Path) -> None:
+        self._fs = fs
+        self._path = path / TAIL
+        self.file = self._open()
+
+    def _open(self) -> File:
+        try:
+            return File(self._fs, self._path, READ_WRITE)
+        except FileNotFoundError:
+            return File(self._fs, self._path, CREATE)
+
+    def was_deleted(self) -> bool:
+        return not self._fs.is_at(self.file.fd, self._path)
+
+    def reopen(self) -> None:
+        """Open the file by its path again, since someone may have deleted it."""
+        old, self.file = self.file, self._open()
+        old.close()
+        self.join()
+
+    def join(self) -> None:
+        """Show that this writer is alive."""
+        probe.acquire(self._fs.lock_shared, self.file.fd)
+
+    def leave(self) -> None:
+        """Undo ``join``."""
+        self._fs.unlock(self.file.fd)
+
+    def read(self) -> bytes:
+        return self._fs.pread(self.file.fd, TAIL_BYTES, 0)
+
+    def close(self, *, unlock: bool = True) -> None:
+        """Leave. A forked child closes without unlocking."""
+        if unlock and self.file.fd >= 0:
+            self._fs.unlock(self.file.fd)
+        self.file.close()

@@ -1,0 +1,268 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+``Log``: appending values from any number of threads.
+
+The caller's thread encodes a value and hands it to a ``GroupCommit``, whose leader passes each group to the backend as
+one atomic save. Reads bypass all of this.
+"""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Iterable
+from functools import partial
+from typing import TypeVar
+
+from .._codec.codec import Codec
+from .._core.engine.commit import MAX_GROUP_BYTES, GroupCommit, PendingSave, Rejected, Report
+from .._core.engine.observer import SLOW_SYNC_S, Commit, Observer, report_commit, report_failure
+from .._core.segment.batch import LOG, STATE_MACHINE
+from .._core.segment.values import LENGTH_BYTES
+from .._disk.files import OPERATING_SYSTEM, FileSystem
+from .._disk.forks import call_in_child, current_process
+from .._disk.ownership import Uncopyable
+from .._errors import WALClosedError
+from .._options import flag, integer
+from .._storage.location import Location
+from .backends import open_backend
+from .capacity import KEEP_ALL, Capacity
+from .encoding import ValueEncoder, save_size
+from .log_reader import LogReader
+from .retention import Keep
+
+V = TypeVar("V")
+
+SEGMENT_BYTES = 16_000_000
+
+
+class Pending(Uncopyable):
+    """The result of ``Log.submit``. The values are saved when any thread calls ``wait``, appends, or closes the log."""
+
+    __slots__ = ("_save",)
+
+    def __init__(self, save: PendingSave) -> None:
+        self._save = save
+
+    def wait(self) -> range:
+        """
+        Block until the values are durable, and return their indexes. Thread-safe and idempotent.
+
+        Raises:
+            WALFailedError: A write or a sync failed, and the log has stopped.
+        """
+        self._save.wait()
+        return self._save.indexes
+
+
+class Log(Uncopyable, LogReader[V]):
+    """
+    A log opened for appending with ``wal.open(path)``. It is thread-safe, and a context manager.
+
+    Any number of processes can append to a log in a directory, and a forked child can use its parent's object. A log in
+    a store has one writer: opening it fences the previous one, and a forked child cannot use it.
+    """
+
+    def __init__(
+        self,
+        path: Location,
+        codec: Codec[V] | None,
+        *,
+        keep: Keep = KEEP_ALL,
+        sync: bool | None = True,
+        observer: Observer | None = None,
+        segment_bytes: int = SEGMENT_BYTES,
+        owned: bool = False,
+        metadata: bytes = LOG,
+        fs: FileSystem = OPERATING_SYSTEM,
+    ) -> None:
+        sync = flag("sync", sync, default=True)
+        if isinstance(observer, type) or (observer is not None and not hasattr(observer, "committed")):
+            raise TypeError(f"observer must be an instance of wal.Observer, not {observer!r:.80}")
+        self._backend = backend = open_backend(
+            path, fs, keep, sync, metadata, observer=observer, segment_bytes=segment_bytes, owned=owned
+        )
+        super().__init__(backend.source.path, codec, backend.source)
+        self._keep = keep
+        self._observer = observer
+        self._has_events = metadata == STATE_MACHINE
+        limit = keep.group_bytes(backend.max_save_bytes)
+        if limit < backend.max_save_bytes:
+            self._encoder = ValueEncoder(codec, limit, f"75% of the log's limit ({keep.bytes:,} bytes)")
+        else:
+            self._encoder = ValueEncoder(codec, limit, f"the {limit:,} that {backend.source.name} accepts at once")
+        self._group_bytes = min(limit, MAX_GROUP_BYTES)
+        self._start_commits()
+        call_in_child(self, Log._after_fork)
+        backend.after_commit()  # reports a repair, and frees space in case the disk is full
+        if keep.seconds is not None:
+            backend.before_submit(self._commits, 0)  # a store removes expired values here
+
+    def _start_commits(self) -> None:
+        self._commits = GroupCommit(
+            self._source.name,
+            None,
+            self._write_group,
+            self._backend.error_after,
+            write_one=self._write_one,
+            max_bytes=self._group_bytes,
+        )
+        self._capacity = None if self._keep == KEEP_ALL else Capacity(self._backend, self._commits, self._keep)
+
+    def append(self, value: V, *, expected_index: int | None = None) -> int:
+        """
+        Append a value and return its index. The value is durable on return.
+
+        Args:
+            value: ``bytes``, or whatever the codec accepts.
+            expected_index: Append only if the value gets this index, for optimistic concurrency control. The check is
+                atomic across threads and processes. Such an append does not share its sync with others.
+
+        Raises:
+            IndexOrderError: The next index is not ``expected_index``. Nothing has changed.
+            EntryTooLargeError: The value exceeds 8 MB, or the limit for a save: see ``extend``. Nothing has changed.
+            LogFullError: The log has reached its limit: see ``Keep``. Nothing has changed.
+            WALClosedError: The log is closed.
+            WALFailedError: A write or a sync failed, and the log has stopped. Close it and reopen it.
+            FencedError: Another process has opened the log in its store.
+        """
+        data = self._encoder.encode(value)
+        if expected_index is not None:
+            return self._submit([data], expected_index).wait().start
+        commits, size = self._commits, len(data) + LENGTH_BYTES
+        if self._capacity is None:
+            try:
+                return commits.commit(lambda _: ([data], size, None), True).start
+            except WALClosedError:
+                if self._commits is commits:  # otherwise that call has noticed a fork, and written nothing
+                    raise
+        return self._commit([data], size).start
+
+    def extend(self, values: Iterable[V], *, expected_index: int | None = None) -> range:
+        """
+        Append values atomically and return their indexes. They are durable on return.
+
+        ``expected_index`` is that of the first value. See ``append`` for it and for the errors.
+
+        A save is limited to 50 million values and 2 GiB, counting 4 extra bytes per value. In a store it must fit in
+        one object, and with ``Keep(consumed=True, bytes=...)``, in 75% of that size.
+        """
+        data, size = self._encoder.encode_all(values)
+        return self._commit(data, size) if expected_index is None else self._submit(data, expected_index).wait()
+
+    def submit(self, values: Iterable[V]) -> Pending:
+        """
+        Queue values for the next save, without waiting for the disk.
+
+        There is no background writer: the values are saved, in the order of submission, when any thread calls ``wait``
+        on the result, appends, or closes the log. If the log is full, this first saves what is already queued.
+        """
+        return self._submit(self._encoder.encode_all(values)[0])
+
+    def trim(self, before: int) -> int:
+        """
+        Remove the values before an index, even if consumers still need them.
+
+        Returns:
+            The new ``first_index``. It may be lower than ``before``, since only whole segments or objects are removed.
+        """
+        if not isinstance(before, float):
+            before = integer("before", before)
+        current_process()
+        self._backend.trim(self._commits, before)
+        return self.first_index
+
+    def close(self) -> None:
+        """
+        Save what was submitted, stop all ``follow`` iterators, and close the log. Idempotent.
+
+        If a signal handler calls this in the middle of another call, it returns at once, and the log is closed when
+        that call finishes.
+
+        Raises:
+            WALFailedError: The submitted values could not be saved.
+        """
+        current_process()
+        self._stop_followers()
+        self._commits.close(self._backend.close)
+
+    def __del__(self) -> None:
+        if hasattr(self, "_commits") and self._backend.is_open:  # its files close themselves
+            warnings.warn(f"the log {self._source.name!r} was not closed", ResourceWarning, stacklevel=2)
+
+    def _after_fork(self) -> None:
+        """Drop the parent's queue and locks. In a store, the inherited queue rejects every call."""
+        if not self._source.takes_over:
+            closed = self._commits.closed
+            self._start_commits()
+            self._commits.closed = closed
+        else:
+            self._capacity = None
+
+    # ----------------------------------------------------------------------------------------- the write path
+
+    def _commit(self, data: list[bytes], size: int) -> range:
+        current_process()  # first, since a forked child replaces _commits
+        if self._capacity is not None:
+            self._capacity.admit(size)
+        return self._commits.commit(lambda _: (data, size, None), True)
+
+    def _submit(self, data: list[bytes], expected_index: int | None = None) -> Pending:
+        if expected_index is not None:
+            expected_index = integer("expected_index", expected_index)
+        size = save_size(data)
+        self._encoder.check_size(size, len(data))
+        current_process()
+        if self._capacity is not None:
+            self._capacity.admit(size)
+        if expected_index is None:
+            return Pending(self._commits.submit(lambda _: (data, size, None), sync=True))
+        expected = range(expected_index, expected_index + len(data))  # a rejection affects a whole group, so go alone
+        return Pending(self._commits.submit(lambda _: (data, size, None), sync=True, alone=True, indexes=expected))
+
+    def _write_one(self, values: list[bytes], size: int, state: None, sync: bool) -> tuple[range, Report]:
+        return self._write(values, size, None, 1)
+
+    def _write_group(self, group: list[PendingSave]) -> Report:
+        values = group[0].records if len(group) == 1 else [value for save in group for value in save.records]
+        expected_index = group[0].indexes.start if group[0].alone else None
+        indexes, report = self._write(values, sum([save.size for save in group]), expected_index, len(group))
+        index = indexes.start
+        for save in group:
+            save.indexes = range(index, index + len(save.records))
+            index = save.indexes.stop
+        return report
+
+    def _write(self, values: list[bytes], size: int, expected_index: int | None, saves: int) -> tuple[range, Report]:
+        """Write and sync the values of this many saves. Return their indexes, and what to call when they are done."""
+        try:
+            first, written, write_s, sync_s, has_work = self._backend.commit(values, size, expected_index)
+        except Rejected as rejected:
+            if not self._has_events:
+                raise
+            report_failure(self.path, self._observer, rejected.error)
+            raise rejected.error from None  # the log stops, since the state and later events build on these
+        except BaseException as error:
+            report_failure(self.path, self._observer, error)
+            raise
+        report = None
+        if has_work or self._observer is not None or sync_s > SLOW_SYNC_S:
+            report = partial(self._report, Commit(saves, len(values), written, write_s, sync_s), has_work)
+        return range(first, first + len(values)), report
+
+    def _report(self, commit: Commit, has_work: bool) -> None:
+        if has_work:
+            self._backend.after_commit()
+        report_commit(self.path, self._observer, commit)
+
+    # ------------------------------------------------------------------------- for Queue and StateMachine
+
+    def _check(self) -> None:
+        """Raise if the log is closed, has stopped, or was replaced."""
+        self._backend.check(self._commits)
+
+    def _is_end(self, index: int) -> bool:
+        """Return whether this process knows, without any I/O, that the log ends before an index."""
+        return self._source.takes_over and index > self.last_index
+
+    def _trim_consumed(self, before: int) -> None:
+        self._backend.trim_consumed(self._commits, before)

@@ -1,0 +1,44 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A file that shows which process does something that only one can do, such as reading as a consumer."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from .._core.engine.directory import locking_process
+from .._disk.files import READ_WRITE, File, FileSystem
+from .._disk.probe import acquire
+from .._errors import WALLockedError
+
+
+class OwnedFile(File):
+    """
+    An open file that is locked for this process.
+
+    The lock ends with the process, even if it has forked: children close their copies at once. There, ``is_open`` is
+    false.
+
+    ``reason`` is the error message, in which ``{}`` stands for the process that has locked the file.
+
+    Raises:
+        WALLockedError: Another process has locked the file, or this process has done so before.
+    """
+
+    def __init__(self, fs: FileSystem, path: Path, reason: str) -> None:
+        super().__init__(fs, path, READ_WRITE)
+        try:
+            acquire(fs.relock_directory, self.fd)  # the kernel names the owner of this kind of lock
+        except BlockingIOError:
+            super().close()
+            raise WALLockedError(path, reason.format(locking_process(path))) from None
+
+    @property
+    def is_open(self) -> bool:
+        """Whether this process has the file open, and so locked."""
+        return self.fd >= 0
+
+    def close(self) -> None:
+        """Unlock and close the file. A second call does nothing."""
+        if self.fd >= 0:
+            self.fs.unlock_directory(self.fd)  # a child that is just being started may have a copy of the descriptor
+        super().close()
