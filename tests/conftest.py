@@ -43,7 +43,7 @@ def pytest_configure(config: pytest.Config) -> None:
     settings.load_profile("wal")
     for marker in _MARKERS:
         config.addinivalue_line("markers", marker)
-    # Many tests replace entries as programs did before ``replace=``. wal/test_replace.py tests this warning.
+    # Many tests replace entries as programs did before ``replace=``. core/save/test_replace.py tests this warning.
     config.addinivalue_line("filterwarnings", "ignore:this save replaces entry :RuntimeWarning")
 
 

@@ -1,4 +1,4 @@
-"""Transactions in asyncio keep their order while a thread has the state. log/state_machine tests the common rules."""
+"""Transactions in asyncio keep their order while a thread has the state. tests/machine has the common rules."""
 
 import asyncio
 import contextvars

@@ -1,4 +1,4 @@
-"""A queue tells the loss of its oldest segments from compaction. ``engine/test_verdict.py`` has who reports it."""
+"""A queue tells the loss of its oldest segments from compaction. ``core/engine/test_verdict.py`` has who reports it."""
 
 import json
 import logging

@@ -50,7 +50,7 @@ These are the rules, and what goes wrong without each:
     alone publishes where it starts. (Earlier releases trim without this, but append first, which clears that index.)
     *A deleted segment passes for a trimmed one, and its jobs are lost silently; or a trim passes for a loss.*
 
-``tests/log/test_model.py`` searches all orders of events for a failure, with these rules and without each of
+``tests/values/test_model.py`` searches all orders of events for a failure, with these rules and without each of
 them. It does not know 12, 13, and 15 to 18.
 """
 

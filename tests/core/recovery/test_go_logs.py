@@ -18,7 +18,7 @@ from support import frames
 from support.logs import segments, untouched
 from support.unsynced import UNSYNCED
 
-DATA = Path(__file__).parents[1] / "data"
+DATA = Path(__file__).parents[2] / "data"
 NAMES = ["single", "single.from2", "segments", "segments.frommid", "big", "etcd"]
 WHOLE = [name for name in NAMES if "." not in name]
 

@@ -98,6 +98,6 @@ def test_a_struct_can_be_a_real_subclass(path):
 
 
 def test_the_type_checked_key_value_store_recovers(tmp_path, monkeypatch):
-    program = str(Path(__file__).parents[1] / "typed" / "key_values.py")
+    program = str(Path(__file__).parents[2] / "typed" / "key_values.py")
     monkeypatch.chdir(tmp_path)
     assert [runpy.run_path(program)["data"] for _ in range(2)] == [{}, {"color": "blue"}]

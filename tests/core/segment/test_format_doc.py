@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-FORMAT = Path(__file__).parents[2] / "docs" / "format.md"
+FORMAT = Path(__file__).parents[3] / "docs" / "format.md"
 
 
 def test_the_documented_program_writes_the_documented_bytes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from log.model import RULES, Model
+from values.model import RULES, Model
 
 
 @pytest.mark.proof

@@ -13,7 +13,7 @@ from wal._core.segment.decoder import CHUNK_BYTES, START, Decoder, Position, par
 from wal._core.segment.encoder import encode
 from wal._core.segment.format import RecordType
 
-DATA = Path(__file__).parents[1] / "data"
+DATA = Path(__file__).parents[2] / "data"
 
 
 def read(data: bytes, start: Position = START) -> tuple[list[Save], Decoder]:
