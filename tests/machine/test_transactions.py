@@ -374,6 +374,11 @@ def test_a_function_that_would_run_later_is_refused(shops, function):
         assert shop.state == Shop()
 
 
+def test_an_event_in_place_of_the_function_gets_advice(shops):
+    with shops() as shop, pytest.raises(TypeError, match=r"call update\(\)"):
+        shop.transact(order())
+
+
 def test_a_transaction_cannot_be_used_afterwards(shops):
     with shops() as shop:
         tx = shop.transact(lambda tx: tx)

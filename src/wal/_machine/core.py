@@ -195,7 +195,9 @@ class Core(Generic[S]):
 
 
 def check_function(function: Callable[..., Any]) -> None:
-    """Raise if a function is known not to run when it is called."""
+    """Raise if this is not a function, or one that is known not to run when it is called."""
+    if not callable(function):
+        raise TypeError(f"transact() takes a function, not {function!r:.80}. To save one event, call update()")
     if iscoroutinefunction(function):
         raise _not_ordinary(function)
 
