@@ -2,7 +2,7 @@
 
 import asyncio
 import threading
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 import pytest
 
@@ -116,3 +116,25 @@ def test_a_deferred_save_that_a_thread_overtakes_keeps_what_was_yielded(path, cl
             assert contents(log.log) == [*enumerate([b"first", *TEXTS], 1)]
 
     run(main)
+
+
+def test_what_a_class_writes_but_does_not_read_back_survives_renumbering(path):
+    @dataclass
+    class Audited(wal.LogEntry):
+        index: int
+        user: str = field(default="", compare=False)
+
+        def marshal(self):
+            return f"{self.index} by {self.user}".encode()
+
+        @classmethod
+        def unmarshal(cls, data):
+            return cls(int(data.split()[0]))
+
+    def overtaken():
+        yield Audited(wal.NEXT, "ada")
+        log.save(None, [Audited(wal.NEXT, "bob")])
+
+    with wal.WAL.create(path, registry=wal.RecordRegistry(entry=Audited)) as log:
+        assert log.save(None, overtaken()) == range(2, 3)
+    assert b"2 by ada" in next(path.glob("*.wal")).read_bytes()

@@ -142,7 +142,7 @@ class GroupCommit(Calls):
         self._error = error
         self._max_bytes = max_bytes
         self._queue: list[PendingSave] = []
-        self._submitted = self._completed = 0  # the numbers of the last such saves
+        self._submitted = self._completed = 0  # the number of the last save that was submitted, and completed
         self._leader_lock = Lock()
         self._submit_lock = Lock()  # never held during I/O, or while waiting for the other lock
         self._new_waker: Callable[[], SimpleQueue[None]] = type(SimpleQueue())
@@ -154,7 +154,7 @@ class GroupCommit(Calls):
         return sum(save.size for save in self._queue.copy())
 
     def commit(self, place: Place, sync: bool) -> range:
-        """Like ``submit`` and ``wait``, but skip the queue if possible. Return the indexes that writing assigned."""
+        """Like ``submit`` and ``wait``, but skip the queue if possible. Return any indexes that writing assigned."""
         indexes: range = self.call(log_afterwards, self._commit, place, sync)
         return indexes
 

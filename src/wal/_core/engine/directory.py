@@ -116,7 +116,11 @@ def has_exclusive_writer(fs: FileSystem, path: Path) -> bool:
 
 
 def check_not_moved(path: Path, file: File) -> None:
-    """Raise ``WALFailedError`` unless an open file or directory is still at its path (rule 15 of shared_writer)."""
+    """
+    Raise ``WALFailedError`` unless an open file or directory is still at its path.
+
+    See rule 15 of ``_values.local.shared_writer``.
+    """
     if not file.fs.is_at(file.fd, file.path):
         reason = (
             "the log was moved, replaced, or deleted while it was open, so the last values may be missing here. Close"

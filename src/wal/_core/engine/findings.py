@@ -21,7 +21,7 @@ anything else: the witness may be from another log, or was copied later than the
 The manual of 0.1 imitated a crash by taking a few bytes off the last record, and programs that do so must keep working.
 
 Nor can segments show that their start is gone: that looks like a trim. For a queue, the tail is the witness of that too
-(rule 18 of ``shared_writer``). An outdated one may predate a trim, so it does not count.
+(rule 18 of ``_values.local.shared_writer``). An outdated one may predate a trim, so it does not count.
 
 A copy that is put over another one leaves files of two times. A segment loses its zeros and its footer when it gets a
 successor, so one that still has them is from the earlier time. The witness is from the copy that came last. If it names

@@ -156,7 +156,7 @@ def decode_tail(data: bytes) -> Tail | None:
 
 class PublishedEnd:
     """
-    The ``limit`` of a reader that returns only what is durable (rule 9 of shared_writer).
+    The ``limit`` of a reader that returns only what is durable (rule 9 of ``_values.local.shared_writer``).
 
     A power cut or a copy can leave any earlier tail behind. So the tail applies only while a writer is alive, or if the
     segments agree with it. Otherwise every complete save may be read, and ``refresh`` makes them durable.

@@ -2,8 +2,8 @@
 """
 Reading entries by index.
 
-The first lookup scans the log to build its index (see ``index``), unless recovery has done that. Later ones scan only
-what was written since, and a writer skips most of that (see ``stretches``).
+The first lookup scans the log to build its index (see ``recovery.index``), unless recovery has done that. Later ones
+scan only what was written since, and a writer skips most of that (see ``recovery.stretches``).
 
 A single entry is read by itself. If its span is asked for repeatedly, all of that is verified and cached (see
 ``recent``), but only while the writer's lock keeps the segment from being purged.

@@ -157,17 +157,15 @@ class Marshaller:
 
     def _marshal_state_at(self, state: HardState, last_index: int) -> tuple[bytes, int]:
         """Return the state of a save after which the log ends at this index, and the index that it commits."""
-        committed = getattr(state, "committed", 0)
-        if isinstance(committed, int) and committed == NEXT:
-            committed = last_index
-            state = copy_with(state, "committed", committed)
+        if is_next(state, "committed"):
+            state = copy_with(state, "committed", last_index)
         codec = self.registry.state_codec
         if type(state) not in codec.classes:
             codec.check(state)
-        return self._marshal_record(state, codec), committed
+        return self._marshal_record(state, codec), getattr(state, "committed", 0)
 
     def save_overhead(self, state_data: bytes | None) -> int:
-        """Return how much of the size of a save with this state is not that of its entries."""
+        """Return how much of the size of a save with this state is not that of its entries. A store counts some."""
         return 0
 
     def check_size(self, size: int, count: int) -> None:

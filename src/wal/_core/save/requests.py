@@ -21,10 +21,12 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from typing import Any
 
+from ..._calls import raise_interrupt
 from ..._errors import IndexOrderError
 from ..engine.commit import Placed
 from ..records import HardState
 from ..records.registry import has_committed
+from ..segment.format import flatten
 from ..state import LogState
 from .marshal import Marshalled, Marshaller
 from .numbering import NEXT, copy_with, is_next
@@ -149,6 +151,7 @@ class NumberedRequest:
         follows: The last index of the log that its numbers assume.
         commits_next: Whether its state had ``NEXT``.
         is_promised: Whether the caller knows its indexes, so that they must not change.
+        copies: Shallow copies of its entries, if an iterator has yielded them.
     """
 
     marshaller: Marshaller
@@ -157,6 +160,7 @@ class NumberedRequest:
     follows: int
     commits_next: bool
     is_promised: bool = False
+    copies: list[Any] | None = None
 
     def place(self, before: LogState) -> Placed:
         if before.last_index != self.follows:
@@ -184,14 +188,29 @@ class NumberedRequest:
         return after
 
     def _renumbered(self, last_index: int) -> Marshalled:
-        """Marshal the save again, from its own bytes: the caller's objects and buffers may have changed since."""
-        entries = [copy_with(entry, "index", NEXT) for entry in self.marshaller.unmarshal_entries(self.save)]
+        """Marshal the save again, for a log that ends at this index."""
         state = None
         if self.save.state_data is not None:
             state = self.transitions.state_codec.unmarshal(self.save.state_data)
             if self.commits_next:
                 state = copy_with(state, "committed", NEXT)
-        return self.marshaller.marshal_next(state, entries, last_index)
+        return self.marshaller.marshal_next(state, self._entries_as_given(), last_index)
+
+    def _entries_as_given(self) -> list[Any]:
+        """
+        Return the entries with ``NEXT``, as they were when they were first marshalled.
+
+        The copies come first, because a class may write more than it reads back. But they share buffers with the
+        caller. If they no longer give the same bytes, the entries are decoded from those bytes instead.
+        """
+        if self.copies is not None:
+            try:
+                again = self.marshaller.marshal_next(None, self.copies, self.follows)
+                if flatten(again.records) == flatten(self.save.records):
+                    return self.copies
+            except Exception as error:  # a buffer may have been released
+                raise_interrupt(error)
+        return [copy_with(entry, "index", NEXT) for entry in self.marshaller.unmarshal_entries(self.save)]
 
 
 WriteRequest = ExplicitRequest | NextRequest | NumberedRequest

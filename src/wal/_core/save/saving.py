@@ -8,7 +8,7 @@ The request then takes its place in the log (see ``requests``). An error up to t
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from itertools import chain, islice
+from itertools import chain, islice, tee
 from typing import Any, TypeVar
 
 from ..._codec.messages import warn_caller
@@ -18,9 +18,9 @@ from ..engine.commit import PendingSave, Place
 from ..records import HardState, LogEntry
 from ..records.registry import SAVE_ADVICE
 from .marshal import Marshalled
-from .numbering import is_next
+from .numbering import NEXT, copy_with, is_next
 from .races import Races, Reading
-from .requests import ExplicitRequest, NextRequest, WarnFirst, WriteRequest
+from .requests import ExplicitRequest, NextRequest, NumberedRequest, WarnFirst, WriteRequest
 from .transitions import Transitions
 
 _T = TypeVar("_T")
@@ -79,9 +79,18 @@ class Saver:
         reading = self._reading_before(head)
         entries = chain(head, iterator)
         if is_next(head[0], "index"):
-            request = NextRequest(self._marshaller, self._transitions, state, entries)
-            return request.detach(self._commits.submitted_state.last_index)
+            return self._numbered_request(state, entries)
         return self.explicit_request(self._marshaller.marshal_save(state, entries), reading)
+
+    def _numbered_request(self, state: HardState | None, entries: Iterator[Any]) -> NumberedRequest:
+        """Number an iterator's entries now. Keep a copy of each, in case another save takes those indexes."""
+        to_marshal, to_keep = tee(
+            copy_with(entry, "index", NEXT) if is_next(entry, "index") else entry for entry in entries
+        )
+        unnumbered = NextRequest(self._marshaller, self._transitions, state, to_marshal)
+        request = unnumbered.detach(self._commits.submitted_state.last_index)
+        request.copies = list(to_keep)
+        return request
 
     def _reading_before(self, entries: list[Any]) -> Reading | None:
         if self.races is None or not entries:
