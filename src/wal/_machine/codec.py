@@ -13,7 +13,7 @@ from typing import Any, Generic, TypeVar
 
 from .._calls import raise_interrupt
 from .._codec.adapting import Adapter
-from .._codec.classes import import_msgspec, is_model, why_unsupported
+from .._codec.classes import import_msgspec, is_model, is_pydantic, why_unsupported
 from .._codec.comparison import find_difference, same, strict_comparison
 from .._codec.messages import LOST, explain_error
 from .._codec.serializers import expose_fields, model_functions
@@ -54,7 +54,7 @@ class StateCodec(Generic[S]):
     def _stays_on_class(self, cls: Any, field: Field) -> bool:
         """Return whether a field that is no argument has a default that cannot be stored, as in ``str = None``."""
         try:
-            if field.is_argument and field.name in signature(cls.__init__).parameters:
+            if field.is_argument and (is_pydantic(cls) or field.name in signature(cls.__init__).parameters):
                 return False
             return not same(getattr(cls, field.name), self._read_back_default(cls, field))
         except Exception as error:
