@@ -305,11 +305,12 @@ class MinIO(Server):
             ],
         )
         self.start()
-        wait_until(self._create_bucket)
+        wait_until(self._accepts, "s3", "PUT", "/bucket")
+        wait_until(self._accepts, "sts", "POST", "/", b"Action=AssumeRole&Version=2011-06-15")  # roles start later
 
-    def _create_bucket(self):
+    def _accepts(self, *request):
         with suppress(OSError):
-            self._request("s3", "PUT", "/bucket")
+            self._request(*request)
             return True
         return False
 
