@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 import wal
+from support.costs import traced_in_package
 from support.queues import fail, is_empty, take
 
 
@@ -201,7 +202,7 @@ def test_failed_jobs_that_wait_do_not_fill_the_memory(path: Path, monkeypatch: p
             for _ in jobs:
                 fail(queue, OSError())
             gc.collect()
-            assert tracemalloc.get_traced_memory()[0] < 1_000_000
+            assert 0 < traced_in_package() < 1_000_000
         finally:
             tracemalloc.stop()
         assert take(queue) == b"good", "many failed jobs do not hold up the others"

@@ -6,6 +6,7 @@ import tracemalloc
 import pytest
 
 import wal
+from support.costs import traced_in_package
 from support.queues import fail, take
 from wal._disk.files import OperatingSystem
 from wal._queue.compaction import Compactor
@@ -70,7 +71,7 @@ def test_len_of_a_long_queue_retains_little_and_then_reads_only_the_end(path):
         tracemalloc.start()
         try:
             assert len(queue) == 20_000
-            assert tracemalloc.get_traced_memory()[0] < 200_000
+            assert 0 < traced_in_package() < 200_000
         finally:
             tracemalloc.stop()
         queue.put(b"job")

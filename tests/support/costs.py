@@ -4,9 +4,11 @@ import os
 import sys
 import tracemalloc
 from collections import Counter
+from pathlib import Path
 
 import pytest
 
+import wal
 from support.logs import open_descriptors
 from wal._disk.files import File
 from wal._remote.stores.directory import DirectorySeries
@@ -51,3 +53,9 @@ def measure(call):
             tracemalloc.stop()
     cost["descriptors"] = len(set(range(cost["descriptors"] + 1)) - taken)  # the lowest free number is used first
     return cost
+
+
+def traced_in_package() -> int:
+    """Return how many traced bytes the package holds. The interpreter's table of names can grow by megabytes."""
+    ours = tracemalloc.Filter(True, str(Path(wal.__file__).parent / "*"))
+    return sum(trace.size for trace in tracemalloc.take_snapshot().filter_traces([ours]).traces)
