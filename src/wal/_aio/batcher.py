@@ -103,7 +103,7 @@ class Batcher(Generic[_Item]):
 
 def _fail(future: asyncio.Future[Any], error: BaseException) -> None:
     if isinstance(error, StopIteration):  # a future cannot carry it
-        error, error.__cause__ = RuntimeError("a codec raised StopIteration"), error
+        error, error.__cause__ = RuntimeError("a codec, a transaction or apply raised StopIteration"), error
     future.set_exception(error)
 
 

@@ -52,18 +52,18 @@ class StateMachine(Openable, Generic[S, E]):
 
     async def _ensure_open(self) -> Self:
         if self._driver is None or self._driver.writer.is_closed:
-            writer, helper = Worker(self._path), Worker(self._path)
+            writer, snapshot_worker = Worker(self._path), Worker(self._path)
 
             def close(machine: blocking.StateMachine[Any, Any]) -> None:
-                helper.finish()
+                snapshot_worker.finish()
                 machine.close()
 
             try:
                 machine = await writer.open(partial(copy_context().run, self._new_machine), close)
             except BaseException:
-                helper.finish()
+                snapshot_worker.finish()
                 raise
-            self._driver = Driver(machine._core, machine._calls, writer, helper)
+            self._driver = Driver(machine._core, machine._calls, writer, snapshot_worker)
         return self
 
     def _get(self) -> Driver:

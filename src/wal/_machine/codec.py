@@ -34,7 +34,6 @@ class StateCodec(Generic[S]):
         msgspec = import_msgspec("wal.StateMachine")
         if isinstance(initial, type):
             raise TypeError(f"the initial state is the class {initial.__name__}. Write {initial.__name__}()")
-        self.same = same
         self._shape = shape = shape_of(type(initial), [])
         self._fields = [(each.origin, field) for each in shape.walk() for field in each.fields]
         self._encode = self._encoder(_lower_model)

@@ -38,7 +38,7 @@ S = TypeVar("S")
 
 CHECKED_REFUSALS = 3
 SHORT_LOG_EVENTS = 1000
-"""While a log has at most this many events, so many refusals after opening it are checked at once (rule 4)."""
+"""The first refusals after opening a log are checked at once, as long as it has at most this many events (rule 4)."""
 
 
 @dataclass(slots=True)

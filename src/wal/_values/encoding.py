@@ -75,7 +75,7 @@ class ValueEncoder(Generic[V]):
         return data, size
 
     def check_size(self, size: int, count: int) -> None:
-        """Raise ``EntryTooLargeError`` if so many bytes or values are too much for one save."""
+        """Raise ``EntryTooLargeError`` if this size or this number of values exceeds the limits of a save."""
         if size > self._max_save_bytes:
             raise self._too_large(size)
         if count > MAX_SAVE_VALUES:

@@ -169,7 +169,7 @@ class Marshaller:
         return 0
 
     def check_size(self, size: int, count: int) -> None:
-        """Raise if so many bytes or entries are too much for one save."""
+        """Raise if this size or this number of entries exceeds the limits of a save."""
         if size > MAX_SAVE_BYTES:
             raise _too_many_bytes(size)
         if count > MAX_SAVE_ENTRIES:
