@@ -48,6 +48,8 @@ def recover(
         if start is None:
             if 0 in markers and not (skipped and 0 in snapshotter.indexes()):  # no entries make up for snapshot 0
                 break
+            if set(snapshotter.indexes()) - tried:
+                continue  # for a reader, which has no lock: the writer has just replaced the entries with a snapshot
             raise skipped[0] if skipped else _missing_snapshot(replay.reader.directory, max(markers, default=0))
         try:
             if start in markers:

@@ -175,7 +175,9 @@ class LogDirectory:
     # ---------------------------------------------------------------------------------------------- segments
 
     def open_segments(self, names: Sequence[SegmentName]) -> None:
-        """Open and lock the segments of an existing log: those that are needed, up to the newest one."""
+        """Lock the needed segments of an existing log, up to the newest one, in place of any that are locked."""
+        while self.segments:
+            _unlock_and_close(self.segments.pop()[1], self.fs.unlock)
         for name in [*names[:1], *names[1:][-NEWEST_LOCKED:]]:
             self.segments.append((name, self._open_locked(name)))
         if list_segments(self.fs, self.path)[-1:] != [names[-1]]:

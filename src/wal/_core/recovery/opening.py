@@ -6,7 +6,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from ..._disk.files import make_directories, remove_directories, sync_parent
+from ..._disk.files import FileSystem, make_directories, remove_directories, sync_parent
 from ..._errors import RecordTypeError, WALExistsError, WALLockedError
 from ..._locations import check_not_a_store
 from ..engine.directory import LogDirectory, SegmentName, list_segments
@@ -98,40 +98,55 @@ def create_if_missing(path: Path, metadata: bytes, marshaller: Marshaller) -> Op
 
 
 def open_log(path: Path, snapshot: Snapshot | None, marshaller: Marshaller, entries: EntryList | None = None) -> Opened:
-    """Lock and recover a log, and collect its ``entries`` if given. On return, everything in it is durable."""
-    settings = marshaller.settings
-    fs, start = settings.fs, None if snapshot is None else snapshot_index(snapshot)
-    check_not_shared(fs, path)
-    directory = LogDirectory(fs, path)
+    """Lock and recover a log. See ``recover_log``."""
+    start = None if snapshot is None else snapshot_index(snapshot)
+    directory = lock_log(marshaller.settings.fs, path)
     try:
-        names = segments_from(fs, path, start)
-        directory.open_segments(names)  # from now on, none of them can be purged
-        directory.remove_temporary_files()
-        directory.sync()
-
-        replay = Replay(*start_reading(fs, path, start, marshaller.registry, names))
-        replay.scan_to_end(entries)
-        covered = replay.find_start()
-
-        decoder, (_, file) = replay.reader.segment, directory.newest
-        repaired = truncate_tail(file, decoder.end.offset, replay.tail) if replay.tail else None
-        rewrite_unsynced(file, decoder)
-
-        marshaller.packed = replay.packed
-        marked = settings.save_marks or bool(extensions(replay.log_state, packed=replay.packed))
-        return Opened(
-            marshaller,
-            directory,
-            Encoder(file, decoder.end.offset, decoder.end.crc or 0, marked=marked),
-            replay.log_state,
-            replay.rules.metadata or b"",
-            replay.valid_snapshots(),
-            full_at=settings.segment_bytes if decoder.marked or not marked else 0,
-            repaired=repaired,
-            start=snapshot,
-            covered=covered,
-            replay=replay,
-        )
+        return recover_log(directory, start, marshaller, entries)._replace(start=snapshot)
     except BaseException:
         directory.close()
         raise
+
+
+def lock_log(fs: FileSystem, path: Path) -> LogDirectory:
+    """Lock an existing log. Whatever was read from it before may be outdated."""
+    check_not_shared(fs, path)
+    return LogDirectory(fs, path)
+
+
+def recover_log(
+    directory: LogDirectory, start: int | None, marshaller: Marshaller, entries: EntryList | None
+) -> Opened:
+    """
+    Recover a locked log from the snapshot at ``start`` on, and collect its ``entries`` if given.
+
+    On return, everything in it is durable. If this raises, the log stays locked, so another snapshot can be tried.
+    """
+    settings, fs, path = marshaller.settings, directory.fs, directory.path
+    names = segments_from(fs, path, start)
+    directory.open_segments(names)  # from now on, none of them can be purged
+    directory.remove_temporary_files()
+    directory.sync()
+
+    replay = Replay(*start_reading(fs, path, start, marshaller.registry, names))
+    replay.scan_to_end(entries)
+    covered = replay.find_start()
+
+    decoder, (_, file) = replay.reader.segment, directory.newest
+    repaired = truncate_tail(file, decoder.end.offset, replay.tail) if replay.tail else None
+    rewrite_unsynced(file, decoder)
+
+    marshaller.packed = replay.packed
+    marked = settings.save_marks or bool(extensions(replay.log_state, packed=replay.packed))
+    return Opened(
+        marshaller,
+        directory,
+        Encoder(file, decoder.end.offset, decoder.end.crc or 0, marked=marked),
+        replay.log_state,
+        replay.rules.metadata or b"",
+        replay.valid_snapshots(),
+        full_at=settings.segment_bytes if decoder.marked or not marked else 0,
+        repaired=repaired,
+        covered=covered,
+        replay=replay,
+    )
