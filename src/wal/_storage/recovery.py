@@ -30,7 +30,11 @@ Scan = Callable[[int | None, EntryList | None], Replay]
 def recover(
     snapshotter: Snapshotter, scan: Scan, *, lazy_entries: bool, lazy_snapshot: bool
 ) -> tuple[Recovered[Any, Any, Any], Replay]:
-    """Return what a storage holds, and the scan that it comes from. Lazy entries are left to the caller."""
+    """
+    Return what a storage holds, and the scan that it comes from. Lazy entries are left to the caller.
+
+    Lock the log first to get its newest snapshot. Beside a writer, the result can start from an older one.
+    """
     tried: set[int] = set()
     skipped: list[CorruptionError] = []
     while True:
@@ -49,7 +53,7 @@ def recover(
             if 0 in markers and not (skipped and 0 in snapshotter.indexes()):  # no entries make up for snapshot 0
                 break
             if set(snapshotter.indexes()) - tried:
-                continue  # for a reader, which has no lock: the writer has just replaced the entries with a snapshot
+                continue  # a writer has just saved a snapshot, and released the entries that it covers
             raise skipped[0] if skipped else _missing_snapshot(replay.reader.directory, max(markers, default=0))
         try:
             if start in markers:
