@@ -1,4 +1,4 @@
-"""State machines, emptied logs, the lag of replicas and an unfinished upload, as b042370 wrote them, open whole."""
+"""State machines, emptied logs, the lag of replicas and an unfinished upload, from b042370 on, open whole."""
 
 import json
 from dataclasses import dataclass
@@ -23,10 +23,10 @@ LARGE = 13_000_000  # four blobs in a replica
 both_places = pytest.mark.parametrize("kind", ["local", "remote"])
 
 
-@pytest.fixture(autouse=True, scope="module")
-def _samples():
+@pytest.fixture(autouse=True, scope="module", params=["b042370", "6847e6c"])
+def _samples(request):
     """The samples are large, so they are unpacked once. No two tests open the same one."""
-    with working_in("b042370/logs.tar.xz", "format5"):
+    with working_in(f"{request.param}/logs.tar.xz", "format5"):
         yield
 
 
