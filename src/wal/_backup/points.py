@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-The format of a replica: restore points, and the blobs that they name. See "Replicas" in ``docs/format.md``.
+The format of a replica: restore points, and the blobs that they name.
 
 A point lists the files that a log had at one instant (see ``capture``). It is one object of a fenced log, and is
 written after all its blobs. So a point either does not exist or is complete, and what no point names is garbage::
@@ -9,7 +9,24 @@ written after all its blobs. So a point either does not exist or is complete, an
 
 Listing every file in every point would cost too much. A point holds the changes since the one before, and the *tail*:
 the bytes that the last segment has gained. Every so often a *base* lists all files again, which bounds what a restore
-has to read.
+has to read. That happens after 256 points or 16 MiB, and moves the tail to a blob.
+
+A replica is a remote log of the kind ``KIND``, plus immutable objects in ``blobs/``. Each object in ``log/`` that is
+not a fence is one restore point. Its head holds a ``Point``. Its body is a line of JSON, ``[kept, changes]``, and raw
+bytes:
+
+- ``changes`` has ``[blobs, text]`` for each file that differs from the previous point, or ``null`` if the file is gone.
+  If this is too long for one object, it is a list of the blobs that hold it.
+- ``blobs`` has ``[number, length, CRC-32C]`` for each part of the file, of up to 4 MiB. The number is 2**24 times that
+  of the first point that names or reserves the blob, plus a counter.
+- ``text`` is the first 16 bytes of a snapshot in hexadecimal, or a consumer's file in zlib and Base64.
+- The last segment ends with ``kept`` bytes of the previous point's tail, and then the raw bytes.
+
+While a large snapshot is being uploaded, points list the pseudo-file ``UNFINISHED``, which restores ignore.
+
+Each blob of a long upload is followed by an object with the same number in ``receipts/``, which holds the JSON
+``[file, offset, length, CRC-32C, check]``. A new replicator uses the receipts to resume, and deletes them once a point
+names the blobs.
 """
 
 from __future__ import annotations

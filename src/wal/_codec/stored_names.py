@@ -26,6 +26,10 @@ def stored_as(name: str, *, upgrades: Mapping[str, Upgrade] | None = None) -> Ca
 
     It applies to a ``JSONRecord`` and to the classes of a ``JSON`` codec. Subclasses do not inherit it.
 
+    If an upgrade returns a dict, decoding must not change any value in it, as it would a tuple in a field of type
+    ``Any`` or ``list``. That raises an error; return a finished record instead. A pydantic field that was unset stays
+    unset, unless the upgrade changes its value.
+
     Args:
         name: The name to store with new records.
         upgrades: A function for each earlier name. It takes the stored JSON object, and returns either a dict, which

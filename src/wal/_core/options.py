@@ -32,7 +32,13 @@ class Options(TypedDict, total=False):
     """
     What a save does with an explicit index that is taken. ``False`` raises ``IndexOrderError``. ``True`` replaces all
     entries from there on, as in Raft. By default it replaces them, and warns unless a hard state leaves them
-    uncommitted.
+    uncommitted. The hard state that counts is the log's last one, or that of the save if the log has none. A class
+    without a ``committed`` attribute does not count.
+
+    By default, the log also detects the usual form of a race, in which a caller reads ``last_index`` and another save
+    takes the next index first, and raises ``IndexOrderError``. It cannot detect every form, and can mistake a
+    deliberate replacement for one. That replacement is accepted if you call ``truncate_after`` first, or if the entries
+    have an integer ``term`` that differs from that of the previous save.
     """
     lock_timeout_s: Duration | None
     """How long to wait for the previous writer to close the directory: 0 by default, and ``math.inf`` for no limit."""

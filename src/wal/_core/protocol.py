@@ -19,6 +19,9 @@ class Storage(Protocol[AnyEntryT, StateT]):  # type: ignore[misc]
     Code written against this protocol runs on ``WAL``, ``FileStorage``, and ``RemoteStorage``. Annotate it as
     ``Storage[Put, Vote]`` to have the record classes type-checked, and test your own implementation with
     ``wal.testing.StorageConformance``.
+
+    In every implementation, ``save_snap`` and ``release`` accept either a ``SnapshotData`` or a marker. A storage
+    treats a bare marker as an empty snapshot.
     """
 
     __slots__ = ()

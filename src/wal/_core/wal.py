@@ -171,6 +171,11 @@ class WAL(Uncopyable, Closing, Storage[EntryT, StateT]):
         """
         Record a snapshot, at which the log can be opened later. It is durable on return.
 
+        Like etcd, a plain ``WAL`` accepts a snapshot of uncommitted entries, and omits it from ``valid_snapshots``. If
+        such a snapshot is past the last entry, a plain ``WAL`` continues after the snapshot, but a storage continues
+        after the entry. Keep opening that log in one way, or the indexes between them are skipped, and ``open_storage``
+        refuses the gap.
+
         Args:
             snapshot: The marker of a snapshot that you have already stored durably. Or a ``SnapshotData``, which is
                 first written to the log's directory, where ``Snapshotter`` and ``open_storage`` find it.

@@ -15,6 +15,9 @@ class Record(ABC):
 
     Implement ``marshal`` and ``unmarshal`` so that ``cls.unmarshal(record.marshal())`` equals the record, or inherit
     both from ``JSONRecord``.
+
+    ``save`` checks your two methods against each other. The check lets tuples come back as lists. It skips the
+    attributes that ``==`` ignores, and the private attributes of a class that does not define ``==``.
     """
 
     __slots__ = ()

@@ -33,6 +33,8 @@ class JSONRecord(_Base):
 
     Use it with a dataclass, an attrs class, a pydantic model, or a msgspec Struct; all but pydantic models need msgspec
     installed. A Struct cannot inherit from ``LogEntry``, so decorate it with ``@wal.LogEntry.register`` instead.
+    Type checkers do not see such virtual subclasses. To type-check a Struct, inherit from ``LogEntry`` with a metaclass
+    that derives from both ``msgspec.StructMeta`` and ``abc.ABCMeta``, which needs msgspec 0.20.
 
     The class name is stored with each record, so you can add entry classes later:
     ``RecordRegistry(entry=Put | Delete)``. See ``JSON`` for the supported values, and ``stored_as`` for changes.

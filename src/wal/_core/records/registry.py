@@ -153,8 +153,10 @@ class RecordRegistry(Generic[EntryT, StateT]):
     """
     The classes of a log's records. Pass it as ``registry=`` wherever you open or read the log.
 
-    Type checkers infer the types of entries and states from it. A writer copies the registry when it opens the log, so
-    later registrations do not affect it.
+    A writer copies the registry when it opens the log, so later registrations do not affect it.
+
+    Type checkers infer the types of entries and states from it. To infer a union of entry classes, a type checker must
+    support ``TypeForm``. mypy 2.4 and basedpyright 1.40 are tested.
 
     Args:
         entry: A subclass of ``LogEntry``, or a union of ``JSONRecord`` entries such as ``Put | Delete``.
