@@ -27,7 +27,9 @@ That is safe because of these rules. Break one, and acknowledged saves get lost;
     on what the newest object refers to, and check that each object continues the one before.
 
 Taking over a busy owner would never end, because the opener is always one number late. So an opener first creates a
-*claim*, in a series of its own. Busy owners look for the next claim once a second, and pause if there is one.
+*claim*, in a series of its own. Busy owners look for the next claim once a second, and pause if there is one. The
+opener must reach the end of the log within that pause. If it fails, it creates another claim. The records of that one
+say for how many seconds it has tried, and the owner pauses for as long, so even a very slow opener arrives in the end.
 """
 
 from __future__ import annotations
@@ -50,6 +52,7 @@ from .._errors import (
     WALError,
     WALFailedError,
 )
+from .._logger import log_warning
 from .objects import WENT_BACK, LogObject, LogObjects
 from .store import Store
 from .trimming import Trimming
@@ -61,7 +64,10 @@ OWNER_CHECK_S = 1.0
 """How often a busy owner checks that it still is the owner."""
 
 GIVE_WAY_S = 1.0
-"""How long an owner waits for a process that wants the log. Far from the store, that one needs a few tenths."""
+"""How long an owner waits after a first claim. Far from the store, the opener needs a few tenths."""
+
+MAX_GIVE_WAY_S = 30.0
+"""How long it waits at most after a later claim. If the opener was killed, the owner's saves wait all this time."""
 
 CLAIM_AGAIN_S = 5.0
 """Create another claim if the log could not be taken over in this time."""
@@ -91,11 +97,18 @@ def open_log(store: Store, new: LogObject, check: Callable[[LogObject], object])
         StoreRefusedError: The store is full, or a permission is missing.
     """
     objects = LogObjects(store)
+    first_claim_at: float | None = None
     while True:
         claims, last = objects.look()
         if last:
             check(last)
-        claim = create_claim(objects, claims, last)
+        if first_claim_at is None:
+            first_claim_at, tried_s = monotonic(), 0.0
+        else:
+            tried_s = monotonic() - first_claim_at
+            message = "not taken over after %.1f s, since its owner keeps writing. Asking the owner again to pause"
+            log_warning("slow_takeover", objects.name, message, tried_s, seconds=tried_s)
+        claim = create_claim(objects, claims, last, tried_s)
         fence = _create_fence(objects, last, replace(new, fence=_this_process()), check)
         if fence:
             _check_conditional_writes(objects, fence)
@@ -103,9 +116,16 @@ def open_log(store: Store, new: LogObject, check: Callable[[LogObject], object])
                 return LogOwner(store, objects, fence, claim)
 
 
-def create_claim(objects: LogObjects, claims: list[int], last: LogObject | None) -> int:
-    """Announce that this process wants the log, and return the number of the claim. ``look`` returns the arguments."""
-    claim = LogObject(max(claims, default=0) + 1, secrets.token_hex(8), data=last.number if last else 0)
+def create_claim(objects: LogObjects, claims: list[int], last: LogObject | None, tried_s: float = 0.0) -> int:
+    """
+    Announce that this process wants the log, and return the number of the claim.
+
+    Args:
+        claims, last: What ``look`` has returned.
+        tried_s: The time since its first claim.
+    """
+    number, start = max(claims, default=0) + 1, last.number if last else 0
+    claim = LogObject(number, secrets.token_hex(8), data=start, records=b"%d" % tried_s)
     while not objects.claims.create(claim.number, claim.encode())[0]:
         claim = replace(claim, number=claim.number + 1)
     objects.claims.discard_before(claim.number - OLD_CLAIMS, claims)
@@ -125,8 +145,13 @@ def _create_fence(
 
     Return ``None`` if a busy owner was always faster, or if the last object is gone: it was trimmed, or the store has
     lost it.
+
+    Trying each number in turn takes two requests for each one of the owner, and may not reach the end within its pause.
+    So this skips to the end with a listing. But some stores list slowly, and the pause could pass meanwhile. So
+    listings get at most two thirds of the time, and none if one takes longer than the pause.
     """
     fence, give_up = new, monotonic() + CLAIM_AGAIN_S
+    listed_at = monotonic()
     while monotonic() < give_up:
         if last:
             opened = last.number if last.fence else last.opened
@@ -137,6 +162,10 @@ def _create_fence(
         if found is None:
             break
         last = LogObject.decode(objects.path, fence.number, found)
+        if objects.listing_s < GIVE_WAY_S and monotonic() - listed_at >= objects.listing_s / 2:
+            if newer := objects.numbers(last.number + 1):
+                last = objects.find(newer[-1]) or last
+            listed_at = monotonic()
         check(last)
     return None
 
@@ -242,19 +271,24 @@ class LogOwner:
         self._next_check = monotonic() + OWNER_CHECK_S
 
     def _look_for_claims(self) -> None:
-        last, is_wanted = self.last.number, False
+        last, wanted_by = self.last.number, 0
         while claim := self._claims.read(self._claim + 1):
             self._claim += 1
             if claim.startswith(LogObject(self._claim, self.fence.owner).start):
                 self._claimed = last
                 self.objects.claims.discard_before(self._claim - OLD_CLAIMS)
             else:
-                is_wanted = True
-        give_up = monotonic() + GIVE_WAY_S
-        while is_wanted and monotonic() < give_up:  # the other process may have been killed or refused
-            self.check_owner()
-            time.sleep(min(self.objects.requests.series.poll_s, GIVE_WAY_S / 4))
+                wanted_by = self._claim
+        if wanted_by:
+            self._give_way(self.objects.read_claim(wanted_by))
         if last >= self._claimed + CLAIMED_OBJECTS:
             # If the answer is lost, or another process is faster, the next look finds out.
             self._claims.create(self._claim + 1, LogObject(self._claim + 1, self.fence.owner, data=last).encode())
         self._next_check = monotonic() + OWNER_CHECK_S
+
+    def _give_way(self, claim: LogObject) -> None:
+        tried_s = int(claim.records) if claim.records.isdigit() else 0  # earlier releases do not say
+        give_up = monotonic() + min(max(GIVE_WAY_S, tried_s), MAX_GIVE_WAY_S)
+        while monotonic() < give_up:  # the other process may have been killed or refused
+            self.check_owner()
+            time.sleep(min(self.objects.requests.series.poll_s, GIVE_WAY_S / 4))

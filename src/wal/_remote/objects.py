@@ -89,13 +89,19 @@ class LogObject:
 
 
 class LogObjects:
-    """Reads the objects of a log, and changes nothing."""
+    """
+    Reads the objects of a log, and changes nothing.
+
+    Attributes:
+        listing_s: How long the last call of ``numbers`` has taken.
+    """
 
     def __init__(self, store: Store) -> None:
         self.name = store.name
         self.path = Path(store.name.partition("://")[2] or store.name, "log")
         self.requests = RepeatedRequests(store.series("log"), store.timeout_s)
         self.claims = RepeatedRequests(store.series("claims"), store.timeout_s)
+        self.listing_s = 0.0
         self._is_probed = isinstance(self.requests.series, ProbedSeries)
         self._anchor: LogObject | None = None  # a recent object that is not a fence, without its records
         self._relist_at = 0.0
@@ -111,7 +117,7 @@ class LogObjects:
             # Listing all fences of a long life would take long. So each claim says where to start.
             claims = self.claims.numbers()
             last = self.read_claim(claims[-1]).data if claims else 0
-            numbers = self.requests.numbers(last or 1)
+            numbers = self.numbers(last or 1)
             if last and not numbers:
                 raise CorruptionError(self.path / str(last), 0, WENT_BACK)
             if not numbers:
@@ -119,6 +125,13 @@ class LogObjects:
             found = self.find(numbers[-1]) if numbers else None
             if found or not numbers:  # otherwise it was trimmed just now
                 return claims, found
+
+    def numbers(self, start: int) -> list[int]:
+        """List the objects from a number on."""
+        started = monotonic()
+        numbers = self.requests.numbers(start)
+        self.listing_s = monotonic() - started
+        return numbers
 
     def exists(self) -> bool:
         """Return whether the store has a log, including one that must be imported first."""
