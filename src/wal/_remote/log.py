@@ -211,6 +211,8 @@ class LogOwner:
         """The most bytes of records in an object."""
         self.last = fence
         """The object that was created last."""
+        self.last_sent = fence.number
+        """The number of the last object that may exist. It is ahead of ``last`` until the store has answered."""
         self.fence = fence
         self._claim = claim
         self._claimed = fence.number  # the last object when that was created
@@ -241,6 +243,7 @@ class LogOwner:
             with suppress(StoreUnavailableError, StoreRefusedError):  # the next request will tell
                 self._look_for_claims()
         made = LogObject(number, fence.owner, fence.kind, "", fence.number, self.trimming.done, data, records)
+        self.last_sent = number
         is_created, found = self.objects.requests.create(number, made.encode(), self.last.start)
         if not is_created:
             if found is None and not self.objects.requests.numbers(number):
