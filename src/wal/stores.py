@@ -7,6 +7,10 @@ Remote stores. Pass one instead of a URL to configure certificates, passwords or
     store = wal.stores.EtcdStore(["10.0.0.1:2379"], "orders", ca=ca, user="orders", password=password)
     log = wal.open(store)
 
+Transient failures are retried until the store's ``timeout_s`` has passed. TLS failures count as transient, and so do
+PostgreSQL login errors in languages other than English. An exception from a credential provider is retried too, unless
+it is one that will recur, such as ``KeyError``.
+
 To add a store of your own, implement ``Store`` and ``Series``.
 """
 

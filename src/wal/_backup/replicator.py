@@ -54,7 +54,21 @@ class Replicator(Uncopyable, Closing):
     delete its ``copied-*`` file from the log directory.
 
     A replica has one writer: a new ``Replicator`` fences the previous one. Other errors, such as an outage of the
-    store, are logged and retried with exponential backoff. A replicator that falls behind logs a warning.
+    store, are logged and retried with exponential backoff.
+
+    The warning ``replica_behind`` comes from a replicator that is three intervals and at least five seconds behind, and
+    from the log's writer when it starts a segment or cannot delete one. ``wal ls`` reports a replica as a problem in
+    these cases:
+
+    - It has been behind for a minute, and for three intervals if its replicator is running. An idle log is never
+      behind.
+    - It keeps a full segment from being deleted, and its replicator is not running.
+    - It holds data back while the log or its disk is full.
+
+    The warning ``not_checked`` means that a backup cannot tell whether a snapshot is missing, which happens in two
+    cases. A storage without any ``.snap`` file looks like a ``WAL`` whose application keeps its snapshots elsewhere, so
+    its backup opens only with ``read_wal``. And if a log with a custom marker class is truncated past its newest
+    snapshot file, it takes the registry to know that no newer one was lost. The commands print a note in both cases.
 
     Args:
         path: The log directory.

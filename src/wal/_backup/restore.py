@@ -35,7 +35,8 @@ def restore(
     Restore a log, with its snapshots and consumer positions, from the replica that a ``Replicator`` wrote.
 
     On return, the log is complete, verified and durable. On error, nothing is left at ``path``. A warning is logged if
-    the replica ends before ``to_time``, or if ``to_index`` is not the end of a save.
+    the replica ends before ``to_time``, if ``to_index`` was skipped, or if it falls inside an atomic save. In the last
+    case, the restored log has only the first part of that save.
 
     Args:
         store: The URL of the replica, or a store from ``wal.stores``.

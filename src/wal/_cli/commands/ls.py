@@ -32,6 +32,8 @@ def ls(
     Rates are measured over one second. LAST is the time since the last append, and SYNC the 99th percentile of sync
     latency. Only root sees the logs and processes of other users.
 
+    What it may not read is named on standard error. It exits with 3 for that only if it finds no other log.
+
     \b
     Examples:
       wal ls

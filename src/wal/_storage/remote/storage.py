@@ -92,7 +92,9 @@ class RemoteStorage(BaseStorage[EntryT, StateT]):
         """
         Delete the snapshots and entries that precede a snapshot, subject to the retention.
 
-        An older snapshot is kept in place of a damaged one.
+        An older snapshot is kept in place of a damaged one. A complete snapshot that the log does not mention may be
+        the only copy of lost saves, so it stays until ``release`` keeps only later ones. The incomplete snapshots of a
+        killed owner are deleted by the next one.
 
         Args:
             snapshot: A saved snapshot, or its marker.
