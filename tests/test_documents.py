@@ -71,7 +71,7 @@ def test_examples_run(path: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatc
 
 def test_the_first_example_of_the_readme_recovers_its_previous_run(tmp_path):
     code = re.search(r"```python\n(.*?)```", (ROOT / "README.md").read_text("utf-8"), re.DOTALL)[1]
-    for recovered in "[]", "[Put(index=1, key='color', value='blue')]":
+    for recovered in "[]", "[Put(key='color', value='blue', index=1)]":
         done = subprocess.run([sys.executable, "-W", "error", "-c", code], cwd=tmp_path, capture_output=True, text=True)
         assert (done.returncode, done.stdout) == (0, f"recovered: {recovered}\n"), done.stderr
 

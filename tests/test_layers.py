@@ -82,7 +82,7 @@ def test_the_first_example_of_the_readme_runs_without_the_packages_above_the_cor
         r"```python\n(.*?)```", (Path(__file__).parents[1] / "README.md").read_text("utf-8"), re.DOTALL
     )[0]
     (tmp_path / "example.py").write_text(f"{example}print(wal.__file__)\n", "utf-8")
-    for expected in "recovered: []", "recovered: [Put(index=1, key='color', value='blue')]":
+    for expected in "recovered: []", "recovered: [Put(key='color', value='blue', index=1)]":
         output = subprocess.check_output([sys.executable, "example.py"], cwd=tmp_path, text=True).splitlines()
         assert output[0] == expected and Path(output[1]).samefile(tmp_path / "wal" / "__init__.py")
 

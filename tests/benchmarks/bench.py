@@ -37,6 +37,7 @@ PEERS = {
     "RocksDB": peers.RocksDB,
 }
 SUBJECTS = OURS | PEERS | {"disk": peers.Disk, "persist-queue": peers.PersistQueue}
+IN_README = "WAL", "sqlite3", "sqlite3, grouped"
 OTHER = "other "
 
 
@@ -107,11 +108,13 @@ def write_documents(medians, tables):
     system = f"{platform.system()} {platform.release().partition('-')[0]}, {os.cpu_count()} {platform.machine()} cores"
     method = f"Measured on {system}, Python {platform.python_version()}."
     for name in tables:
-        table = report.figure_table(medians, SUBJECTS, TABLES[name])
+        rows = TABLES[name]
+        table = report.class_table(medians, rows) if name == "classes" else report.figure_table(medians, SUBJECTS, rows)
         text = f"{table}\n\n{method}" if name == "headlines" else table
-        report.write(ROOT / "docs" / "performance.md", text, report.START.replace(": -->", f" ({name}): -->"))
+        page = "tests/README.md" if name == "overheads" else "docs/performance.md"
+        report.write(ROOT / page, text, report.START.replace(": -->", f" ({name}): -->"))
     if "headlines" in tables:
-        report.write(ROOT / "README.md", report.figure_table(medians, OURS | PEERS, HEADLINES))
+        report.write(ROOT / "README.md", report.figure_table(medians, IN_README, HEADLINES))
         report.draw_chart(medians, OURS, PEERS, HEADLINES, ROOT / "docs" / "performance.svg")
 
 
@@ -123,7 +126,7 @@ def main():
     parser.add_argument("--subjects", nargs="+", choices=SUBJECTS, help="only these columns")
     parser.add_argument("--against", type=Path, metavar="PATH", help="also measure another checkout")
     parser.add_argument("--directory", type=Path, default=ROOT, help="where to write; must be on a real disk")
-    parser.add_argument("--write", action="store_true", help="update docs/performance.md, its chart, and README.md")
+    parser.add_argument("--write", action="store_true", help="update docs/performance.md, its chart, and both READMEs")
     parser.add_argument("--serve", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
     if options.serve:

@@ -1,14 +1,15 @@
 """
-One ledger written by hand, as a ``StateMachine``, and in sqlite3; and the cost of ``transact`` beside ``update``.
+One ledger as a ``StateMachine``, beside the same in sqlite3 and by hand; and ``transact`` beside ``update``.
 
-Run ``python -m benchmarks.machine`` in ``tests/``. All subjects stay open and take turns, so each round compares them
-under the same conditions. The warm-up takes sqlite3 past 1,000 pages of its write-ahead file, after which it
-overwrites that file instead of extending it.
+Run ``python -m benchmarks.machine`` in ``tests/``; it needs Linux and a C compiler. All subjects of a row stay open and
+take turns, so each round compares them under the same conditions. The warm-up takes sqlite3 past 1,000 pages of its
+write-ahead file, after which it overwrites that file instead of extending it.
 """
 
 import argparse
 import asyncio
 import json
+import random
 import sqlite3
 import tempfile
 import threading
@@ -20,15 +21,19 @@ from pathlib import Path
 from statistics import median
 from time import perf_counter, process_time
 
+import msgspec
 import pydantic
 
 import wal
-from benchmarks import report
+from benchmarks import grouping, report, syncs
 from benchmarks.timing import rate_of_tasks, rate_of_threads
 
-PAGE = Path(__file__).resolve().parents[2] / "docs" / "performance.md"
+ROOT = Path(__file__).resolve().parents[2]
 START = "<!-- Written by `python -m benchmarks.machine --write`: -->"
 THREADS, TASKS, SNAPSHOT_EVERY = 16, 64, 10_000
+SERVICE_THREADS, SERVICE_TASKS = 64, 256
+MINIMUM_SYNCS_MS = 0, 1
+ACCOUNTS = [f"user:{number:06}" for number in range(1000)]
 
 
 @dataclass
@@ -57,6 +62,13 @@ def apply(balances, entry):
     if balance < 0:
         raise ValueError("insufficient funds")
     balances[entry.account] = balance
+
+
+def pay(tx, account, cents):
+    if tx.state.get(account, 0) + cents < 0:
+        raise ValueError("insufficient funds")
+    tx.update(Payment(wal.NEXT, account, cents))
+    return tx.state[account]
 
 
 class ByHand:
@@ -91,24 +103,41 @@ class ByHand:
 
 
 class Database:
-    """One transaction per update, on a shared connection."""
+    """What ``pay`` does, in sqlite3: read, check and write a balance, and log the payment."""
 
     def __init__(self, path):
-        self.connection, self.lock = sqlite3.connect(path, check_same_thread=False), threading.Lock()
-        self.close = self.connection.close
+        self.connection = sqlite3.connect(path, isolation_level=None, check_same_thread=False)
+        self.close, self.lock = self.connection.close, threading.Lock()
         self.connection.executescript(
-            "PRAGMA journal_mode=WAL; PRAGMA synchronous=FULL; CREATE TABLE payments (account, cents);"
-            "CREATE TABLE balances (account PRIMARY KEY, cents CHECK (cents >= 0)) WITHOUT ROWID;"
-            "INSERT INTO balances VALUES ('ada', 0)"
+            "PRAGMA journal_mode=WAL; PRAGMA synchronous=FULL;"
+            "CREATE TABLE payments (number INTEGER PRIMARY KEY, payment BLOB);"
+            "CREATE TABLE balances (account PRIMARY KEY, cents) WITHOUT ROWID"
         )
-        for _ in range(600):  # two pages each
-            self.update(Payment(wal.NEXT, "ada", 1))
+        for account in ACCOUNTS[:600]:  # two pages each
+            self.pay((account, 1))
         assert Path(f"{path}-wal").stat().st_size > 1000 * 4096
 
-    def update(self, entry):
-        with self.lock, self.connection as connection:
-            connection.execute("UPDATE balances SET cents = cents + ? WHERE account = ?", (entry.cents, entry.account))
-            connection.execute("INSERT INTO payments VALUES (?, ?)", (entry.account, entry.cents))
+    def pay(self, request):
+        with self.lock:
+            return self.pay_all([request])[0]
+
+    def pay_all(self, requests):
+        """Return the new balance or the refusal for each request, after one transaction for all."""
+        execute, results, payments = self.connection.execute, [], []
+        execute("BEGIN IMMEDIATE")
+        for account, cents in requests:
+            row = execute("SELECT cents FROM balances WHERE account = ?", (account,)).fetchone()
+            balance = (row[0] if row else 0) + cents
+            if balance < 0:
+                results.append(ValueError("insufficient funds"))
+                continue
+            execute("INSERT OR REPLACE INTO balances VALUES (?, ?)", (account, balance))
+            payments.append(msgspec.json.encode(Payment(0, account, cents)))
+            results.append(balance)
+        if payments:
+            execute("INSERT INTO payments (payment) VALUES (?)" + ",(?)" * (len(payments) - 1), payments)
+        execute("COMMIT")
+        return results
 
 
 def rounds_for(seconds):
@@ -119,11 +148,68 @@ def rounds_for(seconds):
         yield
 
 
+def new_request():
+    return random.choice(ACCOUNTS), 1
+
+
+def compare_services(calls, rate, seconds, number):
+    """
+    Return the cells of a row for each speed of the disk: the time of the machine's syncs, three rates, and a ratio.
+
+    ``calls`` are those of the machine, of sqlite3, and of sqlite3 with grouping. ``rate(call, number)`` measures one.
+    """
+    ours, ungrouped, grouped = calls
+
+    def sample(minimum_ms):
+        syncs.restart(minimum_ms)
+        our_rate, our_sync_ms = rate(ours, number), syncs.mean_ms()
+        syncs.restart(minimum_ms)
+        grouped_rate = rate(grouped, number)
+        assert syncs.mean_ms() >= minimum_ms, "the syncs of sqlite3 were not lengthened"
+        ungrouped_rate = rate(ungrouped, max(number // 20, SERVICE_TASKS))
+        return our_sync_ms, our_rate, ungrouped_rate, grouped_rate, grouped_rate / our_rate
+
+    rounds = [[sample(minimum_ms) for minimum_ms in MINIMUM_SYNCS_MS] for _ in rounds_for(seconds)]
+    return [median_cells(samples) for samples in zip(*rounds, strict=True)]
+
+
+def median_cells(rounds):
+    """Return the median of each figure over the rounds after the first, which is the warm-up."""
+    return [report.cell(median(figures)) for figures in zip(*rounds[1:], strict=True)]
+
+
+def services_in_threads(path, seconds, number):
+    def rate(call, number):
+        return rate_of_threads(lambda: call(new_request()), SERVICE_THREADS, number)
+
+    with (
+        wal.StateMachine(path / "machine", apply, {}, registry=wal.RecordRegistry(entry=Payment)) as machine,
+        closing(Database(path / "db")) as database,
+        grouping.for_threads(database.pay_all) as grouped,
+    ):
+        calls = (lambda request: machine.transact(pay, *request)), database.pay, grouped
+        return compare_services(calls, rate, seconds, number)
+
+
+async def services_in_tasks(path, seconds, number):
+    loop, registry = asyncio.get_running_loop(), wal.RecordRegistry(entry=Payment)
+
+    def rate(call, number):
+        tasks = rate_of_tasks(lambda: call(new_request()), SERVICE_TASKS, number)
+        return asyncio.run_coroutine_threadsafe(tasks, loop).result()
+
+    with closing(Database(path / "db")) as database, ThreadPoolExecutor(1) as thread:
+        async with (
+            wal.aio.StateMachine(path / "machine", apply, {}, registry=registry) as machine,
+            grouping.for_tasks(database.pay_all) as grouped,
+        ):
+            ungrouped = partial(loop.run_in_executor, thread, database.pay)
+            calls = (lambda request: machine.transact(pay, *request)), ungrouped, grouped
+            return await asyncio.to_thread(compare_services, calls, rate, seconds, number)
+
+
 def compare_rates(rounds):
-    """Return the cells of a row: the medians of the rounds after the first, which is the warm-up."""
-    hand, machine, database = zip(*rounds[1:], strict=True)
-    ratios = [ours / theirs for ours, theirs in zip(machine, hand, strict=True)]
-    return [report.cell(median(figures)) for figures in (hand, machine, ratios, database)]
+    return median_cells([(hand, machine, machine / hand) for hand, machine in rounds])
 
 
 def with_threads(path, cls, seconds, number):
@@ -131,39 +217,31 @@ def with_threads(path, cls, seconds, number):
     with ExitStack() as stack:
         hand = ByHand(stack.enter_context(wal.open_storage(path / "hand", registry=registry)[0]))
         machine = stack.enter_context(wal.StateMachine(path / "machine", apply, {}, registry=registry))
-        database = stack.enter_context(closing(Database(path / "db")))
 
-        def rate(update, number):
+        def rate(update):
             return rate_of_threads(lambda: update(cls(index=wal.NEXT, account="ada", cents=1)), THREADS, number)
 
-        subjects = (hand.update, number), (machine.update, number), (database.update, max(number // 16, THREADS))
-        results = [[rate(*subject) for subject in subjects] for _ in rounds_for(seconds)]
+        results = [(rate(hand.update), rate(machine.update)) for _ in rounds_for(seconds)]
         assert hand.balances == machine.state
     return results
 
 
 async def with_tasks(path, cls, seconds, number):
-    registry, loop = wal.RecordRegistry(entry=cls), asyncio.get_running_loop()
+    registry = wal.RecordRegistry(entry=cls)
     async with AsyncExitStack() as stack:
         storage, _ = await wal.aio.open_storage(path / "hand", registry=registry)
         hand = ByHand(await stack.enter_async_context(storage))
         machine = await stack.enter_async_context(wal.aio.StateMachine(path / "machine", apply, {}, registry=registry))
-        database, thread = stack.enter_context(closing(Database(path / "db"))), ThreadPoolExecutor(1)
-        stack.enter_context(thread)
 
-        def rate(update, number):
+        def rate(update):
             return rate_of_tasks(lambda: update(cls(index=wal.NEXT, account="ada", cents=1)), TASKS, number)
 
-        def in_thread(entry):
-            return loop.run_in_executor(thread, database.update, entry)
-
-        subjects = (hand.update_async, number), (machine.update, number), (in_thread, max(number // 16, TASKS))
-        results = [[await rate(*subject) for subject in subjects] for _ in rounds_for(seconds)]
+        results = [(await rate(hand.update_async), await rate(machine.update)) for _ in rounds_for(seconds)]
         assert hand.balances == machine.state
     return results
 
 
-class Syncs(wal.Observer):
+class Commits(wal.Observer):
     """Counts group commits, each of which has one sync."""
 
     count = 0
@@ -176,13 +254,13 @@ def both_calls(machine, events):
     """Return two ways to save the same event."""
     new_event = partial(Payment, wal.NEXT) if "registry" in events else Amount
 
-    def pay(tx, account):
+    def save(tx, account):
         return tx.update(new_event(account, 1))
 
-    return (lambda: machine.update(new_event("ada", 1))), (lambda: machine.transact(pay, "ada"))
+    return (lambda: machine.update(new_event("ada", 1))), (lambda: machine.transact(save, "ada"))
 
 
-def compare_calls(calls, repeat, syncs, seconds):
+def compare_calls(calls, repeat, commits, seconds):
     """
     Return the cells of a row: the CPU time of each call, their ratio, and the syncs per transaction.
 
@@ -190,42 +268,51 @@ def compare_calls(calls, repeat, syncs, seconds):
     """
 
     def sample(call, number=256):
-        cpu, count = process_time(), syncs.count
+        cpu, count = process_time(), commits.count
         repeat(call, number)
-        return (process_time() - cpu) / number * 1e6, (syncs.count - count) / number
+        return (process_time() - cpu) / number * 1e6, (commits.count - count) / number
 
     rounds = []
     for _ in rounds_for(seconds):
         order = -1 if len(rounds) % 2 else 1
         (update, _), (transact, shared) = [sample(call) for call in calls[::order]][::order]
         rounds.append((update, transact, transact / update, shared))
-    return [report.cell(median(figures)) for figures in zip(*rounds[1:], strict=True)]
+    return median_cells(rounds)
 
 
 def calls_in_threads(path, events, threads, seconds):
     def repeat(call, number):
         list(pool.map(lambda _: [call() for _ in range(number // threads)], range(threads)))
 
-    syncs = Syncs()
-    with wal.StateMachine(path, apply, {}, observer=syncs, **events) as machine, ThreadPoolExecutor(threads) as pool:
-        return compare_calls(both_calls(machine, events), repeat, syncs, seconds)
+    commits = Commits()
+    with wal.StateMachine(path, apply, {}, observer=commits, **events) as machine, ThreadPoolExecutor(threads) as pool:
+        return compare_calls(both_calls(machine, events), repeat, commits, seconds)
 
 
 def calls_in_tasks(path, events, tasks, seconds):
     def repeat(call, number):
         runner.run(rate_of_tasks(call, tasks, number))
 
-    syncs = Syncs()
+    commits = Commits()
     with asyncio.Runner() as runner:
-        machine = runner.run(wal.aio.StateMachine(path, apply, {}, observer=syncs, **events).__aenter__())
+        machine = runner.run(wal.aio.StateMachine(path, apply, {}, observer=commits, **events).__aenter__())
         try:
-            return compare_calls(both_calls(machine, events), repeat, syncs, seconds)
+            return compare_calls(both_calls(machine, events), repeat, commits, seconds)
         finally:
             runner.run(machine.close())
 
 
 def new_directory(parent):
     return Path(tempfile.mkdtemp(dir=parent))
+
+
+def services_table(parent, seconds, number):
+    in_threads = services_in_threads(new_directory(parent), seconds, number)
+    in_tasks = asyncio.run(services_in_tasks(new_directory(parent), seconds, number))
+    lines = [[f"{SERVICE_THREADS} threads", *cells] for cells in in_threads]
+    lines += [[f"{SERVICE_TASKS} asyncio tasks", *cells] for cells in in_tasks]
+    head = ["transactions per second", "sync, ms", "`transact`", "sqlite3", "sqlite3, grouped", "grouped / `transact`"]
+    return report.markdown(head, lines, labels=1)
 
 
 def rates_table(parent, seconds, number):
@@ -235,7 +322,7 @@ def rates_table(parent, seconds, number):
         in_tasks = asyncio.run(with_tasks(new_directory(parent), cls, seconds, number))
         lines.append([f"{THREADS} threads, {name}", *compare_rates(in_threads)])
         lines.append([f"{TASKS} tasks, {name}", *compare_rates(in_tasks)])
-    return report.markdown(["workload", "by hand", "`StateMachine`", "ratio", "sqlite3"], lines, labels=1)
+    return report.markdown(["updates per second", "by hand", "`StateMachine`", "ratio"], lines, labels=1)
 
 
 def calls_table(parent, seconds):
@@ -256,21 +343,32 @@ def calls_table(parent, seconds):
 
 
 def measure_all(parent, seconds, number=10_240):
-    """Return both tables. A round of the first has enough updates for one snapshot."""
+    """Return the tables by name. A round of the first two has enough events for one snapshot."""
     with tempfile.TemporaryDirectory(prefix=".bench-", dir=parent) as directory:
-        return f"{rates_table(directory, 3 * seconds, number)}\n\n{calls_table(directory, seconds)}"
+        return {
+            "sqlite3": syncs.run(directory, services_table, directory, 20 * seconds, number),
+            "by hand": rates_table(directory, 3 * seconds, number),
+            "calls": calls_table(directory, seconds),
+        }
+
+
+def write_documents(tables):
+    for name, table in tables.items():
+        page = "docs/performance.md" if name == "sqlite3" else "tests/README.md"
+        report.write(ROOT / page, table, START.replace(": -->", f" ({name}): -->"))
+    report.write(ROOT / "README.md", tables["sqlite3"], START)
 
 
 def main():
     parser = argparse.ArgumentParser(description="Measure state machines.")
     parser.add_argument("directory", nargs="?", default=".", help="where to write; must be on a real disk")
-    parser.add_argument("--seconds", type=float, default=2, help="per row of the second table; the first takes 3 times")
-    parser.add_argument("--write", action="store_true", help="update docs/performance.md")
+    parser.add_argument("--seconds", type=float, default=2, help="per row of the last table; the others take longer")
+    parser.add_argument("--write", action="store_true", help="update docs/performance.md and both READMEs")
     options = parser.parse_args()
     tables = measure_all(options.directory, options.seconds)
-    print(tables)
+    print(*tables.values(), sep="\n\n")
     if options.write:
-        report.write(PAGE, tables, START)
+        write_documents(tables)
 
 
 if __name__ == "__main__":

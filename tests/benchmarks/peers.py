@@ -12,8 +12,8 @@ from functools import partial
 from itertools import count, repeat
 from operator import itemgetter
 from pathlib import Path
-from queue import SimpleQueue
 
+from benchmarks import grouping
 from benchmarks.records import Progress, Put, batches, decoder, encoder, put
 from benchmarks.timing import (
     SAVES,
@@ -153,64 +153,25 @@ class Sqlite(Database, Lookups):
 
 
 class GroupedSqlite:
-    """
-    The same sqlite3 with a group commit, as an application would write it.
-
-    One writer commits all values that have arrived in one transaction, and then wakes their callers. There is no
-    handling of errors, which a real program would have to add.
-    """
+    """The same sqlite3 with a group commit."""
 
     def __init__(self, path):
         self._sqlite, self._encode, self._record = Sqlite(path), encoder(Put), put(1)
         self._sqlite.connect()
 
-    def _commit(self, group):
-        self._sqlite.commit(None, [value for value, _ in group], None)
+    def _commit(self, values):
+        self._sqlite.commit(None, values, None)
+        return values
 
     def save_in_threads(self, threads):
-        waiting = SimpleQueue()
-
-        def save():
-            done = threading.Lock()
-            done.acquire()
-            waiting.put((self._encode(self._record), done))
-            done.acquire()
-
-        def write():
-            while first := waiting.get():
-                group = [first, *(waiting.get() for _ in range(waiting.qsize()))]
-                self._commit(group)
-                for _, done in group:
-                    done.release()
-
-        with closing(self._sqlite), ThreadPoolExecutor(1) as writer:
-            writer.submit(write)
+        with closing(self._sqlite), grouping.for_threads(self._commit) as save:
             self._fill_write_ahead_file()
-            rate = steady_rate_of_threads(save, threads, 12_800)
-            waiting.put(None)
-        return rate
+            return steady_rate_of_threads(lambda: save(self._encode(self._record)), threads, 12_800)
 
     def save_in_tasks(self, tasks):
-        waiting = asyncio.Queue()
-
-        async def save():
-            done = asyncio.get_running_loop().create_future()
-            waiting.put_nowait((self._encode(self._record), done))
-            await done
-
-        async def write():
-            while first := await waiting.get():
-                group = [first, *(waiting.get_nowait() for _ in range(waiting.qsize()))]
-                await asyncio.to_thread(self._commit, group)
-                for _, done in group:
-                    done.set_result(None)
-
         async def measure():
-            writer = asyncio.create_task(write())
-            rate = await steady_rate_of_tasks(save, tasks, 25_600)
-            waiting.put_nowait(None)
-            await writer
-            return rate
+            async with grouping.for_tasks(self._commit) as save:
+                return await steady_rate_of_tasks(lambda: save(self._encode(self._record)), tasks, 25_600)
 
         with closing(self._sqlite):
             self._fill_write_ahead_file()

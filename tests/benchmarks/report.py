@@ -22,6 +22,15 @@ def figure_table(medians, names, rows):
     return markdown(["workload", "unit", "better", *names], lines, labels=3)
 
 
+def class_table(medians, rows):
+    """Return the figures of the record classes, with one line for each class."""
+    figures = {(row.argument, row.method, name): figure for (row, name), figure in medians.items() if row in rows}
+    columns = [(method, name) for method in ("save_class", "replay_class") for name in ("WAL", "sqlite3")]
+    classes = [row.argument for row in rows if row.method == "replay_class"]
+    lines = [[f"`{cls}`", *(cell(figures.get((cls, *column))) for column in columns)] for cls in classes]
+    return markdown(["class", "save 1,000, µs", "in sqlite3", "replay 20,000, ms", "in sqlite3"], lines, labels=1)
+
+
 def ratio_table(medians, ours, peers, rows):
     """Return our speed divided by each peer's."""
     lines = []

@@ -42,7 +42,6 @@ RECORDS = [
     Row("replay 100 saves of 1,000 `Put`", "ms", "replay_batches", 100_000),
     Row("look up one of the last 1,000 `Put`", "µs", "look_up_recent", 300_000),
     Row("look up any of 300,000 `Put`", "µs", "look_up_any", 300_000),
-    Row("1,000 of `Put` and `Delete` in turn, relative to `Put`", "speed", "compare_union", 1000),
 ]
 _CLASS_NAMES = "Put", "Order", "Model", "Event", "Customer", "Upload", "Kit", "Stock", "Signup"
 CLASSES = [
@@ -63,11 +62,21 @@ BYTES = [
     Row("open a log of 300,000", "ms", "open", 300_000),
     Row("first truncation, after saving 500,000", "ms", "truncate", 500_000),
     Row("p99 latency of a single save", "µs", "save_p99", 1000),
-    Row("single save, relative to a bare write", "speed", "compare_with_write", 2000),
-    Row("own `marshal`, relative to its round trip", "speed", "save_custom", 1000),
     Row("peak memory to save 50 MB", "MB", "save_memory", 50, 1),
     Row("peak memory to replay 100 MB", "MB", "replay_memory", 100, 1),
 ]
 QUEUES = [Row("put and take jobs, 64 threads", "jobs/s", "put_and_take", 64)]
+OVERHEADS = [
+    Row("1,000 of `Put` and `Delete` in turn, relative to `Put`", "speed", "compare_union", 1000),
+    Row("single save, relative to a bare write", "speed", "compare_with_write", 2000),
+    Row("own `marshal`, relative to its round trip", "speed", "save_custom", 1000),
+]
 
-TABLES = {"headlines": HEADLINES, "records": RECORDS, "classes": CLASSES, "bytes": BYTES, "queues": QUEUES}
+TABLES = {
+    "headlines": HEADLINES,
+    "records": RECORDS,
+    "classes": CLASSES,
+    "bytes": BYTES,
+    "queues": QUEUES,
+    "overheads": OVERHEADS,
+}

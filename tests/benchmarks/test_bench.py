@@ -1,5 +1,6 @@
 """The benchmark runs, and compares with another checkout."""
 
+import shutil
 import sqlite3
 import subprocess
 import sys
@@ -8,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks import peers, timing
+from benchmarks import bench, peers, report, rows, timing
 
 BENCH = Path(__file__).with_name("bench.py")
 
@@ -38,3 +39,19 @@ def test_grouped_sqlite_has_committed_every_save_that_it_counts(memory, monkeypa
     with closing(sqlite3.connect(memory / "db")) as database:
         [(rows,)] = database.execute("SELECT count(*) FROM log")
     assert rows == saves
+
+
+def test_every_figure_has_its_place_in_the_documents(tmp_path, monkeypatch):
+    pages = "README.md", "docs/performance.md", "tests/README.md"
+    for page in pages:
+        (tmp_path / page).parent.mkdir(exist_ok=True)
+        shutil.copy(bench.ROOT / page, tmp_path / page)
+    monkeypatch.setattr(bench, "ROOT", tmp_path)
+    monkeypatch.setattr(report, "draw_chart", lambda *_: None)  # needs matplotlib
+    every_row = [row for table in rows.TABLES.values() for row in table]
+    medians = {(row, "WAL"): 7_000_000 + number for number, row in enumerate(every_row)}
+    bench.write_documents(medians, rows.TABLES)
+
+    text = "".join((tmp_path / page).read_text("utf-8") for page in pages)
+    for (row, _), figure in medians.items():
+        assert text.count(f"{figure:,}") == (2 if row in rows.HEADLINES else 1), row.title
