@@ -37,6 +37,108 @@ def test_durations_on_the_command_line_have_units():
             parse_duration("--keep", wrong)
 
 
+DAY = 86_400
+PERIODS = {
+    "30": 30 * DAY,
+    "0.5": DAY / 2,
+    "inf": math.inf,
+    "30D": 30 * DAY,
+    "30 Days": 30 * DAY,
+    "2W": 14 * DAY,
+    "12 hrs": DAY / 2,
+    "1 day, 12 hours": DAY * 1.5,
+    "90min": 5400,
+    "90 MINS": 5400,
+    "1h30m": 5400,
+    "1H30M": 5400,
+    "30m1h": 5400,
+    "1d30m": DAY + 1800,
+    "5m30s": 330,
+    "5M30S": 330,
+    "500MS": 0.5,
+    "0m": 0,
+}
+
+
+def test_spellings_of_a_period():
+    assert {text: parse_duration("--keep", text, DAY) for text in PERIODS} == PERIODS
+
+
+@pytest.mark.parametrize("text", ["6m", " 6 m ", "1.5m", "6m15d", "6m 2w", "6m15d12h", "6M", "6M15D", "1d6M", "6M12H"])
+def test_months_are_not_taken_for_minutes(text):
+    with pytest.raises(ValueError, match=r"minutes or months; write .*6min.*180d"):
+        parse_duration("--keep", text, DAY)
+
+
+def test_only_a_small_m_is_minutes_among_seconds():
+    assert parse_duration("--interval", "5m") == 300
+    with pytest.raises(ValueError, match="minutes or months"):
+        parse_duration("--interval", "5M")
+
+
+@pytest.mark.parametrize("text", ["6mo", "6 Months", "1y", "1y6m", "1 year 2 days"])
+def test_months_and_years_must_be_written_in_days(text):
+    with pytest.raises(ValueError, match="write days, such as 180d"):
+        parse_duration("--keep", text, DAY)
+
+
+TIMES = {
+    "2026-03-04T09:30": [
+        "2026-03-04 9:30",
+        "2026-3-4T9:30",
+        "2026/03/04 09:30:00",
+        "2026.3.4, 9:30",
+        "2026-03-04   9:30:0",
+        "2026-03-04_09:30",
+        "20260304-0930",
+        "2026-W10-3T09:30",
+        "4 Mar 2026 9:30 am",
+        "March 4, 2026, 9:30\u202fAM",
+    ],
+    "2026-03-04T00:00": ["2026/3/4", "04-Mar-2026", "2026W103", "2026-03-04 12:00 a.m."],
+    "2026-03-04T12:00": ["2026-03-04 12", "2026-03-04 12pm"],
+    "2026-03-04T18:15:30.250": ["2026-03-04 18:15:30,25", "20260304T181530.25", "2026/03/04 6:15:30.25 PM"],
+    "2026-03-04T18:15-05:00": ["2026-03-04T18:15-05", "20260304T1815-05", "2026/03/04 6:15pm -5", "202603042315Z"],
+    "2026-03-04T18:00-05:00": ["2026-03-04T18-05:00", "2026-03-04T18-0500", "2026-03-04 18 -05", "2026-03-05T00+01"],
+    "2026-03-04T09:30+05:30": ["2026-03-04 9:30+5:30", "2026/03/04 4:00 utc", "2026-03-04 04:00:00 Z"],
+}
+
+
+@pytest.mark.parametrize("moment", TIMES)
+def test_a_clear_time_is_accepted(moment):
+    expected = datetime.fromisoformat(moment).timestamp()
+    assert {text: timestamp("at", text) for text in TIMES[moment]} == dict.fromkeys(TIMES[moment], expected)
+
+
+def test_an_upper_bound_includes_its_second_in_every_spelling():
+    for text in "2026-12-27 00:00:00", "2026/12/27 0:00:00", "20261227-000000", "27 Dec 2026 12:00:00 am":
+        assert MIDNIGHT + 0.999 < timestamp("at", text, inclusive=True) < MIDNIGHT + 1, text
+    assert timestamp("at", "2026/12/27 0:00", inclusive=True) == MIDNIGHT
+
+
+@pytest.mark.parametrize("day", ["2026-03-04", "20260304", "2026/3/4", "2026-W10-3", "4 Mar 2026"])
+@pytest.mark.parametrize(
+    ("rests", "advice"),
+    [
+        ([" 18.15", "T18,15", " 9.30", "T18:15.5", "T1815.5", " 18.15Z", " 18.15.30", "T18:15+05.30"], "as in 18:15"),
+        (["_18-15", "T18-05", " 18-00", " 9-15", " 18-5", "_18-15-30", "T18-15Z"], "write 18:15 for hours and minutes"),
+        (["+01:00", " +0100", " -05", "Z", " UTC"], "needs a time of day"),
+        ([" 18:30 pm", " 0:30 am"], "from 1 to 12"),
+        ([" noon", "T"], "the time of day"),
+    ],
+)
+def test_a_time_of_day_is_not_misread(day, rests, advice):
+    for rest in rests:
+        with pytest.raises(ValueError, match=advice):
+            timestamp("at", day + rest)
+
+
+@pytest.mark.parametrize("text", ["03/04/2026", "04.03.2026 18:30", "25/12/2026", "26-03-04", "4 Mar 26", "18:30"])
+def test_the_order_of_a_date_is_not_guessed(text):
+    with pytest.raises(ValueError, match="write the year, the month and the day"):
+        timestamp("at", text)
+
+
 def test_spellings_of_a_time():
     for value in date(2026, 12, 27), datetime(2026, 12, 27), "20261227", "2026-12-27", "202612270000", "20261227000000":
         assert timestamp("at", value) == MIDNIGHT, value

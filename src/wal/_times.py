@@ -20,16 +20,29 @@ Duration = float | timedelta
 Time = datetime | date | float | str
 """A point in time: see ``timestamp``."""
 
+DAY_S = 86_400
+
 _UNITS = {
-    1e-6: ("us", "µs"),
-    1e-3: ("ms",),
-    1: ("s", "sec", "second", "seconds"),
-    60: ("m", "min", "minute", "minutes"),
-    3600: ("h", "hour", "hours"),
-    86_400: ("d", "day", "days"),
-    604_800: ("w", "week", "weeks"),
+    1e-6: "us µs usec microsecond microseconds",
+    1e-3: "ms msec millisecond milliseconds",
+    1: "s sec secs second seconds",
+    60: "m min mins minute minutes",
+    3600: "h hr hrs hour hours",
+    DAY_S: "d day days",
+    7 * DAY_S: "w wk wks week weeks",
 }
-_TERM = r"(\d+(?:\.\d*)?|\.\d+) *([a-zµ]+) *"
+_LENGTHS = {unit: length for length, spellings in _UNITS.items() for unit in spellings.split()}
+_CALENDAR_UNITS = "mo mos mon month months y yr yrs year years"
+_TERM = r"(\d+(?:\.\d*)?|\.\d+) *([A-Za-zµ]+),? *"
+
+_MONTHS = "JANUARY FEBRUARY MARCH APRIL MAY JUNE JULY AUGUST SEPTEMBER OCTOBER NOVEMBER DECEMBER"
+_MONTH_NUMBERS = {name: number for number, month in enumerate(_MONTHS.split(), 1) for name in (month, month[:3])}
+_DATES = (
+    r"(?P<year>\d{4})([-/._])(?P<month>\d\d?)\2 ?(?P<day>\d\d?)",
+    rf"(?P<day>\d\d?)[ -](?P<month>{'|'.join(_MONTH_NUMBERS)})[ -](?P<year>\d{{4}})",
+    rf"(?P<month>{'|'.join(_MONTH_NUMBERS)}) (?P<day>\d\d?),? (?P<year>\d{{4}})",
+)
+_OTHER_ISO_DATES = r"\d{8}|\d{4}-W\d\d(-\d(?!\d))?|\d{4}W\d\d\d?"
 
 
 def seconds(name: str, value: Duration, *, positive: bool = False) -> float:
@@ -68,15 +81,35 @@ def _to_seconds(name: str, value: Duration) -> float:
 
 
 def parse_duration(name: str, text: str, unit_s: float = 1.0) -> float:
-    """Return the seconds in text such as ``500ms``, ``1h30m`` or ``7 days``. A bare number counts in ``unit_s``."""
+    """Return the seconds in text such as ``500ms``, ``1h30m`` or ``7 Days``. A bare number counts in ``unit_s``."""
     with suppress(ValueError):
         return seconds(name, float(text)) * unit_s
-    terms = text.strip()
-    if re.fullmatch(f"(?:{_TERM})+", terms):
-        units = {unit: length for length, spellings in _UNITS.items() for unit in spellings}
-        with suppress(KeyError):
-            return sum(float(number) * units[unit] for number, unit in re.findall(_TERM, terms))
-    raise ValueError(f"{name} must be a duration of 0 or more, such as 500ms, 30s, 1h30m or 7d, not {text!r:.80}")
+    words = " ".join(text.split())
+    terms = re.findall(_TERM, words) if re.fullmatch(f"(?:{_TERM})+", words) else []
+    units = [unit for _, unit in terms]
+    if any(unit.lower() in _CALENDAR_UNITS.split() for unit in units):
+        reason = ": months and years vary in length; write days, such as 180d"
+    elif not units or any(unit.lower() not in _LENGTHS for unit in units):
+        reason = ""
+    else:
+        total = sum(float(number) * _LENGTHS[unit.lower()] for number, unit in terms)
+        if total == 0 or not _may_mean_months(units, counts_days=unit_s >= DAY_S):
+            return total
+        reason = ": it could mean minutes or months; write minutes as in 6min, and months in days, as in 180d"
+    raise ValueError(
+        f"{name} must be a duration of 0 or more, such as 500ms, 30s, 1h30m or 7d, not {text!r:.80}{reason}"
+    )
+
+
+def _may_mean_months(units: list[str], *, counts_days: bool) -> bool:
+    """Return whether the other units leave open what an ``M`` stands for, or an ``m`` where days are usual."""
+    lengths = [_LENGTHS[unit.lower()] for unit in units]
+    for position, unit in enumerate(units):
+        if unit == "M" and 3600 not in lengths[:position] and 1 not in lengths[position:]:
+            return True
+        if unit == "M" or (unit == "m" and counts_days):
+            return len(units) == 1 or max(lengths[position:]) >= DAY_S
+    return False
 
 
 def timestamp(name: str, value: Time, *, inclusive: bool = False) -> float:
@@ -85,8 +118,8 @@ def timestamp(name: str, value: Time, *, inclusive: bool = False) -> float:
 
     Args:
         name: The name of the argument.
-        value: A ``datetime``, a ``date`` (its start), ISO 8601 text, or a Unix timestamp. Without a UTC offset, it is
-            in local time.
+        value: A ``datetime``, a ``date`` (its start), a Unix timestamp, or text: ISO 8601, or a spelling as clear as
+            ``2027/1/31 9:30`` or ``31 Jan 2027 6:30 pm``. Without a UTC offset, it is in local time.
         inclusive: Text in whole seconds stands for the end of that second. Use this for upper bounds, so that they
             include everything that ``format_time`` prints as this text.
     """
@@ -117,30 +150,54 @@ def _parse_time(text: str, inclusive: bool) -> float:
         raise ValueError(f"it is ambiguous; write {text[:8]}T{text[8:]} for an hour or @{text} for a Unix timestamp")
     if re.fullmatch(r"\d{13}", text):  # milliseconds
         return int(text) / 1000
-    if re.fullmatch(r"\d{12}|\d{14}", text):
-        text = f"{text[:8]}T{text[8:]}"
-    elif re.fullmatch(r"@?\d+(\.\d+)?", text) and not re.fullmatch(r"\d{8}", text):
+    if re.fullmatch(r"@?\d+(\.\d+)?", text) and not re.fullmatch(r"\d{8}|\d{12}|\d{14}", text):
         return _check_unix_time(float(text.removeprefix("@")))
-    text = re.sub(r" ?(UTC|GMT)$", "Z", text.upper())
-    text = re.sub(r" (?=[+-][\d:]+$)", "", text)
-    if re.match(r"\d{4}-\d\d-\d\d[+-]", text):  # fromisoformat would read the offset as a time of day
-        raise ValueError("a UTC offset needs a time of day")
-    moment = _parse_datetime(text)
+    text = re.sub(r"^(\d{8})(\d{4}|\d{6})(?!\d)", r"\1T\2", " ".join(text.upper().split()))
+    day, rest = _split_date(text)
+    clock = _iso_clock(rest) if rest else "00:00"
+    moment = datetime.fromisoformat(f"{day}T{clock}")
     if _is_ambiguous(moment):
         raise ValueError("a clock change repeats or skips this local time; add a UTC offset")
-    if inclusive and re.search(r"[T _](\d\d:\d\d:\d\d|\d{6})($|[Z+-])", text):
+    if inclusive and re.match(r"(\d\d:\d\d:\d\d|\d{6})($|[Z+-])", clock):
         return math.nextafter(_to_timestamp(moment) + 1, -math.inf)
     return _to_timestamp(moment)
 
 
-def _parse_datetime(text: str) -> datetime:
-    try:
-        return datetime.fromisoformat(text)
-    except ValueError:
-        for pattern in "%Y-%m-%d", "%Y-%m-%d %H:%M:%S", "%Y-%m-%dT%H:%M:%S":  # these need no leading zeros
-            with suppress(ValueError):
-                return datetime.strptime(text, pattern)
-        raise
+def _split_date(text: str) -> tuple[str, str]:
+    """Return the date that text starts with, in ISO 8601, and the rest."""
+    if found := re.match(_OTHER_ISO_DATES, text):
+        return found[0], re.sub("^-", "T", text[found.end() :])  # as in the file name 20270131-1800
+    for pattern in _DATES:
+        if found := re.match(rf"{pattern}(?!\d)", text):
+            month = int(found["month"]) if found["month"].isdigit() else _MONTH_NUMBERS[found["month"]]
+            return date(int(found["year"]), month, int(found["day"])).isoformat(), text[found.end() :]
+    raise ValueError("write the year, the month and the day, in this order")
+
+
+def _iso_clock(rest: str) -> str:
+    """Return what follows a date as an ISO 8601 time of day. Refuse what ``fromisoformat`` would misread."""
+    if re.match(r" ?([+-]|(UTC|GMT|Z)$)", rest):
+        raise ValueError("a UTC offset needs a time of day")
+    found = re.fullmatch(r"(?:, |\D)(\d.*)", rest)
+    if not found:
+        raise ValueError("write the date, a space, and the time of day")
+    text = found[1]
+    if re.search(r"(^|[+-])(\d{1,4}|\d\d?:\d\d?)[.,]", text):  # 18.15 would be 18:00:00.15, also in an offset
+        raise ValueError("only seconds can have a fraction; write hours and minutes with a colon, as in 18:15")
+    if re.match(r"\d\d?-\d\d?(?![\d:])", text):
+        raise ValueError("it is ambiguous; write 18:15 for hours and minutes, or 18:00-05:00 for a UTC offset")
+    text = re.sub(r" ?(UTC|GMT|Z)$", "Z", text)
+    text = re.sub(r" (?=[+-][\d:]+$)", "", text)
+    text = re.sub(
+        r"^(\d\d?):(\d\d?):(\d\d?)(?!\d)", lambda found: ":".join(part.zfill(2) for part in found.groups()), text
+    )
+    text = re.sub(r"(?:^|(?<=[+-]))(\d)(?!\d)", r"0\1", text)  # the hour, and that of the offset
+    if found := re.fullmatch(r"(\d\d)(:[\d:.,]+)? ?([AP])(?:\.?M\.?)?(Z|[+-].+)?", text):
+        hour, minutes, half, offset = found.groups("")
+        if not 1 <= int(hour) <= 12:
+            raise ValueError("with am or pm, the hour must be from 1 to 12")
+        return f"{int(hour) % 12 + (12 if half == 'P' else 0):02}{minutes}{offset}"
+    return text
 
 
 def _to_timestamp(moment: datetime) -> float:
