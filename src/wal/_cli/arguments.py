@@ -3,23 +3,19 @@
 
 from __future__ import annotations
 
-import importlib
-import os
 import re
-import sys
 from collections.abc import Callable
+from contextlib import suppress
+from fractions import Fraction
 from functools import wraps
-from operator import attrgetter
 from pathlib import Path
 from typing import Annotated, Any
 
 import typer
 
-import wal
-
-from .._core.records.registry import DEFAULT_REGISTRY
 from .._locations import is_url, local_path
 from .._remote.urls import open_store
+from .registries import import_registry
 
 
 def directory(text: str) -> Path:
@@ -61,21 +57,18 @@ def select_indexes(first: int, last: int | None, last_index: Callable[[], int]) 
     return range(start, 1 << 64 if last is None else last + 1 + (end if last < 0 else 0))
 
 
-def import_registry(text: str, *, calls: bool = False) -> wal.RecordRegistry[Any]:
-    """Import ``MODULE:NAME``, or a ``MODULE`` that calls ``register_record``. The current directory is searched too."""
-    module_name, _, name = text.partition(":")
-    sys.path.insert(0, here := os.getcwd())
-    try:
-        module = importlib.import_module(module_name)
-        found = attrgetter(name)(module) if name else DEFAULT_REGISTRY
-        found = found() if calls and callable(found) else found  # the deprecated --records also takes a factory
-    except Exception as error:
-        raise ValueError(f"cannot import {text}: {error!r}") from error
-    finally:
-        sys.path.remove(here)
-    if not isinstance(found, wal.RecordRegistry):
-        raise ValueError(f"{text} is not a RecordRegistry")
-    return found
+def byte_count(text: str) -> int:
+    """Parse a size. As in the output of the commands, ``4k`` and ``4 KB`` are 4,000 bytes; ``4KiB`` is 4,096."""
+    with suppress(ValueError):
+        return index_number(text)
+    if found := re.fullmatch(r"(\d{1,3}(?:,\d{3})+|\d*\.?\d+)\s*(?:([kmgt])(i?)b?|b|bytes?)", text.strip().lower()):
+        number, prefix, binary = found.groups()
+        count = Fraction(number.replace(",", ""))
+        if prefix:
+            count *= (1024 if binary else 1000) ** ("kmgt".index(prefix) + 1)
+        if count.denominator == 1:
+            return int(count)
+    raise ValueError(f"expected a whole number of bytes, such as 512, 4k (4,000) or 4KiB (4,096), not {text!r}")
 
 
 def argument(metavar: str, help: str, parser: Callable[[str], Any]) -> Any:
@@ -100,6 +93,7 @@ def _with_reason(parser: Callable[[str], Any]) -> Callable[[Any], Any]:
 
 
 SEARCH_HELP = "Logs, or directories to search for logs. Default: all open logs (Linux only)."
+REGISTRY_HELP = "The RecordRegistry of a WAL with custom record classes. FILE.py:NAME works too."
 
 LogPath = Annotated[Path, argument("PATH", "The log directory.", directory)]
 NewPath = Annotated[Path, argument("NEW", "A new or empty directory.", directory)]
@@ -111,6 +105,4 @@ ReplicaUrl = Annotated[str, argument("URL", "The replica, such as s3://bucket/ev
 AsJson = Annotated[bool, typer.Option("--json", help="Print JSON, one object per line.")]
 Full = Annotated[bool, typer.Option("--full", help="Do not shorten long values on a terminal.")]
 Last = Annotated[int, typer.Option("--last", metavar="N", min=0, help="Show the last N records.", show_default=False)]
-RegistryOption = Annotated[
-    Any, option("--registry", "MODULE:NAME", "The RecordRegistry of a WAL with custom record classes.", import_registry)
-]
+RegistryOption = Annotated[Any, option("--registry", "MODULE:NAME", REGISTRY_HELP, import_registry)]

@@ -8,7 +8,7 @@ _UNITS = ("d", 86400), ("h", 3600), ("min", 60), ("s", 1), ("ms", 1e-3), ("µs",
 
 def plural(number: int, noun: str) -> str:
     """Format a count, such as "1 job" or "2,000 entries"."""
-    many = f"{noun[:-1]}ies" if noun.endswith("y") else f"{noun}s"
+    many = f"{noun[:-1]}ies" if noun.endswith("ry") else f"{noun}s"
     return f"{number:,} {noun if number == 1 else many}"
 
 
@@ -30,3 +30,15 @@ def duration(seconds: float) -> str:
     """Return a time with its unit, in six characters at most."""
     unit, length = next((pair for pair in _UNITS if seconds >= 0.9995 * pair[1]), _UNITS[-1])
     return f"{seconds / length:.0f} {unit}"
+
+
+def period(seconds: float) -> str:
+    """Return a time in words, to the microsecond, such as "1 day 12 hours"."""
+    parts, rest = [], round(seconds, 6)
+    for noun, length in ("day", 86400), ("hour", 3600), ("minute", 60):
+        count, rest = divmod(rest, length)
+        if count:
+            parts.append(plural(int(count), noun))
+    if rest or not parts:
+        parts.append("1 second" if rest == 1 else f"{round(rest, 6):g} seconds")
+    return " ".join(parts)

@@ -15,9 +15,10 @@ from typing import Any
 import wal
 
 from .._cli.app import main
-from .._cli.arguments import import_registry, select_indexes
+from .._cli.arguments import select_indexes
 from .._cli.exits import Exit, run_command
 from .._cli.output import complain, say, say_json
+from .._cli.registries import import_registry
 from .._core.engine.kinds import is_shared
 from .._core.records.registry import DEFAULT_REGISTRY
 from .._errors import StoreError, UsageError
@@ -44,7 +45,7 @@ _VALUES: dict[str, dict[str, Any]] = {
     "path": {"type": Path},
     "store": {},
     "target": {"nargs": "?"},
-    "--bytes": {"type": int, "default": 512},
+    "--bytes": {"default": 512},
     "--from": {"type": int, "dest": "first"},
     "--index": {"type": int},
     "--interval": {"type": float, "default": 10.0},

@@ -12,12 +12,21 @@ import typer
 
 import wal
 
-from ..arguments import AsJson, argument, directory
+from ..arguments import AsJson, argument, byte_count, directory, option
 from ..exits import ArgumentsError, Exit, for_each
 from ..monitoring.findings import SLOW_SYNC_S
 from ..output import complain, say, say_json
 from ..progress import progress_bar
 from ..units import duration
+
+_MAX_BYTES = 1_000_000
+
+
+def _size(text: str) -> int:
+    size = byte_count(text)
+    if not 1 <= size <= _MAX_BYTES:
+        raise ValueError(f"it must be from 1 to {_MAX_BYTES:,} bytes, not {size:,}")
+    return size
 
 
 def bench(
@@ -26,7 +35,9 @@ def bench(
         argument("DIRECTORY", "A directory on each disk.", directory),
     ],
     appends: Annotated[int, typer.Option("--appends", min=1, help="The number of appends.")] = 1000,
-    size: Annotated[int, typer.Option("--bytes", min=1, max=1_000_000, help="The size of each value.")] = 100,
+    size: Annotated[
+        int, option("--bytes", "SIZE", "The size of each value, such as 4k (4,000) or 4KiB. Default: 100.", _size)
+    ] = 100,
     as_json: AsJson = False,
 ) -> Exit:
     """

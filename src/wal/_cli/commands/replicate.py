@@ -4,16 +4,18 @@
 from __future__ import annotations
 
 import logging
+import math
 from contextlib import ExitStack
 from typing import Annotated
 
 import wal
 
-from ..._times import parse_duration
+from ..._times import DAY_S, parse_duration
 from ..arguments import LogPath, ReplicaUrl, option
 from ..exits import Exit
 from ..progress import logged_to_stderr, progress_bar
 from ..signals import deferred_termination
+from ..units import period
 
 _MIN_INTERVAL_S = 0.01
 
@@ -28,7 +30,7 @@ def _interval(text: str) -> float:
 
 
 def _days(text: str) -> float:
-    return parse_duration("it", text, unit_s=86_400)
+    return parse_duration("it", text, unit_s=DAY_S)
 
 
 def replicate(
@@ -39,7 +41,9 @@ def replicate(
     ] = 1.0,
     keep_s: Annotated[
         float | None,
-        option("--keep-days", "DAYS", "How far back the log can be restored. Default: forever.", _days),
+        option(
+            "--keep-days", "DAYS", "How far back the log can be restored, such as 30 or 12h. Default: forever.", _days
+        ),
     ] = None,
 ) -> Exit:
     """
@@ -58,7 +62,12 @@ def replicate(
         _logger.info("%s: stopped, and replicated up to index %d", path, replicator.position)
 
     with progress_bar("Replicating") as progress, logged_to_stderr(), ExitStack() as stack:
-        _logger.info("%s: replicating every %g s. Press Ctrl-C to upload what is left and stop", path, interval_s)
+        _logger.info(
+            "%s: replicating every %g s. Restore points are kept %s. Press Ctrl-C to upload what is left and stop",
+            path,
+            interval_s,
+            "forever" if keep_s is None or math.isinf(keep_s) else f"for {period(keep_s)}",
+        )
         with deferred_termination():
             replicator = wal.Replicator(path, store, interval_s=interval_s, keep_s=keep_s, progress=progress)
             stack.callback(close)

@@ -1,0 +1,82 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Import the registry that ``--registry`` names."""
+
+from __future__ import annotations
+
+import importlib
+import importlib.util
+import os
+import re
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from importlib.machinery import SourceFileLoader
+from operator import attrgetter
+from pathlib import Path
+from types import ModuleType
+from typing import Any
+
+import wal
+
+from .._core.records.registry import DEFAULT_REGISTRY
+
+
+def import_registry(text: str, *, calls: bool = False) -> wal.RecordRegistry[Any]:
+    """
+    Import ``MODULE:NAME`` or ``FILE.py:NAME``. Without a name, the module must call ``register_record``.
+
+    The current directory is searched too.
+    """
+    source, name = re.split(r":(?=[^:/\\]*$)|$", text, maxsplit=1)  # not at the colon of a drive letter
+    try:
+        with _searching(os.getcwd()):
+            module = _import(source)
+            found = attrgetter(name)(module) if name else DEFAULT_REGISTRY
+            found = found() if calls and callable(found) else found  # the deprecated --records also takes a factory
+    except Exception as error:
+        raise ValueError(f"cannot import {text}: {error!r}; expected MODULE:NAME or FILE.py:NAME") from error
+    if not isinstance(found, wal.RecordRegistry):
+        raise ValueError(f"{text} is not a RecordRegistry")
+    return found
+
+
+def _import(source: str) -> ModuleType:
+    path = Path(os.path.abspath(os.path.expanduser(source)))
+    if path.suffix.lower() == ".py" and (path.is_file() or os.path.dirname(source)):  # or else a submodule named py
+        return _import_file(path)
+    return importlib.import_module(source)
+
+
+def _import_file(path: Path) -> ModuleType:
+    """Import a file under the name that its program would use, so that it runs once and its own imports work."""
+    if not path.is_file():
+        raise FileNotFoundError(f"there is no file {path}")
+    root = next((folder for folder in path.parents if not (folder / "__init__.py").is_file()), path.parent)
+    name = ".".join(path.relative_to(root).with_suffix("").parts).removesuffix(".__init__")
+    with _searching(str(root)):
+        if _file_of(name) == path:
+            return importlib.import_module(name)
+        # Its name is taken, as that of types.py is, or is not one that Python can import.
+        spec = importlib.util.spec_from_loader("_wal_registry", SourceFileLoader("_wal_registry", str(path)))
+        assert spec is not None and spec.loader is not None
+        module = sys.modules[spec.name] = importlib.util.module_from_spec(spec)
+        spec.loader.exec_module(module)
+        return module
+
+
+def _file_of(module: str) -> Path | None:
+    """Return the file that importing a module would load."""
+    with suppress(ImportError, ValueError):
+        spec = importlib.util.find_spec(module)
+        if spec is not None and spec.origin is not None:
+            return Path(spec.origin)
+    return None
+
+
+@contextmanager
+def _searching(directory: str) -> Iterator[None]:
+    sys.path.insert(0, directory)
+    try:
+        yield
+    finally:
+        sys.path.remove(directory)
