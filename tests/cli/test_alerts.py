@@ -37,6 +37,11 @@ def bucket(bound):
     return f'wal_fsync_duration_seconds_bucket{{log="/data",le="{bound}"}}'
 
 
+def on_host(host, *series):
+    return {name.replace("}", f',instance="{host}"}}'): "1x20" for name in series}
+
+
+LAST = 'wal_last_index{log="/data"}'
 LAG = 'wal_replica_lag_seconds{log="/data",replica="s3"}'
 SYNCS = {bucket(0.256): "0+60x9 540x20", bucket(1.024): "0+60x30", bucket("+Inf"): "0+60x30"}
 DISK = {'node_filesystem_avail_bytes{mountpoint="/data"}': "1000x359 1000-3x300"}
@@ -53,6 +58,9 @@ CASES = [
     ("ReplicaBehind", {LAG: "0 1 60+60x10 0"}, LOG | {"replica": "s3"}, [9], [4, 13]),
     ("NoReplica", {LAG: "0x9 stale _x10 0x5"}, LOG, [17], [5, 12, 23]),
     ("NoReplica", {LAG.replace("/data", "/other"): "0x20"}, LOG, [10], [2]),
+    ("NoReplica", on_host("a", LAST, LAG) | on_host("b", LAST), LOG | {"instance": "b"}, [10], [2]),
+    ("NoReplica", on_host("a", LAST, LAG.replace("/data", "/other")), LOG | {"instance": "a"}, [10], [2]),
+    ("NoReplica", on_host("a", LAST, LAG, LAG.replace("s3", "gs")) | on_host("b", LAST, LAG), LOG, [], [10]),
     ("DiskFullInFourHours", DISK, {"mountpoint": "/data"}, [600], [350]),
 ]
 
