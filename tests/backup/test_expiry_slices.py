@@ -101,6 +101,21 @@ def test_an_interruption_repeats_one_slice_although_the_log_is_idle(log, store, 
     assert max(store.sent) == SLICE and sum(store.sent) <= objects + SLICE
 
 
+@pytest.mark.parametrize("listed", [0, 5])
+def test_one_failure_in_the_listing_of_blobs_does_not_end_a_pass(log, store, monkeypatch, caplog, listed):
+    def numbers(series, start=1):
+        for count, number in enumerate(real(series, start)):
+            if series.name == "blobs" and count == listed and failures:
+                raise failures.pop()
+            yield number
+
+    store.timeout_s, failures = HANG, [wal.StoreUnavailableError("503")]
+    running, real = writer(log, store), type(store.series("log")).numbers
+    monkeypatch.setattr(type(store.series("log")), "numbers", numbers)
+    running.copy()
+    assert not failures and is_tidy(store, fences=2) and "cannot delete" not in caplog.text
+
+
 def test_a_pass_that_left_no_bookmark_is_finished(log, store):
     """Version 0.4 deleted in no particular order, and recorded nothing until all was gone."""
     store.fail_at(1, Killed())

@@ -129,7 +129,7 @@ class Expiry:
         points = self._points
         assert isinstance(points.log, ValueWriter)
         named = {blob[0] for blob in manifest.blobs()}
-        older = takewhile(lambda number: number >> BLOB_BITS <= oldest, points.blobs.series.numbers())
+        older = takewhile(lambda number: number >> BLOB_BITS <= oldest, points.blobs.each_number())
         # A listing is read to its end first, since a store need not support deletions during one.
         unnamed = iter(array("Q", (number for number in older if number not in named)))
         while self._may_go_on() and (numbers := list(islice(unnamed, self._allowed))):

@@ -20,6 +20,7 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import partial
 from itertools import islice
+from operator import itemgetter
 from typing import TypeVar
 
 from .._disk.clock import monotonic
@@ -117,13 +118,23 @@ class RepeatedRequests:
     def numbers(self, start: int = 1) -> list[int]:
         return self._repeat(lambda: list(self.series.numbers(start)))
 
+    def each_number(self) -> Iterator[int]:
+        """Like ``numbers``, but without holding the whole listing."""
+        return self._resume(self.series.numbers, 1, int)
+
     def objects(self, start: int) -> Iterator[tuple[int, bytes]]:
+        return self._resume(self.series.objects, start, itemgetter(0))
+
+    def _resume(
+        self, listing: Callable[[int], Iterator[_T]], start: int, number_of: Callable[[_T], int]
+    ) -> Iterator[_T]:
+        """Yield a listing. After a failure, continue it where it was."""
         backoff = Backoff(self._timeout_s)
         while True:
             try:
-                for number, data in self.series.objects(start):
-                    yield number, data
-                    start = number + 1
+                for found in listing(start):
+                    yield found
+                    start = number_of(found) + 1
                     backoff = Backoff(self._timeout_s)
                 return
             except StoreUnavailableError as error:
