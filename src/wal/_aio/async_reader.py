@@ -15,7 +15,7 @@ from .._values import log_reader as blocking
 from .awaitable import Closable
 from .follower import AsyncFollower
 from .waiting import Waiting, changes_of
-from .worker import Worker, refuse_in_loop
+from .worker import Worker, refuse_in_loop, running_loop
 
 V = TypeVar("V")
 
@@ -100,6 +100,7 @@ class LogReader(Closable, Generic[V]):
         if self._is_closed:
             raise WALClosedError(f"{self.path} is closed")
         if self._changes is None:
+            running_loop(self.path)  # before a watch is opened
             self._changes = changes_of(self.log._source)
         return AsyncFollower(_Batches(self.log, start).next, self._changes, timeout("timeout_s", timeout_s))
 

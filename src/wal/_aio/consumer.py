@@ -78,6 +78,7 @@ class Consumer(Closable, Generic[V]):
 
     @contextmanager
     def _call(self) -> Iterator[None]:
+        self._worker.check()
         if self._is_in_call:
             raise RuntimeError(f"another task is using consumer {self._consumer.name!r}; only close() is allowed")
         self._is_in_call = True

@@ -166,14 +166,16 @@ class Queue(Openable, Generic[V]):
             workers: The number of tasks.
         """
         workers = check_run(handler, workers)
-        session = self._get()[0]._session
+        queue, worker, _ = self._get()
+        with suppress(WALClosedError):  # on a closed queue, this call just returns
+            worker.check()  # now, since a failure below makes the queue refuse jobs
         with self._use():
             pool = TaskPool()
             self._pools.add(pool)
             try:
                 await pool.run(partial(self._work, handler, pool, Standby(self.path)), workers)
             except Exception as error:
-                session.fail(error)
+                queue._session.fail(error)
                 raise
             finally:
                 await pool.close()

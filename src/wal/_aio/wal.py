@@ -26,7 +26,7 @@ from .batcher import Batcher
 from .follower import AsyncFollower
 from .ordering import OrderedWrites
 from .waiting import Waiting
-from .worker import Worker
+from .worker import Worker, running_loop
 
 _T = TypeVar("_T")
 
@@ -269,6 +269,7 @@ def follow(
         reader: Reads the log. In a store, following begins with ``async with``, or else with the first step.
         index: Start with this entry, which need not exist yet.
     """
+    running_loop("wal.aio.follow")  # before any file is opened
     follower: Follower[EntryT] | RemoteFollower
     if isinstance(reader, WALReader):
         follower = reader.follow(index)

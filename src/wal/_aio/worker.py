@@ -24,6 +24,11 @@ from .._storage.location import Location
 
 _T = TypeVar("_T")
 
+_FROM_A_THREAD = (
+    "Make the call inside a coroutine, `async def call(): return await ...`, and run that in the event loop that opened"
+    " the log. From another thread, write `asyncio.run_coroutine_threadsafe(call(), loop).result()`"
+)
+
 
 class WorkerThread(threading.Thread):
     """
@@ -189,10 +194,23 @@ class Worker(Uncopyable):
             self._thread.stop()
 
 
+def running_loop(name: object) -> asyncio.AbstractEventLoop:
+    """Return the event loop of this thread, for a call that needs one."""
+    try:
+        return asyncio.get_running_loop()
+    except RuntimeError:
+        raise RuntimeError(
+            f"{name} was called in the thread {threading.current_thread().name!r}, which has no running event loop."
+            f" {_FROM_A_THREAD}"
+        ) from None
+
+
 def check_loop(loop: asyncio.AbstractEventLoop, name: object) -> None:
-    """Raise if the running event loop is another one."""
-    if asyncio.get_running_loop() is not loop:
-        raise RuntimeError(f"{name} was opened in another event loop. Close it and reopen it in this one")
+    """Raise unless this thread is running that event loop. A call must check this before it changes anything."""
+    if running_loop(name) is not loop:
+        advice = _FROM_A_THREAD if loop.is_running() else "Close it and reopen it in this one"
+        thread = threading.current_thread().name
+        raise RuntimeError(f"{name} was opened in another event loop than that of the thread {thread!r}. {advice}")
 
 
 def result_of(job: Job[_T]) -> asyncio.Future[_T]:

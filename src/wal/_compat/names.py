@@ -36,8 +36,8 @@ def _reader(log: Any) -> Any:
 
 
 def stop(follower: Any) -> None:
+    follower._stopping = asyncio.ensure_future(follower.close())  # first, since another thread is refused
     follower._batch = iter(())
-    follower._stopping = asyncio.ensure_future(follower.close())
 
 
 has_state = property(lambda log: wal.inspect(log.path, fs=log._backend.settings.fs).state is not None)
