@@ -56,6 +56,10 @@ class Replicator(Uncopyable, Closing):
     A replica has one writer: a new ``Replicator`` fences the previous one. Other errors, such as an outage of the
     store, are logged and retried with exponential backoff.
 
+    Until a large snapshot has arrived, new restore points use the previous snapshot and the segments since. A point has
+    to wait for the snapshot if the log cannot open without it: after a truncation, or after a snapshot from another
+    node. A local snapshot or consumer position that is damaged after its upload does not replace the replicated copy.
+
     The warning ``replica_behind`` comes from a replicator that is three intervals and at least five seconds behind, and
     from the log's writer when it starts a segment or cannot delete one. ``wal ls`` reports a replica as a problem in
     these cases:

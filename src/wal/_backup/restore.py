@@ -38,6 +38,8 @@ def restore(
     the replica ends before ``to_time``, if ``to_index`` was skipped, or if it falls inside an atomic save. In the last
     case, the restored log has only the first part of that save.
 
+    A damaged snapshot is left out if the log opens with a newer one.
+
     Args:
         store: The URL of the replica, or a store from ``wal.stores``.
         path: A directory that is empty or does not exist. It may be a mount point.

@@ -45,7 +45,9 @@ def salvage(
     original is not modified. Stop its writers and consumers first.
 
     A log of values, a queue or a state machine keeps every intact value. A WAL or a storage cannot have gaps, so it
-    ends at the damage unless a snapshot covers the damaged entries.
+    ends at the damage unless a snapshot covers the damaged entries. It then also lacks later replacements and
+    truncations, so entries that those had dropped reappear. These entries are reported as stale. Replacements that the
+    damaged save itself made cannot be detected.
 
     Exits with 0 even if some data is lost, and with 1 if nothing could be saved.
 
