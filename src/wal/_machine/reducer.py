@@ -54,6 +54,23 @@ class Replayed(NamedTuple, Generic[S]):
     snapshot_bytes: int
 
 
+class _Copying(Generic[S]):
+    """A ``state_codec`` whose bytes stay as they are. It may return a buffer that it reuses, or the state itself."""
+
+    def __init__(self, codec: Codec[S]) -> None:
+        self._codec = codec
+
+    def encode(self, state: S, /) -> bytes:
+        data = self._codec.encode(state)
+        try:
+            return data if isinstance(data, bytes) else memoryview(data).tobytes()
+        except TypeError:  # the machine works without snapshots, and reports this when one is due
+            return data
+
+    def decode(self, data: bytes, /) -> S:
+        return self._codec.decode(data)
+
+
 class Reducer(Generic[S]):
     """The user's definition of a state machine. See ``StateMachine`` for the arguments."""
 
@@ -68,7 +85,7 @@ class Reducer(Generic[S]):
         if iscoroutinefunction(apply):
             raise TypeError(f"apply must be an ordinary function of a state and an event, not {apply!r:.80}")
         self._apply = apply
-        self.state_codec: Codec[S] = StateCodec(initial) if state_codec is None else state_codec
+        self.state_codec: Codec[S] = StateCodec(initial) if state_codec is None else _Copying(state_codec)
         self._version = integer("version", version, minimum=0)
         self.metadata = _metadata(self._version)
         self._upgrades = {_metadata(old): function for old, function in check_upgrades(upgrades, self._version).items()}
