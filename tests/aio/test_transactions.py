@@ -9,8 +9,8 @@ import pytest
 
 import wal
 from support.logs import HANG, logged
-from support.machines import REGISTRY, nothing
-from support.shops import Gate, GatedDisk, Shop, careful, careless, order, place, shop_after
+from support.machines import REGISTRY, Payment, nothing
+from support.shops import Gate, GatedDisk, Shop, Unnumbered, careful, careless, order, place, shop_after
 from wal.testing import SimulatedDisk
 
 
@@ -206,3 +206,59 @@ async def test_updates_wait_for_verify_and_do_not_disturb_it(memory):
 
         await asyncio.gather(work(), shop.verify(), work(), shop.verify())
         assert shop.state == shop_after(80)
+
+
+@pytest.mark.parametrize("options", [{"registry": REGISTRY}, {"codec": Unnumbered(Payment)}])
+@in_a_loop
+async def test_the_next_call_tries_a_failed_reload_again_and_waiting_calls_share_the_attempt(options):
+    def apply(shop, event):
+        if threading.current_thread() is not threading.main_thread():
+            attempts.append(event)
+            replay.enter()
+        careless(shop, event)
+
+    replay, attempts = Gate(), []
+    async with wal.aio.StateMachine(wal.stores.MemoryStore(), apply, Shop(), **options) as shop:
+        await shop.update(order())
+        replay.error = wal.StoreUnavailableError("the connection was lost")
+        with pytest.raises(ValueError):
+            await shop.transact(place, 1, -1)
+
+        replay.shut()
+        calls = asyncio.gather(shop.update(order()), shop.transact(place, 1), shop.verify(), return_exceptions=True)
+        assert await asyncio.to_thread(replay.is_reached.wait, HANG)
+        with pytest.raises(wal.WALFailedError, match="could not be reloaded"):
+            _ = shop.state  # without waiting for the attempt
+        replay.is_open.set()
+        assert [error.__cause__ for error in await calls] == [replay.error] * 3
+        assert len(attempts) == 2
+
+        replay.error, event = None, order()
+        update = shop.update(event)
+        event.cents = 100
+        assert await update == 2
+        assert shop.state == shop_after(2)
+
+
+class Abort(BaseException):
+    pass
+
+
+@pytest.mark.parametrize("error", [asyncio.CancelledError, Abort, SystemExit])
+@pytest.mark.parametrize("waits", [False, True])
+@in_a_loop
+async def test_any_exception_of_a_transaction_reaches_only_its_caller(memory, error, waits):
+    def fail(tx):
+        place(tx, 1)
+        raise error
+
+    async def caller():
+        with pytest.raises(error):
+            await shop.transact(fail)
+
+    async def bystander():
+        return shop.state.orders
+
+    async with open_shop(memory) as shop:
+        first = shop.verify() if waits else asyncio.sleep(0)
+        assert await asyncio.gather(first, caller(), bystander()) == [None, None, 0]

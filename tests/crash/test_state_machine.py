@@ -74,8 +74,8 @@ def add(tx, count, *, fails=False):
         raise LookupError
 
 
-def open_counter(kind, disk):
-    options = {"fs": disk, "snapshot_every": 4, "keep_events": False}
+def open_counter(kind, disk, background=False):
+    options = {"fs": disk, "snapshot_every": 4, "keep_events": False, "background_snapshots": background}
     if kind == "records":
         return wal.StateMachine(PATH, pay, Books(), registry=REGISTRY, **options)
     return wal.StateMachine(PATH, lambda indexes, _: indexes.append(len(indexes) + 1), [], **options)
@@ -90,15 +90,17 @@ def check_whole(kind, ends, disk, first, last):
 
 
 @pytest.mark.parametrize("kind", ["records", "values"])
-@pytest.mark.parametrize("is_large", [False, True])
-def test_after_any_crash_each_transaction_is_whole_or_absent(kind, is_large, effort, count, caplog, monkeypatch):
+@pytest.mark.parametrize(("is_large", "background"), [(False, False), (True, False), (True, True)])
+def test_after_any_crash_each_transaction_is_whole_or_absent(
+    kind, is_large, background, effort, count, caplog, monkeypatch
+):
     caplog.set_level(logging.CRITICAL, logger="wal")
     if is_large:
         monkeypatch.setattr(snapshots, "LARGE_BYTES", 1)
     for seed in range(effort(quick=1, full=10, deep=100)):
         random, ends, subsets = Random(seed), [0], effort(quick=2, full=10, deep=50)
         with Watch(SimulatedDisk(), partial(check_whole, kind, ends), subsets=subsets, seed=seed) as watch:
-            with open_counter(kind, watch.disk) as machine:
+            with open_counter(kind, watch.disk, background) as machine:
                 for _ in range(effort(quick=5, full=8, deep=12)):
                     with suppress(LookupError):
                         machine.transact(add, 1, fails=True)
@@ -109,7 +111,7 @@ def test_after_any_crash_each_transaction_is_whole_or_absent(kind, is_large, eff
                         machine._snapshot_thread.join()  # only one thread at a time can use a simulated disk
                     watch.report("done", ends[-1])
                     watch.report("synced", ends[-1])
-                assert (machine._snapshot_thread is not None) == is_large
+                assert (machine._snapshot_thread is not None) == background
             watch.look()
         assert not watch.failure, f"seed {seed}"
         count(crashes_of_a_simulated_disk=watch.crashes)

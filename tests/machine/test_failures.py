@@ -258,12 +258,11 @@ def add_twice(tx: wal.Transaction[list[int], bytes], fails: bool = False) -> Non
 
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 @pytest.mark.slow
-@pytest.mark.parametrize("is_large", [False, True])
-def test_ctrl_c_at_any_place_leaves_whole_transactions(memory: Path, monkeypatch, is_large: bool) -> None:
+@pytest.mark.parametrize(("is_large", "background"), [(False, False), (True, False), (True, True)])
+def test_ctrl_c_at_any_place_leaves_whole_transactions(memory: Path, monkeypatch, is_large, background) -> None:
     def open_machine(number: int) -> wal.StateMachine:
-        return wal.StateMachine(
-            memory / str(number), lambda state, event: state.append(int(event)), [], snapshot_every=4
-        )
+        options = {"snapshot_every": 4, "background_snapshots": background}
+        return wal.StateMachine(memory / str(number), lambda state, event: state.append(int(event)), [], **options)
 
     def work() -> None:
         machine.transact(add_twice)
@@ -303,11 +302,12 @@ def pair(tx: wal.Transaction[dict[str, int], bytes], name: int) -> None:
     tx.update(b"%d twin" % name)
 
 
-def serve(path: Path, pipe: int, first: int) -> None:
+def serve(path: Path, pipe: int, first: int, background: bool) -> None:
     """Run updates and transactions in several threads, and report each event that is durable."""
     names = numbers(first)
     initial: dict[str, int] = {}
-    with wal.StateMachine(path, tally, initial, snapshot_every=100, keep_events=False) as machine:
+    options = {"snapshot_every": 100, "keep_events": False, "background_snapshots": background}
+    with wal.StateMachine(path, tally, initial, **options) as machine:
 
         def work() -> None:
             while True:
@@ -336,8 +336,8 @@ def test_no_kill_loses_an_event_or_applies_it_twice(
         process = fork()
         if process == 0:
             try:
-                monkeypatch.setattr(snapshots, "LARGE_BYTES", 1 if kill % 4 < 2 else 10**9)  # in a thread, or not
-                serve(path, writing, kill * 10**9)
+                monkeypatch.setattr(snapshots, "LARGE_BYTES", 1 if kill % 4 < 2 else 10**9)
+                serve(path, writing, kill * 10**9, background=kill % 8 < 4)
             except BaseException:
                 traceback.print_exc()
             finally:

@@ -1,4 +1,4 @@
-"""The snapshots of a large state are rare, and no update waits for them."""
+"""The snapshots of a large state are rare, and with ``background_snapshots``, no update waits for them."""
 
 import errno
 import subprocess
@@ -13,25 +13,12 @@ import wal
 from support.failing_store import FailingStore
 from support.logs import HANG, logged, refused_in_child
 from support.machines import REGISTRY, nothing
-from support.shops import Gate, Shop, careful, careless, order, place
+from support.shops import Gate, Shop, SlowSnapshots, careful, careless, order, place
 from support.waiting import wait_until
-from wal._disk.files import OperatingSystem
 from wal._machine import snapshots
 
 LARGE = order(1, "a" * 1_100_000)
 """Makes the state larger than 1 MB."""
-
-
-class SlowSnapshots(OperatingSystem):
-    """Holds a snapshot up just before it gets its name."""
-
-    def __init__(self):
-        self.gate = Gate()
-
-    def rename(self, old, new):
-        if new.suffix == ".snap":
-            self.gate.enter()
-        super().rename(old, new)
 
 
 class Saved(wal.Observer):
@@ -89,7 +76,7 @@ def test_in_a_store_the_interval_stays(scaled_down):
 
 def test_transactions_continue_while_a_large_snapshot_is_stored(local_shops):
     disk, threads = SlowSnapshots(), threading.active_count()
-    with logged() as messages, local_shops(fs=disk, snapshot_every=2) as shop:
+    with logged() as messages, local_shops(fs=disk, snapshot_every=2, background_snapshots=True) as shop:
         disk.gate.shut()
         shop.update(LARGE)
         shop.update(order())
@@ -115,7 +102,7 @@ def test_a_rollback_does_not_wait_for_the_verification_of_a_large_snapshot(shops
 
     gate = Gate()
     gate.shut()
-    with shops(apply, snapshot_every=2) as shop:
+    with shops(apply, snapshot_every=2, background_snapshots=True) as shop:
         shop.update(LARGE)
         shop.update(order(2))
         assert gate.is_reached.wait(HANG)
@@ -128,7 +115,13 @@ def test_a_rollback_does_not_wait_for_the_verification_of_a_large_snapshot(shops
 
 def test_small_and_requested_snapshots_are_stored_by_the_caller(path):
     with wal.StateMachine(
-        path, careless, Shop(), registry=REGISTRY, snapshot_every=2, observer=(saved := Saved())
+        path,
+        careless,
+        Shop(),
+        registry=REGISTRY,
+        snapshot_every=2,
+        background_snapshots=True,
+        observer=(saved := Saved()),
     ) as shop:
         shop.transact(place, 1, 1)
         shop.update(LARGE)
@@ -138,7 +131,9 @@ def test_small_and_requested_snapshots_are_stored_by_the_caller(path):
 
 def test_close_waits_for_the_snapshot_and_takes_the_one_that_was_postponed(path):
     disk = SlowSnapshots()
-    shop = wal.StateMachine(path, careless, Shop(), registry=REGISTRY, snapshot_every=1, fs=disk)
+    shop = wal.StateMachine(
+        path, careless, Shop(), registry=REGISTRY, snapshot_every=1, background_snapshots=True, fs=disk
+    )
     disk.gate.shut()
     shop.update(LARGE)
     shop.update(order())
@@ -159,7 +154,9 @@ def test_an_observer_can_close_the_machine_in_the_snapshot_thread(path):
         def saved_snapshot(self, snapshot):
             shop.close()
 
-    shop = wal.StateMachine(path, careless, Shop(), registry=REGISTRY, snapshot_every=1, observer=Closer())
+    shop = wal.StateMachine(
+        path, careless, Shop(), registry=REGISTRY, snapshot_every=1, background_snapshots=True, observer=Closer()
+    )
     shop.update(LARGE)
     with wal.StateMachine(path, careless, Shop(), registry=REGISTRY, lock_timeout_s=HANG) as reopened:
         assert reopened.state.orders == 1
@@ -169,7 +166,7 @@ def test_an_observer_can_close_the_machine_in_the_snapshot_thread(path):
 
 def test_a_failing_disk_costs_the_snapshot_and_nothing_else(local_shops, caplog):
     disk = SlowSnapshots()
-    with local_shops(fs=disk, snapshot_every=2, keep_events=False) as shop:
+    with local_shops(fs=disk, snapshot_every=2, background_snapshots=True, keep_events=False) as shop:
         disk.gate.error = OSError(errno.ENOSPC, "the disk is full")
         shop.update(LARGE)
         shop.update(order())
@@ -188,13 +185,15 @@ def test_without_a_thread_the_update_stores_the_snapshot(path, monkeypatch):
         raise RuntimeError("can't start new thread")
 
     monkeypatch.setattr(threading.Thread, "start", refuse)
-    with wal.StateMachine(path, careless, Shop(), registry=REGISTRY, snapshot_every=1) as shop:
+    with wal.StateMachine(
+        path, careless, Shop(), registry=REGISTRY, snapshot_every=1, background_snapshots=True
+    ) as shop:
         shop.update(LARGE)
         assert wal.Snapshotter(path).indexes() == [1]
 
 
 def test_a_large_snapshot_is_made_from_the_log_and_corrects_memory(shops, caplog):
-    with shops(snapshot_every=2) as shop:
+    with shops(snapshot_every=2, background_snapshots=True) as shop:
         shop.update(LARGE)
         shop.state.orders = 100
         shop.update(order())
@@ -210,7 +209,7 @@ def test_replays_in_threads_round_decimals_as_the_caller_does(shops):
         shop.orders += int(Decimal("0.5").quantize(Decimal(1)))
 
     with logged() as messages, localcontext(rounding=ROUND_HALF_UP):
-        with shops(apply, snapshot_every=2) as shop:
+        with shops(apply, snapshot_every=2, background_snapshots=True) as shop:
             shop.update(LARGE)
             with pytest.raises(ValueError):
                 shop.update(order(-1))
@@ -222,7 +221,9 @@ def test_replays_in_threads_round_decimals_as_the_caller_does(shops):
 @pytest.mark.posix("fork")
 def test_a_child_that_is_forked_during_a_snapshot_leaves_it_alone(path):
     disk = SlowSnapshots()
-    with wal.StateMachine(path, careless, Shop(), registry=REGISTRY, snapshot_every=1, fs=disk) as shop:
+    with wal.StateMachine(
+        path, careless, Shop(), registry=REGISTRY, snapshot_every=1, background_snapshots=True, fs=disk
+    ) as shop:
         disk.gate.shut()
         shop.update(LARGE)
         assert disk.gate.is_reached.wait(HANG)
@@ -243,7 +244,8 @@ class Disk(type(wal._disk.files.OPERATING_SYSTEM)):
         super().rename(old, new)
 
 is_storing = threading.Event()
-machine = wal.StateMachine(sys.argv[1], lambda state, event: event, b"", snapshot_every=1, fs=Disk())
+options = {"snapshot_every": 1, "background_snapshots": True, "fs": Disk()}
+machine = wal.StateMachine(sys.argv[1], lambda state, event: event, b"", **options)
 machine.update(bytes(2_000_000))
 is_storing.wait()
 if sys.argv[2] == "killed":

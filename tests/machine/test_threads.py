@@ -1,12 +1,227 @@
 """The user's code runs in a thread only on request, and a transaction can be used from the user's threads."""
 
+import asyncio
+import pickle
+import sqlite3
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from dataclasses import dataclass
 
 import pytest
 
-from support.logs import HANG
-from support.shops import Gate, careless, order, place, shop_after
+import wal
+from support.logs import HANG, logged
+from support.machines import REGISTRY, Payment, nothing
+from support.shops import Gate, InLoop, Shop, SlowSnapshots, careful, careless, order, place, shop_after
+from wal._machine import snapshots
+
+
+@pytest.fixture
+def all_large(monkeypatch):
+    monkeypatch.setattr(snapshots, "LARGE_BYTES", 1)
+
+
+# ------------------------------------------------------------------------------------------ the blocking machine
+
+
+@pytest.mark.parametrize(
+    ("options", "count"), [({}, 1), ({"background_snapshots": False}, 1), ({"background_snapshots": True}, 2)]
+)
+def test_the_blocking_machine_starts_a_thread_only_on_request(backend, all_large, options, count):
+    def apply(total, event):
+        threads.append(threading.current_thread())
+        return total + 1000
+
+    threads = []
+    with wal.StateMachine(backend(), apply, 0, snapshot_every=1, **options) as machine:
+        machine.update(b"")
+    assert (len(threads), len({*threads}), threads[0]) == (2, count, threading.current_thread())
+    with wal.StateMachine(backend(), nothing, 0) as machine:
+        assert machine.state == 1000
+
+
+def test_apply_can_use_what_belongs_to_the_callers_thread(memory, all_large):
+    def apply(total, event):
+        with lock:
+            return total + settings.price + prices.execute("select 1000").fetchone()[0]
+
+    lock, settings = threading.RLock(), threading.local()
+    settings.price = 2
+    with closing(sqlite3.connect(":memory:")) as prices, logged() as messages:
+        with lock, wal.StateMachine(memory, apply, 0, snapshot_every=2) as machine:
+            machine.update(b"")
+            machine.update(b"")
+    with wal.StateMachine(memory, nothing, 0) as machine:
+        assert (machine.state, messages) == (2004, [])
+
+
+def test_other_threads_continue_while_a_caller_verifies_a_snapshot(memory, all_large):
+    def apply(shop, event):
+        if event.index == 1 and applied:
+            gate.enter()
+        applied.append(event.index)
+        careless(shop, event)
+
+    gate, applied = Gate(), []
+    gate.shut()
+    with wal.StateMachine(memory, apply, Shop(), registry=REGISTRY, snapshot_every=2) as shop:
+        with ThreadPoolExecutor(1) as pool:
+            taking = pool.submit(shop.transact, place, 1, 1)
+            assert gate.is_reached.wait(HANG)
+            assert shop.transact(place, 1, 1) == [3, 4]
+            assert not taking.done()
+            gate.is_open.set()
+        assert wal.Snapshotter(memory).indexes() == [2]
+
+
+@pytest.mark.parametrize("new", [wal.StateMachine, InLoop])
+def test_an_invalid_choice_creates_nothing(path, new):
+    with pytest.raises(TypeError, match="background_snapshots must be True or False"):
+        new(path, nothing, 0, background_snapshots="false")
+    assert not path.exists()
+
+
+# ------------------------------------------------------------------------------------------------------ asyncio
+
+
+class OwnJSON(wal.JSON):
+    pass
+
+
+@dataclass
+class OwnEntry(wal.LogEntry):
+    index: int = wal.NEXT
+
+    def marshal(self):
+        return b"%d" % self.index
+
+    @classmethod
+    def unmarshal(cls, data):
+        return cls(int(data))
+
+
+@pytest.mark.parametrize(
+    ("options", "event", "continues"),
+    [
+        ({}, b"", True),
+        ({"codec": wal.JSON(int)}, 1, True),
+        ({"registry": REGISTRY}, Payment(wal.NEXT, "ada", 1), True),
+        ({"registry": wal.RecordRegistry()}, wal.Entry(wal.NEXT, b""), True),
+        ({"codec": pickle}, 1, False),
+        ({"codec": OwnJSON(int)}, 1, False),
+        ({"registry": wal.RecordRegistry(entry=OwnEntry)}, OwnEntry(), False),
+        ({"codec": pickle, "background_snapshots": None}, 1, False),
+        ({"codec": pickle, "background_snapshots": True}, 1, True),
+        ({"codec": wal.JSON(int), "background_snapshots": False}, 1, False),
+    ],
+)
+def test_asyncio_transactions_wait_for_a_replay_as_chosen_and_never_for_the_saving(
+    memory, all_large, options, event, continues
+):
+    def apply(total, event):
+        if threading.current_thread() is not threading.main_thread():
+            replay.enter()
+        return total + 1000
+
+    async def main():
+        async with wal.aio.StateMachine(memory, apply, 0, snapshot_every=2, fs=disk, **options) as machine:
+            await asyncio.gather(machine.update(event), machine.update(event))
+            assert await asyncio.to_thread(replay.is_reached.wait, HANG)
+            seen = []
+            reading = machine.transact(lambda tx: seen.append(tx.state))
+            has_run = bool(seen)
+            replay.is_open.set()
+            assert await asyncio.to_thread(disk.gate.is_reached.wait, HANG)
+            await reading
+            assert await machine.update(event) == 3
+            disk.gate.is_open.set()
+            assert (has_run, seen) == (continues, [2000])
+
+    replay, disk = Gate(), SlowSnapshots()
+    replay.shut()
+    disk.gate.shut()
+    asyncio.run(main())
+    assert wal.Snapshotter(memory).indexes() == [2]
+
+
+# --------------------------------------------------------------------------------------------- beside a snapshot
+
+
+def test_a_refusal_during_a_snapshot_is_checked_by_the_next_one(shops):
+    def apply(shop, event):
+        if event.cents > 0:
+            gate.enter()
+        (careless if event.cents == -2 else careful)(shop, event)
+
+    gate = Gate()
+    with shops(apply, background_snapshots=True) as shop, ThreadPoolExecutor(1) as pool, logged():
+        shop.update(order())
+        for _ in range(4):  # the first three are checked at once
+            with pytest.raises(ValueError):
+                shop.update(order(-1))
+        gate.shut()
+        snapshot = pool.submit(shop.snapshot)
+        assert gate.is_reached.wait(HANG)
+        with pytest.raises(ValueError):
+            shop.update(order(-2))  # changes the state first
+        gate.is_open.set()
+        snapshot.result()
+        shop.update(order())
+        shop.snapshot()
+    assert shops.stored(nothing) == shop_after(2)
+
+
+class Table:
+    """The state is its own encoding."""
+
+    def encode(self, table):
+        return table
+
+    def decode(self, data):
+        return bytearray(data)
+
+
+class Reused(Table):
+    buffer = bytearray(3)
+
+    def encode(self, table):
+        self.buffer[:] = table
+        return memoryview(self.buffer)
+
+
+@pytest.mark.parametrize("codec", [Table(), Reused()])
+def test_a_snapshot_keeps_its_bytes_while_the_state_changes(shops, all_large, codec, monkeypatch):
+    def apply(table, event):
+        table[0] += 1
+
+    def save(self, verified):
+        gate.enter()
+        original(self, verified)
+
+    gate, original = Gate(), snapshots.Snapshots.save
+    monkeypatch.setattr(snapshots.Snapshots, "save", save)
+    gate.shut()
+    with shops(apply, bytearray(3), state_codec=codec, snapshot_every=9, background_snapshots=True) as table:
+        table.transact(place, *[1] * 9)
+        assert gate.is_reached.wait(HANG)
+        table.update(order())
+        table.verify()  # starts from the initial state, whose bytes must not have changed either
+        gate.is_open.set()
+    assert shops.stored(apply, bytearray(3), state_codec=codec)[0] == 10
+
+
+def test_a_state_codec_that_returns_text_costs_only_the_snapshots(memory, caplog):
+    class Text:
+        encode, decode = staticmethod(str), staticmethod(int)
+
+    for expected in 1, 2:
+        with wal.StateMachine(memory, lambda total, _: total + 1, 0, state_codec=Text(), snapshot_every=1) as machine:
+            machine.update(b"")
+            assert machine.state == expected
+    assert {record.wal_event for record in caplog.records} == {"snapshot_failed"}
+
 
 # ------------------------------------------------------------------------------------ threads in a transaction
 

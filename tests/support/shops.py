@@ -81,6 +81,18 @@ class GatedDisk(OperatingSystem):
         super().fdatasync(fd)
 
 
+class SlowSnapshots(OperatingSystem):
+    """Holds a snapshot up just before it gets its name."""
+
+    def __init__(self):
+        self.gate = Gate()
+
+    def rename(self, old, new):
+        if new.suffix == ".snap":
+            self.gate.enter()
+        super().rename(old, new)
+
+
 class GatedStore(MemoryStore):
     def __init__(self, gate):
         super().__init__()
@@ -169,6 +181,34 @@ class Shops:
     def stored(self, *arguments, **options):
         with self(*arguments, **options) as shop:
             return shop.state
+
+    def flip(self, marker):
+        """Damage the segment or the object that has these bytes. A second call undoes that."""
+        changed = marker[:-1] + bytes([marker[-1] ^ 1])
+
+        def swap(data):
+            return data.replace(marker, changed) if marker in data else data.replace(changed, marker)
+
+        if self.is_local:
+            for file in self.location.glob("*.wal"):
+                with file.open("r+b") as opened:
+                    opened.seek(1)  # Windows has a lock on the first byte
+                    data = swap(opened.read())
+                    opened.seek(1)
+                    opened.write(data)
+        else:
+            series = self.location.series("log")
+            [(number, data)] = [(number, data) for number, data in series.objects(1) if swap(data) != data]
+            series.delete([number])
+            series.create(number, swap(data))
+
+    def remove_snapshots(self):
+        if self.is_local:
+            for file in self.location.glob("*.snap"):
+                file.unlink()
+        else:
+            series = self.location.series("snapshots")
+            series.delete([*series.numbers()])
 
 
 def _forms(*places):

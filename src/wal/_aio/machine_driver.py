@@ -3,8 +3,9 @@
 Running the ``Core`` of an open state machine in an event loop, which takes the place of the blocking machine's lock.
 
 One thread, the writer, completes the saves. It also replays the log for a rollback or a check, while further calls wait
-for their turn. Another thread stores snapshots, so that nothing waits for those. Both run ``apply`` in a copy of the
-caller's context, which holds settings such as the rounding of decimals.
+for their turn. Another thread verifies and saves snapshots. Calls wait for it only while it replays the log, and only
+without ``background_snapshots``. Both threads run ``apply`` in a copy of the caller's context, which holds settings
+such as the rounding of decimals.
 """
 
 from __future__ import annotations
@@ -17,51 +18,75 @@ from contextlib import suppress
 from contextvars import copy_context
 from copy import deepcopy
 from functools import partial
-from typing import Any
+from typing import Any, TypeVar
 
-from .._calls import Calls
+from .._calls import Calls, find_interrupt
 from .._errors import WALFailedError
 from .._machine.core import Answer, Core
+from .._machine.snapshots import Capture
 from .batcher import Batcher, wait_for
-from .turns import Turns
+from .turns import Start, Turns
 from .worker import Worker, WorkerThread, result_of
+
+T = TypeVar("T")
 
 
 class Driver:
     """Implements the methods of ``wal.aio.StateMachine`` for as long as it is open."""
 
-    def __init__(self, core: Core[Any], calls: Calls, writer: Worker, snapshot_worker: Worker) -> None:
+    def __init__(
+        self, core: Core[Any], calls: Calls, writer: Worker, snapshot_worker: Worker, in_background: bool
+    ) -> None:
         self.core = core
         self.writer = writer
         self._calls = calls
         self._snapshot_worker = snapshot_worker
+        self._in_background = in_background  # whether a thread may call the user's code while transactions run
         self._answers = Batcher(writer, self._complete)
         self._turns = Turns()
         self._reloading: Job[None] | None = None  # the last reload
-        self._storing: asyncio.Future[None] | None = None  # the last snapshot
+        self._reload_error: BaseException | None = None  # why it has failed, until another one succeeds
+        self._storing: asyncio.Future[bool] | None = None  # the last snapshot
 
     def state(self) -> Any:
         self.core.check_outside_transaction()
+        self._check_usable()  # first, or each read would block the event loop for another attempt to reload
         self._turns.catch_up()  # a task may check the state and then update it, without an await in between
-        if isinstance(threading.current_thread(), WorkerThread):  # an observer, for which a reload may be waiting
-            self._check_usable(None)
-        else:
-            self._check_usable(self._reloading)
+        is_observer = isinstance(threading.current_thread(), WorkerThread)  # a reload may be waiting for that
+        if self._reloading is not None and not is_observer:
+            self._reloading.result()
+        self._check_usable()
         return self.core.state
 
-    def _check_usable(self, reloading: Job[None] | None) -> None:
-        """Raise if the log has stopped. Wait for a reload, and raise if that has failed."""
+    def _check_usable(self) -> None:
+        """Raise if the log has stopped, or the last reload has failed."""
         commits = self.core.events.commits
         if commits.failure is not None:
             commits.check_open()
-        if reloading is not None and reloading.exception() is not None:
-            reason = "the state could not be reloaded from the log. Open it again"
-            raise WALFailedError(self.core.events.path, reason) from reloading.exception()
+        if (error := self._reload_error) is not None:
+            reason = f"the state could not be reloaded from the log ({error!r}). The next transaction tries again"
+            raise WALFailedError(self.core.events.path, reason) from error
+
+    def _reload(self) -> None:
+        """In a thread, while calls wait for their turn."""
+        try:
+            self.core.reload()
+        except BaseException as error:
+            self._reload_error = error
+        else:
+            self._reload_error = None
+
+    def _enter_with_state(self, start: Start) -> asyncio.Future[Any]:
+        """Start a call that needs the state, in its turn. The calls that wait share one attempt to reload it."""
+        self.writer.check()
+        if self._reload_error is not None and not self._turns.is_paused:
+            self._reloading = self._pause(self._reload)
+        return self._turns.enter(start)
 
     # ------------------------------------------------------------------------------------------ transactions
 
     def update(self, event: Any) -> asyncio.Future[Answer]:
-        if self._turns.is_paused:
+        if self._turns.is_paused or self._reload_error is not None:
             with suppress(Exception):  # the caller may change the event before its turn. Validating it comes then
                 event = deepcopy(event)
         return self.enter(self._update, event)
@@ -73,16 +98,15 @@ class Driver:
         """Run a step of the core in its turn. The future is resolved when its answer is durable."""
         self.core.check_outside_transaction()
         try:
-            if not self._turns.is_paused:
+            if not self._turns.is_paused and self._reload_error is None:
                 return self._start(step, arguments)
-            self.writer.check()
-            return self._turns.enter(partial(self._start, step, arguments))
+            return self._enter_with_state(partial(self._start, step, arguments))
         except Exception as error:
             return self._answers.refuse(error)
 
     def _start(self, step: Callable[..., Answer], arguments: tuple[Any, ...]) -> asyncio.Future[Answer]:
         self._answers.check()
-        self._check_usable(self._reloading)
+        self._check_usable()
         return self._answers.add(self._calls.call(self._run, step, arguments))
 
     def _run(self, step: Callable[..., Answer], arguments: tuple[Any, ...]) -> Answer:
@@ -92,22 +116,27 @@ class Driver:
             return step(*arguments)
         except Exception as error:
             return Answer(None, error, None)
+        except BaseException as error:
+            if isinstance(error, KeyboardInterrupt) or find_interrupt(error) is not None:
+                raise
+            # Such as CancelledError. Raised here, it could hit another task, which is only starting the waiting calls.
+            return Answer(None, error, core.pending, needs_confirming=True)
         finally:
             if core.needs_reloading:
-                self._reloading = self._pause(core.reload)
+                self._reloading = self._pause(self._reload)
             elif core.needs_checking:
                 self._pause(core.check_refusal)
             elif core.snapshots.is_due and (self._storing is None or self._storing.done()):
                 self._snapshot_automatically()
 
-    def _pause(self, work: Callable[[], None]) -> Job[None]:
+    def _pause(self, work: Callable[[], T]) -> Job[T]:
         """Hand the core to the writer. Calls that come meanwhile follow, in their order."""
         self._answers.flush()  # the earlier answers need not wait
         job = self.writer.submit(copy_context().run, work)
         self._turns.pause(job)
         return job
 
-    def _complete(self, answers: list[Answer]) -> list[Answer | Exception]:
+    def _complete(self, answers: list[Answer]) -> list[Answer | BaseException]:
         """In the writer: wait until answers are durable. Return the error of each, or else the answer."""
         saves = [answer.pending for answer in answers if answer.pending is not None]
         failures = iter(wait_for(saves) if saves else ())
@@ -117,9 +146,9 @@ class Driver:
                 self.core.events.confirm_owner()
             except Exception as error:
                 unconfirmed = error
-        outcomes: list[Answer | Exception] = []
+        outcomes: list[Answer | BaseException] = []
         for answer in answers:
-            failure = None if answer.pending is None else next(failures)
+            failure: BaseException | None = None if answer.pending is None else next(failures)
             if failure is None and answer.needs_confirming:
                 failure = unconfirmed
             if failure is None:
@@ -141,47 +170,65 @@ class Driver:
             await self._answers.add(Answer(None, None, pending))
 
     async def verify(self) -> None:
-        self.writer.check()
-        await self._turns.enter(self._start_verifying)
+        await self._enter_with_state(self._start_verifying)
 
     def _start_verifying(self) -> asyncio.Future[None]:
         self.core.check_outside_transaction()  # an eager task can start there
-        self._check_usable(self._reloading)
+        self._check_usable()
         return result_of(self._pause(self.core.verify))
 
     # --------------------------------------------------------------------------------------------- snapshots
 
     async def snapshot(self) -> None:
-        self.writer.check()
-        await asyncio.shield(self._turns.enter(self._start_snapshot))
+        while not await asyncio.shield(self._enter_with_state(self._start_snapshot)):
+            pass  # the log is damaged, so the next one is verified in memory
         if not self.writer.is_closed:
             await self._wait_for_turn()  # the snapshot may have found that the state needs reloading
 
     def _snapshot_automatically(self) -> None:
-        def report(storing: asyncio.Future[None]) -> None:
+        def finish(storing: asyncio.Future[bool]) -> None:
             if (error := storing.exception()) is not None:
                 self.core.snapshots.report_failure(error)
+            elif not storing.result() and not self.writer.is_closed:  # otherwise closing captures the state again
+                self._turns.enter(self._start_snapshot_again)
 
         try:
-            self._start_snapshot().add_done_callback(report)
+            self._start_snapshot().add_done_callback(finish)
         except Exception as error:
             self.core.snapshots.report_failure(error)
 
-    def _start_snapshot(self) -> asyncio.Future[None]:
-        core = self.core
+    def _start_snapshot_again(self) -> asyncio.Future[None]:
+        if self.core.snapshots.damage is not None:  # unless an update has just done it
+            self._snapshot_automatically()
+        return _nothing()
+
+    def _start_snapshot(self) -> asyncio.Future[bool]:
+        """Capture the state, and hand it to the snapshot thread. The result is false if it must be captured again."""
+        core, worker = self.core, self._snapshot_worker
         core.check_outside_transaction()  # an eager task can start there
         self.writer.check()
-        self._check_usable(self._reloading)
+        self._check_usable()
         capture = core.capture()
-        reload = partial(self._turns.loop.call_soon_threadsafe, self._turns.enter, self._start_reloading)
-        self._storing = self._snapshot_worker.start(
-            copy_context().run, lambda: core.snapshots.store(capture, reload) if capture else None
-        )
+        if capture is None:
+            self._storing = worker.start(lambda: True)  # after any that is still being saved
+            return self._storing
+        reload: Callable[[], object] = self._reload
+        if self._in_background:
+            reload = partial(self._turns.loop.call_soon_threadsafe, self._turns.enter, self._start_reloading)
+        verifying = worker.submit(copy_context().run, core.snapshots.verify, capture, reload)
+        if capture.needs_verifying and not self._in_background:
+            self._turns.pause(verifying)
+        self._storing = worker.start(copy_context().run, self._save_snapshot, verifying)
         return self._storing
+
+    def _save_snapshot(self, verifying: Job[Capture | None]) -> bool:
+        if (verified := verifying.result()) is not None:
+            self.core.snapshots.save(verified)
+        return verified is not None
 
     def _start_reloading(self) -> asyncio.Future[None]:
         if not self.writer.is_closed:
-            self._reloading = self._pause(self.core.reload)
+            self._reloading = self._pause(self._reload)
         return _nothing()
 
     # ----------------------------------------------------------------------------------------------- closing

@@ -16,6 +16,7 @@ from .._machine import machine as blocking
 from .._machine.core import Answer, check_function
 from .._machine.machine import E, MachineOptions, P, S, T
 from .._machine.transaction import Transaction
+from .._options import flag
 from .._storage.location import Location
 from .awaitable import Openable
 from .machine_driver import Driver
@@ -33,6 +34,10 @@ class StateMachine(Openable, Generic[S, E]):
 
     Transactions and updates run in the event loop, in the order of the calls, so the state does not change between two
     awaits. Replay runs in a thread, on a state of its own.
+
+    With ``background_snapshots=False``, transactions wait while that thread replays the log to verify a snapshot, but
+    not while it saves the snapshot. The default is ``True``, unless your own code encodes the events: a ``codec`` other
+    than ``wal.JSON``, or an entry class with its own ``marshal``.
     """
 
     def __init__(
@@ -48,6 +53,7 @@ class StateMachine(Openable, Generic[S, E]):
         new: Callable[..., blocking.StateMachine[S, E]] = blocking.StateMachine
         self._new_machine = partial(new, path, apply, initial, registry=registry, codec=codec, **options)
         self._path = path
+        self._background_snapshots = options.get("background_snapshots")
         self._driver: Driver | None = None
 
     async def _ensure_open(self) -> Self:
@@ -63,7 +69,9 @@ class StateMachine(Openable, Generic[S, E]):
             except BaseException:
                 snapshot_worker.finish()
                 raise
-            self._driver = Driver(machine._core, machine._calls, writer, snapshot_worker)
+            is_thread_safe = machine._core.events.has_library_codec
+            in_background = flag("background_snapshots", self._background_snapshots, default=is_thread_safe)
+            self._driver = Driver(machine._core, machine._calls, writer, snapshot_worker, in_background)
         return self
 
     def _get(self) -> Driver:
@@ -86,6 +94,7 @@ class StateMachine(Openable, Generic[S, E]):
 
         Raises:
             WALFailedError, FencedError: The log has stopped, so the state may have events that the log has not.
+            WALFailedError: A rollback could not read the log. The next transaction or update tries again.
         """
         state: S = self._get().state()
         return state
@@ -97,8 +106,9 @@ class StateMachine(Openable, Generic[S, E]):
         Call ``function(tx, *args, **kwargs)`` as a transaction. Awaiting the result returns that of the function.
 
         It is an ordinary function, and runs in the event loop. Transactions run in call order, whenever they are
-        awaited. Cancelling a task ends its wait, not its transaction. See ``wal.StateMachine.transact`` for the rules
-        and the errors. Misuse raises at the call, and all other errors are raised by ``await``.
+        awaited. One may run after this call has returned, so leave its arguments unchanged until you have awaited it.
+        Cancelling a task ends its wait, not its transaction. See ``wal.StateMachine.transact`` for the rules and the
+        errors. Misuse raises at the call, and all other errors are raised by ``await``.
         """
         check_function(function)
         driver = self._get()
