@@ -6,7 +6,11 @@ import math
 import pickle
 import threading
 from collections import Counter
+from dataclasses import dataclass
+from decimal import Decimal
+from types import SimpleNamespace
 
+import pydantic
 import pytest
 
 import wal
@@ -87,6 +91,67 @@ def test_objects_without_equality_are_compared_by_their_attributes(path):
         with pytest.raises(wal.WALError, match=r"list\[1\].cents would be read back as"):
             bank.verify()
     assert not messages
+
+
+class Slotted:
+    __slots__ = ("cents",)
+
+    def __init__(self, cents):
+        self.cents = cents
+
+
+@dataclass(eq=False)
+class Member:
+    cents: int
+    club: object = None
+
+
+def with_references(make, cents):
+    """Return a set whose members refer to it, and to their neighbors."""
+    members, club = [make(each) for each in cents], SimpleNamespace()
+    for member, neighbor in zip(members, members[1:] + members[:1], strict=True):
+        member.club = club, {neighbor}
+    club.members = {*members}
+    return club
+
+
+HOLDERS = {
+    "set": lambda cents: {*map(Account, cents)},
+    "frozenset": lambda cents: frozenset(map(Slotted, cents)),
+    "mixed set": lambda cents: {"text", Decimal(1), *((1, Account(each)) for each in cents)},
+    "set of sets": lambda cents: {frozenset([Member(each)]) for each in cents},
+    "keys": lambda cents: dict.fromkeys(map(Account, cents), 1),
+    "namespace": lambda cents: SimpleNamespace(accounts=[*map(Account, cents)]),
+    "cycles": lambda cents: with_references(Account, cents),
+    "cycles of dataclasses": lambda cents: with_references(Member, cents),
+}
+
+
+@pytest.mark.parametrize("hold", HOLDERS.values(), ids=HOLDERS)
+def test_objects_without_equality_differ_only_if_their_attributes_do(memory, hold):
+    def apply(state, event):
+        state["held"] = hold([1, 1, 2, 3, 3, 4])
+
+    with logged() as messages, wal.StateMachine(memory, apply, {}, state_codec=pickle) as machine:
+        machine.update(b"")
+        machine.verify()
+        machine.snapshot()
+        machine.verify()
+        for cents in [1, 1, 2, 3, 3, 5], [1, 2, 2, 3, 3, 4], [1, 1, 2, 3, 3], [1, 1, 2, 3, 3, 4, 4]:
+            machine.state["held"] = hold(cents)
+            with pytest.raises(wal.WALError, match=r"another state: dict\['held'\]"):
+                machine.verify()
+    assert not messages
+
+
+def test_a_difference_in_the_extra_fields_of_a_model_is_found(memory):
+    class Open(pydantic.BaseModel, extra="allow"):
+        pass
+
+    with wal.StateMachine(memory, nothing, Open()) as machine:
+        machine.state.stray = 1
+        with pytest.raises(wal.WALError, match="stray"):
+            machine.verify()
 
 
 def test_a_state_with_a_cycle_is_compared_by_its_encoding(path):

@@ -3,13 +3,15 @@
 
 from __future__ import annotations
 
+from collections import defaultdict, deque
+from collections.abc import Set
 from enum import Enum
 from typing import Any
 
 from .._calls import raise_interrupt
 from .._codec.classes import parts
 from .._codec.codec import Codec
-from .._codec.comparison import find_difference, strict_comparison
+from .._codec.comparison import SIMPLE, fields_of, find_difference, strict_comparison
 from .._codec.messages import LOST, Difference, describe, hidden_values, mask
 
 
@@ -23,42 +25,116 @@ def is_equal(state: Any, other: Any) -> bool:
 
 
 @strict_comparison()
-def describe_difference(state: Any, back: Any, codec: Codec[Any]) -> str | None:
-    """Name the first difference between a state and the same one as it has come back, or return ``None``."""
+def describe_difference(state: Any, back: Any, codec: Codec[Any] | None) -> str | None:
+    """
+    Name the first difference between a state and the same one as it has come back, or return ``None``.
+
+    States that cannot be compared differ if the codec encodes them differently. That is no proof, so without a codec,
+    they count as the same.
+    """
     try:
-        difference = _find(state, back)
+        difference = _Comparison().find(state, back)
     except Exception as error:  # a cycle, or an object that cannot be compared
         raise_interrupt(error)
-        return None if _is_encoded_alike(state, back, codec) else "it would be encoded differently"
+        return None if codec is None or _is_encoded_alike(state, back, codec) else "it would be encoded differently"
     return None if difference is None else _explain(difference, state)
 
 
-def _find(value: Any, back: Any) -> Difference | None:
-    """Like ``find_difference``, but compare objects without an ``__eq__`` by their attributes."""
-    difference = find_difference(value, back)
-    if difference is None or not _is_by_identity(difference):
+class _Comparison:
+    """
+    Continues where ``find_difference`` stops, at objects without an ``__eq__``, which are never equal to their copies.
+
+    Those are compared by their attributes, also as the members of a set, as keys, or inside an object whose ``__eq__``
+    relies on theirs. They may refer to each other, so a pair counts as the same while it is being compared.
+    """
+
+    def __init__(self) -> None:
+        # By their ids. The pairs are kept, or the ids could be reused.
+        self._same: dict[tuple[int, int], tuple[Any, Any]] = {}
+        self._different: dict[tuple[int, int], tuple[Any, Any, Difference]] = {}
+
+    def find(self, value: Any, back: Any) -> Difference | None:
+        ids = id(value), id(back)
+        if ids in self._same:
+            return None
+        if ids in self._different:
+            return self._different[ids][2]
+        difference = find_difference(value, back)
+        if difference is None or not _may_be_by_identity(difference):
+            return difference
+        count = len(self._same)
+        self._same[ids] = value, back
+        if (found := self._look_inside(value, back, difference)) is not None:
+            while len(self._same) > count:  # the later pairs may have relied on this one
+                self._same.popitem()
+            self._different[ids] = value, back, found
+        return found
+
+    def _look_inside(self, value: Any, back: Any, difference: Difference) -> Difference | None:
+        if isinstance(value, (set, frozenset)):
+            return None if self._have_same_members(value, back) else difference
+        if isinstance(value, dict) and (len(value) != len(back) or any(map(self.find, value, back))):
+            return Difference("", value, back)
+        if difference.path or isinstance(value, dict):
+            return self._find_in_parts(_parts(value), _parts(back))
+        if type(value).__eq__ is object.__eq__:  # type: ignore[comparison-overlap]
+            return self._find_in_parts(_attributes(value), _attributes(back))
+        if hasattr(value, "__dict__") and self.find(value.__reduce_ex__(4)[:3], back.__reduce_ex__(4)[:3]) is None:
+            return None
         return difference
-    if difference.path:
-        mine, others = dict(parts(value)), dict(parts(back))
-    else:
-        mine, others = _attributes(value), _attributes(back)
-    for step in mine | others:
-        if found := _find(mine.get(step, LOST), others.get(step, LOST)):
-            return found.below(step)
-    return None
+
+    def _find_in_parts(self, mine: dict[str, Any], others: dict[str, Any]) -> Difference | None:
+        for step in mine | others:
+            if found := self.find(mine.get(step, LOST), others.get(step, LOST)):
+                return found.below(step)
+        return None
+
+    def _have_same_members(self, members: Set[Any], others: Set[Any]) -> bool:
+        """Pair each member with an equal one, or else with one that has the same attributes."""
+        equal = {other: other for other in others if other in members}
+        unpaired = defaultdict(list)
+        for other in others - members:
+            unpaired[_simple_parts(other)].append(other)
+        for member in members:
+            candidates = [equal[member]] if member in equal else unpaired[_simple_parts(member)]
+            for position, candidate in enumerate(candidates):
+                if self.find(member, candidate) is None:
+                    del candidates[position]
+                    break
+            else:
+                return False
+        return len(members) == len(others)
 
 
-def _is_by_identity(difference: Difference) -> bool:
+def _may_be_by_identity(difference: Difference) -> bool:
+    """Return whether two objects may be unequal only because they, or some inside them, have no ``__eq__``."""
     cls = type(difference.value)
-    return cls is type(difference.back) and cls.__eq__ is object.__eq__ and not issubclass(cls, Enum)  # type: ignore[comparison-overlap]
+    return cls is type(difference.back) and cls not in SIMPLE and not issubclass(cls, (Enum, list, tuple, deque))
+
+
+def _parts(value: Any) -> dict[str, Any]:
+    """Return the items or the fields that ``find_difference`` compares, by the step that leads to each."""
+    cls: type = type(value)
+    if (fields := fields_of(cls)) is None:
+        return dict(parts(value))
+    return {f".{name}": getattr(value, name) for name in fields.names}
 
 
 def _attributes(value: Any) -> dict[str, Any]:
     """Return what pickling would store of an object, by the step that leads to it."""
+    cls: Any = type(value)
     stored = value.__getstate__()
+    if isinstance(stored, tuple) and cls.__getstate__ is object.__getstate__:  # its dict, and its slots
+        stored = (stored[0] or {}) | stored[1]
     if not isinstance(stored, dict):
         return {".__getstate__()": stored}
     return {f".{name}": each for name, each in stored.items()}
+
+
+def _simple_parts(member: Any) -> frozenset[tuple[str, Any]]:
+    """Return the numbers and strings directly in a member of a set. Only those that agree in them need comparing."""
+    found = _parts(member) or _attributes(member)
+    return frozenset((step, each) for step, each in found.items() if type(each) in SIMPLE and each == each)
 
 
 def _is_encoded_alike(state: Any, back: Any, codec: Codec[Any]) -> bool:
