@@ -7,7 +7,7 @@ import pytest
 
 import wal
 from support.formats import BOTH_FORMATS
-from support.logs import open_descriptors, segments, tree
+from support.logs import Disk, open_descriptors, segments, tree
 from support.unsynced import UNSYNCED, Unsynced
 from wal import NEXT, CommitState, Entry
 
@@ -168,3 +168,33 @@ def test_a_failed_sync_while_reopening_an_emptied_log_loses_and_leaks_nothing(pa
     assert len(open_descriptors()) == descriptors
     with wal.WAL.open(path, fs=UNSYNCED) as log:
         assert (log.state, log.first_index, has_secret(path)) == (CommitState(2), 3, False)
+
+
+@BOTH_FORMATS
+@pytest.mark.parametrize("error", [errno.ENOSPC, errno.EDQUOT])
+@pytest.mark.parametrize("call", ["create", "pwrite", "rename"])
+@pytest.mark.parametrize("open_log", [wal.read_wal, wal.open_storage])
+def test_an_emptied_log_opens_on_a_full_disk_and_says_that_data_remains(path, open_log, call, error, caplog):
+    with wal.WAL.create(path, fs=UNSYNCED) as log:
+        fill_and_empty(log, times=2)
+    before, disk = segments(path), Disk()
+    disk.fail(call, error=error)
+    with open_log(path, fs=disk)[0] as log:
+        assert [record.wal_event for record in caplog.records] == ["not_erased"]
+        assert (segments(path)[-1], list(path.glob("*.tmp"))) == (before[-1], [])
+        assert log.save(None, [Entry(NEXT, b"later")]) == range(3, 4)
+    with wal.WAL.open(path, fs=UNSYNCED) as log:
+        assert log.entries() == [Entry(3, b"later")]
+        log.reset(4)
+    wal.WAL.open(path, fs=UNSYNCED).close()
+    assert not has_secret(path)
+
+
+def test_opening_an_emptied_log_reports_other_errors_than_a_full_disk(path):
+    with wal.WAL.create(path, fs=UNSYNCED) as log:
+        fill_and_empty(log, times=2)
+    disk = Disk()
+    disk.fail("create", error=errno.EACCES)
+    with pytest.raises(PermissionError):
+        wal.WAL.open(path, fs=disk)
+    assert not disk.open_descriptors

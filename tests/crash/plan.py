@@ -48,6 +48,7 @@ class Cut(NamedTuple):
 
     method: str
     argument: int
+    erase: bool = False
 
 
 Step = Save | Snap | Cut
@@ -146,7 +147,7 @@ class Plan:
         if number > 5 and number % 4 == self.seed % 4 and rng.random() < 0.7:
             after = Cut("truncate_after", rng.randint(lowest, first) - 1)
             front = Cut("truncate_before", rng.randint(before.base + 1, first))
-            return rng.choice([after, front, Cut("reset", rng.choice([lowest, first + 9]))])
+            return rng.choice([after, front, Cut("reset", rng.choice([lowest, first + 9]), erase=number % 3 > 0)])
         if rng.random() < 0.1:
             first = rng.randint(lowest, first)  # replace entries that are not committed
         new = []
@@ -292,7 +293,7 @@ def write(path: Path, plan: Plan, number: int, steps: int, report: Report, *, sy
                 if is_streamed and not is_early:
                     stream.enter_context(streamed(log, snapshot_data(plan, snap.marker.index), snap.state))
             if is_cut := isinstance(cut := group[-1], Cut):
-                getattr(log, cut.method)(cut.argument)
+                getattr(log, cut.method)(cut.argument, **({"erase": True} if cut.erase else {}))
             if isinstance(snap, Snap) and not is_streamed:
                 log.save_snap(
                     snapshot_data(plan, snap.marker.index) if plan.is_for_storage else snap.marker, snap.state

@@ -143,6 +143,25 @@ def test_a_log_outlasts_a_passing_refusal_of_every_access(ntfs, code, caplog):
     assert not caplog.records
 
 
+@pytest.mark.parametrize("holder", ["reader", "mapping"])
+def test_erasing_names_a_deleted_segment_that_is_still_held(ntfs, holder, monkeypatch):
+    fs, hidden = ModelledWindows(), PATH / f"{windows.DELETED}{bytes(8).hex()}"
+    monkeypatch.setattr(os, "urandom", bytes)
+    with wal.WAL.create(PATH, fs=fs) as log:
+        log.save(None, [wal.Entry(1, b"secret")])
+        with File(fs, PATH / f"{0:016x}-{0:016x}.wal", READ) as reader:
+            if holder == "mapping":
+                reader.close()
+                ntfs.mapped.add(hidden)
+            for _ in range(2):
+                with pytest.raises(wal.WALLockedError, match="still has it open") as caught:
+                    log.reset(2, erase=True)
+                assert (caught.value.path, log.first_index) == (hidden, 2)
+        ntfs.mapped.clear()
+        log.reset(2, erase=True)
+        assert not any(b"secret" in data for data in ntfs.disk.synced_files().values() if data)
+
+
 def test_a_lasting_denial_is_reported(ntfs):
     ntfs.refusals = repeat(windows.ACCESS_DENIED)
     with pytest.raises(PermissionError):

@@ -49,6 +49,12 @@ def test_go_refuses_a_truncation_that_its_records_cannot_express(go, path, metho
     check_refused(go, path)
 
 
+def test_go_refuses_an_erased_log(go, path):
+    with create(path) as log:
+        log.reset(9, erase=True)
+    check_refused(go, path)
+
+
 def test_go_refuses_a_packed_log_even_if_it_is_empty(go, tmp_path):
     create(tmp_path / "full", packed=True).close()
     wal.WAL.create(tmp_path / "empty", packed=True).close()

@@ -137,9 +137,10 @@ class AsyncWAL(Closable, Generic[EntryT, StateT]):
         """Durably drop the entries before ``index``. See ``WAL.truncate_before``."""
         return self._saves.save(partial(self._writes.truncate, self.log.truncate_before, keep_from), index)
 
-    def reset(self, next_index: int) -> Coroutine[Any, Any, None]:
-        """Durably drop all entries, and continue at ``next_index``. See ``WAL.reset``."""
-        return self._saves.save(partial(self._writes.truncate, self.log.reset, keep_nothing), next_index)
+    def reset(self, next_index: int, *, erase: bool = False) -> Coroutine[Any, Any, None]:
+        """Durably drop all entries, and continue at ``next_index``. See ``WAL.reset``, also for ``erase``."""
+        reset = self.log.reset if erase is False else partial(self.log.reset, erase=erase)  # an override may lack it
+        return self._saves.save(partial(self._writes.truncate, reset, keep_nothing), next_index)
 
     async def entry(self, index: int) -> EntryT:
         """Read one entry. See ``WAL.entry``."""

@@ -19,7 +19,7 @@ from typing import Any, Unpack
 from .._codec.messages import warn_caller
 from .._disk.ownership import Closing, Uncopyable
 from .._locations import local_path
-from .._options import default_range, integer
+from .._options import default_range, flag, integer
 from .backend import Backend
 from .engine.commit import PendingSave
 from .engine.locks import wait_for_owner
@@ -32,7 +32,7 @@ from .save.marshal import Marshaller
 from .save.saving import Saver
 from .save.transitions import Transitions
 from .snapshots import SnapshotData, marker_of
-from .truncation import Bounds, keep_from, keep_nothing, keep_through, truncate
+from .truncation import Bounds, keep_from, keep_nothing, keep_through, reset_and_erase, truncate
 
 
 class WAL(Uncopyable, Closing, Storage[EntryT, StateT]):
@@ -242,18 +242,31 @@ class WAL(Uncopyable, Closing, Storage[EntryT, StateT]):
         """
         self._truncate(keep_from, integer("index", index))
 
-    def reset(self, next_index: int) -> None:
+    def reset(self, next_index: int, *, erase: bool = False) -> None:
         """
         Drop all entries, and continue at ``next_index``. Go cannot read the log afterwards.
+
+        Args:
+            next_index: The index of the next entry.
+            erase: Also delete the segments and ``.broken`` files, or the objects in a store, that hold any entry saved
+                so far, even if the log is empty already. Snapshots, replicas and the hard state stay. Other saves wait
+                meanwhile, and followers that are behind get ``CompactedError``.
 
         Raises:
             CompactedError: The index is below ``first_index``, or a snapshot covers it. Nothing has changed.
             IndexOrderError: The index is above 2**64 - 2. Nothing has changed.
+            WALLockedError, StoreError: The log was reset, but not erased: something must stay for now, such as a
+                segment that awaits replication. Repeat the call later, and save no entry before that.
+            OSError: Erasing needs a new segment, which could not be created. Nothing has changed.
+            WALFailedError: The reset could not be written, or a sync has failed. The log has stopped.
         """
-        self._truncate(keep_nothing, integer("next_index", next_index))
+        self._truncate(keep_nothing, integer("next_index", next_index), erase=flag("erase", erase, default=False))
 
-    def _truncate(self, bounds: Bounds, index: int) -> None:
-        truncate(self._backend, bounds, index)
+    def _truncate(self, bounds: Bounds, index: int, *, erase: bool = False) -> None:
+        if erase:
+            reset_and_erase(self._backend, bounds, index)
+        else:
+            truncate(self._backend, bounds, index)
 
     def release(self, snapshot: Snapshot | SnapshotData) -> None:
         """Unlock the segments that are not needed from this snapshot on. This deletes nothing; ``wal.purge`` does."""

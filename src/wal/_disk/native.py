@@ -35,6 +35,10 @@ class NativeFileSystem:
         """Return whether a directory is known to be unlocked, so that a reader need not create a lock file to ask."""
         return False
 
+    def finish_deletions(self, directory: Path) -> list[str]:
+        """Delete what ``unlink`` has only hidden, and return the names of the files that still remain."""
+        return []
+
     def copy_permissions(self, fd: int, model: Path) -> None:
         """Give a new file the mode and group of ``model``."""
 

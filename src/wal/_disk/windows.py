@@ -201,6 +201,14 @@ class Windows(NativeFileSystem):
         rename_exclusive(path, path.with_name(hidden))  # rule 6
         _delete_hidden(path.parent, [hidden, *_leftovers.pop(path.parent, ())])
 
+    def finish_deletions(self, directory: Path) -> list[str]:
+        for _ in range(RETRIES):  # rules 6 and 8
+            if not (left := _list_deleted(directory)):
+                return []
+            _delete_hidden(directory, left)
+            sleep(RETRY_S)
+        return _list_deleted(directory)
+
     def mkdir(self, path: Path) -> None:
         _retry(lambda: win32.mkdir(path))
 
@@ -261,6 +269,10 @@ def _create_file(path: Path, rights: Sequence[int], flags: int, *, deletable: bo
 
 def _list(directory: Path) -> list[str]:
     return _retry(lambda: win32.listdir(directory))
+
+
+def _list_deleted(directory: Path) -> list[str]:
+    return [name for name in _list(directory) if name.startswith(DELETED)]
 
 
 def _write_at_start(fd: int, data: bytes | memoryview) -> int:

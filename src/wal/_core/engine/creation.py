@@ -46,7 +46,7 @@ def write_head(
     save = [(RecordType.CRC.value, b""), (RecordType.METADATA.value, metadata), *records]
     head, crc = encode([save], crc, synced=True, marked=marked)
     file.write(head + bytes(zeros), 0)
-    file.fs.fsync(file.fd)
+    _sync(file)
     encoder = Encoder(file, len(head), crc, marked=marked)
     encoder.zeros_end += zeros
     return encoder
@@ -56,7 +56,8 @@ def seal(encoder: Encoder) -> None:
     """Truncate a segment to its last save, and sync it. This must precede ``install`` of its successor."""
     file = encoder.file
     file.fs.truncate(file.fd, encoder.offset)
-    file.fs.fsync(file.fd)
+    encoder.zeros_end = encoder.offset
+    _sync(file)
 
 
 def install(file: File, directory: File) -> None:
@@ -64,4 +65,17 @@ def install(file: File, directory: File) -> None:
     path = file.path.with_name(file.path.name.removesuffix(_TEMPORARY))
     file.fs.rename(file.path, path)
     file.path = path
-    file.fs.fsync(directory.fd)
+    _sync(directory)
+
+
+def _sync(file: File) -> None:
+    try:
+        file.fs.fsync(file.fd)
+    except OSError as error:
+        error.is_from_sync = True  # type: ignore[attr-defined]  # callers still get the error of the system
+        raise
+
+
+def is_from_sync(error: OSError) -> bool:
+    """Return whether creating a segment has failed in a sync. After that, nobody knows what is on the disk."""
+    return hasattr(error, "is_from_sync")

@@ -42,7 +42,7 @@ from ..._errors import (
 from ..segment.advice import salvage_advice
 from ..segment.encoder import Encoder
 from ..segment.format import Payload
-from .creation import create_temporary, install, write_head
+from .creation import create_temporary, install, seal, write_head
 
 NEWEST_LOCKED = 16
 """How many of the newest segments are locked."""
@@ -192,10 +192,19 @@ class LogDirectory:
         return file
 
     def start_segment(
-        self, name: SegmentName, crc: int, metadata: bytes, records: Sequence[Payload], *, marked: bool
+        self,
+        name: SegmentName,
+        crc: int,
+        metadata: bytes,
+        records: Sequence[Payload],
+        *,
+        marked: bool,
+        unsealed: Encoder | None = None,
     ) -> Encoder:
         """
         Durably create and lock a segment, and return its encoder. See ``write_head`` for the arguments.
+
+        The previous segment must be sealed, or be passed as ``unsealed``. That is sealed once the new one is written.
 
         Raises:
             WALExistsError: It would be the first segment, and there is another one.
@@ -210,6 +219,8 @@ class LogDirectory:
             if name.sequence == 0 and list_segments(self.fs, self.path):
                 raise WALExistsError(self.path, "another process has just created a log here")
             encoder = write_head(file, crc, metadata, records, marked=marked)
+            if unsealed is not None:
+                seal(unsealed)
             install(file, self._directory)
         except WALLockedError:
             raise  # the temporary file belongs to another process now
@@ -222,6 +233,13 @@ class LogDirectory:
         if len(self.segments) > 1 + NEWEST_LOCKED:
             _unlock_and_close(self.segments.pop(1)[1], self.fs.unlock)
         return encoder
+
+    def abandon_segment(self, name: SegmentName) -> None:
+        """Make sure that nothing is left of a segment that could not be started, even after a power cut."""
+        for path in self.path / str(name), self.path / f"{name}.tmp":
+            with suppress(FileNotFoundError):
+                self.fs.unlink(path)
+        self.sync()
 
     def check_newest(self, end: int) -> None:
         """

@@ -4,6 +4,8 @@ Removing the segments that are not needed any more, oldest first.
 
 It works next to a live writer: a segment that is locked is in use, and removing ends there. So whatever is left after a
 crash is a log without a gap.
+
+``remove_before`` frees space, and only logs what it must leave. ``erase_before`` gets rid of data, and raises.
 """
 
 from __future__ import annotations
@@ -11,16 +13,31 @@ from __future__ import annotations
 import math
 import re
 import time
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
 from ..._disk.clock import monotonic
-from ..._disk.files import CREATE, OPERATING_SYSTEM, READ, READ_WRITE, File, FileSystem, sync_directory
-from ..._disk.probe import is_held
+from ..._disk.files import (
+    CREATE,
+    OPERATING_SYSTEM,
+    READ,
+    READ_WRITE,
+    File,
+    FileSystem,
+    finish_deletions,
+    is_from_handler,
+    sync_directory,
+)
+from ..._disk.probe import acquire, is_held
 from ..._disk.system import status
+from ..._errors import WALLockedError
 from ..._logger import log_info, log_warning
-from .directory import SegmentName, first_needed, list_segments
+from .commit import Rejected
+from .directory import LogDirectory, SegmentName, first_needed, list_segments, locking_process
+from .repair import list_backups
 from .tail import LIVE, TAIL, read_tail
 
 COPIED = "copied-"
@@ -167,12 +184,7 @@ def remove_before(fs: FileSystem, directory: Path, first: SegmentName) -> list[s
             warn_of_replicas(fs, directory, str(name), is_kept=True)
             break
         try:
-            with File(fs, directory / str(name), READ_WRITE) as file:
-                fs.lock(file.fd)
-                try:
-                    fs.unlink(file.path)
-                finally:
-                    fs.unlock(file.fd)
+            _remove_segment(fs, directory / str(name), fs.lock)
         except FileNotFoundError:
             break  # another purge is at work
         except BlockingIOError:
@@ -182,3 +194,78 @@ def remove_before(fs: FileSystem, directory: Path, first: SegmentName) -> list[s
         sync_directory(fs, directory)  # one by one, so that a power cut leaves no gap
         removed.append(str(name))
     return removed
+
+
+def _remove_segment(fs: FileSystem, path: Path, lock: Callable[[int], None]) -> None:
+    with File(fs, path, READ_WRITE) as file:
+        lock(file.fd)
+        try:
+            fs.unlink(path)
+        finally:
+            fs.unlock(file.fd)
+
+
+def erase_before(directory: LogDirectory, index: int, removed: list[str]) -> None:
+    """
+    Durably remove the segments that are not needed after entry ``index``, and all that repairs have kept.
+
+    The names of the segments are added to ``removed``, also if this raises.
+
+    Raises:
+        Rejected: A file must stay. The error is a ``WALLockedError``.
+        OSError: A sync has failed.
+    """
+    fs, path = directory.fs, directory.path
+    with _deleting(path):
+        directory.unlock_before(index)
+        names, backups, copies = list_segments(fs, path), list_backups(fs, path), read_copies(fs, path)
+    for backup in backups:
+        with _deleting(path / backup), _unless_gone(fs, path / backup):
+            fs.unlink(path / backup)
+    directory.sync()  # also for what others have deleted before the listing
+    for name in map(str, names[: first_needed(names, index) or 0]):
+        for file, copied in copies.items():
+            if name >= copied.segment:
+                advice = f"Let its replicator catch up, or retire the replica by deleting {file}"
+                raise _must_stay(path / name, f"it is not yet replicated to {copied.store}. {advice}")
+        with _deleting(path / name), _unless_gone(fs, path / name):
+            _remove_segment(fs, path / name, partial(acquire, fs.lock))
+            removed.append(name)
+        directory.sync()  # one by one, so that a power cut leaves no gap
+    with _deleting(path):
+        left = finish_deletions(fs, path)
+    directory.sync()
+    if left:
+        raise _must_stay(path / left[0], "it is deleted, but a reader or another program still has it open")
+
+
+@contextmanager
+def _unless_gone(fs: FileSystem, path: Path) -> Iterator[None]:
+    """Ignore that a purge was faster. The error alone is no proof, and skipping a segment would leave a gap."""
+    try:
+        yield
+    except FileNotFoundError:
+        if path.name in fs.listdir(path.parent):
+            raise
+
+
+@contextmanager
+def _deleting(path: Path) -> Iterator[None]:
+    """Turn an error of the system into one that names the file, and does not stop the log."""
+    try:
+        yield
+    except OSError as error:
+        if is_from_handler(error):
+            raise
+        is_locked = isinstance(error, BlockingIOError)
+        rejected = _must_stay(path, f"{locking_process(path)} has locked it" if is_locked else str(error))
+        rejected.error.__cause__ = error
+        raise rejected from None
+
+
+def _must_stay(path: Path, why: str) -> Rejected:
+    reason = (
+        f"the log was reset, but dropped entries remain here: {why}. Once the file can go, repeat the reset with"
+        " erase=True. Save no entry before that, or it is dropped too"
+    )
+    return Rejected(WALLockedError(path, reason))

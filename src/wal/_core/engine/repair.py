@@ -8,6 +8,7 @@ The copy is durable before the segment is truncated, so a crash in between leave
 from __future__ import annotations
 
 import errno
+import re
 from dataclasses import dataclass, replace
 from itertools import count
 from pathlib import Path
@@ -24,6 +25,8 @@ from .tail import has_shared_writer
 
 COPY_BYTES = 1 << 20
 NOTHING_TO_REPAIR = "nothing to repair"
+
+_BACKUP = re.compile(r"[0-9a-f]{16}-[0-9a-f]{16}\.wal(\..+)?\.broken")  # etcd's have no offset
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,6 +140,11 @@ def _used_bytes(file: File, start: int) -> int:
             return begin + len(used)
         end = begin
     return start
+
+
+def list_backups(fs: FileSystem, directory: Path) -> list[str]:
+    """Return the names of the files in which repairs have kept parts of segments."""
+    return sorted(filter(_BACKUP.fullmatch, fs.listdir(directory)))
 
 
 def _back_up(file: File, start: int, end: int) -> Path:

@@ -16,7 +16,7 @@ from itertools import islice, pairwise
 from pathlib import Path
 from typing import Any
 
-from ..._disk.files import FileSystem
+from ..._disk.files import FileSystem, is_from_handler
 from ..._errors import CorruptionError, SnapshotNotFoundError
 from ..engine.directory import SegmentName, first_needed, list_segments
 from ..engine.findings import segments_after
@@ -61,6 +61,22 @@ def starts_empty(fs: FileSystem, path: Path, name: SegmentName) -> bool:
         first, last = decode_truncation(read_head(fs, path, name).truncation or b"")[0]
         return first > last
     return False
+
+
+def holds_no_entries(fs: FileSystem, path: Path, index: int) -> bool:
+    """Return whether the segments needed after entry ``index`` are known to have no entry, not even a dropped one."""
+    try:
+        reader = SaveReader(fs, path, segments_after(fs, path, index))
+        for block in reader.blocks():
+            if RecordType.ENTRY in block.types:
+                return False
+            if any(type == RecordType.BATCH and data for type, data in zip(block.types, block.data, strict=True)):
+                return False
+        return reader.judge_end() is None  # damage may hide some
+    except (CorruptionError, SnapshotNotFoundError, OSError) as error:
+        if is_from_handler(error):
+            raise
+        return False
 
 
 def segments_with(fs: FileSystem, path: Path, index: int | None) -> list[SegmentName]:

@@ -1,0 +1,99 @@
+"""``reset(erase=True)`` on every storage, and in asyncio."""
+
+import asyncio
+
+import pytest
+
+import wal
+from support.erasing import SECRET, erase, fill, holders
+from support.failing_store import FailingStore
+from support.unsynced import UNSYNCED
+from wal import NEXT, CommitState, Entry, SnapshotData
+
+
+@pytest.mark.parametrize("reopens", [False, True])
+@pytest.mark.parametrize("uncovered", [0, 2])
+def test_a_storage_erases_what_its_snapshots_cover_and_keeps_them(any_backend, uncovered, reopens):
+    storage, _ = wal.open_storage(any_backend())
+    for index in 2, 4:
+        fill(storage, 2)
+        storage.save_snap(snapshot := SnapshotData(index, b"state"))
+    fill(storage, uncovered)
+    if reopens:
+        storage.close()
+        storage, _ = wal.open_storage(any_backend())
+    with storage:
+        assert holders(any_backend())
+        for _ in range(2):
+            erase(storage)
+            assert (holders(any_backend()), storage.entries()) == ([], [])
+        [index] = storage.save(None, [Entry(NEXT, b"later")])
+    storage, recovered = wal.open_storage(any_backend())
+    with storage:
+        assert (recovered.snapshot, recovered.state) == (snapshot, CommitState(4 + uncovered))
+        assert recovered.entries == [Entry(5 + uncovered, b"later")]
+        storage.save(CommitState(index), None)
+        storage.save_snap(snapshot := SnapshotData(index, b"next state"))
+        storage.release(snapshot)
+
+
+@pytest.mark.parametrize("saves", [0, 2])
+def test_a_storage_without_snapshots_can_be_erased_to_its_start(backend, saves):
+    with wal.open_storage(backend(), b"node")[0] as storage:
+        fill(storage, saves)
+        storage.reset(1, erase=True)
+        assert not holders(backend())
+    storage, recovered = wal.open_storage(backend())
+    with storage:
+        assert (recovered.metadata, recovered.entries, recovered.state) == (b"node", [], CommitState(saves))
+        assert storage.save(None, [Entry(NEXT)]) == range(1, 2)
+
+
+def test_a_store_that_refuses_to_delete_fails_the_erasing_but_not_the_log():
+    class Refusing(FailingStore):
+        refuses = False
+
+        def before(self, request, number):
+            if self.refuses and request == "delete":
+                raise wal.StoreRefusedError("no permission")
+
+    with wal.open_storage(store := Refusing())[0] as storage:
+        fill(storage, 3)
+        store.refuses = True
+        with pytest.raises(wal.StoreRefusedError, match=r"no permission.*was reset.*Save no entry"):
+            erase(storage)
+        assert storage.first_index == 4
+        store.refuses = False
+        erase(storage)
+        assert not holders(store)
+
+
+def test_a_memory_storage_accepts_the_same_call():
+    memory = wal.MemoryStorage()
+    memory.append([Entry(1, SECRET)])
+    memory.reset(5, erase=True)
+    assert (memory.first_index, memory.entries()) == (5, [])
+
+
+def test_asyncio_erases_in_the_order_of_the_calls(backend):
+    async def main():
+        async with (await wal.aio.open_storage(backend()))[0] as log:
+            calls = log.save(None, [Entry(NEXT, SECRET)]), log.reset(9, erase=True), log.save(None, [Entry(NEXT)])
+            assert await asyncio.gather(*calls) == [range(1, 2), None, range(9, 10)]
+            assert (holders(backend()), await log.entries()) == ([], [Entry(9)])
+
+    asyncio.run(main())
+
+
+def test_asyncio_still_calls_a_reset_that_knows_nothing_of_erasing(path):
+    class Own(wal.WAL):
+        def reset(self, next_index):
+            super().reset(next_index + 1)
+
+    async def main():
+        async with wal.aio.AsyncWAL.create(path, fs=UNSYNCED) as log:
+            log.log.__class__ = Own
+            await log.reset(5)
+            assert log.first_index == 6
+
+    asyncio.run(main())
