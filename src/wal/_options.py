@@ -4,10 +4,17 @@
 from __future__ import annotations
 
 import operator
+import time
 from collections.abc import Callable
-from typing import Any
+from typing import Any, TypeVar
 
 from ._errors import CompactedError, UnavailableError
+
+_T = TypeVar("_T")
+
+READ_RETRIES = 20
+READ_PAUSE_S = 0.001
+"""The thread that has dropped entries may need a moment to publish the new bounds."""
 
 
 def flag(name: str, value: object, *, default: bool) -> bool:
@@ -43,6 +50,29 @@ def default_range(
     if lo is None:
         lo = first_index() if hi is None else min(first_index(), hi)
     return lo, max(last_index() + 1, lo) if hi is None else hi
+
+
+def read_range(
+    read: Callable[[int, int, int | None], _T],
+    lo: int | None,
+    hi: int | None,
+    max_size: int | None,
+    first_index: Callable[[], int],
+    last_index: Callable[[], int],
+) -> _T:
+    """Read the ``default_range`` of a log. Start over if entries were dropped at a bound that the caller left open."""
+    for _ in range(READ_RETRIES):
+        start, stop = default_range(lo, hi, first_index, last_index)
+        try:
+            return read(start, stop, max_size)
+        except CompactedError:
+            if lo is not None or start == hi:
+                raise
+        except UnavailableError:
+            if hi is not None or stop == lo:
+                raise
+        time.sleep(READ_PAUSE_S)
+    return read(*default_range(lo, hi, first_index, last_index), max_size)
 
 
 def check_range(lo: int, hi: int, first: int, last: int) -> None:

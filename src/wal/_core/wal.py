@@ -19,7 +19,7 @@ from typing import Any, Unpack
 from .._codec.messages import warn_caller
 from .._disk.ownership import Closing, Uncopyable
 from .._locations import local_path
-from .._options import default_range, flag, integer
+from .._options import flag, integer, read_range
 from .backend import Backend
 from .engine.commit import PendingSave
 from .engine.locks import wait_for_owner
@@ -289,12 +289,14 @@ class WAL(Uncopyable, Closing, Storage[EntryT, StateT]):
             max_size: A limit on the total ``size()`` of the entries, in bytes. The first entry is always returned.
 
         Raises:
-            CompactedError: Entry ``lo`` was purged or truncated.
+            CompactedError: Entry ``lo`` was purged or truncated. If that happens to the default ``lo`` during the call,
+                reading starts over a few times.
             UnavailableError: Entry ``hi - 1`` is past the end of the log.
             CorruptionError: The log is damaged.
         """
         if lo is None or hi is None:
-            lo, hi = default_range(lo, hi, lambda: self.first_index, lambda: self._commits.state.last_entry)
+            read = partial(self._commits.call, self._backend.entries)
+            return read_range(read, lo, hi, max_size, lambda: self.first_index, lambda: self._commits.state.last_entry)
         return self._commits.call(self._backend.entries, lo, hi, max_size)
 
     @property

@@ -17,7 +17,7 @@ from .._deprecation import legacy
 from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._errors import TornWriteError
 from .._locations import local_path
-from .._options import default_range
+from .._options import read_range
 from .._times import Duration
 from .follower import Follower
 from .record_stream import RecordStream
@@ -127,8 +127,7 @@ class WALReader(Generic[EntryT, StateT]):
 
         The first call scans the log to index it; later calls scan only what was written since. Thread-safe.
         """
-        lo, hi = default_range(lo, hi, lambda: self.first_index, lambda: self.last_index)
-        return self._entries.entries(lo, hi, max_size)
+        return read_range(self._entries.entries, lo, hi, max_size, lambda: self.first_index, lambda: self.last_index)
 
     def __repr__(self) -> str:
         return f"<WALReader {str(self.path)!r}>"
