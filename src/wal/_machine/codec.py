@@ -23,6 +23,7 @@ from .._errors import RecordTypeError
 from .changes import changed_fields, has_same_fields
 from .objects import class_defaults, find_shared, set_defaults
 from .plain import decode_plain, reconcile
+from .remedies import explain_change, explain_failure, explain_sharing
 
 S = TypeVar("S")
 
@@ -157,12 +158,13 @@ class StateCodec(Generic[S]):
             shared = None if difference else find_shared(state)
         except Exception as error:
             raise_interrupt(error)
-            raise RecordTypeError(f"the state cannot be stored: {error}") from error
+            raise RecordTypeError(
+                f"the state cannot be stored: {explain_failure(state, error, self._encode)}"
+            ) from error
         if shared is not None:
-            reason = "is referenced twice, and would be restored as two objects. Store it once and refer to it by key"
-            raise RecordTypeError(f"the state cannot be stored: {shared!r:.200} {reason}")
+            raise RecordTypeError(f"the state cannot be stored: {explain_sharing(state, shared)}")
         if difference:
-            raise RecordTypeError(f"the state cannot be stored: {difference.explain(state)}")
+            raise RecordTypeError(f"the state cannot be stored: {explain_change(state, difference)}")
         return data
 
 
