@@ -43,6 +43,11 @@ def integer(name: str, value: Any, *, minimum: int | None = None) -> int:
     return number
 
 
+def clamp_stop(stop: Any, end: int) -> int:
+    """Return the index before which a read stops, if the log ends before ``end``."""
+    return end if stop is None or (isinstance(stop, float) and stop >= end) else min(integer("stop", stop), end)
+
+
 def default_range(
     lo: int | None, hi: int | None, first_index: Callable[[], int], last_index: Callable[[], int]
 ) -> tuple[int, int]:

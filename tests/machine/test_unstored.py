@@ -138,7 +138,8 @@ def test_an_upgrade_does_not_lose_an_underscore_attribute(tmp_path, codec):
 def test_verify_sees_an_underscore_attribute(tmp_path):
     with machine(tmp_path, remember, Counter()) as opened:
         opened.update(1)
-        opened.verify()
+        with pytest.warns(RuntimeWarning, match="can have no snapshot"):
+            opened.verify()
         opened.state._seen = 5
         with pytest.raises(wal.WALError, match="_seen"):
             opened.verify()

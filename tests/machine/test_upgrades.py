@@ -126,3 +126,57 @@ def test_wrong_upgrades_are_refused_before_anything_is_created(path, upgrades):
     with pytest.raises((TypeError, ValueError), match="upgrades"):
         wal.StateMachine(path, careless, Shop(), version=2, upgrades=upgrades)
     assert not path.exists()
+
+
+def skipped(caplog):
+    return [record.getMessage() for record in caplog.records if record.wal_event == "upgrade_skipped"]
+
+
+def test_an_upgrade_without_a_snapshot_to_convert_is_logged_once_for_each_opening(shops, caplog):
+    options = {"version": 2, "upgrades": {1: from_1}}
+    shops.stored(ring_up, Till(), **options)
+    assert not skipped(caplog)  # there are no events
+    with shops(version=1) as shop:
+        shop.update(order())
+    with shops(ring_up, Till(), **options) as till:
+        till.verify()
+        assert till.state == Till(1000)
+        till.snapshot()
+    shops.stored(ring_up, Till(), **options)
+    [message] = skipped(caplog)
+    assert "there is no snapshot of version 1" in message and "harmless if" in message
+
+
+def test_a_version_that_was_passed_over_is_named(shops, caplog):
+    first_version(shops)
+    with shops(ring_up, Till(), version=2, upgrades={1: from_1}) as till:
+        till.update(order())
+    shops.stored(ring_up, Till(), version=3)
+    assert not skipped(caplog)  # an upgrade was used, and then none was given
+    shops.stored(ring_up, Till(), version=3, upgrades={2: dict})
+    [message] = skipped(caplog)
+    assert "no function for the snapshot of version 1" in message
+
+
+def test_a_rebuild_exposes_an_upgrade_that_disagrees_with_apply(shops):
+    first_version(shops)
+    with shops(ring_up, Till(), version=2, upgrades={1: from_1}) as till:
+        till.verify()
+        with pytest.raises(wal.WALError, match=r"Till.mills .* 4000, not as 40\. An upgrade .* corrected .* lost"):
+            till.verify(rebuild=True)
+        assert till.state == Till(40)
+    with shops(ring_up, Till(), version=2, upgrades={1: lambda old: Till(1000 * old["orders"])}) as till:
+        till.update(order())
+        till.verify(rebuild=True)
+
+
+def test_a_replaced_owner_cannot_save_a_snapshot(remote_shops):
+    first_version(remote_shops)
+    options = {"version": 2, "upgrades": {1: from_1}}
+    with remote_shops(version=1) as old:
+        old.update(order())
+        with remote_shops(ring_up, Till(), **options) as till:
+            with pytest.raises(wal.FencedError):
+                old.snapshot()
+            assert till.state == Till(1040)
+    assert remote_shops.stored(ring_up, Till(), **options) == Till(1040)

@@ -119,7 +119,7 @@ HOLDERS = {
     "set": lambda cents: {*map(Account, cents)},
     "frozenset": lambda cents: frozenset(map(Slotted, cents)),
     "mixed set": lambda cents: {"text", Decimal(1), *((1, Account(each)) for each in cents)},
-    "set of sets": lambda cents: {frozenset([Member(each)]) for each in cents},
+    "set of sets": lambda cents: {frozenset([Member(each), 0, 8]) for each in cents},
     "keys": lambda cents: dict.fromkeys(map(Account, cents), 1),
     "namespace": lambda cents: SimpleNamespace(accounts=[*map(Account, cents)]),
     "cycles": lambda cents: with_references(Account, cents),
@@ -200,3 +200,42 @@ def test_a_transaction_that_passes_over_an_early_check_gets_it(shops):
     with shops(apply) as shop, logged() as messages:
         shop.transact(place, 1, 1, 1)
     assert "cannot save a snapshot" in messages[0]
+
+
+def test_a_rebuild_exposes_what_a_snapshot_has_made_permanent(shops):
+    with shops() as shop:
+        shop.verify(rebuild=True)
+        shop.update(order())
+        shop.verify(rebuild=True)
+        shop.state.orders = 7
+        shop.snapshot()
+        shop.verify()
+        with pytest.raises(wal.WALError, match=r"a replay of all events would give another state: Shop\.orders"):
+            shop.verify(rebuild=True)
+
+
+def test_a_rebuild_says_that_events_were_removed(shops, small_segments):
+    with shops(keep_events=False) as shop:
+        for _ in range(8):
+            shop.update(order(1, "ada" * 1000))
+            shop.snapshot()
+        shop.verify()
+        with pytest.raises(wal.CompactedError, match="old events were removed"):
+            shop.verify(rebuild=True)
+
+
+@dataclass
+class Meter:
+    level: float = 0.0
+
+
+@pytest.mark.parametrize(
+    ("initial", "apply", "options"),
+    [(Meter(), lambda meter, _: Meter(1), {}), ({}, lambda state, _: {"pair": (1, 2)}, {"state_codec": json})],
+)
+def test_what_a_snapshot_converts_is_no_difference_from_a_rebuild(memory, initial, apply, options):
+    with wal.StateMachine(memory, apply, initial, **options) as machine:
+        machine.update(b"")
+        machine.snapshot()
+    with wal.StateMachine(memory, apply, initial, **options) as machine:
+        machine.verify(rebuild=True)

@@ -138,6 +138,11 @@ class InLoop:
 
         return asyncio.run_coroutine_threadsafe(call(), self.loop).result(HANG)
 
+    def events(self, *arguments, **options):
+        events = self.machine.events(*arguments, **options)
+        while (pair := self.run(anext, events, None)) is not None:
+            yield pair
+
     def __getattr__(self, name):
         found = getattr(self.machine, name)
         return (lambda *args, **kwargs: self.run(found, *args, **kwargs)) if callable(found) else found
@@ -146,6 +151,7 @@ class InLoop:
         if not self.loop.is_closed():
             try:
                 self.run(self.machine.close)
+                self.run(self.loop.shutdown_asyncgens)
             finally:
                 self.loop.call_soon_threadsafe(self.loop.stop)
                 self.thread.join()

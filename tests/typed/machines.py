@@ -52,10 +52,19 @@ def blocking(path: Path) -> None:
         assert_type(hall.update(Cancel(wal.NEXT)), int)
         assert_type(hall.transact(book, "A7", twice=True), list[int])
         assert_type(hall.transact(lambda tx: tx.state.taken), int)
+        assert_type(next(hall.events(1, 2)), tuple[int, Book | Cancel])
         hall.transact(book, 7)  # type: ignore[arg-type]
         hall.transact(book)  # type: ignore[call-arg]
         hall.transact(of_another_machine)  # type: ignore[arg-type]
         hall.update("A7")  # type: ignore[arg-type]
+
+
+def on_values(path: Path) -> None:
+    def add(total: int, amount: int) -> int:
+        return total + amount
+
+    with wal.StateMachine(path, add, 0, codec=wal.JSON(int), background_snapshots=True) as total:
+        assert_type(next(total.events()), tuple[int, int])
 
 
 async def in_asyncio(path: Path) -> None:
@@ -64,7 +73,9 @@ async def in_asyncio(path: Path) -> None:
         assert_type(await hall.update(Book(wal.NEXT, "A8")), int)
         assert_type(await hall.transact(book, "A7", twice=True), list[int])
         await hall.transact(book, "A7", thrice=True)  # type: ignore[call-arg]
-        await hall.verify()
+        await hall.verify(rebuild=True)
+        async for pair in hall.events():
+            assert_type(pair, tuple[int, Book | Cancel])
         await hall.update("A7")  # type: ignore[arg-type]
     assert_type(
         await wal.aio.StateMachine(path, apply, Hall(), registry=REGISTRY), wal.aio.StateMachine[Hall, Book | Cancel]

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future as Job
 from contextlib import suppress
 from contextvars import copy_context
@@ -23,6 +23,7 @@ from typing import Any, TypeVar
 from .._calls import Calls, find_interrupt
 from .._errors import WALFailedError
 from .._machine.core import Answer, Core
+from .._machine.events import Page
 from .._machine.snapshots import Capture
 from .batcher import Batcher, wait_for
 from .turns import Start, Turns
@@ -169,13 +170,32 @@ class Driver:
         if pending is not None and (not pending.done or self.core.events.commits.failure is not None):
             await self._answers.add(Answer(None, None, pending))
 
-    async def verify(self) -> None:
-        await self._enter_with_state(self._start_verifying)
+    async def verify(self, rebuild: bool) -> str | None:
+        warning: str | None = await self._enter_with_state(partial(self._start_verifying, rebuild))
+        return warning
 
-    def _start_verifying(self) -> asyncio.Future[None]:
+    def _start_verifying(self, rebuild: bool) -> asyncio.Future[str | None]:
         self.core.check_outside_transaction()  # an eager task can start there
         self._check_usable()
-        return result_of(self._pause(self.core.verify))
+        return result_of(self._pause(partial(self.core.verify, rebuild)))
+
+    # ----------------------------------------------------------------------------------------------- history
+
+    async def read_page(self, pages: Iterator[Page]) -> Page | None:
+        """Return the next page, decoded. Unless the codec is thread-safe, nothing else uses it meanwhile."""
+        self.core.check_outside_transaction()  # an eager task can start there
+        self.writer.check()
+        if self._in_background:
+            return await asyncio.to_thread(lambda: _decode(next(pages, None)))
+        if self.core.events.decodes_in_read:
+            return await self._in_pause(lambda: _decode(next(pages, None)))
+        page = await asyncio.to_thread(next, pages, None)
+        return None if page is None else await self._in_pause(lambda: _decode(page))
+
+    async def _in_pause(self, work: Callable[[], T]) -> T:
+        self.writer.check()
+        result: T = await self._turns.enter(lambda: result_of(self._pause(work)))
+        return result
 
     # --------------------------------------------------------------------------------------------- snapshots
 
@@ -248,6 +268,23 @@ class Driver:
         self._answers.flush()
         self.writer.start_closing()
         return _nothing()
+
+
+def _decode(page: Page | None) -> Page | None:
+    """Decode a page now. If an event cannot be decoded, the error still follows the events before it."""
+    if page is None:
+        return None
+    events: list[tuple[int, Any]] = []
+    try:
+        events.extend(page)
+    except Exception as error:
+        return _raise_after(events, error)
+    return events
+
+
+def _raise_after(page: Page, error: Exception) -> Page:
+    yield from page
+    raise error
 
 
 def _nothing() -> asyncio.Future[None]:

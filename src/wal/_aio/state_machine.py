@@ -4,16 +4,18 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine
+from collections.abc import AsyncIterator, Callable, Coroutine
 from contextvars import copy_context
 from functools import partial
 from pathlib import Path
 from typing import Any, Concatenate, Generic, Self, Unpack
 
 from .._codec.codec import Codec, Serializer
+from .._codec.messages import warn_caller
 from .._core.records import RecordRegistry
 from .._machine import machine as blocking
 from .._machine.core import Answer, check_function
+from .._machine.history import read_history
 from .._machine.machine import E, MachineOptions, P, S, T
 from .._machine.transaction import Transaction
 from .._options import flag
@@ -127,9 +129,24 @@ class StateMachine(Openable, Generic[S, E]):
         """Wait until all updates so far are durable. See ``wal.StateMachine.update`` for the errors."""
         await self._get().sync()
 
-    async def verify(self) -> None:
+    async def events(self, start: int | None = None, stop: int | None = None) -> AsyncIterator[tuple[int, E]]:
+        """
+        Yield durable ``(index, event)`` pairs in order, for ``async for``. See ``wal.StateMachine.events``.
+
+        Threads read and decode them. Without ``background_snapshots``, transactions wait while a page is decoded.
+        """
+        driver = self._get()
+        pages = read_history(driver.core.events, start, stop)
+        while (page := await driver.read_page(pages)) is not None:
+            for index, event in page:
+                yield index, event
+                if index + 1 == stop:  # a thread need not find out that there are no more
+                    return
+
+    async def verify(self, *, rebuild: bool = False) -> None:
         """Raise unless a restart would give this state, which a thread computes. See ``wal.StateMachine.verify``."""
-        await self._get().verify()
+        if warning := await self._get().verify(flag("rebuild", rebuild, default=False)):
+            warn_caller(warning)
 
     async def snapshot(self) -> None:
         """Save a snapshot now, unless there has been no event since the last one. See ``wal.StateMachine.snapshot``."""

@@ -133,7 +133,7 @@ def _attributes(value: Any) -> dict[str, Any]:
 
 def _simple_parts(member: Any) -> frozenset[tuple[str, Any]]:
     """Return the numbers and strings directly in a member of a set. Only those that agree in them need comparing."""
-    found = _parts(member) or _attributes(member)
+    found = {} if isinstance(member, frozenset) else _parts(member) or _attributes(member)
     return frozenset((step, each) for step, each in found.items() if type(each) in SIMPLE and each == each)
 
 

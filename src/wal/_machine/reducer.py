@@ -13,7 +13,7 @@ from .._codec.comparison import strict_comparison
 from .._codec.messages import warn_caller
 from .._core.snapshots import SnapshotData
 from .._errors import RecordTypeError, SnapshotNotFoundError, add_context
-from .._logger import log_error
+from .._logger import log_error, log_warning
 from .._options import integer
 from .codec import StateCodec
 from .upgrades import check_upgrades, upgrade
@@ -37,8 +37,8 @@ def _metadata(version: int) -> bytes:
     return b"%b%d" % (VERSION, version)
 
 
-def _version_of(snapshot: SnapshotData) -> str:
-    return snapshot.metadata.removeprefix(VERSION).decode()
+def _version_of(metadata: bytes) -> str:
+    return metadata.removeprefix(VERSION).decode()
 
 
 class WrongResultError(TypeError):
@@ -107,8 +107,8 @@ class Reducer(Generic[S]):
         return new
 
     def replay(self, path: object, starts: Iterable[Start], *, warns: bool = False) -> Replayed[S]:
-        """Compute the state after the events. ``warns``: look for fields that have changed since the snapshot."""
-        snapshot, events = self._choose(path, starts)
+        """Compute the state after the events. ``warns``: of changed fields, and of upgrades that were not used."""
+        (snapshot, events), passed_over = self._choose(path, starts)
         start, data = (snapshot.index, snapshot.data) if snapshot else (0, self._initial)
         subject = f"{path}: the snapshot of the state after event {start}"
         if snapshot and snapshot.metadata in self._upgrades:
@@ -130,7 +130,21 @@ class Reducer(Generic[S]):
                     note += ". It may depend on a lost event. Make apply accept or ignore it"
                 add_context(error, note)
                 raise
+        if warns and self._upgrades and snapshot is None and expected > 1:
+            self._report_skipped_upgrade(path, passed_over)
         return Replayed(state, own_snapshot, len(data))
+
+    def _report_skipped_upgrade(self, path: object, passed_over: list[bytes]) -> None:
+        """This is no ``RuntimeWarning``. As an error, that would come after the previous owner was fenced."""
+        if versions := [*dict.fromkeys(_version_of(each) for each in passed_over if each.startswith(VERSION))]:
+            reason = f"upgrades= has no function for the snapshot of version {' or '.join(versions)}"
+        else:
+            reason = f"there is no snapshot of version {' or '.join(map(_version_of, self._upgrades))}"
+        message = (
+            "no upgrade was called, because %s. All events went through the apply of version %d instead. That is"
+            " harmless if it is right for each of them, as for those that this version has saved"
+        )
+        log_warning("upgrade_skipped", path, message, reason, self._version)
 
     def _decode(self, data: bytes, subject: str, warns: bool) -> S:
         codec = self.state_codec
@@ -149,29 +163,33 @@ class Reducer(Generic[S]):
             return upgrade(self._upgrades[snapshot.metadata], snapshot.data, self.state_codec, self._initial_class)
         except Exception as error:
             raise_interrupt(error)
-            versions = f"from version {_version_of(snapshot)} to {self._version}"
+            versions = f"from version {_version_of(snapshot.metadata)} to {self._version}"
             raise RecordTypeError(f"{subject} cannot be upgraded {versions}: {error!r}") from error
 
-    def _choose(self, path: object, starts: Iterable[Start]) -> Start:
-        """Return the newest snapshot that has this version or can be upgraded, or else the beginning of the log."""
-        others = []
+    def can_load(self, snapshot: SnapshotData) -> bool:
+        """Return whether a snapshot has this version, or can be upgraded."""
+        return snapshot.metadata == self.metadata or snapshot.metadata in self._upgrades
+
+    def _choose(self, path: object, starts: Iterable[Start]) -> tuple[Start, list[bytes]]:
+        """Return the newest snapshot that can be loaded, or else the beginning. Add the metadata of newer ones."""
+        others: list[tuple[SnapshotData, Iterable[tuple[int, Any]]]] = []
         try:
             for snapshot, events in starts:
-                if snapshot is None or snapshot.metadata == self.metadata or snapshot.metadata in self._upgrades:
-                    return snapshot, events
+                if snapshot is None or self.can_load(snapshot):
+                    return (snapshot, events), [other.metadata for other, _ in others]
                 others.append((snapshot, events))
         except SnapshotNotFoundError:
             if not others:
                 raise
         snapshot, events = others[0]
         if snapshot.metadata.startswith(VERSION):
-            found = _version_of(snapshot)
+            found = _version_of(snapshot.metadata)
             problem = f"has version {found}"
             advice = f"Open it with version={found}, or convert the snapshot with upgrades={{{found}: function}}"
         elif self._version or isinstance(self.state_codec, StateCodec):
             problem, advice = "was not saved by a state machine", "Pass version=0 and a state_codec= that reads it"
         else:
-            return snapshot, events
+            return (snapshot, events), []
         raise RecordTypeError(
             f"{path}: the snapshot after event {snapshot.index} {problem}, and the state cannot be rebuilt for version"
             f" {self._version}, because earlier events were removed. {advice}"

@@ -1,11 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Events that are the entries of a storage in a store, where lookups do not reach behind the newest snapshot."""
+"""Events that are the entries of a storage in a store."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, suppress
+from functools import partial
 from itertools import chain, groupby
+from math import inf
 from typing import Any
 
 from .._core.engine.observer import Observer
@@ -13,16 +15,17 @@ from .._core.options import Settings
 from .._core.records import RecordRegistry
 from .._core.snapshots import SnapshotData, log_damage
 from .._errors import CorruptionError
-from .._options import check_range
 from .._remote.store import Store
 from .._remote.values import Extent, StoredValues
+from .._storage.recovered import Recovered
 from .._storage.remote.format import KIND, Marker, find_markers
-from .._storage.remote.recovery import Recovery
 from .._storage.remote.snapshots import PART_BITS, StoredSnapshots
 from .._storage.remote.storage import RemoteStorage, open_remote_storage
 from .._storage.retention import Retention
+from .events import Page
 from .records import RecordEvents, check_hard_state, first_entries_missing, recovered_start
 from .reducer import Reducer, Start
+from .remote_history import BoundedRecovery, RemoteHistory, has_all_entries
 
 
 class RemoteRecordEvents(RecordEvents):
@@ -31,13 +34,24 @@ class RemoteRecordEvents(RecordEvents):
     _storage: RemoteStorage[Any, Any]
     is_remote = True
 
+    def __init__(self, storage: RemoteStorage[Any, Any], recovered: Recovered[Any, Any, Any]) -> None:
+        super().__init__(storage, recovered)
+        self._history = RemoteHistory(storage._values, storage._snapshots, self._registry, storage._backend._entries)
+
+    @property
+    def first_index(self) -> int:
+        return self._history.first_index
+
+    def read(self, start: int, stop: int) -> Iterator[Page]:
+        return self._history.read(start, stop)
+
     def confirm_owner(self) -> None:
         self._storage._values.confirm_owner(self.commits)
 
     def starts(self, last: int) -> Iterator[Start]:
         if self._recovered:
             yield from recovered_start(self._recovered.pop(), last)
-        yield from _find_starts(self._storage._values, self._storage._snapshots, self._registry, last)
+        yield from _find_starts(self._storage._values, self._storage._snapshots, self._history, last)
 
     def _remove_snapshots_before(self, index: int) -> None:
         values, snapshots = self._storage._values, self._storage._snapshots
@@ -46,28 +60,45 @@ class RemoteRecordEvents(RecordEvents):
             snapshots.remove_before(marker.number)
 
 
-class MachineRecovery(Recovery):
-    """Starts with the first entry if no snapshot is intact, since a machine can rebuild its state."""
+class MachineRecovery(BoundedRecovery):
+    """
+    Starts with the first entry if no snapshot is intact, since a machine can rebuild its state.
+
+    If the machine can load the snapshot, this keeps all entries after it, so that each is downloaded once.
+    """
+
+    def __init__(self, reducer: Reducer[Any], *arguments: Any, lazy: bool = False) -> None:
+        self._reducer = reducer
+        super().__init__(*arguments, lazy=lazy)
 
     def _find_snapshot(
         self, values: StoredValues, extent: Extent, snapshots: StoredSnapshots
     ) -> tuple[Marker, SnapshotData | None]:
         try:
-            return super()._find_snapshot(values, extent, snapshots)
+            marker, snapshot = super()._find_snapshot(values, extent, snapshots)
         except CorruptionError:
-            if not _has_all_entries(values, extent):
+            if not has_all_entries(extent, [*find_markers(values, extent)]):
                 raise
             for error in self._skipped:
                 log_damage(error)
             return Marker(), None
+        if snapshot is not None and self._reducer.can_load(snapshot):
+            self._bytes_left = inf
+        return marker, snapshot
 
 
 def open_records(
-    undo: ExitStack, store: Store, registry: RecordRegistry[Any, Any], keep: Retention | None, observer: Observer | None
+    undo: ExitStack,
+    reducer: Reducer[Any],
+    store: Store,
+    registry: RecordRegistry[Any, Any],
+    keep: Retention | None,
+    observer: Observer | None,
 ) -> RemoteRecordEvents:
-    """Take over a storage. Reading it lazily would fetch each entry twice."""
+    """Take over a storage."""
+    recover = partial(MachineRecovery, reducer)
     storage, recovered = open_remote_storage(
-        store, b"", registry.copy(), keep, Settings(observer=observer), lazy=False, recover=MachineRecovery
+        store, b"", registry.copy(), keep, Settings(observer=observer), lazy=False, recover=recover
     )
     return RemoteRecordEvents(undo.enter_context(storage), recovered)
 
@@ -76,37 +107,24 @@ def rehearse_records(reducer: Reducer[Any], store: Store, registry: RecordRegist
     """Replay a storage without taking it over."""
     with closing(StoredValues(store, [KIND])) as values:
         snapshots = StoredSnapshots(store, values)
-        recovery = MachineRecovery(values, values.look(), snapshots, registry)
+        recovery = MachineRecovery(reducer, values, values.look(), snapshots, registry)
         recovered, last = recovery.recovered(), recovery.log_state.last_index
         check_hard_state(path := values.objects.path.parent, registry, recovery.log_state)
-        reducer.replay(path, chain(recovered_start(recovered, last), _find_starts(values, snapshots, registry, last)))
-
-
-def _has_all_entries(values: StoredValues, extent: Extent) -> bool:
-    has_restarted = any(marker.has_restarted for marker in find_markers(values, extent))
-    return not has_restarted and extent.first_index <= 1 and Marker.of(extent).first_entry <= 1
+        history = RemoteHistory(values, snapshots, registry, recovery.index)
+        reducer.replay(path, chain(recovered_start(recovered, last), _find_starts(values, snapshots, history, last)))
 
 
 def _find_starts(
-    values: StoredValues, snapshots: StoredSnapshots, registry: RecordRegistry[Any, Any], last: int
+    values: StoredValues, snapshots: StoredSnapshots, history: RemoteHistory, last: int
 ) -> Iterator[Start]:
-    def read(marker: Marker) -> Iterator[tuple[int, Any]]:
-        class FromMarker(Recovery):
-            def _find_snapshot(self, *_: object) -> tuple[Marker, None]:
-                return marker, None
-
-        first = marker.last_entry + 1
-        if first <= last:
-            # A later object can replace entries, so all are read first. Reading lazily would fetch each one twice.
-            recovery = FromMarker(values, extent, snapshots, registry)
-            check_range(first, last + 1, recovery.index.first_index, recovery.index.last_index)
-            yield from zip(range(first, last + 1), recovery.entries, strict=False)
+    def read_after(index: int) -> Iterator[tuple[int, Any]]:
+        return chain.from_iterable(history.read(index + 1, last + 1))
 
     extent = values.extent()
-    for _, same_index in groupby(find_markers(values, extent), lambda marker: marker.last_entry):
+    for index, same_index in groupby(find_markers(values, extent), lambda marker: marker.last_entry):
         marker = next(same_index)  # it has replaced the others, and is the one that a release keeps
         with suppress(CorruptionError, FileNotFoundError):
-            yield snapshots._read_at(marker.number << PART_BITS, index=marker.last_entry), read(marker)
-    if not _has_all_entries(values, extent):
+            yield snapshots._read_at(marker.number << PART_BITS, index=index), read_after(index)
+    if not has_all_entries(extent, [*find_markers(values, extent)]):
         raise first_entries_missing(values.objects.path.parent)
-    yield None, read(Marker())
+    yield None, read_after(0)

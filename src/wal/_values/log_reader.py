@@ -18,7 +18,7 @@ from .._disk.clock import monotonic
 from .._disk.ownership import Closing
 from .._disk.watch import Watch
 from .._errors import CompactedError, UnavailableError, WALClosedError, add_context
-from .._options import integer
+from .._options import clamp_stop, integer
 from .._readers.value_cursor import ValueCursor
 from .._times import Duration, Time, timeout, timestamp
 from .protocols import Source
@@ -220,8 +220,7 @@ class LogReader(Closing, Generic[V]):
 
     def _end_before(self, stop: int | None) -> int:
         """Return the index at which a read ends."""
-        end = self.last_index + 1
-        return end if stop is None or (isinstance(stop, float) and stop >= end) else min(integer("stop", stop), end)
+        return clamp_stop(stop, self.last_index + 1)
 
     def _cursor(self, start: int | None) -> ValueCursor:
         if start is not None:

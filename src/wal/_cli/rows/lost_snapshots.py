@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from ..._core.segment.batch import STATE_MACHINE
 from ..._errors import CompactedError, CorruptionError
-from ..._machine.remote_records import _has_all_entries
+from ..._machine.remote_history import has_all_entries
 from ..._remote.values import StoredValues
 from ..._storage.log_start import LogStart
 from ..._storage.remote.format import find_markers
@@ -42,7 +42,7 @@ def find_storage_loss(values: StoredValues, snapshots: StoredSnapshots) -> Snaps
             if any(snapshots.is_intact(older.number) for older in markers):
                 return None
             error = CorruptionError(snapshots.path, 0, f"snapshot {newest.last_entry} is missing")
-            loss = SnapshotLoss(error, _has_all_entries(values, extent))
+            loss = SnapshotLoss(error, has_all_entries(extent, [*find_markers(values, extent)]))
         before, extent = extent, values.look()
         if loss and (extent.note, extent.start) == (before.note, before.start):  # otherwise it was just released
             return loss

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from itertools import chain
 from typing import Any
 
 from ..._core.lookup.entries import limited
@@ -66,7 +67,8 @@ class RemoteEntries:
                 generation = self._generation
                 check_range(lo, hi, self.first_index, self.last_index)
             try:
-                entries = limited(self._iterate(lo, hi), max_size)
+                runs = self.runs(lo, hi, remember=True)
+                entries = limited(chain.from_iterable(entries for _, entries in runs), max_size)
             except (CompactedError, CorruptionError):
                 if generation == self._generation:
                     self._values.look()  # raises FencedError if a new owner has deleted the object
@@ -75,9 +77,14 @@ class RemoteEntries:
                 if generation == self._generation:
                     return entries
 
-    def _iterate(self, lo: int, hi: int) -> Iterator[Any]:
+    def runs(self, lo: int, hi: int, *, remember: bool = False) -> Iterator[tuple[range, Iterator[Any]]]:
+        """
+        Yield the indexes and the entries of a range, one object at a time. No entry may be replaced meanwhile.
+
+        With ``remember``, the last object stays in memory for the next call.
+        """
         stream: Iterator[LogObject] = iter(())
-        reads, (number, records), unmarshal = 0, self._cached, self._codec.unmarshal
+        reads, (number, records) = 0, self._cached
         while lo < hi:
             with self._lock:
                 check_range(lo, hi, self.first_index, self.last_index)
@@ -88,14 +95,20 @@ class RemoteEntries:
                     stream = self._values.objects.objects(number)
                 found = next((each for each in stream if each.number == number and not each.fence), None)
                 records = unpack((found or self._values.read(number)).records).values
-                self._cached = number, records
-            stop, shift = min(following or hi, hi), run.offset - run.first_index
-            for position in range(lo + shift, stop + shift):
-                data = records[position][1:]
-                try:
-                    entry = unmarshal(data)
-                except Exception as error:
-                    path, offset = self._values.objects.path / str(number), sum(map(len, records[:position]))
-                    raise decode_error(self._codec, data, path, offset, error, position - shift) from error
-                yield entry
-            lo = stop
+                if remember:
+                    self._cached = number, records
+            indexes = range(lo, min(following or hi, hi))
+            yield indexes, self._decode(number, records, indexes, run.offset - run.first_index)
+            lo = indexes.stop
+
+    def _decode(self, number: int, records: Sequence[bytes], indexes: range, shift: int) -> Iterator[Any]:
+        """Yield entries from the records of an object, where the position of each is its index plus ``shift``."""
+        unmarshal = self._codec.unmarshal
+        for index in indexes:
+            data = records[index + shift][1:]
+            try:
+                entry = unmarshal(data)
+            except Exception as error:
+                path, offset = self._values.objects.path / str(number), sum(map(len, records[: index + shift]))
+                raise decode_error(self._codec, data, path, offset, error, index) from error
+            yield entry

@@ -10,8 +10,8 @@ A snapshot is one object, or several if it is large. Their numbers come from its
 
 The one with the end is created last. So a snapshot is complete or not there.
 
-An owner that was replaced may still save a snapshot. In a ``wal.StateMachine``, that is harmless: all events in it were
-durable, so it is as good as one of the new owner. A storage numbers its snapshots, and its log says which ones count.
+The store does not keep a replaced owner from saving a snapshot. A storage numbers its snapshots, and its log says which
+ones count. A ``wal.StateMachine`` on values confirms that it is still the owner.
 """
 
 from __future__ import annotations

@@ -113,7 +113,7 @@ def open_remote_storage(
     settings: Settings,
     *,
     lazy: bool,
-    recover: type[Recovery] = Recovery,
+    recover: Callable[..., Recovery] = Recovery,
 ) -> tuple[RemoteStorage[Any, Any], Recovered[Any, Any, Any]]:
     """Take over the storage in a store, or create it. See ``wal.open_storage``."""
     try:

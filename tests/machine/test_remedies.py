@@ -1,0 +1,88 @@
+"""A state that can have no snapshot is reported by ``verify``, with the field and the remedy."""
+
+import pickle
+import re
+from collections import Counter
+from dataclasses import dataclass, field
+from datetime import datetime, timedelta, timezone
+from typing import Any
+
+import pytest
+
+import wal
+from support.shops import careless, order
+
+
+@dataclass
+class Booking:
+    guest: str
+
+
+@dataclass
+class Hall:
+    at: datetime | None = None
+    counts: dict[str, int] = field(default_factory=dict)
+    notes: Any = None
+
+
+def twice(hall):
+    hall.notes = [hall.counts]
+
+
+def cycle(hall):
+    hall.notes = []
+    hall.notes.append(hall.notes)
+
+
+LOCAL = datetime(2026, 1, 1, tzinfo=timezone(timedelta(hours=1)))
+CASES = [
+    ({}, lambda seats: seats.update(A1=Booking("ada")), r"dict\['A1'\] .* annotated field of a dataclass"),
+    ([], lambda seats: seats.append((1, 2)), r"list\[0\] .* annotated field of a dataclass"),
+    (Hall(), lambda hall: setattr(hall, "at", LOCAL), r"Hall\.at .* Convert it to UTC"),
+    (Hall(), lambda hall: setattr(hall, "counts", Counter("a")), r"Hall\.counts .* Use a plain dict"),
+    (Hall(), lambda hall: setattr(hall, "notes", {1}), r"Hall\.notes .* annotation of that field"),
+    (Hall(), lambda hall: hall.counts.update(a="b"), r"\$\.counts.* annotation of that field"),
+    (Hall(), lambda hall: hall.counts.update(a=2**70), r"at Hall\.counts\['a'\]\. .*state_codec="),
+    (Hall(), lambda hall: setattr(hall, "notes", [1, 1j]), r"at Hall\.notes\[1\]\. Store it as a dataclass"),
+    (Hall(), twice, r"refer to it by key. It is at Hall\.counts and Hall\.notes\[0\]"),
+]
+
+
+@pytest.mark.parametrize(("initial", "change", "message"), CASES)
+@pytest.mark.parametrize("rebuild", [False, True])
+def test_the_warning_and_the_logged_error_name_the_field_and_the_remedy(
+    memory, caplog, initial, change, message, rebuild
+):
+    with wal.StateMachine(memory, lambda state, _: change(state), initial) as machine:
+        machine.update(b"")
+        assert re.search(message, caplog.text)
+        with pytest.warns(RuntimeWarning, match=f"can have no snapshot.*{message}"):
+            machine.verify(rebuild=rebuild)
+        with pytest.raises(wal.RecordTypeError, match=message):
+            machine.snapshot()
+
+
+def test_a_cycle_is_explained_too(memory):
+    with wal.StateMachine(memory, lambda hall, _: cycle(hall), Hall()) as machine:
+        machine.update(b"")
+        with pytest.raises(wal.RecordTypeError, match="without cycles"):
+            machine.snapshot()
+
+
+def test_every_form_warns_its_caller_also_for_a_large_state(shops):
+    def apply(shop, event):
+        careless(shop, event)
+        shop.balances = Counter(shop.balances)
+
+    with shops(apply) as shop:
+        shop.update(order(1, "a" * 1_100_000))
+        with pytest.warns(RuntimeWarning, match="can have no snapshot") as warned:
+            shop.verify()
+    assert warned[0].filename.endswith(("test_remedies.py", "shops.py"))
+
+
+def test_a_state_that_its_own_codec_refuses_is_a_warning(memory):
+    with wal.StateMachine(memory, lambda state, _: [lambda: 1], [], state_codec=pickle) as machine:
+        machine.update(b"")
+        with pytest.warns(RuntimeWarning, match="can have no snapshot"):
+            machine.verify()
