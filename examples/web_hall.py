@@ -33,10 +33,12 @@ class Cancel(wal.JSONRecord, wal.LogEntry, BaseModel):
 class Hall(BaseModel):
     guests: dict[str, str] = {}  # by seat
     requests: dict[str, Book] = {}  # by idempotency key
+    history: dict[str, list[int]] = {}  # the indexes of each seat's entries
 
 
 def apply(hall: Hall, entry: Book | Cancel) -> None:
     """Carry out a decision. The transactions below have checked it, so this never raises."""
+    hall.history.setdefault(entry.seat, []).append(entry.index)
     if isinstance(entry, Book):
         hall.guests[entry.seat] = entry.guest
         if entry.key is not None:
@@ -68,7 +70,7 @@ def cancel_seat(tx: Transaction, seat: str) -> None:
 
 REGISTRY = wal.RecordRegistry(entry=Book | Cancel)
 # In a graceful reload, the new worker waits while the old one finishes its requests.
-hall = wal.aio.StateMachine(os.getenv("HALL", "hall"), apply, Hall(), registry=REGISTRY, version=1, lock_timeout_s=30)
+hall = wal.aio.StateMachine(os.getenv("HALL", "hall"), apply, Hall(), registry=REGISTRY, version=2, lock_timeout_s=30)
 
 
 @asynccontextmanager
@@ -97,3 +99,11 @@ async def cancel(seat: str) -> None:
 @app.get("/seats")
 async def seats() -> dict[str, str]:
     return await hall.transact(lambda tx: dict(tx.state.guests))
+
+
+@app.get("/seats/{seat}/history")
+async def history(seat: str) -> list[dict[str, int | str | None]]:
+    """Return each booking of a seat, and each cancellation, which has no guest."""
+    indexes = await hall.transact(lambda tx: list(tx.state.history.get(seat, [])))
+    entries = [entry for index in indexes async for _, entry in hall.events(index, index + 1)]
+    return [{"index": entry.index, "guest": entry.guest if isinstance(entry, Book) else None} for entry in entries]

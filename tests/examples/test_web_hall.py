@@ -34,7 +34,7 @@ SECOND_VERSION = edited(
     ("Hall()", "Theater()"),
     ("Transaction[Hall", "Transaction[Theater"),
     (".guests", ".holders"),
-    ("version=1", "version=2"),
+    ("version=2", "version=3"),
 )
 
 SLOW_REQUEST = """
@@ -101,7 +101,7 @@ def test_a_kill_loses_no_confirmed_booking(serve):
             if number == 60:
                 server.process.kill()
 
-    often = edited(("version=1", "version=1, snapshot_every=7"))
+    often = edited(("version=2", "version=2, snapshot_every=7"))
     with serve(often) as server, ThreadPoolExecutor(8) as pool:
         list(pool.map(book, range(300)))
     assert 50 < len(set(confirmed.values())) == len(confirmed) < 300
@@ -125,8 +125,12 @@ def test_a_second_version_and_a_rollback_keep_all_bookings(serve, tmp_path):
             assert server.book("B").is_success
             assert server.client.delete("/seats/B").is_success
             expected[f"A{number}"] = "ada"
+            history = server.client.get("/seats/B/history").json()
+            assert [each["guest"] for each in history] == ["ada", None] * (number + 1)
+            assert [each["index"] for each in history[:2]] == [2, 3]
+            assert server.client.get("/seats/Z/history").json() == []
             server.stop()
-        assert wal.Snapshotter(tmp_path / "hall").load().metadata.endswith(b" 2" if number == 1 else b" 1")
+        assert wal.Snapshotter(tmp_path / "hall").load().metadata.endswith(b" 3" if number == 1 else b" 2")
     assert "Warning" not in (tmp_path / "errors.txt").read_text()
 
 
