@@ -3,7 +3,7 @@ What the size of its state costs a ``StateMachine``: CPU per update, pauses, mem
 
 Run ``python -m benchmarks.states`` in ``tests/``. The state is a dict of accounts with three fields, and each update
 changes one account. The log is in memory (``/dev/shm``, where that exists), so that no figure depends on a disk.
-Each row is measured in a process of its own, with default options:
+Each row is measured in a process of its own, with default options apart from ``background_snapshots``:
 
 - One caller updates until two automatic snapshots are stored, or five for the 1,000 objects that are the baseline.
   The CPU time of all threads is divided by the events that those snapshots cover.
@@ -11,6 +11,7 @@ Each row is measured in a process of its own, with default options:
 - Peak memory is the growth of the process up to then, relative to its growth from building the state alone.
 - Opening at that snapshot takes turns with decoding it: by msgspec, or by ``model_validate_json`` for pydantic.
 - With ``--against``, this checkout and another take turns at rebuilding the state from all events of that log.
+  They also take turns at the updates, where the other checkout has its default for ``background_snapshots``.
 """
 
 import argparse
@@ -69,7 +70,13 @@ class BankModel(pydantic.BaseModel):
 
 
 CLASSES = {"dataclass": (Bank, Account), "pydantic": (BankModel, AccountModel)}
-MACHINES = {"blocking": wal.StateMachine, "asyncio": wal.aio.StateMachine}
+MACHINES = {
+    "blocking": wal.StateMachine,
+    "blocking-background": wal.StateMachine,
+    "asyncio": wal.aio.StateMachine,
+    "asyncio-waiting": wal.aio.StateMachine,
+}
+OPTIONS = {"blocking-background": {"background_snapshots": True}, "asyncio-waiting": {"background_snapshots": False}}
 REGISTRY = wal.RecordRegistry(entry=Payment)
 
 
@@ -191,6 +198,15 @@ def compare_rebuilds(path, size, classes, against):
     return f"{median(times[::2]):.2f} | {median(times[::2]) / median(times[1::2]):.2f}"
 
 
+def compare_updates(directory, size, classes, api, options, against):
+    def row(checkout, options):
+        with tempfile.TemporaryDirectory(dir=directory) as path:
+            return in_process(measure, path, size, classes, api, options, checkout=checkout)
+
+    rows = [(row(None, options | OPTIONS.get(api, {})), row(against, options)) for _ in range(rounds_for(size))]
+    return " | ".join(f"{median(ours[name] / other[name] for ours, other in rows):.2f}" for name in ("cpu", "pause"))
+
+
 def format_row(row, baseline):
     memory = f"{row['memory']:.1f}" if row["memory"] else ""
     return (
@@ -206,7 +222,7 @@ def main(arguments=None):
     parser.add_argument("--million", action="store_true", help="add 1,000,000 objects, which takes minutes per row")
     parser.add_argument("--classes", choices=CLASSES, nargs="+", default=list(CLASSES))
     parser.add_argument("--apis", choices=MACHINES, nargs="+", default=list(MACHINES))
-    parser.add_argument("--against", type=Path, metavar="CHECKOUT", help="to compare a rebuild with")
+    parser.add_argument("--against", type=Path, metavar="CHECKOUT", help="to compare updates and a rebuild with")
     parser.add_argument("--snapshot-every", type=int, help="instead of the default interval")
     parser.add_argument("--directory", default="/dev/shm" if os.path.isdir("/dev/shm") else None)
     parser.add_argument("--call", type=json.loads, help=argparse.SUPPRESS)
@@ -222,19 +238,21 @@ def main(arguments=None):
     print(
         "| state | API | objects | snapshot, MB | CPU per update, µs | / 1,000 objects | longest update, s"
         " | snapshot(), s | longest / snapshot() | peak memory / state | opening, s | / decoding"
-        " | rebuild, s | / other checkout |"
+        " | rebuild, s | / other checkout | CPU per update / other | longest update / other |"
     )
-    print("|---|---|" + "--:|" * 12)
+    print("|---|---|" + "--:|" * 14)
     for classes, api in product(chosen.classes, chosen.apis):
         rows = {}
         for size in sizes:
             with tempfile.TemporaryDirectory(dir=chosen.directory) as path:
-                rows[size] = in_process(measure, path, size, classes, api, options)
+                rows[size] = in_process(measure, path, size, classes, api, options | OPTIONS.get(api, {}))
                 is_compared = chosen.against and api == chosen.apis[0]  # both rebuild with the same code
                 rebuilds = compare_rebuilds(path, size, classes, chosen.against) if is_compared else " | "
-            print(
-                f"| {classes} | {api} | {size:,} | {format_row(rows[size], rows[BASELINE])} | {rebuilds} |", flush=True
-            )
+            updates = " | "
+            if chosen.against:
+                updates = compare_updates(chosen.directory, size, classes, api, options, chosen.against)
+            figures = format_row(rows[size], rows[BASELINE])
+            print(f"| {classes} | {api} | {size:,} | {figures} | {rebuilds} | {updates} |", flush=True)
 
 
 if __name__ == "__main__":

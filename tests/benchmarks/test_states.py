@@ -16,7 +16,7 @@ def test_a_row_has_every_figure(memory, capsys, monkeypatch):
     states.main([*options, "--directory", str(memory.parent), "--against", str(Path(__file__).parents[2])])
     cells = capsys.readouterr().out.splitlines()[2].strip("| ").split(" | ")
     assert cells[:3] == ["dataclass", "blocking", "1,000"]
-    assert len([float(cell) for cell in cells[3:] if cell]) == 10  # a small state has no figure for memory
+    assert len([float(cell) for cell in cells[3:] if cell]) == 12  # a small state has no figure for memory
 
 
 def test_a_pydantic_state_is_measured_in_asyncio(memory):
