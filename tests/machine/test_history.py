@@ -220,6 +220,20 @@ def test_the_history_starts_after_a_snapshot_that_has_restarted_the_log(backend)
             fill(shop, 11, 13)
 
 
+def test_entries_that_a_snapshot_has_skipped_are_reported_as_removed(backend):
+    with wal.StateMachine(backend(), careful, Shop(), registry=REGISTRY) as shop:
+        fill(shop, 1, 3)
+        data, metadata = shop._core.capture().data, shop._core._reducer.metadata
+    with wal.open_storage(backend(), registry=REGISTRY)[0] as storage:
+        storage.save_snap(wal.SnapshotData(10, data, metadata))
+    with wal.StateMachine(backend(), careful, Shop(), registry=REGISTRY) as shop:
+        fill(shop, 11, 13)
+        assert amounts(shop.events(11)) == numbered(11, 13)
+        for call in lambda: [*shop.events(1)], lambda: [*shop.events(5)], lambda: shop.verify(rebuild=True):
+            with pytest.raises(wal.CompactedError):
+                call()
+
+
 def test_a_subclass_can_use_the_name_for_something_else(memory):
     class Recording(wal.StateMachine):
         def __init__(self, *arguments):

@@ -71,6 +71,8 @@ class RemoteHistory:
         try:
             for index, kept in self._parts_from(start):
                 end = stop if index is self._recent else min(stop, index.last_index + 1)
+                if end <= start:  # a snapshot has skipped entries, which the next part reports
+                    continue
                 check_range(start, end, index.first_index, index.last_index)
                 if kept:
                     yield enumerate(kept[start - index.first_index : end - index.first_index], start)
