@@ -97,3 +97,18 @@ def test_asyncio_still_calls_a_reset_that_knows_nothing_of_erasing(path):
             assert log.first_index == 6
 
     asyncio.run(main())
+
+
+def test_three_rounds_of_snapshots_remove_what_the_state_has_dropped(path):
+    """The steps of "Erasing data" in docs/limits.md."""
+    storage, _ = wal.open_storage(path)
+    with storage:
+        storage.save(None, [Entry(NEXT, SECRET)])
+        storage.save_snap(SnapshotData(1, SECRET))
+        for _ in range(3):
+            [index] = storage.save(None, [Entry(NEXT, b"no change")])
+            snapshot = SnapshotData(index, b"the state without it")
+            storage.save_snap(snapshot)
+            storage.release(snapshot)
+
+    assert not any(SECRET in file.read_bytes() for file in path.iterdir())
