@@ -89,7 +89,8 @@ class SnapshotData(_Unloaded):
 
         Raises:
             SnapshotNotFoundError: The data was never read, and ``release`` has deleted it from its store. In a
-                directory it stays readable, and keeps its disk space, until you read ``data`` or drop this object.
+                directory it stays readable, and keeps a file descriptor and its disk space, until you read ``data`` or
+                drop this object.
         """
         open = getattr(self, "_open", None)
         return BufferedReader(open()) if open else BytesIO(self.data)

@@ -54,6 +54,9 @@ def verify(
     """
     Like ``inspect``, but raise the first damage. A torn write at the end is only reported.
 
+    A storage still opens if it has lost only segments that its snapshot covers. If older segments remain, this check
+    and replication report the gap until ``release`` has deleted those, which can take two more snapshots.
+
     Raises:
         CorruptionError: The log or a snapshot is damaged, or something that was acknowledged is missing.
         WALNotFoundError: There is no log.
