@@ -9,6 +9,7 @@ from collections import Counter
 from dataclasses import dataclass
 from decimal import Decimal
 from types import SimpleNamespace
+from uuid import UUID
 
 import pydantic
 import pytest
@@ -141,6 +142,30 @@ def test_objects_without_equality_differ_only_if_their_attributes_do(memory, hol
             machine.state["held"] = hold(cents)
             with pytest.raises(wal.WALError, match=r"another state: dict\['held'\]"):
                 machine.verify()
+    assert not messages
+
+
+class Counted(Account):
+    compared = 0
+
+    def __getstate__(self):
+        Counted.compared += 1
+        return vars(self)
+
+
+@pytest.mark.parametrize(("make", "is_told_apart"), [(lambda n: UUID(int=n), True), (lambda n: [n], False)])
+def test_pairing_the_members_of_a_large_set_does_not_take_quadratic_time(memory, monkeypatch, make, is_told_apart):
+    monkeypatch.setattr("wal._machine.differences.MAX_MISMATCHES", 100)
+    monkeypatch.setattr(Counted, "compared", 0)
+
+    def apply(state, event):
+        state["members"] = {Counted(make(number)) for number in range(500)}
+
+    with logged() as messages, wal.StateMachine(memory, apply, {}, state_codec=pickle) as machine:
+        machine.update(b"")
+        assert Counted.compared < 10 * 500
+        if is_told_apart:
+            machine.verify()
     assert not messages
 
 

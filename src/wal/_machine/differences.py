@@ -4,7 +4,9 @@
 from __future__ import annotations
 
 from collections import defaultdict, deque
-from collections.abc import Set
+from collections.abc import Hashable, Set
+from datetime import date
+from decimal import Decimal
 from enum import Enum
 from typing import Any
 
@@ -13,6 +15,9 @@ from .._codec.classes import parts
 from .._codec.codec import Codec
 from .._codec.comparison import SIMPLE, fields_of, find_difference, strict_comparison
 from .._codec.messages import LOST, Difference, describe, hidden_values, mask
+
+MAX_MISMATCHES = 10_000
+"""Pairing the members of two sets by trial takes quadratic time, so a comparison gives up after this many failures."""
 
 
 def is_equal(state: Any, other: Any) -> bool:
@@ -94,13 +99,15 @@ class _Comparison:
         equal = {other: other for other in others if other in members}
         unpaired = defaultdict(list)
         for other in others - members:
-            unpaired[_simple_parts(other)].append(other)
+            unpaired[_outline(other)].append(other)
         for member in members:
-            candidates = [equal[member]] if member in equal else unpaired[_simple_parts(member)]
+            candidates = [equal[member]] if member in equal else unpaired[_outline(member)]
             for position, candidate in enumerate(candidates):
                 if self.find(member, candidate) is None:
                     del candidates[position]
                     break
+                if len(self._different) > MAX_MISMATCHES:
+                    raise ValueError("the members are too much alike to pair them")
             else:
                 return False
         return len(members) == len(others)
@@ -131,10 +138,13 @@ def _attributes(value: Any) -> dict[str, Any]:
     return {f".{name}": each for name, each in stored.items()}
 
 
-def _simple_parts(member: Any) -> frozenset[tuple[str, Any]]:
-    """Return the numbers and strings directly in a member of a set. Only those that agree in them need comparing."""
-    found = {} if isinstance(member, frozenset) else _parts(member) or _attributes(member)
-    return frozenset((step, each) for step, each in found.items() if type(each) in SIMPLE and each == each)
+def _outline(value: Any, depth: int = 3) -> Hashable:
+    """Return the plain data near the top of a member of a set. Only members that agree in it need comparing."""
+    if type(value) in SIMPLE or isinstance(value, (date, Decimal)):
+        return value if value == value else None  # NaN is not equal to itself
+    if not depth or isinstance(value, (type, list, dict, set, frozenset, deque)):
+        return None
+    return frozenset((step, _outline(part, depth - 1)) for step, part in (_parts(value) or _attributes(value)).items())
 
 
 def _is_encoded_alike(state: Any, back: Any, codec: Codec[Any]) -> bool:
