@@ -262,3 +262,21 @@ async def test_any_exception_of_a_transaction_reaches_only_its_caller(memory, er
     async with open_shop(memory) as shop:
         first = shop.verify() if waits else asyncio.sleep(0)
         assert await asyncio.gather(first, caller(), bystander()) == [None, None, 0]
+
+
+@in_a_loop
+async def test_reading_the_history_does_not_put_off_the_next_attempt_to_reload(memory):
+    async with open_shop(memory, replay := SlowReplay(), background_snapshots=False) as shop:
+        await shop.update(order())
+        replay.error = wal.StoreUnavailableError("the connection was lost")
+        with pytest.raises(ValueError):
+            await shop.transact(place, -1)
+        replay.error = None
+
+        async def read():
+            return [index async for index, _ in shop.events(1, 2)]
+
+        async def update():
+            return await shop.update(order())
+
+        assert await asyncio.gather(read(), update()) == [[1], 2]

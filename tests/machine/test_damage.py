@@ -4,13 +4,15 @@ import asyncio
 import errno
 import pickle
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
 import pytest
 
 import wal
+from support.logs import HANG
 from support.machines import REGISTRY, nothing
-from support.shops import Gate, Shop, careful, order, shop_after
+from support.shops import Gate, Shop, SlowSnapshots, careful, order, place, shop_after
 from wal._disk.files import OperatingSystem
 from wal._machine import snapshots
 
@@ -41,6 +43,40 @@ def test_a_damaged_event_does_not_prevent_a_snapshot(shops, caplog, background, 
             shop.snapshot()
     assert events(caplog) == ["replay_failed"]
     assert shops.stored(nothing).orders == 4
+
+
+@pytest.mark.parametrize("background", [False, True])
+def test_later_events_and_rollbacks_do_not_depend_on_the_damaged_segment(shops, caplog, background):
+    with shops(background_snapshots=background) as shop:
+        for account in "needle", *["ada"] * 9:
+            shop.update(order(1, account))
+        shops.flip(b"needle")
+        shop.snapshot()
+        shop.update(order())
+        with pytest.raises(ValueError):
+            shop.transact(place, 1, -1)
+        shop.update(order())
+        shop.verify()
+        assert [index for index, _ in shop.events(11)] == [11, 12]
+    with shops(background_snapshots=background) as shop:
+        assert shop.update(order()) == shop.state.orders == 13
+        shop.snapshot()
+    assert events(caplog) == ["replay_failed"]
+
+
+def test_an_event_that_comes_while_that_snapshot_is_saved_does_not_go_into_the_damaged_segment(local_shops):
+    disk = SlowSnapshots()
+    with local_shops(fs=disk, snapshot_every=4, background_snapshots=True) as shop, ThreadPoolExecutor(1) as pool:
+        fill(shop)
+        local_shops.flip(b"needle")
+        disk.gate.shut()
+        shop.update(order())
+        assert disk.gate.is_reached.wait(HANG)
+        assert shop._lock.locked() if local_shops.is_blocking else shop._driver._turns.is_paused
+        update = pool.submit(shop.update, order())
+        disk.gate.is_open.set()
+        assert update.result() == 5
+    assert local_shops.stored().orders == 5
 
 
 def test_lost_snapshots_do_not_prevent_another_one(shops, caplog):
@@ -116,7 +152,10 @@ def test_nothing_is_saved_from_memory_while_a_refusal_is_unchecked(shops, caplog
             shop.snapshot()
         assert "a restart would fail" in caplog.text
         shops.flip(b"needle")
-    assert shops.stored(nothing) == Shop()
+        shop.snapshot()  # the files are restored, and there was no snapshot of this event yet
+        assert shop.state.orders == 3
+    assert events(caplog) == ["replay_failed"] * 2
+    assert shops.stored(nothing).orders == 3
 
 
 @pytest.mark.parametrize("background", [False, True])

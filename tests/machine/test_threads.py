@@ -146,6 +146,31 @@ def test_asyncio_transactions_wait_for_a_replay_as_chosen_and_never_for_the_savi
     assert wal.Snapshotter(memory).indexes() == [2]
 
 
+@pytest.mark.parametrize(("state_codec", "continues"), [(wal.JSON(int), True), (pickle, False)])
+def test_a_state_codec_of_the_users_is_not_shared_with_a_snapshot_in_asyncio(memory, state_codec, continues):
+    def apply(total, event):
+        if event == b"refused":
+            raise ValueError
+        if threading.current_thread() is not threading.main_thread():
+            replay.enter()
+        return total + 1
+
+    async def main():
+        async with wal.aio.StateMachine(memory, apply, 0, state_codec=state_codec) as machine:
+            await asyncio.gather(*map(machine.update, [b"", *[b"refused"] * 4]), return_exceptions=True)
+            replay.shut()
+            snapshot, seen = asyncio.ensure_future(machine.snapshot()), []
+            assert await asyncio.to_thread(replay.is_reached.wait, HANG)
+            reading = machine.transact(seen.append)
+            has_run = bool(seen)
+            replay.is_open.set()
+            await asyncio.gather(snapshot, reading)
+            assert has_run == continues
+
+    replay = Gate()
+    asyncio.run(main())
+
+
 # --------------------------------------------------------------------------------------------- beside a snapshot
 
 

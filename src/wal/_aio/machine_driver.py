@@ -3,9 +3,9 @@
 Running the ``Core`` of an open state machine in an event loop, which takes the place of the blocking machine's lock.
 
 One thread, the writer, completes the saves. It also replays the log for a rollback or a check, while further calls wait
-for their turn. Another thread verifies and saves snapshots. Calls wait for it only while it replays the log, and only
-without ``background_snapshots``. Both threads run ``apply`` in a copy of the caller's context, which holds settings
-such as the rounding of decimals.
+for their turn. Another thread verifies and saves snapshots. Without ``background_snapshots``, calls wait while it
+replays the log. They wait for the saving only if the log is damaged. Both threads run ``apply`` in a copy of the
+caller's context, which holds settings such as the rounding of decimals.
 """
 
 from __future__ import annotations
@@ -47,6 +47,7 @@ class Driver:
         self._turns = Turns()
         self._reloading: Job[None] | None = None  # the last reload
         self._reload_error: BaseException | None = None  # why it has failed, until another one succeeds
+        self._is_retrying = False  # whether that other one is running, or waits for its turn
         self._storing: asyncio.Future[bool] | None = None  # the last snapshot
 
     def state(self) -> Any:
@@ -76,12 +77,14 @@ class Driver:
             self._reload_error = error
         else:
             self._reload_error = None
+        self._is_retrying = False
 
     def _enter_with_state(self, start: Start) -> asyncio.Future[Any]:
         """Start a call that needs the state, in its turn. The calls that wait share one attempt to reload it."""
         self.writer.check()
-        if self._reload_error is not None and not self._turns.is_paused:
-            self._reloading = self._pause(self._reload)
+        if self._reload_error is not None and not self._is_retrying:
+            self._is_retrying = True
+            self._turns.enter(self._start_reloading)
         return self._turns.enter(start)
 
     # ------------------------------------------------------------------------------------------ transactions
@@ -236,9 +239,12 @@ class Driver:
         if self._in_background:
             reload = partial(self._turns.loop.call_soon_threadsafe, self._turns.enter, self._start_reloading)
         verifying = worker.submit(copy_context().run, core.snapshots.verify, capture, reload)
-        if capture.needs_verifying and not self._in_background:
+        saving = worker.submit(copy_context().run, self._save_snapshot, verifying)
+        if capture.is_rescue:
+            self._turns.pause(saving)
+        elif capture.needs_verifying and not self._in_background:
             self._turns.pause(verifying)
-        self._storing = worker.start(copy_context().run, self._save_snapshot, verifying)
+        self._storing = result_of(saving)
         return self._storing
 
     def _save_snapshot(self, verifying: Job[Capture | None]) -> bool:

@@ -38,8 +38,8 @@ class StateMachine(Openable, Generic[S, E]):
     awaits. Replay runs in a thread, on a state of its own.
 
     With ``background_snapshots=False``, transactions wait while that thread replays the log to verify a snapshot, but
-    not while it saves the snapshot. The default is ``True``, unless your own code encodes the events: a ``codec`` other
-    than ``wal.JSON``, or an entry class with its own ``marshal``.
+    not while it saves the snapshot. The default is ``True``, unless you have a codec of your own: a ``codec`` or a
+    ``state_codec`` other than ``wal.JSON``, or an entry class with its own ``marshal``.
     """
 
     def __init__(
@@ -71,7 +71,7 @@ class StateMachine(Openable, Generic[S, E]):
             except BaseException:
                 snapshot_worker.finish()
                 raise
-            is_thread_safe = machine._core.events.has_library_codec
+            is_thread_safe = machine._core.has_library_codecs
             in_background = flag("background_snapshots", self._background_snapshots, default=is_thread_safe)
             self._driver = Driver(machine._core, machine._calls, writer, snapshot_worker, in_background)
         return self
@@ -149,7 +149,7 @@ class StateMachine(Openable, Generic[S, E]):
             warn_caller(warning)
 
     async def snapshot(self) -> None:
-        """Save a snapshot now, unless there has been no event since the last one. See ``wal.StateMachine.snapshot``."""
+        """Save a snapshot now, unless this version has one of the same state. See ``wal.StateMachine.snapshot``."""
         await self._get().snapshot()
 
     async def close(self) -> None:

@@ -10,6 +10,7 @@ from typing import Any, Generic, NamedTuple, TypeVar
 from .._calls import raise_interrupt
 from .._codec.codec import Codec
 from .._codec.comparison import strict_comparison
+from .._codec.json import JSON
 from .._codec.messages import warn_caller
 from .._core.snapshots import SnapshotData
 from .._errors import RecordTypeError, SnapshotNotFoundError, add_context
@@ -86,6 +87,7 @@ class Reducer(Generic[S]):
             raise TypeError(f"apply must be an ordinary function of a state and an event, not {apply!r:.80}")
         self._apply = apply
         self.state_codec: Codec[S] = StateCodec(initial) if state_codec is None else _Copying(state_codec)
+        self.has_library_codec = state_codec is None or type(state_codec) is JSON
         self._version = integer("version", version, minimum=0)
         self.metadata = _metadata(self._version)
         self._upgrades = {_metadata(old): function for old, function in check_upgrades(upgrades, self._version).items()}

@@ -43,7 +43,7 @@ def explain_failure(state: Any, error: Exception, encode: Callable[[Any], bytes]
         return f"{error}. {_how_to_declare(state)}, or pass state_codec="
     for path, part in _walk(state):
         if (is_model(type(part)) or not any(parts(part))) and not _can_encode(part, encode):
-            return f"{error}, at {_place(state, path)}. Store it as a dataclass or as plain data, or pass state_codec="
+            return f"{error}, at {_place(state, path)}. Store it as a dataclass or as a string, or pass state_codec="
     return f"{error}. Store only dataclasses and plain data, without cycles, or pass state_codec="
 
 

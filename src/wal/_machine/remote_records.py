@@ -53,6 +53,9 @@ class RemoteRecordEvents(RecordEvents):
             yield from recovered_start(self._recovered.pop(), last)
         yield from _find_starts(self._storage._values, self._storage._snapshots, self._history, last)
 
+    def leave_damage_behind(self, index: int) -> None:
+        pass  # each save has an object of its own
+
     def _remove_snapshots_before(self, index: int) -> None:
         values, snapshots = self._storage._values, self._storage._snapshots
         marker = next((each for each in find_markers(values, values.extent()) if each.last_entry == index), None)
