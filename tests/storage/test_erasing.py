@@ -68,6 +68,30 @@ def test_a_store_that_refuses_to_delete_fails_the_erasing_but_not_the_log():
         assert not holders(store)
 
 
+@pytest.mark.parametrize("saves", [0, 20])
+def test_erasing_removes_the_temporary_file_of_a_killed_writer(path, saves):
+    with wal.open_storage(path.as_uri())[0] as storage:
+        fill(storage, saves)
+    for _ in range(3):
+        number = max(wal.stores.DirectoryStore(path).series("log").numbers()) + 1  # that of the next fence
+        (path / "log" / f"{number:020}.5f2a.tmp").write_bytes(SECRET)
+        with wal.open_storage(path.as_uri())[0] as storage:
+            erase(storage)
+            assert not holders(path / "log")
+            (path / "log" / f"{number:020}.77c1.tmp").write_bytes(SECRET)  # of a replaced writer that woke up
+            erase(storage)
+            assert not holders(path / "log")
+
+
+def test_a_temporary_file_that_must_stay_fails_the_erasing(path):
+    with wal.open_storage(path.as_uri())[0] as storage:
+        (stuck := path / "log" / f"{1:020}.5f2a.tmp").mkdir()
+        with pytest.raises(wal.StoreRefusedError, match=r"5f2a\.tmp.*was reset"):
+            erase(storage)
+        stuck.rmdir()
+        erase(storage)
+
+
 def test_a_memory_storage_accepts_the_same_call():
     memory = wal.MemoryStorage()
     memory.append([Entry(1, SECRET)])

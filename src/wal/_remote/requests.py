@@ -164,6 +164,11 @@ class RepeatedRequests:
         if check := getattr(type(self.series), "check_vacant", None):  # a proxy's __getattr__ may claim any name
             self._repeat(lambda: check(self.series))
 
+    def sweep(self, last: int) -> None:
+        """Remove what killed writers have left of the objects up to ``last``. Only a directory has such remains."""
+        if sweep := getattr(type(self.series), "sweep", None):
+            self._repeat(lambda: sweep(self.series, last))
+
     def has(self, number: int, prefix: bytes = b"") -> bool:
         """Return whether an object of a ``ProbedSeries`` exists and starts with ``prefix``."""
         series = self.series

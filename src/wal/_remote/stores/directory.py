@@ -145,15 +145,16 @@ class DirectorySeries(ProbedSeries):
                     OPERATING_SYSTEM.unlink(self._file(number))
             self._deletes_until_sweep -= len(numbers)
             if numbers and self._deletes_until_sweep < 0:
-                with suppress(FileNotFoundError):
-                    self._sweep(max(numbers))
+                self.sweep(max(numbers))
 
-    def _sweep(self, last: int) -> None:
+    def sweep(self, last: int) -> None:
         """Remove the temporary files that killed writers left for objects up to ``last``."""
-        names = OPERATING_SYSTEM.listdir(self._path)
+        with _translated_errors(self._path):
+            names = list_if_present(OPERATING_SYSTEM, self._path)
         for name in names:
             if name.endswith(".tmp") and name < self._file(last + 1).name:
-                OPERATING_SYSTEM.unlink(self._path / name)
+                with _translated_errors(self._path / name), suppress(FileNotFoundError):  # its writer may be alive
+                    OPERATING_SYSTEM.unlink(self._path / name)
         self._deletes_until_sweep = len(names)  # amortizes the listing
 
 
