@@ -3,6 +3,7 @@
 import queue
 import signal
 from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
 
 import pytest
 
@@ -48,8 +49,9 @@ class HeldStore(FailingStore):
 class Readers:
     """A state machine whose state is 1, and threads that read it. ``rounds`` has the round that each read joined."""
 
-    def __init__(self, pool, rounds):
+    def __init__(self, pool, rounds, timeout_s):
         self.store = HeldStore()
+        self.store.timeout_s = timeout_s
         self.machine = wal.StateMachine(self.store, count, 0, keep_events=False)
         self.machine.update(b"1")
         self.store.holds = "read"
@@ -67,7 +69,7 @@ class Readers:
 
 
 @pytest.fixture
-def readers(monkeypatch):
+def readers(monkeypatch, request):
     class Round(shared_check._Round):
         def __getattribute__(self, name):
             if name == "lock":
@@ -76,12 +78,22 @@ def readers(monkeypatch):
 
     rounds = []
     monkeypatch.setattr(shared_check, "_Round", Round)
+    monkeypatch.setattr(shared_check, "SLOW_CHECK_S", HANG)
     monkeypatch.setattr("wal._remote.log.OWNER_CHECK_S", 1e9)  # or a slow test would read claims
     with ThreadPoolExecutor(10) as pool:
-        readers = Readers(pool, rounds)
+        readers = Readers(pool, rounds, timeout_s=getattr(request, "param", 0))
         yield readers
         readers.store.holds = None
         readers.machine.close()
+
+
+@pytest.fixture
+def clock(monkeypatch):
+    """The time of retries, which passes only when a test says so."""
+    clock = SimpleNamespace(now=0, sleep=lambda seconds: None)
+    monkeypatch.setattr("wal._remote.requests.monotonic", lambda: clock.now)
+    monkeypatch.setattr("wal._remote.requests.time", clock)
+    return clock
 
 
 def raising(error):
@@ -157,6 +169,35 @@ def test_each_read_gets_its_own_error_from_a_store_that_fails_and_the_log_contin
     assert len(set(map(id, errors))) == 5
     readers.store.next_held()()
     assert (first.result(HANG), late.result(HANG), readers.machine.update(b"1")) == (1, 1, 2)
+
+
+@pytest.mark.parametrize("readers", [10], indirect=True)
+def test_in_an_outage_each_read_tries_for_its_own_timeout(readers, clock):
+    outage = raising(wal.StoreUnavailableError("no answer"))
+    early = readers.start(1)
+    release = readers.store.next_held()
+    early += readers.start(3)
+    clock.now = 9
+    (late,) = readers.start(1)
+    clock.now = 10
+    release(outage)
+    readers.store.next_held()(outage)
+    assert [type(read.exception(HANG)) for read in early] == [wal.StoreUnavailableError] * 4
+    clock.now = 18
+    readers.store.next_held()(outage)
+    readers.store.next_held()()
+    assert late.result(HANG) == 1
+
+
+def test_a_read_does_not_wait_out_a_confirmation_that_gets_no_answer(readers, monkeypatch):
+    monkeypatch.setattr(shared_check, "SLOW_CHECK_S", 0.01)
+    (stuck,) = readers.start(1)
+    release = readers.store.next_held()
+    (late,) = readers.start(1)
+    readers.store.next_held()()
+    assert (late.result(HANG), stuck.done()) == (1, False)
+    release(raising(wal.StoreUnavailableError("no answer")))
+    assert type(stuck.exception(HANG)) is wal.StoreUnavailableError
 
 
 @pytest.mark.parametrize("error", [KeyboardInterrupt(), TimeoutError(), wal.StoreRefusedError("of another log")])
