@@ -162,6 +162,18 @@ def test_without_a_new_segment_nothing_changes_and_the_log_goes_on(path, call, d
     assert not disk.open_descriptors
 
 
+@pytest.mark.parametrize(("error", "kind"), [(errno.ENOSPC, OSError), (errno.EACCES, PermissionError)])
+def test_the_message_of_a_refused_erasing_says_what_has_happened(path, error, kind):
+    with create(path, disk := Disk()) as log:
+        fill(log)
+        disk.fail("create", error=error)
+        with pytest.raises(kind) as caught:
+            erase(log)
+    assert (type(caught.value), caught.value.errno) == (kind, error)
+    assert f"{path} was not reset" in str(caught.value)
+    assert ("reset without erase=True" in str(caught.value)) == (error == errno.ENOSPC)
+
+
 @pytest.mark.parametrize("number", range(1, 7))
 def test_a_failed_sync_while_erasing_stops_the_log(path, number):
     with create(path, disk := Disk()) as log:
@@ -214,6 +226,15 @@ def test_a_repeat_succeeds_once_the_replicator_has_caught_up(path, tmp_path):
             copier.sync()
     wal.restore(store, tmp_path / "restored")
     assert wal.WALReader(tmp_path / "restored").entries() == [Entry(8, b"later")]
+
+
+def test_beside_a_replicator_that_has_caught_up_the_error_says_to_wait_and_repeat(path):
+    with create(path) as log, replicator(path, MemoryStore()) as copier:
+        fill(log)
+        copier.sync()
+        copier.close()  # or it might finish the segment during the call
+        with pytest.raises(wal.WALLockedError, match=r"normal.*wait.*Only if.*no longer runs, retire.*repeat"):
+            erase(log)
 
 
 def test_erasing_ends_only_the_followers_that_are_behind(path):

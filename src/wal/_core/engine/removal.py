@@ -10,6 +10,7 @@ crash is a log without a gap.
 
 from __future__ import annotations
 
+import errno
 import math
 import re
 import time
@@ -226,7 +227,10 @@ def erase_before(directory: LogDirectory, index: int, removed: list[str]) -> Non
     for name in map(str, names[: first_needed(names, index) or 0]):
         for file, copied in copies.items():
             if name >= copied.segment:
-                advice = f"Let its replicator catch up, or retire the replica by deleting {file}"
+                advice = (
+                    "That is normal, even if the replicator had caught up: wait for it, as with replicator.sync()."
+                    f" Only if that replica no longer runs, retire it by deleting {file}"
+                )
                 raise _must_stay(path / name, f"it is not yet replicated to {copied.store}. {advice}")
         with _deleting(path / name), _unless_gone(fs, path / name):
             _remove_segment(fs, path / name, partial(acquire, fs.lock))
@@ -269,3 +273,11 @@ def _must_stay(path: Path, why: str) -> Rejected:
         " erase=True. Save no entry before that, or it is dropped too"
     )
     return Rejected(WALLockedError(path, reason))
+
+
+def not_reset(path: Path, error: OSError) -> OSError:
+    """Explain an error that has prevented the new segment which erasing needs."""
+    reason = f"{error.strerror}: {path} was not reset, because erasing needs a new segment"
+    if error.errno in (errno.ENOSPC, errno.EDQUOT):
+        reason += ". Free some space, and repeat the call. A reset without erase=True may free enough"
+    return OSError(error.errno, reason)
