@@ -130,6 +130,9 @@ def test_a_module_may_be_named_py():
     ("text", "reason"),
     [
         ("./other.py:REGISTRY", "there is no file"),
+        ("nope.py:REGISTRY", "there is no file"),
+        ("nope.py", "there is no file"),
+        ("nope:REGISTRY", "No module named"),
         ("reg.py:OTHER", "OTHER"),
         ("reg.py:Put", "is not a RecordRegistry"),
         ("reg.REGISTRY", "expected MODULE:NAME or FILE.py:NAME"),
@@ -139,3 +142,12 @@ def test_a_wrong_registry_is_a_usage_error(text, reason):
     write("reg.py")
     code, said = run("verify", "log", "--registry", text)
     assert code == Exit.USAGE and reason in said
+
+
+@pytest.mark.parametrize("text", ["reg.py:REGISTRY", "reg:REGISTRY", "reg"])
+@pytest.mark.parametrize("status", ["", "0", "1"])
+def test_a_registry_that_exits_on_import_is_a_usage_error(text, status):
+    wal.open("log").close()
+    write("reg.py", f"import sys\nsys.exit({status})")
+    code, said = run("verify", "log", "--registry", text)
+    assert code == Exit.USAGE and "exits when it is imported" in said

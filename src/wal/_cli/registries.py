@@ -33,6 +33,8 @@ def import_registry(text: str, *, calls: bool = False) -> wal.RecordRegistry[Any
             module = _import(source)
             found = attrgetter(name)(module) if name else DEFAULT_REGISTRY
             found = found() if calls and callable(found) else found  # the deprecated --records also takes a factory
+    except SystemExit as error:  # the command would end with that code, as if it had run
+        raise ValueError(f"cannot import {text}: it exits when it is imported, with {error!r}") from error
     except Exception as error:
         raise ValueError(f"cannot import {text}: {error!r}; expected MODULE:NAME or FILE.py:NAME") from error
     if not isinstance(found, wal.RecordRegistry):
@@ -42,7 +44,8 @@ def import_registry(text: str, *, calls: bool = False) -> wal.RecordRegistry[Any
 
 def _import(source: str) -> ModuleType:
     path = Path(os.path.abspath(os.path.expanduser(source)))
-    if path.suffix.lower() == ".py" and (path.is_file() or os.path.dirname(source)):  # or else a submodule named py
+    # A name that ends with .py can also be that of a submodule named py.
+    if path.suffix.lower() == ".py" and (path.is_file() or os.path.dirname(source) or _file_of(source) is None):
         return _import_file(path)
     return importlib.import_module(source)
 
