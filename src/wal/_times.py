@@ -155,7 +155,11 @@ def _parse_time(text: str, inclusive: bool) -> float:
     text = re.sub(r"^(\d{8})(\d{4}|\d{6})(?!\d)", r"\1T\2", " ".join(text.upper().split()))
     day, rest = _split_date(text)
     clock = _iso_clock(rest) if rest else "00:00"
-    moment = datetime.fromisoformat(f"{day}T{clock}")
+    _check_clock(clock)
+    try:
+        moment = datetime.fromisoformat(f"{day}T{clock}")
+    except ValueError:  # its message would quote text that the user has not written
+        raise ValueError("the date, the time of day or the UTC offset is malformed or out of range") from None
     if _is_ambiguous(moment):
         raise ValueError("a clock change repeats or skips this local time; add a UTC offset")
     if inclusive and re.match(r"(\d\d:\d\d:\d\d|\d{6})($|[Z+-])", clock):
@@ -175,7 +179,7 @@ def _split_date(text: str) -> tuple[str, str]:
 
 
 def _iso_clock(rest: str) -> str:
-    """Return what follows a date as an ISO 8601 time of day. Refuse what ``fromisoformat`` would misread."""
+    """Return what follows a date as an ISO 8601 time of day."""
     if re.match(r" ?([+-]|(UTC|GMT|Z)$)", rest):
         raise ValueError("a UTC offset needs a time of day")
     found = re.fullmatch(r"(?:, |\D)(\d.*)", rest)
@@ -184,8 +188,6 @@ def _iso_clock(rest: str) -> str:
     text = found[1]
     if re.search(r"(^|[+-])(\d{1,4}|\d\d?:\d\d?)[.,]", text):  # 18.15 would be 18:00:00.15, also in an offset
         raise ValueError("only seconds can have a fraction; write hours and minutes with a colon, as in 18:15")
-    if re.match(r"\d\d?-\d\d?(?![\d:])", text):
-        raise ValueError("it is ambiguous; write 18:15 for hours and minutes, or 18:00-05:00 for a UTC offset")
     text = re.sub(r" ?(UTC|GMT|Z)$", "Z", text)
     text = re.sub(r" (?=[+-][\d:]+$)", "", text)
     text = re.sub(
@@ -198,6 +200,19 @@ def _iso_clock(rest: str) -> str:
             raise ValueError("with am or pm, the hour must be from 1 to 12")
         return f"{int(hour) % 12 + (12 if half == 'P' else 0):02}{minutes}{offset}"
     return text
+
+
+def _check_clock(clock: str) -> None:
+    """Refuse a time of day that ``fromisoformat`` would misread."""
+    if re.match(r"\d\d-\d\d(?![\d:])", clock):
+        raise ValueError("it is ambiguous; write 18:15 for hours and minutes, or 18:00-05:00 for a UTC offset")
+    if re.match(r"\d\d(:?\d\d){0,2}\d[Z+-]", clock):  # it skips one character before an offset
+        raise ValueError("it has a digit too many or too few; write hours and minutes as in 18:15")
+    # Programs write seconds and then an offset, and may use any. Elsewhere, the hyphen may separate, or form a range.
+    is_complete = re.fullmatch(r"\d\d:?\d\d:?\d\d([.,]\d+)?-\d\d:?\d\d", clock)
+    offset = re.search(r"-(\d\d):?(\d\d)?", clock)
+    if offset and not is_complete and (int(offset[1]), int(offset[2] or 0)) > (12, 0):
+        raise ValueError("what follows the hyphen is no UTC offset of any place; write a single time, as in 18:15:30")
 
 
 def _to_timestamp(moment: datetime) -> float:
