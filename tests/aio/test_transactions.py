@@ -226,6 +226,7 @@ async def test_the_next_call_tries_a_failed_reload_again_and_waiting_calls_share
 
         replay.shut()
         calls = asyncio.gather(shop.update(order()), shop.transact(place, 1), shop.verify(), return_exceptions=True)
+        await asyncio.sleep(0)  # starts verify
         assert await asyncio.to_thread(replay.is_reached.wait, HANG)
         with pytest.raises(wal.WALFailedError, match="could not be reloaded"):
             _ = shop.state  # without waiting for the attempt
