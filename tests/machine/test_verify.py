@@ -145,6 +145,23 @@ def test_objects_without_equality_differ_only_if_their_attributes_do(memory, hol
     assert not messages
 
 
+class Forgetful(SimpleNamespace):
+    def __reduce__(self):
+        return Forgetful, ()
+
+
+class Amount(Decimal):
+    pass
+
+
+@pytest.mark.parametrize("make", [lambda number: Forgetful(number=number), Amount])
+def test_unequal_objects_differ_wherever_they_keep_their_value(memory, make):
+    with wal.StateMachine(memory, nothing, [make(1)], state_codec=pickle) as machine:
+        machine.state[0] = make(2)
+        with pytest.raises(wal.WALError, match="another state"):
+            machine.verify()
+
+
 class Counted(Account):
     compared = 0
 

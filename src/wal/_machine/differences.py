@@ -84,9 +84,11 @@ class _Comparison:
             return self._find_in_parts(_parts(value), _parts(back))
         if type(value).__eq__ is object.__eq__:  # type: ignore[comparison-overlap]
             return self._find_in_parts(_attributes(value), _attributes(back))
-        if hasattr(value, "__dict__") and self.find(value.__reduce_ex__(4)[:3], back.__reduce_ex__(4)[:3]) is None:
-            return None
-        return difference
+        if not hasattr(value, "__dict__"):
+            return difference
+        # Pickling may omit attributes, and the attributes omit what a built-in base class holds.
+        mine, others = ((vars(each), each.__reduce_ex__(4)[:3]) for each in (value, back))
+        return None if self.find(mine, others) is None else difference
 
     def _find_in_parts(self, mine: dict[str, Any], others: dict[str, Any]) -> Difference | None:
         for step in mine | others:
