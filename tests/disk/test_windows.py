@@ -147,7 +147,7 @@ def test_a_log_outlasts_a_passing_refusal_of_every_access(ntfs, code, caplog):
 def test_erasing_names_a_deleted_segment_that_is_still_held(ntfs, holder, monkeypatch):
     fs, hidden = ModelledWindows(), PATH / f"{windows.DELETED}{bytes(8).hex()}"
     monkeypatch.setattr(os, "urandom", bytes)
-    with wal.WAL.create(PATH, fs=fs) as log:
+    with wal.WAL.create(PATH, fs=fs, segment_bytes=4096) as log:
         log.save(None, [wal.Entry(1, b"secret")])
         with File(fs, PATH / f"{0:016x}-{0:016x}.wal", READ) as reader:
             if holder == "mapping":
