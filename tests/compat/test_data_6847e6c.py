@@ -1,4 +1,4 @@
-"""Transactions, upgraded and large snapshots, bookmarks, backups and pickles, as 6847e6c wrote them, open whole."""
+"""Transactions, upgraded and large snapshots, bookmarks, backups and pickles, from 6847e6c on, open whole."""
 
 import json
 import pickle
@@ -22,10 +22,10 @@ VALUES = {"registry": None, "codec": CODEC}
 both_backups = pytest.mark.parametrize("kind", ["storage", "machine"])
 
 
-@pytest.fixture(autouse=True, scope="module")
-def _samples():
+@pytest.fixture(autouse=True, scope="module", params=["6847e6c", "06b1b198"])
+def _samples(request):
     """The samples are unpacked once. No two tests open the same one."""
-    with working_in("6847e6c/logs.tar.xz", "format6"):
+    with working_in(f"{request.param}/logs.tar.xz", "format6"):
         yield
 
 

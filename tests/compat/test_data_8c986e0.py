@@ -23,7 +23,7 @@ T = TypeVar("T")
 LARGE = 17_000_000  # three objects in a store, and five blobs in a replica
 
 
-@pytest.fixture(autouse=True, scope="module", params=["8c986e0", "b042370", "6847e6c"])
+@pytest.fixture(autouse=True, scope="module", params=["8c986e0", "b042370", "6847e6c", "06b1b198"])
 def _samples(request):
     """The samples are large, so they are unpacked once. No two tests open the same one."""
     with working_in(f"{request.param}/logs.tar.xz", "format4"):

@@ -23,7 +23,7 @@ LARGE = 13_000_000  # four blobs in a replica
 both_places = pytest.mark.parametrize("kind", ["local", "remote"])
 
 
-@pytest.fixture(autouse=True, scope="module", params=["b042370", "6847e6c"])
+@pytest.fixture(autouse=True, scope="module", params=["b042370", "6847e6c", "06b1b198"])
 def _samples(request):
     """The samples are large, so they are unpacked once. No two tests open the same one."""
     with working_in(f"{request.param}/logs.tar.xz", "format5"):

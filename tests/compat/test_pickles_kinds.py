@@ -13,7 +13,8 @@ import pytest
 import wal
 from compat.released import DATA, working_in
 
-PICKLES = {commit: json.loads((DATA / commit / "pickles.json").read_bytes()) for commit in ("b042370", "6847e6c")}
+COMMITS = "b042370", "6847e6c", "06b1b198"
+PICKLES = {commit: json.loads((DATA / commit / "pickles.json").read_bytes()) for commit in COMMITS}
 
 each_release = pytest.mark.parametrize("commit", PICKLES)
 
