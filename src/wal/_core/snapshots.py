@@ -119,9 +119,8 @@ def marker_of(registry: RecordRegistry[Any], snapshot: Snapshot | SnapshotData, 
     codec = registry.snapshot_codec
     if not isinstance(snapshot, SnapshotData):
         if not isinstance(snapshot, codec.classes):
-            raise RecordTypeError(
-                f"{snapshot!r:.80} is neither a SnapshotData nor of the registered class {codec.name}"
-            )
+            problem = f"{snapshot!r:.80} is neither a SnapshotData nor of the registered class {codec.name}"
+            raise RecordTypeError(f"{problem}: {codec.advise(snapshot)}" if isinstance(snapshot, Snapshot) else problem)
         if marker is not None:
             raise RecordTypeError("marker= accompanies a SnapshotData, but the snapshot is itself a marker")
         return cast(Snapshot, snapshot)

@@ -11,6 +11,7 @@ from .._codec.bulk import encode_run
 from .._codec.classes import check_not_a_class
 from .._codec.codec import Codec
 from .._codec.json import JSON
+from .._core.records import LogEntry
 from .._core.segment.batch import MAX_BATCH_BYTES
 from .._core.segment.values import LENGTH_BYTES
 from .._errors import EntryTooLargeError
@@ -89,9 +90,13 @@ class ValueEncoder(Generic[V]):
             check_not_a_class(data)
             if isinstance(data, (bytes, bytearray, memoryview)):
                 raise TypeError(f"a value must be bytes, not {name}. Pass bytes(value)")
-            raise TypeError(
-                f"a value must be bytes, not {name}. Encode it, or open the log with codec=wal.JSON({name})"
-            )
+            advice = f"Encode it, or open the log with codec=wal.JSON({name})"
+            if isinstance(data, LogEntry):
+                advice = (
+                    f"To save entries, create a new StateMachine or WAL with registry=wal.RecordRegistry(entry={name})."
+                    f" This log holds values. {advice}"
+                )
+            raise TypeError(f"a value must be bytes, not {name}. {advice}")
         if len(data) > MAX_VALUE_BYTES:
             reason = f"a value of {len(data):,} bytes exceeds the limit of {MAX_VALUE_BYTES:,}; split it"
             raise EntryTooLargeError(len(data), MAX_VALUE_BYTES, reason)

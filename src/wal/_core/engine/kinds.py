@@ -22,6 +22,8 @@ from ..segment.format import UNMARKED, RecordType
 from ..segment.protobuf import read_varint
 from .directory import SegmentName, list_segments
 
+REGISTRY_ADVICE = "To open it as a StateMachine, pass the classes of its entries as registry=, and no codec="
+
 _HEAD_BYTES = 256
 
 
@@ -111,6 +113,8 @@ def check_appendable(fs: FileSystem, path: Path, wanted: bytes) -> bytes:
     if found is None:
         check_not_split(fs, path)
         return wanted
+    if wanted == STATE_MACHINE and found not in MAKERS:  # a machine with registry= leaves no metadata of its own
+        raise WALExistsError(path, f"this log holds entries, and not values. {REGISTRY_ADVICE}")
     if found != wanted and (found, wanted) != (LOG, STATE_MACHINE):  # any log of events can get a state
         raise wrong_kind(path, found)
     return found
@@ -121,7 +125,10 @@ def wrong_kind(path: Path, found: bytes) -> WALExistsError:
     advice = {
         LOG: "Open it with wal.open, or use WALReader",
         QUEUE: "Open it with wal.Queue",
-        STATE_MACHINE: 'To read it, call wal.open(path, "r"). It holds values, so a StateMachine needs codec=',
+        STATE_MACHINE: (
+            'To read it, call wal.open(path, "r"). It holds values, so a StateMachine needs codec=.'
+            " To change to registry=, start a new log"
+        ),
     }.get(found, "Open it with WAL.open or read_wal, or with StateMachine(registry=...)")
     return WALExistsError(path, f"this log was created by {MAKERS.get(found, 'WAL.create')}. {advice}")
 

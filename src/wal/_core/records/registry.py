@@ -80,11 +80,12 @@ class RecordCodec:
     def check(self, record: object) -> None:
         """Reject an object that cannot be saved as a record of this type."""
         if not isinstance(record, self.classes):
-            raise RecordTypeError(f"{record!r:.80} is not of the registered class {self.name}: {self._advise(record)}")
+            raise RecordTypeError(f"{record!r:.80} is not of the registered class {self.name}: {self.advise(record)}")
         if self.key == "index" and not hasattr(record, "index"):
             raise RecordTypeError(missing_key(type(record), "index"))
 
-    def _advise(self, record: object) -> str:
+    def advise(self, record: object) -> str:
+        """Say what to do about an object that is not of the registered class."""
         name = type(record).__name__
         if isinstance(record, self._base):
             if advice := redefinition(record, self.classes):
@@ -95,7 +96,9 @@ class RecordCodec:
             return SAVE_ADVICE
         elif self.declared is Entry and isinstance(record, (bytes, bytearray, memoryview)):
             return "wrap it, as in wal.Entry(wal.NEXT, data)"
-        return "pass your classes in a RecordRegistry"
+        argument = "entry" if self._base is LogEntry else "state" if self._base is HardState else "snapshot"
+        example = f"registry=wal.RecordRegistry({argument}={name if isinstance(record, self._base) else '...'})"
+        return f"pass your classes in a RecordRegistry when you open the log, as in {example}"
 
     @cached_property
     def marshal(self) -> Callable[[Any], bytes]:
@@ -134,7 +137,9 @@ class RecordCodec:
             reason = f"it was stored as {stored[1].decode(errors='replace')}, and {reason}"
         if not self.checks_round_trip and self.declared not in (Entry, CommitState, SnapshotMarker):
             return f"{reason}. It must read every format that is still in the log"
-        return str(error) if "stored_as" in str(error) else f"{reason}. Pass the registry that the log was written with"
+        if "stored_as" in str(error):
+            return str(error)
+        return f"{reason}. Pass the registry that the log was written with, as registry="
 
     def is_initial(self, data: bytes | None) -> bool:
         """Return whether a log with this hard state has only ever had the empty one, which limits no snapshot."""

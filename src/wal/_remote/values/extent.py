@@ -11,6 +11,8 @@ from ..objects import LogObject
 KINDS = {metadata: f"log of {maker}" for metadata, maker in MAKERS.items()}
 """What a store with a log contains, for its first object."""
 
+STORAGE = "storage"
+
 
 class Extent(NamedTuple):
     """Which values a log has, and where they are."""

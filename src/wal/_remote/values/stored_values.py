@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import TypeVar
 
+from ..._core.engine.kinds import REGISTRY_ADVICE
 from ..._core.segment.batch import LOG, STATE_MACHINE, unpack
 from ..._disk.clock import monotonic
 from ..._errors import (
@@ -16,7 +17,7 @@ from ..._errors import (
 from ..objects import LogObject, LogObjects
 from ..store import Store
 from .cursor import LIST_S, StoredCursor
-from .extent import KINDS, Extent
+from .extent import KINDS, STORAGE, Extent
 
 _T = TypeVar("_T")
 
@@ -54,6 +55,8 @@ class StoredValues:
         """Return what an object says about the log. Raise ``WALExistsError`` if the log is of another kind."""
         if last.kind not in self._kinds:
             reason = f"there is a {last.kind} here, and not a {self._kinds[0]}"
+            if last.kind == STORAGE and self._kinds[0] == KINDS[STATE_MACHINE]:
+                reason += f". {REGISTRY_ADVICE}"
             raise WALExistsError(self.objects.path.parent, reason)
         return Extent.of(last)
 
