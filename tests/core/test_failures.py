@@ -201,7 +201,7 @@ def test_a_short_write_is_continued(memory: Path) -> None:
             fs.trace.clear()
             acknowledged.save(log, 6, Entry(7, bytes(40)))
             assert fs.trace[-1] == "fdatasync"
-            assert set(fs.io[:-1]) == {"pwrite"}
+            assert (fs.io[0], set(fs.io[1:-1])) == ("pread", {"pwrite"})
         acknowledged.check(log.path)
 
 

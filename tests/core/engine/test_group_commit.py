@@ -67,7 +67,7 @@ def test_submitted_saves_are_one_write_and_one_sync(path: Path, waited_for: int)
 
         pending[waited_for].wait()
 
-        assert [name for name, _ in fs.calls[before:] if name != "is_at"] == ["size", "pwrite", "fdatasync"]
+        assert [name for name, _ in fs.calls[before:] if name != "is_at"] == ["pread", "pwrite", "fdatasync"]
         before = len(fs.calls)
         assert all(save.done for save in pending)
         assert (log.last_index, log.state) == (20, CommitState(20))

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from ..._disk.files import CREATE, File, FileSystem
-from ..segment.encoder import Encoder, encode
+from ..segment.encoder import LAST_BYTES, Encoder, encode
 from ..segment.format import Payload, RecordType
 
 _TEMPORARY = ".tmp"
@@ -49,6 +49,7 @@ def write_head(
     _sync(file)
     encoder = Encoder(file, len(head), crc, marked=marked)
     encoder.zeros_end += zeros
+    encoder.last_bytes = head[-LAST_BYTES:]
     return encoder
 
 

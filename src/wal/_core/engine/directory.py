@@ -130,10 +130,10 @@ def check_not_moved(path: Path, file: File) -> None:
 
 
 def shrunk_error(file: File, end: int) -> CorruptionError:
-    """Return the error for a segment that no longer reaches ``end``, where its last save ended."""
-    return CorruptionError(
-        file.path, file.size(), f"the segment was truncated; it held {end:,} bytes. {salvage_advice(file.path)}"
-    )
+    """Return the error for a segment that has lost its last save, which ended at ``end``."""
+    size = file.size()
+    reason = f"the segment was {'truncated' if size < end else 'overwritten'}; it held {end:,} bytes"
+    return CorruptionError(file.path, min(size, end), f"{reason}. {salvage_advice(file.path)}")
 
 
 class LogDirectory:
@@ -241,19 +241,18 @@ class LogDirectory:
                 self.fs.unlink(path)
         self.sync()
 
-    def check_newest(self, end: int) -> None:
+    def check_newest(self, encoder: Encoder) -> None:
         """
-        Check that a save written at offset ``end`` of the newest segment could be read back.
+        Check that a save that the encoder of the newest segment writes next could be read back.
 
         Raises:
-            CorruptionError: The segment has shrunk.
+            CorruptionError: The segment has lost its end.
             WALFailedError: It was moved, replaced or deleted.
         """
-        file = self.segments[-1][1]
-        if self.fs.size(file.fd) < end:
-            raise shrunk_error(file, end)
+        if encoder.read_after_end() is None:
+            raise shrunk_error(encoder.file, encoder.offset)
         if (now := monotonic()) >= self._check_at:
-            check_not_moved(self.path, file)
+            check_not_moved(self.path, encoder.file)
             self._check_at = now + CHECK_S
 
     def remove_temporary_files(self) -> None:

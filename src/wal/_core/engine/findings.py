@@ -9,12 +9,14 @@ applies counts:
 
 ==========================================================================================  ==================
 the segment is damaged (see ``_core.segment.ending``)                                            that damage
-the witness names this segment, and is marked as failed or unsynced                         torn, or whole
+the witness names this segment, and what is missing is not known to have been synced        torn, or whole
+the writer has stopped, as it does if it finds its segment cut or replaced                  saves are lost
 ``live``: the file stops inside the very last record                                        torn: see below
 part of a save follows                                                                      saves are lost
 ``tail``: the log was closed there, or it is from this boot                                 saves are lost
+``tail``: it names this segment, which stops at its last save, so it was cut short          saves are lost
 ``live``: the segment stops at its last save, so it was cut short or had a successor        saves are lost
-``live``: no footer follows, and the file is not a copy                                     saves are lost
+``live``: the file is not a copy, and no footer follows or this segment was left open       saves are lost
 anything else: the witness may be from another log, or was copied later than the segments   whole
 ==========================================================================================  ==================
 
@@ -47,7 +49,7 @@ from ..segment.format import ALIGNMENT
 from .directory import SegmentName, exists, first_needed, list_segments
 from .kinds import is_shared, read_head, read_metadata, value_before
 from .live import is_original
-from .tail import ATTEMPTS, FAILED, LIVE, NOTHING, TAIL, UNSYNCED, Tail, is_from_this_boot, is_latest, read_tail
+from .tail import ATTEMPTS, FAILED, LIVE, NOTHING, OPEN, TAIL, Tail, is_from_this_boot, is_latest, read_tail
 
 _ACCEPT = "To accept the loss, call wal.repair(path, force=True)"
 
@@ -144,7 +146,7 @@ def _read_live(fs: FileSystem, path: Path) -> Tail | None:
             raise
         return None
     if live and live.entry == live.value and any(live.latencies[:8]) and not is_from_this_boot(live):
-        return live._replace(flags=live.flags | UNSYNCED)  # 0.1 counted commits without a sync, but set no flag
+        return live._replace(synced_end=0)  # 0.1 counted commits without a sync, but set no flag
     return live
 
 
@@ -153,16 +155,21 @@ def _find_loss(
 ) -> CorruptionError | None:
     """Apply the table at the top to a log that ends before its witness."""
     newest, end, stop = SegmentName(tail.sequence, tail.first_entry), segment.end.offset, segment.stop.offset
-    if last.name == str(newest) and not is_current:
-        if tail.flags & (FAILED | UNSYNCED):
-            return None
-        record_end = stop + 8 + int.from_bytes(segment.read(stop, 4), "little")
-        if name == LIVE and is_torn and segment.size < tail.end and 0 <= tail.end - record_end < ALIGNMENT:
-            return CutRecordError(last, end, "the file was cut short inside this acknowledged save")
-    if name == TAIL:
-        is_lost = is_current or tail.zeros_end == tail.end or tail.boot == processes.boot_id()
+    is_named, stops_at_save = last.name == str(newest), segment.size < end + ALIGNMENT
+    if is_named and not is_current and end >= tail.synced_end:
+        return None
+    if tail.flags & FAILED and tail.synced_end:
+        is_lost = True
+    elif name == TAIL:
+        was_closed_there, is_recent = tail.zeros_end == tail.end, tail.boot == processes.boot_id()
+        is_lost = is_current or was_closed_there or is_recent or (is_named and stops_at_save)
     else:
-        is_lost = segment.size < end + ALIGNMENT or (is_original(last.parent, tail) and not was_closed(segment))
+        record_end = stop + 8 + int.from_bytes(segment.read(stop, 4), "little")
+        stops_in_last_record = is_named and segment.size < tail.end and 0 <= tail.end - record_end < ALIGNMENT
+        if is_torn and stops_in_last_record and not is_current:
+            return CutRecordError(last, end, "the file was cut short inside this acknowledged save")
+        was_left_open = is_named and bool(tail.flags & OPEN)
+        is_lost = stops_at_save or (is_original(last.parent, tail) and (was_left_open or not was_closed(segment)))
     reason = (
         f"the rest of the log is damaged or missing, and was acknowledged: the log had reached index {tail.value} in"
         f" {newest}. To keep it, put back the segments that were deleted or changed. {_ACCEPT}"

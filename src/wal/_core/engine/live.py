@@ -19,9 +19,11 @@ from .directory import has_exclusive_writer
 from .tail import (
     LIVE,
     NOTHING,
+    OPEN,
     OWNED,
     Tail,
     TailWriter,
+    decode_tail,
     is_from_this_boot,
     publish_failure,
     read_tail,
@@ -52,7 +54,7 @@ class LiveNumbers(TailWriter):
 
     def __init__(self, fs: FileSystem, path: Path, segment: tuple[int, int], end: int, index: int) -> None:
         super().__init__()
-        self.segment, self.flags, old = segment, OWNED, NOTHING
+        self.segment, self.flags, old = segment, OWNED | OPEN, NOTHING
         if fs is OPERATING_SYSTEM:
             with suppress(OSError):
                 old = read_tail(path / LIVE) or NOTHING
@@ -65,6 +67,12 @@ class LiveNumbers(TailWriter):
         """Publish that the log has stopped."""
         if self.file:
             publish_failure(self.file, bytes(self.data), OWNED)
+
+    def publish_closed(self) -> None:
+        """Publish that the segment has got its footer."""
+        if last := decode_tail(bytes(self.data)):
+            self.flags &= ~OPEN
+            self.commit(last.end, last.value, None, last.time_ns)
 
     def close(self) -> None:
         """Close the file. A second call does nothing."""

@@ -4,6 +4,9 @@ The file ``tail``: where a shared log ends, as its writers have last published i
 
 Each writer reads it before a commit and writes it after. Followers read it to see what is durable. No commit syncs it,
 and nothing is lost with it: the log itself says where it ends.
+
+Releases up to 0.6 read and write the file only as far as its CRC. ``synced_end`` follows that, and then the XOR of the
+two. So it does not count once such a release has published another tail.
 """
 
 from __future__ import annotations
@@ -37,6 +40,8 @@ OWNED = 4
 """The writer keeps the lock until it closes the log."""
 FULL = 8
 """The last append found the log at its limit. Only monitoring uses this."""
+OPEN = 16
+"""The writer of a ``WAL`` has not closed this segment, so a footer in it is from an earlier time."""
 NEEDED_SHIFT = 8
 NEEDED = -1 << NEEDED_SHIFT
 """The other bits: the first index that a queue needs, or 0. Writers up to 0.2 clear them, as they do unknown flags."""
@@ -44,10 +49,11 @@ NEEDED = -1 << NEEDED_SHIFT
 LATENCIES = 24
 
 _MAGIC = b"waltail1"
-_FIELDS, _COUNT, _CHECK = Struct(f"<8s11Q{8 * LATENCIES}s"), Struct("<Q"), Struct("<I")
+_FIELDS, _COUNT, _CHECK = Struct(f"<8s11Q{8 * LATENCIES}s"), Struct("<Q"), Struct("<IQQ")
 _END_AT, _WRITER_AT, _LATENCIES_AT, _CHECK_AT = 8, 64, 96, _FIELDS.size
 _pack_end, _pack_writer, _pack_check = Struct("<7Q").pack_into, Struct("<4Q").pack_into, _CHECK.pack_into
 TAIL_BYTES = _FIELDS.size + _CHECK.size
+_OLD_TAIL_BYTES = _FIELDS.size + 4
 
 
 class Tail(NamedTuple):
@@ -62,11 +68,12 @@ class Tail(NamedTuple):
         entry: The index of the last entry, which is a batch.
         value: The index of the last value.
         zeros_end: Up to where the segment has been filled with zeros.
-        flags: ``FAILED``, ``UNSYNCED``, ``OWNED``, ``FULL``, ``NEEDED``.
+        flags: ``FAILED``, ``UNSYNCED``, ``OWNED``, ``FULL``, ``OPEN``, ``NEEDED``.
         process: Who has published this.
         time_ns: When, in nanoseconds since 1970.
         boot: The publisher's boot id, or 0. It is only a hint: see ``published``.
         latencies: How many syncs took less than 1 µs, 2 µs, 4 µs, and so on: 8 bytes for each number.
+        synced_end: Up to where the segment is known to be durable, or 0.
     """
 
     sequence: int
@@ -81,6 +88,7 @@ class Tail(NamedTuple):
     time_ns: int
     boot: int
     latencies: bytes
+    synced_end: int
 
     @property
     def first_needed(self) -> int:
@@ -88,7 +96,7 @@ class Tail(NamedTuple):
         return self.flags >> NEEDED_SHIFT
 
 
-NOTHING = Tail(0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, bytes(8 * LATENCIES))
+NOTHING = Tail(0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, bytes(8 * LATENCIES), 0)
 
 
 class TailWriter:
@@ -98,6 +106,7 @@ class TailWriter:
     Attributes:
         file: Where to write, or ``None``.
         segment, entry, flags: The fields that ``commit`` takes no argument for.
+        synced_end: That field, for a tail that is ``UNSYNCED`` or ``FAILED``. Any other tail sets it to its end.
         data: What was published last.
         latencies: A view of that field in ``data``.
     """
@@ -107,6 +116,7 @@ class TailWriter:
 
     def __init__(self, file: File | None = None, latencies: bytes = NOTHING.latencies) -> None:
         self.file, self.segment, self.entry, self.flags = file, (0, 0), 0, 0
+        self.synced_end = 0
         self.data = bytearray(_MAGIC.ljust(_LATENCIES_AT, b"\0") + latencies + bytes(_CHECK.size))
         self._view = memoryview(self.data)
         self._fields = self._view[:_CHECK_AT]
@@ -126,9 +136,12 @@ class TailWriter:
             else:
                 _COUNT.pack_into(data, at, _COUNT.unpack_from(data, at)[0] + 1)
             flags = flags if sync_s else flags | UNSYNCED
+        if not flags & (UNSYNCED | FAILED):
+            self.synced_end = end
         _pack_end(data, _END_AT, sequence, first, end, crc, self.entry, value, zeros_end or end)
         _pack_writer(data, _WRITER_AT, flags, self._process, time_ns or time.time_ns(), self._boot)
-        _pack_check(data, _CHECK_AT, crc32(self._fields))
+        check = crc32(self._fields)
+        _pack_check(data, _CHECK_AT, check, self.synced_end, check ^ self.synced_end)
         try:
             if file:
                 file.fs.pwrite(file.fd, self._view, 0)
@@ -142,16 +155,23 @@ def publish_failure(file: File, last: bytes | None, flags: int = 0) -> None:
     tail = decode_tail(last or b"") or NOTHING
     writer = TailWriter(file, tail.latencies)
     writer.segment, writer.entry, writer.flags = tail[:2], tail.entry, flags | FAILED | tail.flags & NEEDED
+    writer.synced_end = tail.synced_end
     with suppress(OSError):
         writer.commit(tail.end, tail.value, None, tail.time_ns, tail.crc, tail.zeros_end)
 
 
 def decode_tail(data: bytes) -> Tail | None:
     """Parse a tail file. Return ``None`` if it is empty or torn."""
-    if len(data) < TAIL_BYTES or _CHECK.unpack_from(data, _CHECK_AT)[0] != crc32(data[:_CHECK_AT]):
+    if len(data) < _OLD_TAIL_BYTES:
         return None
     magic, *fields = _FIELDS.unpack_from(data)
-    return Tail._make(fields) if magic == _MAGIC else None
+    check, synced_end, xor = _CHECK.unpack_from(data.ljust(TAIL_BYTES, b"\0"), _CHECK_AT)
+    if magic != _MAGIC or check != crc32(data[:_CHECK_AT]):
+        return None
+    if check ^ synced_end == xor:
+        return Tail._make((*fields, synced_end))
+    old = Tail._make((*fields, 0))
+    return old if old.flags & (UNSYNCED | FAILED) else old._replace(synced_end=old.end)
 
 
 class PublishedEnd:

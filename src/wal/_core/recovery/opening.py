@@ -138,10 +138,12 @@ def recover_log(
 
     marshaller.packed = replay.packed
     marked = settings.save_marks or bool(extensions(replay.log_state, packed=replay.packed))
+    encoder = Encoder(file, decoder.end.offset, decoder.end.crc or 0, marked=marked)
+    encoder.read_after_end()  # so that it can tell later whether the last save is still there
     return Opened(
         marshaller,
         directory,
-        Encoder(file, decoder.end.offset, decoder.end.crc or 0, marked=marked),
+        encoder,
         replay.log_state,
         replay.rules.metadata or b"",
         replay.valid_snapshots(),

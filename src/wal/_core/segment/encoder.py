@@ -32,6 +32,9 @@ find the file long enough. More zeros at once would leave large pages in the cac
 PIECE_BYTES = 1 << 20
 """A larger save is framed and written in pieces of about this size, so that its frames are never all in memory."""
 
+LAST_BYTES = 2 * ALIGNMENT
+"""How much of its last save an encoder remembers. No frame is shorter."""
+
 _MIN_COLUMN_RUN = 12
 """A shorter run is faster frame by frame."""
 
@@ -149,6 +152,7 @@ class Encoder:
     Attributes:
         synced: Whether everything before ``offset`` is durable. Set it after you have synced the file yourself.
         zeros_end: Up to where the file has been filled with zeros.
+        last_bytes: The ``LAST_BYTES`` before ``offset``, or nothing if they are unknown.
     """
 
     def __init__(self, file: File, offset: int, crc: int, *, marked: bool = True) -> None:
@@ -158,6 +162,7 @@ class Encoder:
         self.synced = True
         self._marked = marked
         self.zeros_end = offset
+        self.last_bytes = b""
 
     def write(
         self, saves: Iterable[Sequence[Payload | Run]], max_zeros: int = MAX_ZEROS_AHEAD, whole: bool = True
@@ -166,7 +171,7 @@ class Encoder:
         data, self.crc = encode(saves, self.crc, synced=self.synced, marked=self._marked, whole=whole)
         if not data:
             return
-        self.synced = False
+        self.synced, self.last_bytes = False, data[-LAST_BYTES:]
         end = self.offset + len(data)
         if end > self.zeros_end:
             zeros = zeros_after(len(data), max_zeros)
@@ -183,6 +188,22 @@ class Encoder:
         for piece in pieces:
             self.write([piece], max_zeros, whole=False)
         self.write([last], max_zeros)
+
+    def read_after_end(self) -> bytes | None:
+        """
+        Return up to 8 bytes that follow the last save, or ``None`` if that save is gone.
+
+        It is gone if the file was cut short, or was overwritten by an older copy, which has zeros there. Any other
+        change is damage, which readers report.
+        """
+        file = self.file
+        found = file.fs.pread(file.fd, LAST_BYTES + ALIGNMENT, self.offset - LAST_BYTES)
+        if not (self.last_bytes and found.startswith(self.last_bytes)):
+            found = file.read(self.offset - LAST_BYTES, LAST_BYTES + ALIGNMENT)  # this completes a short read
+            if len(found) < LAST_BYTES or (any(self.last_bytes) and not any(found[:LAST_BYTES])):
+                return None
+            self.last_bytes = found[:LAST_BYTES]
+        return found[LAST_BYTES:]
 
     def sync(self) -> None:
         """Make everything that was written durable."""

@@ -93,8 +93,10 @@ class ActiveSegment:
             name = SegmentName(tail.sequence, tail.first_entry)
             self.use(Encoder(File(self.fs, self.path / str(name), READ_WRITE), 0, 0))
         encoder = self.encoder
+        if encoder.offset != tail.end:
+            encoder.last_bytes = b""
         encoder.offset, encoder.crc, encoder.zeros_end = tail.end, tail.crc, tail.zeros_end
-        encoder.synced = not tail.flags & UNSYNCED
+        encoder.synced, self._tail.synced_end = not tail.flags & UNSYNCED, tail.synced_end
         self.entry, self.value, self.time_ns = tail.entry, tail.value, tail.time_ns
         self.flags = self.flags & OWNED | tail.flags & (FULL | NEEDED)
         self.latencies[:] = tail.latencies
@@ -134,6 +136,21 @@ class ActiveSegment:
             self.tail_file.reopen()  # rule 8
             publish_failure(self.tail_file.file, last)
 
+    def check_in_place(self) -> None:
+        """Raise ``WALFailedError`` unless the directory and the segment are still at their paths (rule 15)."""
+        check_not_moved(self.path, self.directory)  # a log that was moved is whole, and may have new writers
+        if self._file:
+            try:
+                check_not_moved(self.path, self._file)
+            except WALFailedError:
+                self._publish_loss()
+                raise
+
+    def _publish_loss(self) -> None:
+        """Stop all writers of a segment that was cut or replaced (rule 17)."""
+        if self.mirrored:
+            self.publish_failure(self.mirrored)
+
     def create_first(self) -> None:
         """Create and publish the first segment of a new log."""
         encoder = self._prepare(SegmentName(0, 0), 0, (RecordType.SNAPSHOT.value, b""))
@@ -147,7 +164,7 @@ class ActiveSegment:
         return self._prepare(name, self.encoder.crc, (RecordType.STATE.value, b"\x08" + varint(value)))
 
     def _prepare(self, name: SegmentName, crc: int, last: Payload) -> Encoder:
-        check_not_moved(self.path, self.directory)
+        self.check_in_place()
         for unfinished in list_unfinished(self.fs, self.path):
             self.fs.unlink(self.path / unfinished)  # a writer has died here, or could not write it
         if self._file:
@@ -184,9 +201,10 @@ class ActiveSegment:
             self.restart_in_new_segment()
             return
         file = self.encoder.file
-        rest = file.read(tail.end, len(ZEROS))
-        if not rest and file.size() < tail.end:  # rule 17
+        if self.encoder.read_after_end() is None:  # rule 17
+            self._publish_loss()
             raise shrunk_error(file, tail.end)
+        rest = file.read(tail.end, len(ZEROS))
         if any(rest) or (not rest and list_segments(self.fs, self.path)[-1] != self.name):  # rules 2 and 10
             self._recover_after_dead_writer(tail)
 

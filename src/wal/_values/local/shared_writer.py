@@ -44,8 +44,9 @@ These are the rules, and what goes wrong without each:
     *Someone replaces the log, for example by a salvaged one. A writer continues in the old files, or writes to both.*
 16. Take the shared lock on the tail only once the tail is right. Readers trust it while that lock is held.
     *After a power cut, readers stop at a stale tail while the first writer recovers.*
-17. Stop if the segment is shorter than the published end.
-    *Someone truncates it, as logrotate does. Values are acknowledged after a hole, where nobody can read them.*
+17. Stop if the segment has lost the save at the published end. Publish that as a failure, as also if it was replaced.
+    *Someone truncates it, as logrotate does. Values are acknowledged after a hole, where nobody can read them. After a
+    reboot, the tail passes for a later copy, and the loss goes unreported.*
 18. Before trimming a queue, publish the first index that it still needs, and sync the tail. A writer that opens a queue
     alone publishes where it starts. (Earlier releases trim without this, but append first, which clears that index.)
     *A deleted segment passes for a trimmed one, and its jobs are lost silently; or a trim passes for a loss.*
@@ -71,7 +72,7 @@ from ..._core.engine.locks import LOCK_TIMEOUT_S, wait_for_lock
 from ..._core.engine.sizing import max_file_bytes
 from ..._core.engine.tail import CONSUMERS, FAILED, FULL, OWNED, TAIL_BYTES, decode_tail, has_shared_writer
 from ..._core.segment.batch import LOG, QUEUE, pack
-from ..._core.segment.encoder import MAX_ZEROS_AHEAD, encode_frame, zeros_after
+from ..._core.segment.encoder import LAST_BYTES, MAX_ZEROS_AHEAD, encode_frame, zeros_after
 from ..._core.segment.format import RecordType
 from ..._core.segment.values import LENGTH_BYTES, split_values
 from ..._disk import processes
@@ -210,6 +211,7 @@ class SharedWriter:
             active.tail_file.file.sync()  # readers stop at a failure, so a power cut must not bring it back
             if active.encoder.offset >= active.full_at:
                 self._try_to_rotate()  # the disk may be full, and retention cannot remove the newest segment
+        active.encoder.read_after_end()  # rule 17 needs to know how the last save ends
         active.tail_file.join()  # rule 16
 
     # ------------------------------------------------------------------------------------------------ commit
@@ -241,7 +243,7 @@ class SharedWriter:
             if (
                 monotonic() >= self._check_at
                 or fs.pread(active.tail_file.file.fd, TAIL_BYTES, 0) != active.mirrored
-                or fs.pread(active.encoder.file.fd, 8, active.encoder.offset) != ZEROS  # rule 2
+                or active.encoder.read_after_end() != ZEROS  # rules 2 and 17
             ):
                 self._catch_up()
             first = active.value + 1
@@ -271,7 +273,7 @@ class SharedWriter:
                 data = pack(entry, value + 1, time_ns, batch)
                 value += len(batch)
                 data, crc = encode_frame(_ENTRY, data, encoder.crc, encoder.synced, value == last)
-                offset, end = encoder.offset, encoder.offset + len(data)
+                offset, end, encoder.last_bytes = encoder.offset, encoder.offset + len(data), data[-LAST_BYTES:]
                 if end > encoder.zeros_end and value == last:
                     data += bytes(zeros_after(end - start, self._max_zeros))  # this also overwrites the footer
                     encoder.zeros_end = offset + len(data)
@@ -305,14 +307,14 @@ class SharedWriter:
             is_at_end = (
                 not (is_due and active.tail_file.was_deleted())
                 and active.follow_tail() is not None
-                and self._fs.pread(active.encoder.file.fd, len(ZEROS), active.encoder.offset) == ZEROS  # rule 2
+                and active.encoder.read_after_end() == ZEROS  # rules 2 and 17
             )
         except FileNotFoundError:
             is_at_end = False  # someone has deleted the tail file, and then the log was trimmed
         if not is_at_end:
             active.resync_tail()
         if is_due:
-            check_not_moved(self.path, active.encoder.file)  # rule 15
+            active.check_in_place()
             self._check_at = now + CHECK_S
 
     def check_not_moved(self) -> None:
