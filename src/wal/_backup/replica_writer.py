@@ -9,6 +9,9 @@ Upload restore points of a local log. See ``points`` for the format. These rules
     replicator that was replaced can add garbage, but cannot change a point.
 4.  A blob is named by every point from its number on, and then never again. So retention needs only the oldest point
     that it keeps, and what a committed point does not name can be deleted without asking who owns the replica now.
+5.  A point needs the objects since its base, and their tails start in the segment where that base ended. So a new base
+    follows when that segment is gone. Otherwise erased entries would outlast the points that had them.
+6.  Only a new point can say that older ones have expired. So an idle log gets one if that frees a segment or a base.
 """
 
 from __future__ import annotations
@@ -25,7 +28,7 @@ from .._core.engine.saves import retry_if_purged
 from .._core.segment.checksum import extend
 from .._deprecation import old_replicas
 from .._disk.files import File, FileSystem, sync_directory
-from .._errors import FencedError, StoreUnavailableError, WALExistsError
+from .._errors import CorruptionError, FencedError, StoreUnavailableError, WALExistsError
 from .._remote.objects import LogObject, LogObjects
 from .._remote.store import Store, former_identity_of, identity_of
 from .._remote.values import Extent, ValueWriter
@@ -121,10 +124,13 @@ class ReplicaWriter:
                 fs.unlink(file_of_copy(path, former))
         self._manifest = self._points.manifest(newest) if newest.number else Manifest()
         self._blob_bytes = min(BLOB_BYTES, self._points.blobs.max_bytes, self._log.max_bytes // 2)
-        self._chain_bytes = 0
+        self._chain_bytes, self._base_segment, self._oldest = 0, "", Point()
         if newest.number:
             base = Extent.of(self._log.objects.read(newest.base))
             self._chain_bytes = self._points.extent.written_bytes - base.written_bytes
+            self._base_segment = Point.of(base).end.segment
+            with suppress(CorruptionError):  # damage to an old point must not hold up new ones
+                self._oldest = newest if keep_s is None else self._points.at(newest.oldest)
         self.uploads = Uploads(store, self._points, self._manifest, self._blob_bytes)
         self.snapshots = SnapshotUploads(self._capture, self.uploads, spawn, is_in_doubt=newest.is_in_doubt)
         self.expiry = Expiry(
@@ -168,7 +174,8 @@ class ReplicaWriter:
         self._check_history(before.end)
         with self._capture.take(before.end) as image:
             captured, number = time.time(), self._log.log.next_number
-            is_base = not before.number or number - before.base >= CHAIN_POINTS or self._chain_bytes >= CHAIN_BYTES
+            needs_base = self._base_segment not in image.segments  # rule 5
+            is_base = needs_base or number - before.base >= CHAIN_POINTS or self._chain_bytes >= CHAIN_BYTES
             meter = ByteProgress(progress, sum(image.sizes.values()) - before.end.size)
             files = self.snapshots.files(image, self._manifest, number, meter)
             if self.snapshots.running:
@@ -177,14 +184,26 @@ class ReplicaWriter:
                 is_lost = name in old and not intact_copies(data)
                 files[name] = old[name] if is_lost else StoredFile([], pack_text(data))
             files |= {name: old[name] for name in image.segments if name in old}
-            if files != old or image.end != before.end:
+            is_due = needs_base or files != old or image.end != before.end
+            oldest = None if is_due else self._oldest_if_it_frees_data()  # rule 6
+            if is_due or oldest:
                 kept, tail = self._upload_segments(image, files, meter, is_base)
-                self._commit(self._next_point(image, files, captured, is_base), files, kept, tail)
+                point = self._next_point(image, files, captured, is_base)
+                self._commit(point, files, kept, tail, oldest or self.expiry.oldest_to_keep())
         end, index = image.end, image.last_index
         self.copied = self.copied._replace(segment=end.segment, size=end.size, last_index=index, time=captured)
         if self._retains:
             keep_uncopied(self._fs, self._file, self.copied)
         meter.finish()
+
+    def _oldest_if_it_frees_data(self) -> Point | None:
+        """Return the oldest point to keep, if it needs fewer segments or a later base than the oldest one so far."""
+
+        def needs_less(point: Point) -> bool:
+            return point.start > self._oldest.start or point.base > self._oldest.base
+
+        oldest = self.expiry.oldest_to_keep() if needs_less(self._points.newest) else None
+        return oldest if oldest and needs_less(oldest) else None
 
     def _upload_segments(
         self, image: Image, files: dict[str, StoredFile], meter: ByteProgress, is_base: bool
@@ -243,7 +262,7 @@ class ReplicaWriter:
             is_in_doubt=self.snapshots.is_in_doubt,
         )
 
-    def _commit(self, point: Point, files: dict[str, StoredFile], kept: int, tail: bytes) -> None:
+    def _commit(self, point: Point, files: dict[str, StoredFile], kept: int, tail: bytes, oldest: Point | None) -> None:
         points, before = self._points, self._points.newest
         manifest = Manifest() if point.base == point.number else self._manifest
         old = manifest.files
@@ -254,11 +273,13 @@ class ReplicaWriter:
             chunks = (text[at : at + self._blob_bytes] for at in range(0, len(text), self._blob_bytes))
             text = json.dumps([kept, self.uploads.upload(chunks, self.uploads.numbers(point.number))]).encode()
         records, start = b"%b\n%b" % (text, tail), points.extent.start if before.number else point.number
-        if oldest := self.expiry.oldest_to_keep():
+        if oldest:
             point, start = point._replace(oldest=oldest.number, migrated=-abs(point.migrated)), oldest.base
         self._log.add(point, records, start)
         points.newest, points.extent = point, self._log.extent()
         points.apply(manifest, records)
         self._manifest = manifest
         self._chain_bytes = 0 if point.base == point.number else self._chain_bytes + len(records)
+        self._base_segment = point.end.segment if point.base == point.number else self._base_segment
+        self._oldest = oldest or (self._oldest if before.number else point)
         self.expiry.note(manifest, oldest)

@@ -1,0 +1,132 @@
+"""What a log has deleted leaves its replica once the restore points that had it have expired."""
+
+import pytest
+
+import wal
+from support.erasing import SECRET, erase, fill, holders
+from support.replicas import replicator
+from wal._backup.replica_writer import ReplicaWriter
+from wal._disk.files import OPERATING_SYSTEM
+from wal.stores import MemoryStore
+
+KEEP_S = 1000
+
+
+def is_in(store):
+    return any(SECRET in data for name in ("log", "blobs") for _, data in store.series(name).objects(1))
+
+
+class Copier:
+    """Adds a point when it is called, if need be as a replicator that has just started."""
+
+    def __init__(self, path, store, restarts):
+        self.start = lambda: ReplicaWriter(OPERATING_SYSTEM, path, store, KEEP_S)
+        self.writer = None if restarts else self.start()
+
+    def __call__(self):
+        (self.writer or self.start()).copy()
+
+
+def erase_records(log, copy):
+    with pytest.raises(wal.WALLockedError):
+        erase(log)
+    copy()
+    erase(log)
+
+
+def erase_values(log, copy):
+    log.trim(log.last_index + 1)
+    copy()
+    log.trim(log.last_index + 1)
+
+
+KINDS = {
+    "records": (wal.WAL.create, lambda log, data: log.save(None, [wal.Entry(wal.NEXT, data)]), erase_records),
+    "values": (wal.open, lambda log, data: log.append(data), erase_values),
+}
+
+
+@pytest.mark.parametrize("is_idle", [False, True], ids=["busy", "idle"])
+@pytest.mark.parametrize("restarts", [False, True], ids=["running", "restarted"])
+@pytest.mark.parametrize("kind", KINDS)
+def test_erased_data_leaves_the_replica_when_its_points_expire(memory, clock, kind, restarts, is_idle):
+    (create, save, erase_all), path, store = KINDS[kind], memory / "log", MemoryStore()
+    with create(path) as log:
+        copy = Copier(path, store, restarts)
+        for data in b"in the base", SECRET, SECRET:
+            save(log, data)
+            copy()
+        erase_all(log, copy)
+        assert not holders(path)
+        for pause_s, is_kept in (0, True), (KEEP_S / 2, True), (KEEP_S, False):
+            clock.now += pause_s
+            if not is_idle:
+                save(log, b"other")
+            copy()
+            assert is_in(store) == is_kept
+
+        last = max(store.series("log").numbers())
+        clock.now += 2 * KEEP_S
+        copy()
+        assert max(store.series("log").numbers()) == last + restarts  # only a fence, since nothing is left to free
+    wal.restore(store, memory / "restored")
+    with (wal.WAL.open if kind == "records" else wal.open)(memory / "restored") as log:
+        assert (log.first_index, log.last_index) == (4, 3 if is_idle else 6)
+
+
+def test_a_replica_of_0_6_gets_rid_of_what_was_erased_before(memory, clock):
+    path, store = memory / "log", MemoryStore()
+    with wal.WAL.create(path) as log:
+        old = ReplicaWriter(OPERATING_SYSTEM, path, store, KEEP_S)
+
+        def copy_without_base():
+            old._base_segment = max(path.glob("*.wal")).name
+            old.copy()
+
+        fill(log)
+        old.copy()
+        erase_records(log, copy_without_base)
+        copy_without_base()
+        clock.now += 2 * KEEP_S
+        copy = Copier(path, store, restarts=False)
+        copy()
+        assert is_in(store)
+        clock.now += 2 * KEEP_S
+        copy()
+        assert not is_in(store)
+
+
+def test_a_storage_beside_a_replicator_needs_one_more_release(memory):
+    """The steps of "Erasing data" in docs/limits.md."""
+    with wal.open_storage(memory)[0] as storage, replicator(memory, MemoryStore()) as running:
+        storage.save(None, [wal.Entry(wal.NEXT, SECRET)])
+        storage.save_snap(wal.SnapshotData(1, SECRET))
+        for _ in range(3):
+            [index] = storage.save(None, [wal.Entry(wal.NEXT, b"no change")])
+            storage.save_snap(snapshot := wal.SnapshotData(index, b"the state without it"))
+            storage.release(snapshot)
+        running.sync()
+        storage.release(snapshot)
+        assert not holders(memory)
+
+
+@pytest.mark.parametrize("options", [{}, {"registry": wal.RecordRegistry()}], ids=["values", "records"])
+def test_a_machine_beside_a_replicator_must_wait_for_it_in_each_round(memory, options):
+    """The steps of "Erasing data" in docs/limits.md."""
+
+    def apply(state, event):
+        return getattr(event, "data", event).decode()
+
+    def update(data):
+        machine.update(wal.Entry(wal.NEXT, data) if options else data)
+
+    machine = wal.StateMachine(memory, apply, "", keep_events=False, **options)
+    with machine, replicator(memory, MemoryStore()) as running:
+        update(SECRET)
+        machine.snapshot()
+        update(b"removed")
+        for _ in range(3):
+            update(b"no change")
+            running.sync()
+            machine.snapshot()
+        assert not holders(memory)
