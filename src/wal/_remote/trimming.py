@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from .._errors import StoreRefusedError, StoreUnavailableError
+from .._errors import CorruptionError, StoreRefusedError, StoreUnavailableError
 from .objects import LogObject, LogObjects
 from .requests import SLICE, RepeatedRequests
 from .store import Store
@@ -30,6 +30,7 @@ class Trimming:
         self._store, self._objects, self._fence = store, objects, fence
         self.done = fence.trimmed or 1
         self._fences: set[int] | None = None
+        self._listed_fences: set[int] = set()  # which ``erase_remains`` need not read again
 
     def advance(self, start: int, count: int, last: LogObject) -> int:
         """
@@ -52,6 +53,27 @@ class Trimming:
         if numbers and (self.done < start or self.done - (last.trimmed or 1) >= SLICE):
             self._leave_bookmark()
         return len(numbers)
+
+    def erase_remains(self) -> None:
+        """
+        Delete whatever the store still has of the objects that ``advance`` has passed, or raise.
+
+        A late request may have created one of them again (rule 9 of ``log``), at any number. Only a listing finds that.
+        """
+        requests = self._objects.requests
+        listed = [number for number in requests.numbers() if number < self.done]
+        self._listed_fences.update(
+            [each for each in listed if each not in self._listed_fences and self._is_fence(each)]
+        )
+        requests.delete([number for number in listed if number not in self._listed_fences])
+        requests.sweep(self.done)  # deleting sweeps only now and then, and not up to each fence
+
+    def _is_fence(self, number: int) -> bool:
+        data = self._objects.requests.read(number)
+        try:
+            return data is not None and bool(LogObject.decode(self._objects.path, number, data).fence)
+        except CorruptionError:  # a damaged fence must still stop an earlier owner
+            return True
 
     def _bookmarks(self) -> RepeatedRequests:
         return RepeatedRequests(self._store.series("trimmed"), self._store.timeout_s)

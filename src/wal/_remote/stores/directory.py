@@ -17,7 +17,16 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from ..._deprecation import LegacyFormatError
-from ..._disk.files import CREATE, OPERATING_SYSTEM, READ, File, list_if_present, make_directories, sync_directory
+from ..._disk.files import (
+    CREATE,
+    OPERATING_SYSTEM,
+    READ,
+    File,
+    finish_deletions,
+    list_if_present,
+    make_directories,
+    sync_directory,
+)
 from ..._disk.names import to_file_name
 from ..._disk.system import rename_exclusive, status
 from ..._errors import StoreRefusedError, StoreUnavailableError, WALError
@@ -40,6 +49,7 @@ _REFUSALS = {
     errno.ENOSPC,
     errno.EDQUOT,
     errno.EOPNOTSUPP,
+    errno.ENOTSUP,  # the same number only on Linux
     errno.ENOSYS,
 }
 
@@ -145,9 +155,17 @@ class DirectorySeries(ProbedSeries):
                     OPERATING_SYSTEM.unlink(self._file(number))
             self._deletes_until_sweep -= len(numbers)
             if numbers and self._deletes_until_sweep < 0:
-                self.sweep(max(numbers))
+                self._remove_temporary_files(max(numbers))
 
     def sweep(self, last: int) -> None:
+        """Remove the temporary files of objects up to ``last``, and what remains of deleted ones, or raise."""
+        self._remove_temporary_files(last)
+        with _translated_errors(self._path):
+            left = finish_deletions(OPERATING_SYSTEM, self._path)
+        if left:
+            raise StoreRefusedError(f"{self._path / left[0]}: it is deleted, but another program still has it open")
+
+    def _remove_temporary_files(self, last: int) -> None:
         """Remove the temporary files that killed writers left for objects up to ``last``."""
         with _translated_errors(self._path):
             names = list_if_present(OPERATING_SYSTEM, self._path)
