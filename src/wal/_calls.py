@@ -6,6 +6,9 @@ A signal handler runs in the middle of whatever its thread is doing. If that is 
 could wait for a lock that this thread holds, or see a state that is half changed. So it raises ``RuntimeError``. Only
 ``close`` is possible there: it happens when the interrupted call is done. The same goes for an observer, a logging
 handler, or another function that the object calls, and for a ``__del__``.
+
+A ``__del__`` may also run while the interpreter exits. By then, daemon threads have stopped for good, wherever they
+were. So ``close`` does nothing if it would have to wait for one. The system closes the files, as after a crash.
 """
 
 from __future__ import annotations
@@ -125,12 +128,17 @@ class Calls:
         """
         Run ``close``; in a signal handler that has interrupted a call, when that call is done.
 
-        In a forked child, do nothing: the threads and connections are those of its parent.
+        In a forked child, do nothing: the threads and connections are those of its parent. Likewise if the exit of
+        the interpreter has stopped a thread that ``close`` would wait for.
         """
         if get_ident() in self._in_call:
             self._in_call[get_ident()] = close
-        elif forks.current_process() == self._process:
+        elif forks.current_process() == self._process and not (sys.is_finalizing() and self._is_busy()):
             self.call(close)
+
+    def _is_busy(self) -> bool:
+        """Return whether another thread may hold something that ``close`` needs."""
+        return bool(self._in_call)
 
     def _close_late(self, close: Callable[[], None]) -> None:
         try:

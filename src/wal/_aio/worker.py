@@ -62,6 +62,12 @@ class WorkerThread(threading.Thread):
             del call  # and the result, while this waits
         self._running.discard(self)
 
+    def run_rest(self) -> None:
+        """Make the calls that came after ``stop_all``, as from a ``__del__``, in the calling thread."""
+        while not self.jobs.empty():
+            if call := self.jobs.get():
+                call()
+
     @classmethod
     def stop_all(cls) -> None:
         """Complete all calls."""
@@ -182,6 +188,8 @@ class Worker(Uncopyable):
                 self._thread.submit(thread.join)
             self._closing = self._thread.submit(lambda: self._release())  # opening may still be under way
             self._thread.stop()
+            if os.getpid() == self._process and not self._thread.is_alive():
+                self._thread.run_rest()
         return self._closing
 
     def finish(self) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import math
 import os
+import sys
 import threading
 import time
 from collections.abc import Callable
@@ -115,6 +116,7 @@ class Replicator(Uncopyable, Closing):
         self._segments = find_layout(self.path).segments
         self._copied = Copied("", identity_of(self._store), 0, 0, time.time())
         self._held: ExitStack | None = None
+        self._spawned: list[Future[Any]] = []
         with (
             suppress(StoreUnavailableError),
             impatient(START_S),
@@ -149,6 +151,10 @@ class Replicator(Uncopyable, Closing):
             except BaseException as error:
                 future.set_exception(error)
 
+        self._spawned = [each for each in (*self._spawned, future) if not each.done()]
+        if sys.is_finalizing():  # up to Python 3.11, starting a thread would wait forever
+            run()
+            return future
         thread = threading.Thread(target=run, name="wal-replicator", daemon=True)
         try:
             thread.start()
@@ -276,10 +282,10 @@ class Replicator(Uncopyable, Closing):
         self._calls.call_close(self._close)
 
     def _close(self) -> None:
-        if self._is_closed:
-            return
+        if self._is_closed or (sys.is_finalizing() and not all(map(Future.done, self._spawned))):
+            return  # that upload or deletion will never end (see ``_calls``)
         self._closing.set()
-        self._thread.join()
+        _join([self._thread])
         try:
             self._sync()
             with self._lock:
@@ -289,8 +295,13 @@ class Replicator(Uncopyable, Closing):
             self._is_closed = True
             if self._writer:
                 self._writer.uploads.failure = WALClosedError(f"the replicator of {self.path} is closed")
-            for thread in self._threads:
-                thread.join()
+            _join(self._threads)
             if self._held:
                 self._held.close()
             self._store.close()
+
+
+def _join(threads: list[threading.Thread]) -> None:
+    if not sys.is_finalizing():  # by then, daemon threads have stopped without ending
+        for thread in threads:
+            thread.join()

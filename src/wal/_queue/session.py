@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -109,6 +110,8 @@ class Session:
         """Close the queue once the jobs in progress have finished. See ``Queue.close``."""
         calls = self.calls
         self._is_closing = True
+        if self._users and sys.is_finalizing():  # their threads never run again, and may hold locks (see ``_calls``)
+            return
         if self._dispatcher is not None:
             self._dispatcher.stop()
         is_user = threading.get_ident() in self._users.copy().values()
