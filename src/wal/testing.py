@@ -229,7 +229,8 @@ class StorageConformance(ABC):
 
     def test_a_snapshot_from_another_node_replaces_all_entries(self, tmp_path: Path) -> None:
         """Old entries after it do not come back."""
-        with self.opened(tmp_path / "storage") as storage:
+        with self.opened(tmp_path / "storage") as storage, warnings.catch_warnings():
+            warnings.filterwarnings("ignore", "a snapshot that is saved with a state ")  # if the storage appends
             storage.save(CommitState(2), [Entry(index, b"old") for index in range(1, 16)])
             storage.save_snap(self.snapshot(10), CommitState(10))
             _expect(IndexOrderError, storage.save, None, [Entry(12, b"a gap")])

@@ -76,7 +76,7 @@ def test_a_stale_last_index_does_not_replace_what_child_tasks_have_appended(path
 )
 def test_submit_knows_its_indexes_and_errors_behind_any_earlier_call(backend, earlier, next_index):
     async def main():
-        log, _ = await wal.aio.open_storage(backend(), registry=REGISTRY)
+        log, _ = await wal.aio.open_storage(backend(), registry=REGISTRY, replace=True)
         async with log:
             log.submit(CommitState(2), [Put(NEXT)] * 5)
             call, entry, state = earlier(log), Put(NEXT, ["at the call"]), CommitState(NEXT)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from contextlib import nullcontext
 from itertools import count
 from pathlib import Path
 
@@ -99,7 +100,8 @@ def test_a_snapshot_from_another_node_replaces_all_entries(path: Path, last: int
     log = wal.WAL.create(path, save_marks=save_marks, fs=UNSYNCED)
     log.save(CommitState(3), [Entry(index, b"old") for index in range(1, last + 1)])
     log.save_snap(SnapshotMarker(2))
-    log.save_snap(SnapshotMarker(9), CommitState(12))
+    with pytest.warns(RuntimeWarning, match="drops entries 10 to 20") if last > 9 else nullcontext():
+        log.save_snap(SnapshotMarker(9), CommitState(12))
     for entries in ([], [Entry(10, b"new"), Entry(11, b"new")]):
         assert (log.first_index, log.last_index, log.state) == (10, 9, CommitState(12))
         with pytest.raises(wal.CompactedError):

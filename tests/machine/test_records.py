@@ -304,7 +304,7 @@ def test_a_log_without_its_first_entries_is_refused(backend):
 
 
 def test_entries_that_a_restart_has_dropped_are_not_replayed(backend):
-    with wal.open_storage(backend(), registry=REGISTRY)[0] as storage:
+    with wal.open_storage(backend(), registry=REGISTRY, replace=True)[0] as storage:
         storage.save(Progress(1), [payment()] * 5)
         storage.save_snap(wal.SnapshotData(3, b"from the leader"), Progress(3))
     with pytest.raises(wal.RecordTypeError, match="not saved by a state machine"):

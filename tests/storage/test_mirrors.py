@@ -71,7 +71,7 @@ DROPS = {
 @pytest.mark.parametrize("has_caught_up", [False, True])
 @pytest.mark.parametrize("drop", DROPS)
 def test_whatever_drops_entries_reaches_every_running_follower(backend, packed, drop, has_caught_up):
-    with open_storage(backend) as log, ExitStack() as stack:
+    with open_storage(backend, replace=True) as log, ExitStack() as stack:
         log.save(CommitState(1), [Put(NEXT, "old")] * 5)
         mirrors = [Mirror(backend, log.entries(1, index or 1), index) for index in (1, 4, 5, 6, None)]
         for mirror in mirrors:
@@ -145,7 +145,11 @@ def test_the_log_and_its_mirrors_equal_a_list(backend, packed, seed, effort):
             with lock:
                 saved.extend(map(Put, indexes, values))
 
-    with open_storage(backend, max_record_bytes=500) as log, ThreadPoolExecutor(8) as pool, ExitStack() as stack:
+    with (
+        open_storage(backend, max_record_bytes=500, replace=True) as log,
+        ThreadPoolExecutor(8) as pool,
+        ExitStack() as stack,
+    ):
         log.save_state(CommitState(0))
         log.save(CommitState(1), [Put(NEXT, "first")])
         model, committed, lock, mirrors = contents(log), 1, threading.Lock(), []

@@ -11,7 +11,11 @@ from support.storages import entries, snapshot
 from wal import CommitState, Entry, RecordType
 from wal.stores import MemoryStore
 
-pytestmark = [REPLACES_COMMITTED, pytest.mark.wine(repeats=True)]
+pytestmark = [
+    REPLACES_COMMITTED,
+    pytest.mark.filterwarnings("ignore:a snapshot that is saved with a state"),  # the model restarts logs on purpose
+    pytest.mark.wine(repeats=True),
+]
 
 
 class Model:

@@ -16,12 +16,11 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Unpack
 
-from .._codec.messages import warn_caller
 from .._disk.ownership import Closing, Uncopyable
 from .._locations import local_path
 from .._options import flag, integer, read_range
 from .backend import Backend
-from .engine.commit import PendingSave
+from .engine.commit import PendingSave, Place
 from .engine.locks import wait_for_owner
 from .local import LocalBackend
 from .options import Options, Settings
@@ -29,9 +28,11 @@ from .protocol import Storage
 from .records import EntryT, NewEntryT, NewStateT, RecordRegistry, Snapshot, StateT, snapshot_index
 from .recovery.opening import Opened, create_log, open_log
 from .save.marshal import Marshaller
+from .save.restart_guard import RestartGuard
 from .save.saving import Saver
 from .save.transitions import Transitions
 from .snapshots import SnapshotData, marker_of
+from .state import LogState
 from .truncation import Bounds, keep_from, keep_nothing, keep_through, reset_and_erase, truncate
 
 
@@ -182,33 +183,35 @@ class WAL(Uncopyable, Closing, Storage[EntryT, StateT]):
             state: A hard state to save atomically with the marker. Pass it with a snapshot from another node that
                 covers entries not yet committed here. The log then restarts at the snapshot: all its entries are
                 dropped, even those with a greater index.
-            marker: The marker for a ``SnapshotData``, if the registered class needs more than an index.
+            marker: The marker for a ``SnapshotData``. Without it, the marker's other fields get their defaults.
 
         Raises:
             IndexOrderError: The snapshot would restart the log, but the state does not commit all that it covers.
+            EntryTooLargeError: The marker exceeds ``max_record_bytes``. Save a large state as a ``SnapshotData``.
 
         Warns:
-            RuntimeWarning: The log's first hard state comes with a snapshot that drops later entries.
+            RuntimeWarning: The restart drops entries after the snapshot, and that looks unintended: the state commits
+                one of them or is the log's first, the log has ``replace=False``, or it has no ``replace=`` and they
+                were appended since it was opened. If the warning is raised as an error, nothing has changed.
         """
-        marshaller, commits = self._marshaller, self._commits
-        record = marshaller.marshal_snapshot(marker_of(self.registry, snapshot, marker))
-        state_data = None if state is None else marshaller.marshal_state(state)
-        place = partial(self._transitions.snapshot, marker=record, index=snapshot.index, state_data=state_data)
-        self._warn_if_restart_is_unintended(snapshot.index, state)
+        commits, guard = self._commits, self._restart_guard()
+        place = self._place_marker(marker_of(self.registry, snapshot, marker), state)
         if isinstance(snapshot, SnapshotData):
             commits.call(commits.check_open)
-            place(commits.submitted_state)  # a dry run, since a rejected snapshot must leave no file
+            before = commits.submitted_state
+            _, _, after = place(before)  # a dry run, since a rejected snapshot must leave no file
+            guard.check(before, after)
             commits.call(self._backend.store_snapshot, snapshot)
-        commits.submit(place, marshaller.settings.sync, alone=True).wait()
+        guard.commit(commits, place, self._marshaller.settings.sync)
 
-    def _warn_if_restart_is_unintended(self, index: int, state: StateT | None) -> None:
-        before = self._commits.submitted_state  # a Raft node saves a hard state before it gets a leader's snapshot
-        is_first = self.registry.state_codec.is_initial(before.state_data)
-        if is_first and 0 < index <= getattr(state, "committed", 0) and index < before.last_entry:
-            warn_caller(
-                f"a snapshot that is saved with a state restarts the log, which drops entries {index + 1} to"
-                f" {before.last_entry}. To keep them, call save_state first, and then save_snap without a state"
-            )
+    def _place_marker(self, marker: Snapshot, state: StateT | None) -> Place[LogState]:
+        """Marshal a marker and its hard state, and return the function that gives them their place in the log."""
+        record = self._marshaller.marshal_snapshot(marker)
+        state_data = None if state is None else self._marshaller.marshal_state(state)
+        return partial(self._transitions.snapshot, marker=record, index=marker.index, state_data=state_data)
+
+    def _restart_guard(self) -> RestartGuard:
+        return RestartGuard(self._transitions, self._marshaller.settings.replace)
 
     def sync(self) -> None:
         """Make every save so far durable. This is needed only with ``sync=False`` or after ``submit``."""

@@ -194,7 +194,10 @@ class Marshaller:
 
     def marshal_snapshot(self, snapshot: Snapshot) -> Payload:
         self.registry.snapshot_codec.check(snapshot)
-        data = self._marshal_record(snapshot, self.registry.snapshot_codec)
+        try:
+            data = self._marshal_record(snapshot, self.registry.snapshot_codec)
+        except EntryTooLargeError as error:
+            raise marker_too_large(error, f"max_record_bytes={error.limit:,}") from None
         if type(snapshot.index) is not int or not 0 <= snapshot.index <= MAX_INDEX:
             reason = f"{snapshot!r:.80} must have an index from 0 to {MAX_INDEX}"
             raise IndexOrderError(snapshot.index, MAX_INDEX, reason)
@@ -239,6 +242,15 @@ def _index_error(entry: Any, previous: int) -> Exception:
     if previous:
         return IndexOrderError(index, previous + 1, f"entry {index} cannot follow entry {previous}")
     return _index_out_of_range(index)
+
+
+def marker_too_large(error: EntryTooLargeError, limit: str) -> EntryTooLargeError:
+    """Return the same error with advice for a marker, which cannot be split."""
+    reason = (
+        f"a snapshot marker of {error.size:,} bytes exceeds {limit}. Keep the marker small, and save the state as data:"
+        " save_snap(wal.SnapshotData(index, data), marker=...), or write_snapshot on a storage"
+    )
+    return EntryTooLargeError(error.size, error.limit, reason)
 
 
 def _too_many_bytes(size: int) -> EntryTooLargeError:

@@ -12,6 +12,7 @@ from ..._core.engine.observer import Observer
 from ..._core.lookup.lazy import LazyEntries
 from ..._core.options import Settings
 from ..._core.records import EntryT, RecordRegistry, Snapshot, StateT, snapshot_index
+from ..._core.save.restart_guard import RestartGuard
 from ..._core.snapshot_streams import PartWriter
 from ..._core.snapshots import SnapshotData
 from ..._deprecation import legacy
@@ -59,13 +60,17 @@ class RemoteStorage(BaseStorage[EntryT, StateT]):
                 return self._snapshots._read_at(newest.number << PART_BITS, lazy=True, index=index)
         return None
 
-    def _save_snapshot(self, snapshot: SnapshotData, marker: Snapshot, state: StateT | None) -> None:
-        commit = self._prepare_marker(marker, state)
+    def _save_snapshot(
+        self, snapshot: SnapshotData, marker: Snapshot, state: StateT | None, guard: RestartGuard
+    ) -> None:
+        commit = self._prepare_marker(marker, state, guard)
         commit(self._backend.store_snapshot(snapshot))
 
     @contextmanager
-    def _write_snapshot(self, metadata: bytes, marker: Snapshot, state: StateT | None) -> Iterator[PartWriter]:
-        commit = self._prepare_marker(marker, state)
+    def _write_snapshot(
+        self, metadata: bytes, marker: Snapshot, state: StateT | None, guard: RestartGuard
+    ) -> Iterator[PartWriter]:
+        commit = self._prepare_marker(marker, state, guard)
         number = self._backend.next_snapshot_number()
         try:
             with self._snapshots._write(number, metadata) as file:
@@ -80,13 +85,16 @@ class RemoteStorage(BaseStorage[EntryT, StateT]):
             raise
         commit(number)
 
-    def _prepare_marker(self, marker: Snapshot, state: StateT | None) -> Callable[[int], None]:
+    def _prepare_marker(self, marker: Snapshot, state: StateT | None, guard: RestartGuard) -> Callable[[int], None]:
         """Reject a marker that does not fit. Return the function that saves it, given the number of the snapshot."""
         record = self._marshaller.marshal_snapshot(marker)
         state_data = None if state is None else self._marshaller.marshal_state(state)
-        self._warn_if_restart_is_unintended(marker.index, state)
         self._backend.marker_size(record, state_data)
-        return lambda number: self._backend.commit_snapshot(marker.index, number, record, state_data)
+
+        def commit(number: int) -> None:
+            guard.commit(self._commits, self._backend.place_marker(marker.index, number, record, state_data), sync=True)
+
+        return commit
 
     def release(self, snapshot: Snapshot | SnapshotData) -> None:
         """

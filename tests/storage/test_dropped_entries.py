@@ -1,0 +1,206 @@
+"""``save_snap(snapshot, state)`` warns before it drops entries that the caller probably wants to keep."""
+
+import asyncio
+import warnings
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+
+import pytest
+
+import wal
+from wal.testing import SimulatedDisk, StorageConformance
+
+
+@dataclass
+class Put(wal.JSONRecord, wal.LogEntry):
+    index: int = wal.NEXT
+
+
+@dataclass
+class Progress(wal.JSONRecord, wal.HardState):
+    committed: int = 0
+
+
+@dataclass
+class Mark(wal.JSONRecord, wal.Snapshot):
+    index: int = 0
+    note: str = ""
+
+
+REGISTRY = wal.RecordRegistry(entry=Put, state=Progress, snapshot=Mark)
+NUMBERED, APPENDED = [Put(index) for index in range(1, 9)], [Put()] * 8
+
+# The options, the first save, and what the state of snapshot 5 commits.
+UNINTENDED = {
+    "the first state": ({"replace": True}, (None, NUMBERED), 5),
+    "commits a dropped entry": ({}, (Progress(3), NUMBERED), 6),
+    "commits one, with replace=True": ({"replace": True}, (Progress(3), NUMBERED), 8),
+    "replace=False": ({"replace": False}, (Progress(3), NUMBERED), 5),
+    "appended": ({}, (Progress(3), APPENDED), 5),
+}
+unintended = pytest.mark.parametrize(("options", "save", "committed"), UNINTENDED.values(), ids=UNINTENDED)
+
+
+def save_marker(log, state):
+    log.save_snap(Mark(5), state)
+
+
+def save_data(log, state):
+    log.save_snap(wal.SnapshotData(5, b"five"), state, marker=Mark(5))
+
+
+def write_data(log, state):
+    with log.write_snapshot(5, state=state) as file:
+        file.write(b"five")
+
+
+calls = pytest.mark.parametrize(
+    ("kind", "call"),
+    [
+        *(("wal", call) for call in (save_marker, save_data)),
+        *((kind, call) for kind in ("directory", "store") for call in (save_marker, save_data, write_data)),
+    ],
+)
+
+
+def open_log(kind, path, **options):
+    if kind == "wal":
+        return wal.read_wal(path, registry=REGISTRY, create=True, **options).wal
+    return wal.open_storage(path.as_uri() if kind == "store" else path, registry=REGISTRY, **options)[0]
+
+
+def files(path):
+    return {file: file.stat().st_size for file in path.rglob("*") if file.is_file()}
+
+
+@calls
+@unintended
+def test_as_an_error_the_warning_changes_nothing_and_otherwise_comes_once(memory, kind, call, options, save, committed):
+    with open_log(kind, memory / "log", **options) as log:
+        log.save(*save)
+        before = files(memory), log.state, log.entries()
+        with pytest.raises(RuntimeWarning, match=r"drops entries 6 to 8\. .* save_state first.* replace=True"):
+            call(log, Progress(committed))
+        assert (files(memory), log.state, log.entries()) == before
+
+        with pytest.warns(RuntimeWarning, match="drops entries 6 to 8") as caught:
+            call(log, Progress(committed))
+        assert ([each.filename for each in caught], log.last_index) == ([__file__], 5)
+
+
+@calls
+def test_both_remedies_need_no_warning(memory, kind, call):
+    with open_log(kind, memory / "local", replace=False) as log:
+        log.save(Progress(3), APPENDED)
+        log.save_state(Progress(8))
+        call(log, None)
+        assert log.last_index == 8
+    with open_log(kind, memory / "raft", replace=True) as log:
+        log.save(Progress(3), APPENDED)
+        call(log, Progress(5))
+        assert log.last_index == 5
+
+
+@pytest.mark.parametrize(
+    ("options", "save", "committed", "last_index"),
+    [
+        pytest.param({}, (Progress(3), NUMBERED), 5, 5, id="a Raft node without replace="),
+        pytest.param({"replace": False}, (Progress(3), APPENDED[:5]), 8, 5, id="no entry follows"),
+        pytest.param({"replace": False}, (Progress(5), APPENDED), 8, 8, id="already committed"),
+    ],
+)
+def test_other_snapshots_with_a_state_get_no_warning(memory, options, save, committed, last_index):
+    with open_log("directory", memory, **options) as log:
+        log.save(*save)
+        save_data(log, Progress(committed))
+        assert (log.last_index, log.state) == (last_index, Progress(committed))
+
+
+@pytest.mark.parametrize("kind", ["directory", "store"])
+def test_entries_that_are_saved_while_a_snapshot_is_written_are_not_dropped_silently(memory, kind):
+    with open_log(kind, memory) as log:
+        log.save(Progress(3), APPENDED[:5])
+        with pytest.raises(RuntimeWarning, match="drops entries 6 to 6"), log.write_snapshot(5, state=Progress(5)):
+            log.save(None, [Put()])
+        assert (log.last_index, log.state) == (6, Progress(3))
+
+
+@pytest.mark.parametrize("kind", ["wal", "directory"])
+def test_an_entry_that_is_saved_just_before_the_marker_is_not_dropped_silently(kind):
+    def save_in_another_thread(_):
+        disk.before_change = lambda _: None
+        with ThreadPoolExecutor() as pool:
+            pool.submit(log.submit, None, [Put()]).result()
+
+    disk = SimulatedDisk()
+    with open_log(kind, disk.top / "log", fs=disk) as log:
+        log.save(Progress(3), APPENDED[:5])
+        disk.before_change = save_in_another_thread
+        with pytest.raises(RuntimeWarning, match="drops entries 6 to 6"):
+            save_data(log, Progress(5))
+    with open_log(kind, disk.top / "log", fs=disk) as log:
+        assert (log.entries(), log.state) == (NUMBERED[:6], Progress(3))
+
+
+@unintended
+def test_in_asyncio_the_warning_changes_nothing_either(memory, options, save, committed):
+    async def main():
+        storage, _ = await wal.aio.open_storage(memory, registry=REGISTRY, **options)
+        async with storage:
+            await storage.save(*save)
+            with pytest.raises(RuntimeWarning, match="drops entries 6 to 8"):
+                async with storage.write_snapshot(5, state=Progress(committed)):
+                    pass
+            snapshot, later = storage.save_snap(Mark(5), Progress(committed)), storage.save(None, [Put()])
+            with pytest.raises(RuntimeWarning, match="drops entries 6 to 8"):
+                await snapshot
+            assert await later == range(9, 10)
+
+    asyncio.run(main())
+    assert wal.Snapshotter(memory).indexes() == []
+
+
+def test_the_conformance_suite_does_not_warn_about_a_storage_that_reads_last_index(memory):
+    class Conformance(StorageConformance):
+        def open(self, path):
+            storage, recovered = wal.open_storage(path)
+            assert storage.last_index >= 0  # so the next save counts as an append
+            return storage, recovered.state, recovered.entries
+
+        def snapshot(self, index):
+            return wal.SnapshotData(index)
+
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        Conformance().test_a_snapshot_from_another_node_replaces_all_entries(memory)
+    assert caught == []
+
+
+@pytest.mark.parametrize("kind", ["directory", "store"])
+def test_the_advice_for_a_leaders_snapshot_does_not_commit_overruled_entries(memory, kind):
+    with open_log(kind, memory) as log:
+        log.save(Progress(3), NUMBERED)
+        with pytest.raises(wal.IndexOrderError, match=r"save_snap\(snapshot, state\)") as past_the_end:
+            log.save_snap(Mark(20))
+        assert "save_state" not in str(past_the_end.value)
+        with pytest.raises(wal.IndexOrderError, match=r"another node.*save_snap\(snapshot, state\).*own.*save_state"):
+            log.save_snap(Mark(5))
+
+
+@pytest.mark.parametrize("kind", ["wal", "directory", "store"])
+def test_a_marker_that_is_too_large_names_snapshot_data(memory, kind):
+    with open_log(kind, memory, max_record_bytes=1000) as log:
+        log.save(None, APPENDED)
+        with pytest.raises(wal.EntryTooLargeError, match=r"max_record_bytes=1,000.*SnapshotData.*marker=") as caught:
+            log.save_snap(Mark(5, "x" * 1000))
+        assert (caught.value.size > 1000, caught.value.limit) == (True, 1000)
+        log.save_snap(wal.SnapshotData(5, b"x" * 1000), marker=Mark(5))
+
+
+def test_a_marker_that_exceeds_an_object_of_the_store_names_snapshot_data():
+    store = wal.stores.MemoryStore()
+    store.max_bytes = 10_000
+    with wal.open_storage(store, registry=REGISTRY)[0] as log:
+        log.save(None, APPENDED)
+        with pytest.raises(wal.EntryTooLargeError, match=r"the store's limit.*SnapshotData"):
+            log.save_snap(Mark(5, "x" * 10_000))
