@@ -9,6 +9,8 @@ PROGRAM = """
 import sys
 sys.modules.update(dict.fromkeys(["google_crc32c", "typing_extensions", "msgspec", "pydantic", "attrs", "typer"]))
 import wal, wal.aio
+registry: wal.RecordRegistry[wal.Entry, wal.CommitState]
+recovered: wal.Recovered[wal.Entry, wal.CommitState, list[wal.Entry]]
 with wal.open_storage(sys.argv[1])[0] as storage:
     storage.save(wal.CommitState(wal.NEXT), [wal.Entry(wal.NEXT, b"one")])
 """

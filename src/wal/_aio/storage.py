@@ -10,7 +10,7 @@ from functools import partial
 from typing import BinaryIO, Literal, Unpack, overload
 
 from .._core.options import Options
-from .._core.records import EntryT, NewEntryT, NewStateT, RecordRegistry, Snapshot, StateT
+from .._core.records import EntryT, NewEntryT, NewMarkerT, NewStateT, RecordRegistry, Snapshot, StateT
 from .._core.snapshots import SnapshotData
 from .._storage.base import BaseStorage
 from .._storage.location import Location
@@ -91,30 +91,30 @@ async def open_storage(
     path: Location,
     metadata: bytes = b"",
     *,
-    registry: RecordRegistry[NewEntryT, NewStateT] | None = None,
+    registry: RecordRegistry[NewEntryT, NewStateT, NewMarkerT] | None = None,
     retention: Retention | None = DEFAULT_RETENTION,
     lazy: Literal[False] = False,
     **options: Unpack[Options],
-) -> tuple[AsyncStorage[NewEntryT, NewStateT], Recovered[NewEntryT, NewStateT]]: ...
+) -> tuple[AsyncStorage[NewEntryT, NewStateT], Recovered[NewEntryT, NewStateT, list[NewEntryT], NewMarkerT]]: ...
 @overload
 async def open_storage(
     path: Location,
     metadata: bytes = b"",
     *,
-    registry: RecordRegistry[NewEntryT, NewStateT] | None = None,
+    registry: RecordRegistry[NewEntryT, NewStateT, NewMarkerT] | None = None,
     retention: Retention | None = DEFAULT_RETENTION,
     lazy: bool,
     **options: Unpack[Options],
-) -> tuple[AsyncStorage[NewEntryT, NewStateT], Recovered[NewEntryT, NewStateT, Sequence[NewEntryT]]]: ...
+) -> tuple[AsyncStorage[NewEntryT, NewStateT], Recovered[NewEntryT, NewStateT, Sequence[NewEntryT], NewMarkerT]]: ...
 async def open_storage(
     path: Location,
     metadata: bytes = b"",
     *,
-    registry: RecordRegistry[NewEntryT, NewStateT] | None = None,
+    registry: RecordRegistry[NewEntryT, NewStateT, NewMarkerT] | None = None,
     retention: Retention | None = DEFAULT_RETENTION,
     lazy: bool = False,
     **options: Unpack[Options],
-) -> tuple[AsyncStorage[NewEntryT, NewStateT], Recovered[NewEntryT, NewStateT, Sequence[NewEntryT]]]:
+) -> tuple[AsyncStorage[NewEntryT, NewStateT], Recovered[NewEntryT, NewStateT, Sequence[NewEntryT], NewMarkerT]]:
     """
     Recover or create a storage in a directory or a store, and return ``(storage, recovered)``.
 

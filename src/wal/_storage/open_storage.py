@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Literal, Unpack, overload
 from .._core.engine import directory
 from .._core.engine.locks import wait_for_owner
 from .._core.options import Options, Settings
-from .._core.records import NewEntryT, NewStateT, RecordRegistry, resolve_registry
+from .._core.records import NewEntryT, NewMarkerT, NewStateT, RecordRegistry, resolve_registry
 from .._deprecation import legacy
 from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._options import flag
@@ -32,58 +32,59 @@ def open_storage(
     path: os.PathLike[str],
     metadata: bytes = b"",
     *,
-    registry: RecordRegistry[NewEntryT, NewStateT] | None = None,
+    registry: RecordRegistry[NewEntryT, NewStateT, NewMarkerT] | None = None,
     retention: Retention | None = DEFAULT_RETENTION,
     lazy: Literal[False] = False,
     **options: Unpack[Options],
-) -> tuple[FileStorage[NewEntryT, NewStateT], Recovered[NewEntryT, NewStateT]]: ...
+) -> tuple[FileStorage[NewEntryT, NewStateT], Recovered[NewEntryT, NewStateT, list[NewEntryT], NewMarkerT]]: ...
 @overload
 def open_storage(
     path: Store,
     metadata: bytes = b"",
     *,
-    registry: RecordRegistry[NewEntryT, NewStateT] | None = None,
+    registry: RecordRegistry[NewEntryT, NewStateT, NewMarkerT] | None = None,
     retention: Retention | None = DEFAULT_RETENTION,
     lazy: Literal[False] = False,
     **options: Unpack[Options],
-) -> tuple[RemoteStorage[NewEntryT, NewStateT], Recovered[NewEntryT, NewStateT]]: ...
+) -> tuple[RemoteStorage[NewEntryT, NewStateT], Recovered[NewEntryT, NewStateT, list[NewEntryT], NewMarkerT]]: ...
 @overload
 def open_storage(
     path: Location,
     metadata: bytes = b"",
     *,
-    registry: RecordRegistry[NewEntryT, NewStateT] | None = None,
+    registry: RecordRegistry[NewEntryT, NewStateT, NewMarkerT] | None = None,
     retention: Retention | None = DEFAULT_RETENTION,
     lazy: Literal[False] = False,
     **options: Unpack[Options],
 ) -> tuple[
-    FileStorage[NewEntryT, NewStateT] | RemoteStorage[NewEntryT, NewStateT], Recovered[NewEntryT, NewStateT]
+    FileStorage[NewEntryT, NewStateT] | RemoteStorage[NewEntryT, NewStateT],
+    Recovered[NewEntryT, NewStateT, list[NewEntryT], NewMarkerT],
 ]: ...
 @overload
 def open_storage(
     path: Location,
     metadata: bytes = b"",
     *,
-    registry: RecordRegistry[NewEntryT, NewStateT] | None = None,
+    registry: RecordRegistry[NewEntryT, NewStateT, NewMarkerT] | None = None,
     retention: Retention | None = DEFAULT_RETENTION,
     lazy: bool,
     **options: Unpack[Options],
 ) -> tuple[
     FileStorage[NewEntryT, NewStateT] | RemoteStorage[NewEntryT, NewStateT],
-    Recovered[NewEntryT, NewStateT, Sequence[NewEntryT]],
+    Recovered[NewEntryT, NewStateT, Sequence[NewEntryT], NewMarkerT],
 ]: ...
 @legacy
 def open_storage(
     path: Location,
     metadata: bytes = b"",
     *,
-    registry: RecordRegistry[NewEntryT, NewStateT] | None = None,
+    registry: RecordRegistry[NewEntryT, NewStateT, NewMarkerT] | None = None,
     retention: Retention | None = DEFAULT_RETENTION,
     lazy: bool = False,
     **options: Unpack[Options],
 ) -> tuple[
     FileStorage[NewEntryT, NewStateT] | RemoteStorage[NewEntryT, NewStateT],
-    Recovered[NewEntryT, NewStateT, Sequence[NewEntryT]],
+    Recovered[NewEntryT, NewStateT, Sequence[NewEntryT], NewMarkerT],
 ]:
     """
     Recover or create a storage, a log with managed snapshots, and return ``(storage, recovered)``.
@@ -148,8 +149,8 @@ def exists(path: Location, *, fs: FileSystem = OPERATING_SYSTEM) -> bool:
 
 
 def open_reader(
-    path: str | Store, *, registry: RecordRegistry[NewEntryT, NewStateT] | None = None
-) -> RemoteReader[NewEntryT, NewStateT]:
+    path: str | Store, *, registry: RecordRegistry[NewEntryT, NewStateT, NewMarkerT] | None = None
+) -> RemoteReader[NewEntryT, NewStateT, NewMarkerT]:
     """
     Open a remote storage read-only, without fencing its writer. For a directory, use ``WALReader``.
 

@@ -6,13 +6,13 @@ from __future__ import annotations
 from typing import Any, Generic, NamedTuple, Self
 
 from .._core.engine.repair import RepairReport
-from .._core.records import EntriesT, EntryT, StateT
+from .._core.records import EntriesT, EntryT, MarkerT, StateT
 from .._core.snapshots import SnapshotData
 from .._deprecation import legacy
 from .._errors import CorruptionError
 
 
-class _RecoveredItems(NamedTuple, Generic[EntryT, StateT, EntriesT]):
+class _RecoveredItems(NamedTuple, Generic[EntryT, StateT, EntriesT, MarkerT]):
     snapshot: SnapshotData | None
     metadata: bytes
     state: StateT
@@ -22,7 +22,7 @@ class _RecoveredItems(NamedTuple, Generic[EntryT, StateT, EntriesT]):
 
 
 @legacy
-class Recovered(_RecoveredItems[EntryT, StateT, EntriesT]):
+class Recovered(_RecoveredItems[EntryT, StateT, EntriesT, MarkerT]):
     """
     The contents of a storage when it was opened: a named tuple of the first six attributes.
 
@@ -36,7 +36,8 @@ class Recovered(_RecoveredItems[EntryT, StateT, EntriesT]):
         marker: The snapshot's marker, an instance of the registered class, or ``None`` without a snapshot.
     """
 
-    marker: Any = None
+    # With ``None`` in place of ``Any``, type checkers would reject ``marker.term`` after a test of ``snapshot``.
+    marker: MarkerT | Any = None
 
     def _with_marker(self, marker: object) -> Self:
         self.marker = marker

@@ -7,7 +7,19 @@ Use the default classes, or subclass ``LogEntry``, ``HardState``, or ``Snapshot`
 """
 
 from .base import HardState, LogEntry, Record, Snapshot, entry_size
-from .defaults import AnyEntryT, CommitState, EntriesT, Entry, EntryT, NewEntryT, NewStateT, SnapshotMarker, StateT
+from .defaults import (
+    AnyEntryT,
+    CommitState,
+    EntriesT,
+    Entry,
+    EntryT,
+    MarkerT,
+    NewEntryT,
+    NewMarkerT,
+    NewStateT,
+    SnapshotMarker,
+    StateT,
+)
 from .json_record import JSONRecord
 from .registry import DEFAULT_REGISTRY, RecordCodec, RecordRegistry, register_record, resolve_registry, snapshot_index
 
@@ -21,7 +33,9 @@ __all__ = [
     "HardState",
     "JSONRecord",
     "LogEntry",
+    "MarkerT",
     "NewEntryT",
+    "NewMarkerT",
     "NewStateT",
     "Record",
     "RecordCodec",

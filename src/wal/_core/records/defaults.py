@@ -7,7 +7,7 @@ import sys
 import typing
 from dataclasses import dataclass
 from importlib.util import find_spec
-from typing import TYPE_CHECKING, Self
+from typing import TYPE_CHECKING, Any, Self
 
 from ..._errors import RecordTypeError
 from ..segment.protobuf import data_field, decode_message, read_varint, varint
@@ -19,8 +19,14 @@ elif TYPE_CHECKING or find_spec("typing_extensions"):
     from typing_extensions import TypeVar
 else:
 
-    def TypeVar(name, *, default, **options):  # ``WAL[Put]`` then needs its second argument
-        return typing.TypeVar(name, **options)
+    def TypeVar(name, *, default, **options):
+        def add_default(generic, arguments):
+            is_omitted = len(arguments) == generic.__parameters__.index(variable)
+            return (*arguments, default) if is_omitted else arguments
+
+        variable = typing.TypeVar(name, **options)
+        variable.__typing_prepare_subst__ = add_default  # Python 3.11 and 3.12 call this for ``WAL[Put]``
+        return variable
 
 
 @dataclass(slots=True, unsafe_hash=True)
@@ -103,6 +109,10 @@ EntryT = TypeVar("EntryT", bound=LogEntry, default=Entry)
 StateT = TypeVar("StateT", bound=HardState, default=HardState, covariant=True)
 NewEntryT = TypeVar("NewEntryT", bound=LogEntry, default=Entry)
 NewStateT = TypeVar("NewStateT", bound=HardState, default=CommitState)
+
+# A registry that does not name its marker class, such as ``RecordRegistry[Put, Vote]``, may still have one.
+MarkerT = TypeVar("MarkerT", bound=Snapshot, default=Any, covariant=True)
+NewMarkerT = TypeVar("NewMarkerT", bound=Snapshot, default=Any)
 
 AnyEntryT = TypeVar("AnyEntryT", bound=LogEntry, default=LogEntry, covariant=True)
 EntriesT = TypeVar("EntriesT", default=list[EntryT], covariant=True)

@@ -8,14 +8,14 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property, partial
 from inspect import isclass, isfunction, signature
 from types import UnionType
-from typing import TYPE_CHECKING, Any, Generic, NoReturn, TypeVar, Union, get_args, get_origin, overload
+from typing import TYPE_CHECKING, Any, Generic, NoReturn, TypeVar, Union, cast, get_args, get_origin, overload
 
 from ..._codec.classes import field_names
 from ..._codec.messages import redefinition
 from ..._errors import RecordTypeError
 from ..segment.format import RecordType
 from .base import HardState, LogEntry, Record, Snapshot
-from .defaults import CommitState, Entry, EntryT, NewEntryT, NewStateT, SnapshotMarker, StateT
+from .defaults import CommitState, Entry, EntryT, MarkerT, NewEntryT, NewMarkerT, NewStateT, SnapshotMarker, StateT
 from .inheritance import find_method
 from .json_record import is_plain_json, json_codec
 
@@ -154,14 +154,14 @@ class RecordCodec:
             raise RecordTypeError(f"a new log needs an empty {self.name}. {advice} ({error})") from error
 
 
-class RecordRegistry(Generic[EntryT, StateT]):
+class RecordRegistry(Generic[EntryT, StateT, MarkerT]):
     """
     The classes of a log's records. Pass it as ``registry=`` wherever you open or read the log.
 
     A writer copies the registry when it opens the log, so later registrations do not affect it.
 
-    Type checkers infer the types of entries and states from it. To infer a union of entry classes, a type checker must
-    support ``TypeForm``. mypy 2.4 and basedpyright 1.40 are tested.
+    Type checkers infer the types of entries, states and markers from it. To infer a union of entry classes, a type
+    checker must support ``TypeForm``. mypy 2.4 and basedpyright 1.40 are tested.
 
     Args:
         entry: A subclass of ``LogEntry``, or a union of ``JSONRecord`` entries such as ``Put | Delete``.
@@ -172,22 +172,23 @@ class RecordRegistry(Generic[EntryT, StateT]):
         RecordTypeError: A class is abstract, has the wrong base class, or cannot be serialized.
     """
 
-    # The first overload serves type checkers that do not support TypeForm (PEP 747).
+    # The first overload serves type checkers that do not support TypeForm (PEP 747). Without ``snapshot``, the
+    # class of markers is ``Any``, since it may be registered later.
     @overload
     def __init__(
-        self: RecordRegistry[NewEntryT, NewStateT],
+        self: RecordRegistry[NewEntryT, NewStateT, NewMarkerT],
         *,
         entry: type[NewEntryT] = Entry,  # type: ignore[assignment]
         state: type[NewStateT] = CommitState,  # type: ignore[assignment]
-        snapshot: type[Snapshot] = SnapshotMarker,
+        snapshot: type[NewMarkerT] = cast(Any, SnapshotMarker),  # noqa: B008
     ) -> None: ...
     @overload
     def __init__(
-        self: RecordRegistry[NewEntryT, NewStateT],
+        self: RecordRegistry[NewEntryT, NewStateT, NewMarkerT],
         *,
         entry: TypeForm[NewEntryT],
         state: type[NewStateT] = CommitState,  # type: ignore[assignment]
-        snapshot: type[Snapshot] = SnapshotMarker,
+        snapshot: type[NewMarkerT] = cast(Any, SnapshotMarker),  # noqa: B008
     ) -> None: ...
     def __init__(self, *, entry: Any = Entry, state: Any = CommitState, snapshot: Any = SnapshotMarker) -> None:
         self.entry_codec = RecordCodec(LogEntry, entry)
@@ -221,9 +222,9 @@ class RecordRegistry(Generic[EntryT, StateT]):
         self.state_codec = RecordCodec(HardState, cls)
 
     @property
-    def snapshot(self) -> type[Snapshot]:
+    def snapshot(self) -> type[MarkerT]:
         """The class of snapshot markers."""
-        cls: type[Snapshot] = self.snapshot_codec.declared
+        cls: type[MarkerT] = self.snapshot_codec.declared
         return cls
 
     @snapshot.setter
@@ -253,7 +254,7 @@ class RecordRegistry(Generic[EntryT, StateT]):
         setattr(self, RecordType(type).name.lower(), cls)
         return cls
 
-    def copy(self) -> RecordRegistry[EntryT, StateT]:
+    def copy(self) -> RecordRegistry[EntryT, StateT, MarkerT]:
         """Return an independent registry with the same classes."""
         return RecordRegistry(entry=self.entry, state=self.state, snapshot=self.snapshot)
 

@@ -6,7 +6,7 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Generic
 
-from ..._core.records import EntryT, RecordRegistry, StateT, resolve_registry
+from ..._core.records import EntryT, MarkerT, RecordRegistry, StateT, resolve_registry
 from ..._disk.ownership import Closing, Uncopyable
 from ..._errors import CompactedError, CorruptionError, WALError
 from ..._remote.store import Store
@@ -19,19 +19,19 @@ from .recovery import Recovery
 from .snapshots import StoredSnapshots
 
 
-class RemoteReader(Uncopyable, Closing, Generic[EntryT, StateT]):
+class RemoteReader(Uncopyable, Closing, Generic[EntryT, StateT, MarkerT]):
     """
     Read-only access to a remote storage, from ``wal.open_reader``. It does not fence the writer.
 
     Only complete, durable saves are visible.
     """
 
-    def __init__(self, store: Store, *, registry: RecordRegistry[EntryT, StateT] | None = None) -> None:
+    def __init__(self, store: Store, *, registry: RecordRegistry[EntryT, StateT, MarkerT] | None = None) -> None:
         self._values = StoredValues(store, [KIND])
         self._snapshots = StoredSnapshots(store, self._values)
         self._registry: RecordRegistry[EntryT, StateT] = resolve_registry(registry).copy()
 
-    def read_all(self) -> Recovered[EntryT, StateT]:
+    def read_all(self) -> Recovered[EntryT, StateT, list[EntryT], MarkerT]:
         """
         Return the newest snapshot, the hard state, and the entries after the snapshot.
 
