@@ -1,5 +1,5 @@
 """
-A key-value store that survives ``kill -9``, built on a record class and ``wal.StateMachine``.
+A key-value store that survives ``kill -9``, built on three record classes and a storage.
 
 Run this file to test it: a child process writes until it is killed, several times over, and each recovery must return
 every write that was acknowledged.
@@ -10,38 +10,66 @@ import subprocess
 import sys
 import tempfile
 import time
-from dataclasses import dataclass
+from contextlib import closing
+from dataclasses import dataclass, field
 from itertools import count
 from pathlib import Path
 
 import wal
 
+SNAPSHOT_EVERY = 50
+
 
 @dataclass
 class Put(wal.JSONRecord, wal.LogEntry):
-    """An entry: sets several keys in one atomic transaction."""
+    """An entry: sets one key."""
 
-    index: int
-    values: dict[str, str]
+    key: str
+    value: str
+    index: int = wal.NEXT
 
 
 @dataclass
+class Progress(wal.JSONRecord, wal.HardState):
+    """The hard state: counts the transactions."""
+
+    transactions: int = 0
+    committed: int = 0
+
+
+@dataclass
+class Checkpoint(wal.JSONRecord, wal.Snapshot):
+    """A snapshot: all values as of one entry."""
+
+    index: int = 0
+    values: dict[str, str] = field(default_factory=dict[str, str])
+
+
+REGISTRY = wal.RecordRegistry(entry=Put, state=Progress, snapshot=Checkpoint)
+
+
 class Store:
-    """The state, which snapshots save."""
+    def __init__(self, path: Path) -> None:
+        """Load the newest snapshot, and replay the entries after it."""
+        self.storage, recovered = wal.open_storage(path, registry=REGISTRY)
+        checkpoint = recovered.marker or Checkpoint()
+        self.values = checkpoint.values | {put.key: put.value for put in recovered.entries}
+        self.transactions = recovered.state.transactions
+        self.recovered_from = f"snapshot {checkpoint.index:5} and {len(recovered.entries):3} later entries"
 
-    values: dict[str, str]
-    transactions: int
+    def update(self, values: dict[str, str]) -> None:
+        """Set several keys in one atomic transaction, which is durable on return."""
+        progress = Progress(self.transactions + 1, committed=wal.NEXT)
+        self.storage.save(progress, [Put(key, value) for key, value in values.items()])
+        self.values.update(values)
+        self.transactions += 1
+        if self.transactions % SNAPSHOT_EVERY == 0:
+            checkpoint = Checkpoint(self.storage.last_index, self.values)
+            self.storage.save_snap(checkpoint)
+            self.storage.release(checkpoint)  # deletes old entries
 
-
-def apply(store: Store, put: Put) -> None:
-    store.values.update(put.values)
-    store.transactions = put.index
-
-
-def open_store(path: Path) -> wal.StateMachine[Store, Put]:
-    """Load the newest snapshot, and replay the entries after it. Old entries are deleted."""
-    registry = wal.RecordRegistry(entry=Put)
-    return wal.StateMachine(path, apply, Store({}, 0), registry=registry, snapshot_every=50, keep_events=False)
+    def close(self) -> None:
+        self.storage.close()
 
 
 # ------------------------------------------------------------------------------------------------ the test
@@ -54,17 +82,19 @@ def transaction(number: int) -> dict[str, str]:
 
 def write_until_killed(path: Path) -> None:
     """Write forever, and acknowledge each transaction on standard output."""
-    store = open_store(path)
-    for number in count(store.state.transactions + 1):
-        store.update(Put(wal.NEXT, transaction(number)))
+    store = Store(path)
+    for number in count(store.transactions + 1):
+        store.update(transaction(number))
         print(number, flush=True)
 
 
 def write_and_kill(path: Path) -> int:
-    """Kill a writing process at a random moment. Return the last transaction that it acknowledged."""
+    """Kill a writing process at a random moment after a snapshot. Return the last transaction it acknowledged."""
     with subprocess.Popen([sys.executable, __file__, path], stdout=subprocess.PIPE, text=True) as child:
         assert child.stdout
-        acknowledged = int(child.stdout.readline())
+        acknowledged = 0
+        while acknowledged <= SNAPSHOT_EVERY:
+            acknowledged = int(child.stdout.readline())
         time.sleep(random.uniform(0, 0.2))
         child.kill()
         return max([acknowledged, *map(int, child.stdout)])
@@ -74,11 +104,11 @@ def main(kills: int = 5) -> None:
     with tempfile.TemporaryDirectory() as directory:
         for _ in range(kills):
             acknowledged = write_and_kill(Path(directory))
-            with open_store(Path(directory)) as store:
-                found = store.state.transactions
-                print(f"kill -9 after {acknowledged:4} acknowledged transactions: recovered {found:4}")
+            with closing(Store(Path(directory))) as store:
+                found = store.transactions
+                print(f"kill -9 after {acknowledged:4} transactions: recovered {found:4}, from {store.recovered_from}")
                 expected = {key: value for number in range(found) for key, value in transaction(number + 1).items()}
-                if not acknowledged <= found <= acknowledged + 1 or store.state.values != expected:
+                if not acknowledged <= found <= acknowledged + 1 or store.values != expected:
                     sys.exit("FAILED: the store differs from what it acknowledged")
     print("Every acknowledged transaction survived, and none was applied in part.")
 

@@ -76,19 +76,29 @@ def test_the_first_example_of_the_readme_recovers_its_previous_run(tmp_path):
         assert (done.returncode, done.stdout) == (0, f"recovered: {recovered}\n"), done.stderr
 
 
-def test_the_state_of_the_readme_survives_a_restart(tmp_path):
-    code = "\n".join(re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text("utf-8"), re.DOTALL))
-    for seat in "A1", "A2":
+def test_the_program_with_three_classes_recovers_from_its_snapshot_and_the_later_entries(tmp_path):
+    readme = (ROOT / "README.md").read_text("utf-8")
+    code = re.findall(r"```python\n(.*?)```", readme, re.DOTALL)[1]
+    outputs = "{} 0", "{'tea': 2, 'cake': 1} 900", "{'tea': 4, 'cake': 2} 1800"
+    for recovered in outputs:
         done = subprocess.run([sys.executable, "-W", "error", "-c", code], cwd=tmp_path, capture_output=True, text=True)
-        assert done.stdout.endswith(f"\n{seat}\n"), done.stderr
+        assert (done.returncode, done.stdout) == (0, f"recovered: {recovered}\n"), done.stderr
+    assert f"`recovered: {outputs[1]}`" in readme
+    assert wal.Snapshotter(tmp_path / "shop").indexes() == [8, 6]
 
 
+@pytest.mark.slow
 def test_the_readme_passes_strict_type_checking(tmp_path):
     pytest.importorskip("mypy")
-    blocks = re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text("utf-8"), re.DOTALL)
-    program = tmp_path / "readme.py"
-    program.write_text("\n".join([*blocks, "import typing", "typing.assert_type(log, wal.WAL[Put, wal.CommitState])"]))
-    done = subprocess.run([sys.executable, "-m", "mypy", "--strict", program], cwd=ROOT, capture_output=True, text=True)
+    first, second = re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text("utf-8"), re.DOTALL)
+    programs = {
+        tmp_path / "first.py": f"{first}import typing\ntyping.assert_type(log, wal.WAL[Put, wal.CommitState])",
+        tmp_path / "second.py": f"{second}import typing\ntyping.assert_type(recovered.marker, Tally | typing.Any)",
+    }
+    for program, code in programs.items():
+        program.write_text(code)
+    command = [sys.executable, "-m", "mypy", "--strict", *programs]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
 
 

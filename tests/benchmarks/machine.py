@@ -356,14 +356,13 @@ def write_documents(tables):
     for name, table in tables.items():
         page = "docs/performance.md" if name == "sqlite3" else "tests/README.md"
         report.write(ROOT / page, table, START.replace(": -->", f" ({name}): -->"))
-    report.write(ROOT / "README.md", tables["sqlite3"], START)
 
 
 def main():
     parser = argparse.ArgumentParser(description="Measure state machines.")
     parser.add_argument("directory", nargs="?", default=".", help="where to write; must be on a real disk")
     parser.add_argument("--seconds", type=float, default=2, help="per row of the last table; the others take longer")
-    parser.add_argument("--write", action="store_true", help="update docs/performance.md and both READMEs")
+    parser.add_argument("--write", action="store_true", help="update docs/performance.md and tests/README.md")
     options = parser.parse_args()
     tables = measure_all(options.directory, options.seconds)
     print(*tables.values(), sep="\n\n")

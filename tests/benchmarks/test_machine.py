@@ -27,7 +27,7 @@ def test_every_subject_is_measured_and_written_to_the_documents(memory, monkeypa
     assert syncs["1 thread, records"] == syncs["1 task, values"] == 1
     assert syncs["64 tasks, records"] < 1
 
-    pages = {"README.md": ["sqlite3"], "docs/performance.md": ["sqlite3"], "tests/README.md": ["by hand", "calls"]}
+    pages = {"docs/performance.md": ["sqlite3"], "tests/README.md": ["by hand", "calls"]}
     for page in pages:
         (memory / page).parent.mkdir(exist_ok=True)
         shutil.copy(machine.ROOT / page, memory / page)

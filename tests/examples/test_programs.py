@@ -6,6 +6,7 @@ import re
 import shutil
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
 
 import kvstore
@@ -40,10 +41,11 @@ def test_a_program_runs(program: str, messages: str, tmp_path: Path) -> None:
 
 
 def test_the_key_value_store_recovers_from_a_snapshot_after_purging(path):
-    with kvstore.open_store(path) as store:
-        for number in range(1, 421):
-            store.update(kvstore.Put(wal.NEXT, kvstore.transaction(number)))
-    with kvstore.open_store(path) as recovered:
-        assert recovered.state == kvstore.Store(store.state.values, transactions=420)
-    assert wal.Snapshotter(path).indexes() == [400, 350]
+    with closing(kvstore.Store(path)) as store:
+        for number in range(1, 171):
+            store.update(kvstore.transaction(number))
+    with closing(kvstore.Store(path)) as recovered:
+        assert (recovered.values, recovered.transactions) == (store.values, 170)
+        assert recovered.recovered_from == "snapshot  1500 and 200 later entries"
+    assert wal.Snapshotter(path).indexes() == [1500, 1000]
     assert not list(path.glob("0000000000000000-*.wal"))

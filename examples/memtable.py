@@ -1,0 +1,54 @@
+import json
+import os
+from dataclasses import dataclass
+from pathlib import Path
+
+import wal
+
+
+@dataclass
+class Put(wal.JSONRecord, wal.LogEntry):
+    key: str
+    value: str
+    index: int = wal.NEXT
+
+
+@dataclass
+class Manifest(wal.JSONRecord, wal.Snapshot):
+    index: int = 0
+    tables: tuple[str, ...] = ()
+
+
+REGISTRY = wal.RecordRegistry(entry=Put, snapshot=Manifest)
+
+
+class Store:
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self.log, recovered = wal.open_storage(path / "log", registry=REGISTRY)
+        self.manifest = recovered.marker or Manifest()
+        self.memtable = {put.key: put.value for put in recovered.entries}
+
+    def put(self, key: str, value: str) -> None:
+        self.log.save(None, [Put(key, value)])
+        self.memtable[key] = value
+
+    def flush(self) -> None:
+        if self.memtable:
+            name = f"{self.log.last_index}.table"
+            write_durably(self.path / name, json.dumps(self.memtable, sort_keys=True))
+            manifest = Manifest(self.log.last_index, (*self.manifest.tables, name))
+            self.log.save_snap(manifest)
+            self.manifest, self.memtable = manifest, {}
+            self.log.release(manifest)
+
+
+def write_durably(path: Path, text: str) -> None:
+    with path.open("w") as file:
+        file.write(text)
+        file.flush()
+        os.fsync(file.fileno())
+    if os.name == "posix":  # the file's name is part of its directory
+        directory = os.open(path.parent, os.O_RDONLY)
+        os.fsync(directory)
+        os.close(directory)
