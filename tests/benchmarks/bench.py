@@ -23,12 +23,12 @@ from pathlib import Path
 from statistics import median
 
 ROOT = Path(__file__).resolve().parents[2]
-sys.path.insert(0, str(ROOT / "tests"))
+sys.path[:0] = str(ROOT / "tests"), str(ROOT / "examples")
 
 from benchmarks import ours, peers, report  # noqa: E402
 from benchmarks.rows import HEADLINES, TABLES  # noqa: E402
 
-OURS = {"WAL": ours.WAL, "WAL, packed": ours.PackedWAL, "wal.open": ours.Log}
+OURS = {"WAL": ours.WAL, "WAL, packed": ours.PackedWAL, "WAL, batched": ours.BatchedWAL, "wal.open": ours.Log}
 PEERS = {
     "sqlite3": peers.Sqlite,
     "sqlite3, grouped": peers.GroupedSqlite,
@@ -37,7 +37,7 @@ PEERS = {
     "RocksDB": peers.RocksDB,
 }
 SUBJECTS = OURS | PEERS | {"disk": peers.Disk, "persist-queue": peers.PersistQueue}
-IN_README = "WAL", "sqlite3", "sqlite3, grouped"
+IN_README = "WAL", "sqlite3", "WAL, batched", "sqlite3, grouped"
 OTHER = "other "
 
 

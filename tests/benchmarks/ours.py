@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 import json
 import tracemalloc
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from functools import partial
 from itertools import count, repeat
+
+import batching
 
 import wal
 from benchmarks.peers import Disk
@@ -176,6 +178,27 @@ class PackedWAL(WAL):
 
     def options(self):
         return {"packed": True}
+
+
+class BatchedWAL:
+    """A packed ``wal.WAL`` behind ``examples/batching.py``."""
+
+    def __init__(self, path):
+        self._log = wal.WAL.create(path, registry=registry(Put), packed=True)
+
+    def save_in_threads(self, threads):
+        with self._log, closing(batching.Batcher(self._log)) as batcher:
+            return steady_rate_of_threads(partial(batcher.save, put(wal.NEXT)), threads, 12_800)
+
+    def save_in_tasks(self, tasks):
+        async def measure():
+            batcher = batching.AsyncBatcher(self._log)
+            rate = await steady_rate_of_tasks(partial(batcher.save, put(wal.NEXT)), tasks, 25_600)
+            await batcher.close()
+            return rate
+
+        with self._log:
+            return asyncio.run(measure())
 
 
 class Log(Subject):

@@ -32,8 +32,8 @@ HEADLINES = [
     Row("save 1 `Put` and a hard state", "µs", "save_with_state", 1, 7),
     Row("save 1,000 `Put`", "µs", "save_puts", 1000, 5),
     Row("save 1,000 nested `Order`", "µs", "save_class", "Order"),
-    Row("64 threads, 1 `Put` each", "saves/s", "save_in_threads", 64),
-    Row("256 asyncio tasks, 1 `Put` each", "saves/s", "save_in_tasks", 256),
+    Row("64 threads, 1 `Put` each", "saves/s", "save_in_threads", 64, 7),
+    Row("256 asyncio tasks, 1 `Put` each", "saves/s", "save_in_tasks", 256, 7),
     Row("replay 20,000 single saves", "ms", "replay_single_saves", 20_000, 5),
 ]
 RECORDS = [

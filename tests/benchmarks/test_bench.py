@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks import bench, peers, report, rows, timing
+import wal
+from benchmarks import bench, ours, peers, records, report, rows, timing
 
 BENCH = Path(__file__).with_name("bench.py")
 
@@ -25,8 +26,8 @@ def test_the_benchmark_prints_figures_and_their_ratios(tmp_path):
     head, _, figures, ratio_head, _, ratios = lines
     assert head == ["workload", "unit", "better", "WAL", "sqlite3", "other WAL"]
     assert ratio_head == ["workload", "speed of", "/ sqlite3", "/ other checkout"]
-    ours, *theirs = map(float, figures[3:])
-    assert list(map(float, ratios[2:])) == pytest.approx([figure / ours for figure in theirs], rel=0.1, abs=0.01)
+    our, *theirs = map(float, figures[3:])
+    assert list(map(float, ratios[2:])) == pytest.approx([figure / our for figure in theirs], rel=0.1, abs=0.01)
 
 
 @pytest.mark.slow
@@ -39,6 +40,15 @@ def test_grouped_sqlite_has_committed_every_save_that_it_counts(memory, monkeypa
     with closing(sqlite3.connect(memory / "db")) as database:
         [(rows,)] = database.execute("SELECT count(*) FROM log")
     assert rows == saves
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("method", "saves"), [("save_in_threads", 12_800), ("save_in_tasks", 8 + 25_600)])
+def test_the_batching_example_has_saved_every_entry_that_it_counts(memory, monkeypatch, method, saves):
+    monkeypatch.setitem(timing.SAVES, 1, (0, 0))
+    getattr(ours.BatchedWAL(memory / "log"), method)(8)
+
+    assert wal.WALReader(memory / "log", registry=ours.registry(records.Put)).last_index == saves
 
 
 def test_every_figure_has_its_place_in_the_documents(tmp_path, monkeypatch):

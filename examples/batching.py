@@ -1,0 +1,111 @@
+"""
+Save the entries of many threads or tasks in batches, which is faster than one call of ``save`` for each.
+
+A caller hands over one entry whose index is ``wal.NEXT``, and gets its index once it is durable. The entry is encoded
+later, in another thread, so it must stay unchanged until the call returns. Close the batcher before its log.
+"""
+
+import asyncio
+import threading
+from queue import SimpleQueue
+from typing import Any
+
+import wal
+
+Result = int | Exception
+
+
+def check(entry: wal.LogEntry, is_closed: bool) -> None:
+    if is_closed:
+        raise wal.WALClosedError("the batcher is closed")
+    if entry.index != wal.NEXT:  # an explicit index could replace the entries of other callers
+        raise ValueError("the index of the entry must be wal.NEXT")
+
+
+def save_batch(log: wal.WAL[Any], entries: list[wal.LogEntry]) -> list[Result]:
+    """Return the index of each entry, or its error."""
+    try:
+        return list(log.save(None, entries))
+    except (wal.WALFailedError, wal.FencedError, wal.WALClosedError) as error:  # the log has stopped: never retry
+        return [error] * len(entries)
+    except Exception as error:  # nothing was written, because an entry is invalid or the batch is too large
+        if len(entries) == 1:
+            return [error]
+    half = len(entries) // 2
+    return save_batch(log, entries[:half]) + save_batch(log, entries[half:])
+
+
+class Batcher:
+    """For threads."""
+
+    def __init__(self, log: wal.WAL[Any]) -> None:
+        self._log = log
+        self._waiting: list[tuple[wal.LogEntry, SimpleQueue[Result]]] = []
+        self._changed = threading.Condition()
+        self._is_closed = False
+        self._writer = threading.Thread(target=self._write, daemon=True)
+        self._writer.start()
+
+    def save(self, entry: wal.LogEntry) -> int:
+        reply: SimpleQueue[Result] = SimpleQueue()
+        with self._changed:
+            check(entry, self._is_closed)
+            self._waiting.append((entry, reply))
+            self._changed.notify()
+        result = reply.get()
+        if isinstance(result, Exception):
+            raise result
+        return result
+
+    def close(self) -> None:
+        """Complete the saves that wait, and refuse later ones."""
+        with self._changed:
+            self._is_closed = True
+            self._changed.notify()
+        self._writer.join()
+
+    def _write(self) -> None:
+        while True:
+            with self._changed:
+                self._changed.wait_for(lambda: self._waiting or self._is_closed)
+                batch, self._waiting = self._waiting, []
+            if not batch:
+                return
+            results = save_batch(self._log, [entry for entry, _ in batch])
+            for (_, reply), result in zip(batch, results, strict=True):
+                reply.put(result)
+
+
+class AsyncBatcher:
+    """For the tasks of one event loop. The entry of a cancelled task is still saved."""
+
+    def __init__(self, log: wal.WAL[Any]) -> None:
+        self._log = log
+        self._waiting: list[tuple[wal.LogEntry, asyncio.Future[Result]]] = []
+        self._is_closed = False
+        self._writer: asyncio.Task[None] | None = None
+
+    async def save(self, entry: wal.LogEntry) -> int:
+        check(entry, self._is_closed)
+        reply: asyncio.Future[Result] = asyncio.Future()
+        self._waiting.append((entry, reply))
+        if self._writer is None or self._writer.done():
+            self._writer = asyncio.create_task(self._write())
+        result = await reply
+        if isinstance(result, Exception):
+            raise result
+        return result
+
+    async def close(self) -> None:
+        """Complete the saves that wait, and refuse later ones."""
+        self._is_closed = True
+        if self._writer is not None:
+            await asyncio.shield(self._writer)
+
+    async def _write(self) -> None:
+        while self._waiting:
+            batch, self._waiting = self._waiting, []
+            results = await asyncio.to_thread(save_batch, self._log, [entry for entry, _ in batch])
+            for (_, reply), result in zip(batch, results, strict=True):
+                if not reply.cancelled():
+                    reply.set_result(result)
