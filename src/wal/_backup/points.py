@@ -34,16 +34,15 @@ from __future__ import annotations
 import json
 import zlib
 from base64 import b64decode, b64encode
-from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import NamedTuple
 
 from .._core.segment.checksum import extend
 from .._errors import CorruptionError, WALExistsError
-from .._remote.objects import LogObject, LogObjects
+from .._remote.objects import LogObject, last_intact
 from .._remote.requests import RepeatedRequests
 from .._remote.store import Store
 from .._remote.values import Extent, StoredValues
@@ -64,9 +63,6 @@ UNFINISHED = "uploads/unfinished"
 """Not a file of the log. It names, with length 0, the blobs of snapshots on their way, so that expiry keeps them."""
 
 _PREFETCH = 4
-
-_MAX_DAMAGED = 64
-"""How many damaged objects in a row a reader passes over."""
 
 Blob = tuple[int, int, int]
 """Its number, its length and its CRC-32C."""
@@ -167,17 +163,6 @@ def pack_text(data: bytes) -> str:
 def unpack_text(text: str) -> bytes:
     """The reverse of ``pack_text``."""
     return zlib.decompress(b64decode(text))
-
-
-def last_intact(objects: LogObjects, number: int, low: int = 1) -> LogObject | None:
-    """Return the last object from ``low`` to ``number`` that is neither damaged nor missing."""
-    for each in range(number, low - 1, -1):
-        try:
-            return objects.read(each)
-        except CorruptionError:
-            if number - each >= _MAX_DAMAGED:
-                raise
-    return None
 
 
 class Points:
@@ -290,14 +275,10 @@ class Points:
         if len(blobs) <= _PREFETCH:
             yield from map(self._read_blob, blobs)
             return
-        with ThreadPoolExecutor(_PREFETCH, "wal-restore") as pool:
-            pending: deque[Future[bytes]] = deque()
-            for blob in blobs:
-                pending.append(pool.submit(self._read_blob, blob))
-                if len(pending) == _PREFETCH:
-                    yield pending.popleft().result()
-            while pending:
-                yield pending.popleft().result()
+        for start in range(0, len(blobs), _PREFETCH):
+            with ThreadPoolExecutor(_PREFETCH, "wal-restore") as pool:  # a reader that stops must leave no thread
+                found = pool.map(self._read_blob, blobs[start : start + _PREFETCH])
+            yield from found
 
     def _read_blob(self, blob: Blob) -> bytes:
         number, size, crc = blob

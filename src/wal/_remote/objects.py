@@ -36,6 +36,9 @@ RELIST_S = 60.0
 MAX_TRAILING_FENCES = 100
 """How far back to search for an object from which to probe."""
 
+MAX_DAMAGED = 64
+"""How many damaged objects in a row a reader passes over."""
+
 
 @dataclass(frozen=True, slots=True)
 class LogObject:
@@ -234,3 +237,14 @@ class LogObjects:
             yield from map(self.read, range(expected, number))
             expected = number + 1
             yield LogObject.decode(self.path, number, data)
+
+
+def last_intact(objects: LogObjects, number: int, low: int = 1) -> LogObject | None:
+    """Return the last object from ``low`` to ``number`` that is neither damaged nor missing."""
+    for each in range(number, low - 1, -1):
+        try:
+            return objects.read(each)
+        except CorruptionError:
+            if number - each >= MAX_DAMAGED:
+                raise
+    return None

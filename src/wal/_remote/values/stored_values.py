@@ -14,7 +14,7 @@ from ..._errors import (
     CorruptionError,
     WALExistsError,
 )
-from ..objects import LogObject, LogObjects
+from ..objects import LogObject, LogObjects, last_intact
 from ..store import Store
 from .cursor import LIST_S, StoredCursor
 from .extent import KINDS, STORAGE, Extent
@@ -166,6 +166,8 @@ class StoredValues:
         """
         Return the object that is wanted, by binary search, or ``None`` if it would come after all others.
 
+        A damaged object is an error only if it may be the one.
+
         Args:
             extent: Which values there are.
             compare: Gets the extent of the log up to an object. Returns a negative number if the wanted object comes
@@ -173,15 +175,26 @@ class StoredValues:
         """
         low, high, wanted = extent.start, extent.number, None
         middle = high  # most readers want the last values
+        damage = None  # to an object before ``low``, unless a later one has shown that it is not wanted
         while low <= high:
-            found = self.objects.read(middle)
-            at = Extent.of(found)  # of a fence, that is the object before it
-            side = -1 if at.number < low else compare(at)
-            if side < 0:
-                low = middle + 1
+            found: LogObject | None
+            try:
+                found, error = self.objects.read(middle), None
+            except CorruptionError as raised:
+                found, error = last_intact(self.objects, middle - 1, low), raised
+            at = Extent() if found is None else Extent.of(found)  # of a fence, that is the object before it
+            if at.number < low:
+                low, damage = middle + 1, damage or error
+            elif (side := compare(at)) < 0:
+                low, damage = middle + 1, error
             else:
-                wanted, high = found if at.number == middle else self.objects.read(at.number), at.number - 1
+                wanted, high = found, at.number - 1
                 if not side:
+                    damage = None
                     break
             middle = (low + high) // 2
-        return wanted
+        if damage is not None:
+            raise damage
+        if wanted is None or (number := Extent.of(wanted).number) == wanted.number:
+            return wanted
+        return self.objects.read(number)

@@ -11,6 +11,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from itertools import islice
 from pathlib import Path
 
@@ -24,7 +25,7 @@ from ..._core.segment.format import ALIGNMENT, RecordType
 from ..._core.segment.index import CHECKPOINT_BYTES, SegmentIndex
 from ..._core.segment.lookup import read_value
 from ..._disk.files import READ, File, FileSystem
-from ..._errors import CompactedError
+from ..._errors import CompactedError, CorruptionError
 
 MAX_INDEXED_SEGMENTS = 1024
 """Bounds the checkpoints at about 32 MB, which cover 16 GB of a log."""
@@ -88,10 +89,14 @@ class Locator:
             CompactedError: The value was trimmed.
         """
         names = self.segments(tail)
-        if index < (first := self.start_of(names[0])):
+        first = 0
+        with suppress(CorruptionError):  # that matters only to the values of this segment
+            first = self.start_of(names[0])
+        if index < first:
             raise CompactedError(index, f"{self._path}: value {index} was trimmed. The log starts at {first}")
         if index > first:
-            names = names[bisect_right(names, index, 1, key=self.start_of) - 1 :]
+            following = bisect_right(range(len(names)), index, 1, key=partial(self._next_known_start, names))
+            names = names[following - 1 :]
         name = names[0]
         known, start, _ = self._checkpoint(name, index)
         if tail and name == tail[:2]:
@@ -99,6 +104,13 @@ class Locator:
             estimate = gap * (tail.value + 1 - index) // (tail.value + 1 - known)
             start = self._search_back(name, index, tail, estimate, gap) or start
         return list(names), start
+
+    def _next_known_start(self, names: list[SegmentName], position: int) -> int:
+        """Return where a segment starts. If its head is damaged, go by a later one, so that it hides no other."""
+        for later in range(position, len(names)):
+            with suppress(CorruptionError):
+                return self.start_of(names[later])
+        return 1 << 64
 
     def _checkpoint(self, name: SegmentName, index: int) -> tuple[int, Position | None, bool]:
         """Return the nearest index and position at or before a value, and whether a later checkpoint is known."""
