@@ -77,7 +77,7 @@ def connect(store: Any, fs: wal.FileSystem = OPERATING_SYSTEM) -> Any:
         store = store.prefix or "/"
     if isinstance(store, ObjectStore):
         wrapped = stores.ObjectStore("memory:///")
-        wrapped._bucket = wrapped._patient = store
+        wrapped._bucket = wrapped._patient = wrapped._repeating = store
         wrapped.name = wrapped.place = repr(store)
         return wrapped
     if isinstance(store, os.PathLike) or (isinstance(store, str) and "://" not in store):

@@ -116,7 +116,9 @@ class RepeatedRequests:
         return self._repeat(lambda: self.series.read(number))
 
     def numbers(self, start: int = 1) -> list[int]:
-        return self._repeat(lambda: list(self.series.numbers(start)))
+        found: list[int] = []  # a repeat continues after these
+        self._repeat(lambda: found.extend(self.series.numbers(found[-1] + 1 if found else start)))
+        return found
 
     def each_number(self) -> Iterator[int]:
         """Like ``numbers``, but without holding the whole listing."""
@@ -165,7 +167,7 @@ class RepeatedRequests:
             self._repeat(lambda: check(self.series))
 
     def sweep(self, last: int) -> None:
-        """Remove what killed writers have left of the objects up to ``last``. Only a directory has such remains."""
+        """Remove what is left of deleted or unfinished objects up to ``last``. Only a directory has such remains."""
         if sweep := getattr(type(self.series), "sweep", None):
             self._repeat(lambda: sweep(self.series, last))
 

@@ -17,6 +17,7 @@ import re
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
+from datetime import timedelta
 from itertools import islice
 from typing import Any, NamedTuple, TypeVar
 
@@ -25,6 +26,7 @@ from ..._disk.clock import monotonic
 from ..._errors import StoreRefusedError, StoreUnavailableError, WALError
 from ..._times import Duration, seconds
 from ..connections import check_process
+from ..requests import FIRST_PAUSE_S, MAX_PAUSE_S
 from ..store import Series, Store
 
 obstore: Any = None
@@ -33,6 +35,9 @@ with suppress(ModuleNotFoundError):
 
 REQUESTS = 32
 """How many objects are read at the same time."""
+
+AHEAD = 64
+"""About how many objects are read before a reader gets the first of them, at most."""
 
 SORTED_KEYS = 100
 """Some servers list in no particular order. This many ascending keys in a row show that a server sorts."""
@@ -148,8 +153,8 @@ class ObjectSeries(Series):
 
     max_bytes = 16 << 20
 
-    def __init__(self, bucket: Any, patient: Any, name: str, prefix: str, poll_s: float) -> None:
-        self._bucket, self._patient = bucket, patient
+    def __init__(self, bucket: Any, patient: Any, repeating: Any, name: str, prefix: str, poll_s: float) -> None:
+        self._bucket, self._patient, self._repeating = bucket, patient, repeating
         self._name = name
         self._prefix = prefix
         self.poll_s = poll_s
@@ -195,32 +200,62 @@ class ObjectSeries(Series):
         # Some servers list in no particular order. Consecutive numbers need no sorting, so a reader that stops early
         # fetches no further pages.
         rest = []
-        for number in self._list(start):
-            if number == start:
-                yield number
-                start += 1
-            elif number > start:
-                rest.append(number)
+        try:
+            for number in self._list(start):
+                if number == start:
+                    yield number
+                    start += 1
+                elif number > start:
+                    rest.append(number)
+        except StoreUnavailableError:
+            if not rest:
+                raise  # the caller continues after the last number
+            # Any lower number may still be to come, so only the token of the failed page could continue this listing.
+            # obstore keeps that to itself, but it can repeat the request for a page.
+            rest = [number for number in self._list(start, repeats=True) if number >= start]
         yield from sorted(rest)
 
-    def _list(self, start: int) -> Iterator[int]:
+    def _list(self, start: int, *, repeats: bool = False) -> Iterator[int]:
+        bucket = self._repeating if repeats else self._bucket
         with _request(self._name):
-            for page in obstore.list(self._bucket, self._prefix, offset=self._path(start - 1)):
+            for page in obstore.list(bucket, self._prefix, offset=self._path(start - 1)):
                 # A log whose name begins with ours may have objects with longer paths.
                 names = (found["path"].removeprefix(f"{self._prefix}/") for found in page)
                 yield from (int(name) for name in names if name.isdecimal())
                 check_process("obstore", self._name)  # the reader may have forked
 
     def objects(self, start: int) -> Iterator[tuple[int, bytes]]:
-        numbers, count = self.numbers(start), FEW
+        # No thread may exist at a ``yield``. It would outlive ``close``, and whoever drops this iterator would wait for
+        # it, even an event loop.
+        numbers, count, wanted = self.numbers(start), FEW, FEW
+        while count:
+            found: list[tuple[int, bytes]] = []
+            try:
+                count = self._read_ahead(numbers, count, wanted, found)
+            except (StoreRefusedError, StoreUnavailableError):
+                yield from found  # a retry continues after them
+                raise
+            yield from found
+            wanted = min(2 * wanted, AHEAD)
+
+    def _read_ahead(self, numbers: Iterator[int], count: int, wanted: int, found: list[tuple[int, bytes]]) -> int:
+        """
+        Add about ``wanted`` objects to a list, ``count`` at a time at first. Return the next count, or 0 at the end.
+
+        Starting the threads is costly, so they serve several rounds of requests.
+        """
+        size = 0
         with ThreadPoolExecutor(REQUESTS, "wal-reader") as pool:
-            while some := list(islice(numbers, count)):
-                size = 0
+            while len(found) < wanted and size < MUCH_BYTES:
+                if not (some := list(islice(numbers, count))):
+                    return 0
+                before = size
                 for number, data in zip(some, _map(pool, self.read, some), strict=True):
                     if data is not None:
                         size += len(data)
-                        yield number, data
-                count = min(2 * count, REQUESTS) if size < MUCH_BYTES else FEW
+                        found.append((number, data))
+                count = min(2 * count, REQUESTS) if size - before < MUCH_BYTES else FEW
+        return count
 
     def check_vacant(self) -> None:
         """Raise if the store holds a log in another format."""
@@ -294,24 +329,34 @@ class ObjectStore(Store):
         # An endpoint with http:// works as with the provider's own tools. All others have https:// anyway.
         request_timeout_s = seconds("request_timeout_s", request_timeout_s, positive=True)
         client_options = options.pop("client_options", {})
-        # Requests are repeated in one place, which must know of each one that was not answered.
+        # Requests are repeated in one place, which must know of each one that was not answered. The pages of a listing
+        # are the exception: see ``ObjectSeries.numbers``.
         options["retry_config"] = {"max_retries": 0}
 
-        def connect(silence_s: float) -> Any:
+        def connect(silence_s: float, **overrides: Any) -> Any:
             silence_ms = math.ceil(1000 * silence_s)
             timeouts = {"read_timeout": f"{silence_ms}ms", "timeout": f"{100 * silence_ms}ms"}
             defaults = {"allow_http": True} | ({} if "timeout" in client_options else timeouts)
             with _translated_errors(self.name):
-                return obstore.store.from_url(url, client_options=defaults | client_options, **options)
+                return obstore.store.from_url(url, client_options=defaults | client_options, **options | overrides)
 
-        self._bucket = connect(request_timeout_s)
-        self._patient = self._bucket if url.startswith("memory:") else connect(LARGE_TIMEOUTS * request_timeout_s)
+        self._bucket = self._patient = self._repeating = connect(request_timeout_s)
+        if not url.startswith("memory:"):  # each client of that has objects of its own
+            self._patient = connect(LARGE_TIMEOUTS * request_timeout_s)
+            self._repeating = connect(request_timeout_s, retry_config=_retries(min(request_timeout_s, self.timeout_s)))
         endpoint = getattr(self._bucket, "config", {}).get("endpoint") or os.environ.get("AWS_ENDPOINT_URL", "")
         self._former_identity = f"{url.rstrip('/')} {endpoint}".strip()
         self.place = " ".join([self.name, *filter(None, _host_and_account(self._bucket))])
 
     def series(self, name: str) -> ObjectSeries:
-        return ObjectSeries(self._bucket, self._patient, self.name, name, self._poll_s)
+        return ObjectSeries(self._bucket, self._patient, self._repeating, self.name, name, self._poll_s)
+
+
+def _retries(timeout_s: float) -> dict[str, Any]:
+    """Return the configuration with which obstore repeats a request for this long. Nothing can interrupt that."""
+    backoff = {"init_backoff": timedelta(seconds=FIRST_PAUSE_S), "max_backoff": timedelta(seconds=MAX_PAUSE_S)}
+    attempts = math.ceil(timeout_s / FIRST_PAUSE_S)
+    return {"max_retries": attempts, "retry_timeout": timedelta(seconds=timeout_s), "backoff": backoff | {"base": 2}}
 
 
 def _host_and_account(bucket: Any) -> list[str]:
