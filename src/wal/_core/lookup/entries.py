@@ -105,6 +105,16 @@ class EntryReader(Generic[EntryT]):
             replay.check_certain(max(replay.index.last_index, replay.rules.last_snapshot + 1))
             return replay.index.last_index
 
+    def has_scanned(self, index: int) -> bool:
+        """Return whether earlier calls have scanned the log up to this entry. This reads nothing."""
+        with self._lock:
+            return self._replay is not None and self._replay.rules.last_index >= index
+
+    def catch_up(self) -> None:
+        """Scan what is new in the log, as each lookup does."""
+        with self._lock:
+            self._catch_up()
+
     def entries(self, lo: int, hi: int, max_size: int | None = None) -> list[EntryT]:
         recent = self._recent
         version = self._writer.version() if self._writer else None  # before the index, which must not be older
@@ -180,6 +190,8 @@ class EntryReader(Generic[EntryT]):
                 index.forget(span.sequence)
                 check_range(lo, hi, index.first_index, index.last_index)
                 raise
+            if span.is_consecutive:
+                _place(runs, span.first_index)
             if remember and self._replay:
                 with suppress(RecordDecodeError):  # it may concern only entries that were not asked for
                     self._replay.check_certain(first := max(span.first_index, index.first_index))
@@ -227,6 +239,15 @@ class EntryReader(Generic[EntryT]):
             self._forget_purged(replay.index)
         self._replay = replay
         return replay
+
+
+def _place(runs: list[EntryRun], first: int) -> None:
+    """Number the unplaced runs of a consecutive span. The scan has seen their neighbors, and knows what is certain."""
+    for run in runs:
+        if run.unplaced:
+            run.place_at(first)
+            run.unplaced = None
+        first = run.stop
 
 
 def _select(runs: list[EntryRun], span: Span, lo: int, hi: int) -> list[_Piece]:

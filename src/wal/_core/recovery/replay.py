@@ -4,7 +4,8 @@ Replay: scanning a log run by run, to index its entries and to collect them for 
 
 Only the entries that are returned need their class. An unplaced run (see ``runs``) is assumed to have the next indexes,
 which are the greatest that it can have. It may instead have replaced any entry, so every entry up to its end is
-uncertain until it is dropped, and returning one is an error.
+uncertain until it is dropped, and returning one is an error. The exception is a run that the next entry, or the name of
+the next segment, continues without a gap: no lower indexes would have led there.
 """
 
 from __future__ import annotations
@@ -74,6 +75,8 @@ class Replay:
         self._last_run: EntryRun | None = None
         self._uncertain_to = 0
         self._unplaced: RecordDecodeError | None = None  # why the entries up to that index are uncertain
+        # If the last entries are unplaced: their first index, and the previous two attributes as they were before.
+        self._assumption: tuple[int, int, RecordDecodeError | None] | None = None
 
     def scan(self, entries: EntryList | None = None, until: tuple[int, int] | None = None) -> None:
         """Apply and index the new saves, up to a ``place`` if given. Entries become objects only for a list."""
@@ -91,8 +94,11 @@ class Replay:
         rules = self.rules
         if run.unplaced:
             run.place_at(rules.last_index + 1)
+            self._assumption = self._assumption or (run.first, self._uncertain_to, self._unplaced)
             if self._uncertain_to <= max(rules.start or 0, rules.first_entry - 1):  # no earlier one needs reporting
                 self._unplaced = run.unplaced
+        elif self._assumption:
+            self._check_assumption(run.first)
         self._uncertain_to = run.stop - 1 if run.unplaced else min(self._uncertain_to, run.first - 1)
         self._last_run, self.last_entry_segment = run, self.reader.name
         if run.first < rules.marked.stop:
@@ -102,11 +108,21 @@ class Replay:
         if entries:
             entries.add(run, rules.registry.entry_codec)
 
+    def _check_assumption(self, next_index: int) -> None:
+        """Take unplaced entries as certain if the log continues right after them, and no snapshot explains that."""
+        if self._assumption:
+            (first, uncertain_to, unplaced), self._assumption = self._assumption, None
+            if self.rules.last_snapshot < first and next_index == self.rules.last_entry + 1:
+                self._uncertain_to, self._unplaced = uncertain_to, unplaced
+
     def _add_record(self, type: int, data: bytes, offset: int, entries: EntryList | None) -> None:
+        if type == RecordType.METADATA:
+            self._check_assumption(self.reader.name.first_index)
         _, kept, marker = self.rules.apply(type, data, self.reader.name, self.reader.path, offset)
         if marker is not None:
             self.snapshots.append(marker)
         if kept:
+            self._assumption = None
             uncertain_to = min(self._uncertain_to, kept.last_index)
             self._uncertain_to = uncertain_to if uncertain_to >= kept.first_index else 0
             self.index.truncate(*kept)
