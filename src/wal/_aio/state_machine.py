@@ -129,14 +129,16 @@ class StateMachine(Openable, Generic[S, E]):
         """Wait until all updates so far are durable. See ``wal.StateMachine.update`` for the errors."""
         await self._get().sync()
 
-    async def events(self, start: int | None = None, stop: int | None = None) -> AsyncIterator[tuple[int, E]]:
+    async def events(
+        self, start: int | None = None, stop: int | None = None, *, last: int | None = None
+    ) -> AsyncIterator[tuple[int, E]]:
         """
         Yield durable ``(index, event)`` pairs in order, for ``async for``. See ``wal.StateMachine.events``.
 
         Threads read and decode them. Without ``background_snapshots``, transactions wait while a page is decoded.
         """
         driver = self._get()
-        pages = read_history(driver.core.events, start, stop)
+        pages = read_history(driver.core.events, start, stop, last)
         while (page := await driver.read_page(pages)) is not None:
             for index, event in page:
                 yield index, event

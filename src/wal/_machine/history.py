@@ -15,14 +15,20 @@ from .._options import clamp_stop, integer
 from .events import Events, Page
 
 
-def read_history(events: Events, start: int | None, stop: int | None) -> Iterator[Page]:
+def read_history(events: Events, start: int | None, stop: int | None, last: int | None) -> Iterator[Page]:
     """Yield the pages of a range, which ends with the last event that is durable when the first page is asked for."""
     _check_open(events)
     stop = clamp_stop(stop, events.last_index + 1)
-    if start is None:
-        pages = _read_from_first(events, stop)
+    if last is not None:
+        if start is not None:
+            raise ValueError("pass start= to read from an index on, or last= for the newest events, but not both")
+        # This tries without the first index, since finding that can take a scan of the history.
+        pages = _read_what_is_left(events, 1, stop, integer("last", last, minimum=0))
+    elif start is None:
+        pages = _read_what_is_left(events, events.first_index, stop, None)
     elif (start := integer("start", start)) < 1:
-        raise UnavailableError(start, f"{events.path}: there is no event {start}. Indexes start at 1")
+        advice = f". For the newest events, pass last={-start}" if start else ""
+        raise UnavailableError(start, f"{events.path}: there is no event {start}. Indexes start at 1{advice}")
     else:
         pages = events.read(start, stop)
     for page in pages:
@@ -30,14 +36,15 @@ def read_history(events: Events, start: int | None, stop: int | None) -> Iterato
         _check_open(events)
 
 
-def _read_from_first(events: Events, stop: int) -> Iterator[Page]:
+def _read_what_is_left(events: Events, first: int, stop: int, last: int | None) -> Iterator[Page]:
+    """Read all events from ``first`` on, or the ``last`` of them. Start later if the first ones were removed."""
     while True:
-        first = events.first_index
-        pages = events.read(first, stop)
         try:
+            pages = events.read(first if last is None else events.start_of_last(last, first, stop), stop)
             return chain([*islice(pages, 1)], pages)
         except CompactedError:
-            if events.first_index == first:  # otherwise a snapshot has just removed the first events
+            tried, first = first, events.first_index
+            if first == tried:
                 raise
 
 

@@ -8,42 +8,39 @@ from contextlib import ExitStack, closing, suppress
 from functools import partial
 from itertools import chain, groupby
 from math import inf
+from pathlib import Path
 from typing import Any
 
 from .._core.engine.observer import Observer
 from .._core.options import Settings
 from .._core.records import RecordRegistry
+from .._core.segment.format import Payload
 from .._core.snapshots import SnapshotData, log_damage
 from .._errors import CorruptionError
 from .._remote.store import Store
 from .._remote.values import Extent, StoredValues
 from .._storage.recovered import Recovered
 from .._storage.remote.format import KIND, Marker, find_markers
+from .._storage.remote.recovery import Recovery
 from .._storage.remote.snapshots import PART_BITS, StoredSnapshots
 from .._storage.remote.storage import RemoteStorage, open_remote_storage
 from .._storage.retention import Retention
-from .events import Page
 from .records import RecordEvents, check_hard_state, first_entries_missing, recovered_start
 from .reducer import Reducer, Start
-from .remote_history import BoundedRecovery, RemoteHistory, has_all_entries
+from .remote_history import RemoteHistory, beginning, has_all_entries
+from .remote_part import KEPT_BYTES
 
 
 class RemoteRecordEvents(RecordEvents):
     """``RecordEvents`` in a store."""
 
     _storage: RemoteStorage[Any, Any]
+    _history: RemoteHistory
     is_remote = True
 
     def __init__(self, storage: RemoteStorage[Any, Any], recovered: Recovered[Any, Any, Any]) -> None:
-        super().__init__(storage, recovered)
-        self._history = RemoteHistory(storage._values, storage._snapshots, self._registry, storage._backend._entries)
-
-    @property
-    def first_index(self) -> int:
-        return self._history.first_index
-
-    def read(self, start: int, stop: int) -> Iterator[Page]:
-        return self._history.read(start, stop)
+        history = RemoteHistory(storage._values, storage.registry.entry_codec, storage._backend._entries)
+        super().__init__(storage, recovered, history)
 
     def confirm_owner(self) -> None:
         self._storage._values.confirm_owner(self.commits)
@@ -63,15 +60,17 @@ class RemoteRecordEvents(RecordEvents):
             snapshots.remove_before(marker.number)
 
 
-class MachineRecovery(BoundedRecovery):
+class MachineRecovery(Recovery):
     """
     Starts with the first entry if no snapshot is intact, since a machine can rebuild its state.
 
     If the machine can load the snapshot, this keeps all entries after it, so that each is downloaded once.
+    Otherwise it keeps them only if they fit in ``KEPT_BYTES``.
     """
 
     def __init__(self, reducer: Reducer[Any], *arguments: Any, lazy: bool = False) -> None:
         self._reducer = reducer
+        self._bytes_left: float = KEPT_BYTES
         super().__init__(*arguments, lazy=lazy)
 
     def _find_snapshot(
@@ -84,10 +83,16 @@ class MachineRecovery(BoundedRecovery):
                 raise
             for error in self._skipped:
                 log_damage(error)
-            return Marker(), None
+            return beginning(extent), None
         if snapshot is not None and self._reducer.can_load(snapshot):
             self._bytes_left = inf
         return marker, snapshot
+
+    def _apply_object(self, payloads: list[tuple[int, Payload]], number: int, path: Path) -> None:
+        self._bytes_left -= sum(len(data) for _, (_, data) in payloads)
+        if self._bytes_left < 0:
+            self._lazy, self.entries = True, []
+        super()._apply_object(payloads, number, path)
 
 
 def open_records(
@@ -113,7 +118,7 @@ def rehearse_records(reducer: Reducer[Any], store: Store, registry: RecordRegist
         recovery = MachineRecovery(reducer, values, values.look(), snapshots, registry)
         recovered, last = recovery.recovered(), recovery.log_state.last_index
         check_hard_state(path := values.objects.path.parent, registry, recovery.log_state)
-        history = RemoteHistory(values, snapshots, registry, recovery.index)
+        history = RemoteHistory(values, registry.entry_codec, recovery.index)
         reducer.replay(path, chain(recovered_start(recovered, last), _find_starts(values, snapshots, history, last)))
 
 
