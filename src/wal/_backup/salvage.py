@@ -27,7 +27,7 @@ from .record_indexes import RecordIndexes, empty_marker
 from .rewrite import rewrite_section, rewrite_truncated
 from .scan import LogScan
 from .staging import write_positions
-from .survey import Survey
+from .survey import Section, Survey
 
 
 @dataclass
@@ -38,8 +38,9 @@ class Salvaged:
     Attributes:
         damage: The gaps in the old log.
         count: How many values or entries the new log has.
-        saved, lost: The indexes that it has up to date, and those that it lacks; ``None`` if they are unknown.
-        omitted: How many intact entries follow a gap, and so could not be kept.
+        saved, lost: The indexes that it has up to date, and all others of the old log, in merged ranges; ``None`` if
+            they are unknown.
+        omitted: How many intact entries are on the other side of a gap, and so could not be kept.
         snapshot: The snapshot that stands in for damaged entries, or 0.
         has_metadata: Whether the metadata of a ``WAL`` survived.
         stale: The entries of the new log that were rewritten or truncated after the damage.
@@ -72,7 +73,8 @@ def salvage_values(scan: LogScan, target: Path) -> Salvaged:
     saved = write_local_log(target, scan.kind or LOG, expected, scan.batches())
     copy_snapshots(scan.snapshots.path, target)
     write_positions(target, read_positions(scan.path))
-    return Salvaged(scan.damage, sum(map(len, saved)), saved, missing_ranges(saved, expected))
+    lost = missing_ranges(saved, expected) if scan.is_end_known(saved[-1][-1] if saved else 0) else None
+    return Salvaged(scan.damage, sum(map(len, saved)), saved, lost)
 
 
 def salvage_wal(scan: LogScan, target: Path, registry: RecordRegistry[Any] | None) -> Salvaged:
@@ -95,22 +97,33 @@ def _salvage_wal(scan: LogScan, target: Path, registry: RecordRegistry[Any] | No
         raise UnsalvageableError(f"{scan.path}: no intact snapshot marker was found at which a new log could start")
     rewrite_section(survey, section, target, SegmentProgress(scan.path, scan.names, scan.progress))
     copy_snapshots(scan.snapshots.path, target)
-    kept = range(max(section.before, section.floor) + 1, section.last + 1)
+    kept = section.indexes
     stale_from = max(survey.stale_from(section), kept.start) if kept and survey.is_exact else kept.stop
     saved = range(kept.start, stale_from)
-    lost = range(stale_from, survey.last_index + 1)
+    intact = sum(len(run) for _, run in survey.current)
+    copied = sum(len(range(max(run.start, saved.start), min(run.stop, saved.stop))) for _, run in survey.current)
     return Salvaged(
         survey.damage,
         count=len(kept) if survey.is_exact else section.entries,
         saved=([saved] if saved else []) if survey.is_exact else None,
-        lost=([lost] if lost else [])
-        if (survey.is_exact and survey.is_end_known) or section is survey.sections[-1]
-        else None,
-        omitted=sum(len(range(max(run.start, saved.stop), run.stop)) for _, run in survey.current),
+        lost=_lost_entries(survey, section, saved),
+        omitted=intact - copied,
         snapshot=0 if section is survey.sections[0] else section.base or 0,
         has_metadata=survey.metadata is not None,
         stale=range(stale_from, kept.stop),
     )
+
+
+def _lost_entries(survey: Survey, section: Section, saved: range) -> list[range] | None:
+    """Return the entries on both sides of those that were saved, even if a snapshot covers them."""
+    reaches_start = section is survey.sections[0] or saved.start <= survey.first_index
+    reaches_end = section is survey.sections[-1] and not survey.is_cut
+    if not survey.is_exact:  # upper bounds would list entries that the new log has
+        return [] if reaches_start and reaches_end else None
+    if not survey.is_end_known and not reaches_end:
+        return None
+    expected = range(min(survey.first_index, saved.start), survey.last_index + 1)
+    return missing_ranges([saved] if saved else [], expected)
 
 
 def _lost_start(scan: LogScan, survey: Survey) -> CorruptionError | None:
@@ -132,14 +145,14 @@ def _salvage_truncated(
         raise UnsalvageableError(f"{damage}. A new log cannot be started without the record classes")
     end, runs = survey.last_index + 1, [run for _, run in survey.current]
     kept = range(runs[0].start, runs[-1].stop) if runs else range(end, end)
-    lost = [part for part in (range(1, kept.start), range(kept.stop, end)) if part]
+    saved = [kept] if kept else []
     rewrite_truncated(survey, kept.start, _current_entries(scan, survey), marker, target)
     copy_snapshots(scan.snapshots.path, target, ".snap.db")  # no snapshot is valid in the new log
     return Salvaged(
         [damage, *survey.damage],
         count=len(kept),
-        saved=[kept] if kept else [],
-        lost=lost if survey.is_end_known or len(survey.sections) == 1 else None,
+        saved=saved,
+        lost=_missing_entries(survey, saved, first=1),
         has_start=False,
     )
 
@@ -153,7 +166,14 @@ def salvage_entries_as_values(scan: LogScan, target: Path, registry: RecordRegis
     batches = (Batch(0, index, 0, [_payload(entry)]) for index, entry in _current_entries(scan, survey))
     expected = range(survey.first_index, survey.last_index + 1)
     saved = write_local_log(target, LOG, expected, batches)
-    return Salvaged(survey.damage, sum(map(len, saved)), saved, missing_ranges(saved, expected))
+    return Salvaged(survey.damage, sum(map(len, saved)), saved, _missing_entries(survey, saved, expected.start))
+
+
+def _missing_entries(survey: Survey, saved: list[range], first: int) -> list[range] | None:
+    """Return the indexes from ``first`` on that were not saved, unless nothing shows where the old log ended."""
+    if not survey.is_end_known and (survey.is_cut or len(survey.sections) > 1):
+        return None
+    return missing_ranges(saved, range(first, survey.last_index + 1))
 
 
 def _survey(scan: LogScan, registry: RecordRegistry[Any] | None) -> Survey:

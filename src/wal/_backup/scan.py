@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 from itertools import groupby, pairwise
 from operator import attrgetter
 from pathlib import Path
@@ -14,7 +15,7 @@ from .._core.engine.tail import TAIL, published, read_tail
 from .._core.segment.batch import LOG, MAKERS, QUEUE, STATE_MACHINE, Batch, unpack
 from .._core.segment.format import RecordType
 from .._disk.files import OPERATING_SYSTEM
-from .._errors import CorruptionError
+from .._errors import CorruptionError, TornWriteError
 from .._locations import check_not_a_store
 from .._queue.jobs import is_record
 from .._storage.inspection import RawRecord, remaining_segments, salvage_segments
@@ -43,6 +44,7 @@ class LogScan:
         self.names = remaining_segments(_FS, self.path)
         self.progress = progress
         self.damage: list[CorruptionError] = []
+        self._ends_in_gap = False
         self.kind = self._find_kind()
 
     def _find_kind(self) -> bytes | None:
@@ -80,6 +82,8 @@ class LogScan:
             entries = range(SegmentName.parse(path.name).first_index, ends.get(path.name, 1 << 64))
             batches: dict[int, Batch] = {}
             for found in records:
+                if not isinstance(found, TornWriteError):  # that was never acknowledged
+                    self._ends_in_gap = isinstance(found, CorruptionError)
                 if isinstance(found, CorruptionError):
                     self.damage.append(found)
                 elif found.type is RecordType.ENTRY and (batch := unpack(found.data)).entry in entries:
@@ -94,6 +98,15 @@ class LogScan:
         except CorruptionError:
             first = max(self.names[0].first_index, 1)
         used = [first - 1, *committed_positions(self.path).values(), *self.snapshots.indexes()]
+        with suppress(CorruptionError, FileNotFoundError):
+            used.append(value_before(_FS, self.path, self.names[-1]))
         if tail := read_tail(self.path / TAIL):  # even a stale one is a lower bound
             used.append(tail.value)
         return range(first, max(used) + 1)
+
+    def is_end_known(self, last_intact: int) -> bool:
+        """Return False if ``batches`` has ended in a gap, and the tail does not say which values were there."""
+        if not self._ends_in_gap or published(self.path):
+            return True
+        tail = read_tail(self.path / TAIL)
+        return tail is not None and tail.value > last_intact

@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from .._core.engine.directory import SegmentName
-from .._core.engine.findings import LostSavesError
+from .._core.engine.findings import CutRecordError, LostSavesError
 from .._core.engine.tail import LIVE, read_tail
 from .._core.recovery.coverage import Coverage
 from .._core.segment.checksum import extend
@@ -68,6 +68,7 @@ class Section:
         marker: The snapshot marker in its first truncation record.
         may_rewind: Whether it may hold entries up to ``before``, by an overwrite or because that is an upper bound.
         supersedes_from: The lowest index from which it wrote or dropped entries, if any.
+        first: The first entry that it still has, if it has any. An overwrite can reach back beyond ``before``.
     """
 
     before: int
@@ -80,6 +81,13 @@ class Section:
     marker: bytes | None = None
     may_rewind: bool = False
     supersedes_from: int | None = None
+    first: int | None = None
+
+    @property
+    def indexes(self) -> range:
+        """The entries of a log that consists of this section."""
+        stop = self.last + 1
+        return range(min(self.first or stop, stop), stop)
 
 
 class Survey:
@@ -97,6 +105,7 @@ class Survey:
         first_index, last_index: What the log spanned before it was damaged.
         is_exact: Whether all indexes are exact rather than upper bounds.
         is_end_known: False if the end of the log is lost without a trace of its last index.
+        is_cut: Whether the last section ends where the file was cut short, inside an acknowledged save.
         has_unknown_markers: Whether it has snapshot markers of an unknown class.
         state: The last intact hard state.
     """
@@ -108,7 +117,7 @@ class Survey:
         self._is_state_stale = False
         self._uncommitted: list[int] = []  # markers that need the next hard state, because theirs was lost
         self._ordinal = 0
-        self.has_unknown_markers = False
+        self.has_unknown_markers = self.is_cut = False
         self._is_counted, self._counts_agree = False, True
         self.damage: list[CorruptionError] = []
         self.metadata: bytes | None = None
@@ -121,7 +130,7 @@ class Survey:
         live = read_tail(scan.path / LIVE)
         self.is_exact = not self._is_counted or (self._counts_agree and bool(live and live.value == self._section.last))
         self.last_index, self.is_end_known = self._section.last, True
-        if self.damage and not self._section.entries:  # the end is lost, and ``last`` is an upper bound
+        if self.is_cut or (self.damage and not self._section.entries):  # the end is lost, so ``last`` does not tell it
             known = [section.last for section in self.sections if section.entries]
             self.last_index = max([live.value if live else 0, *known[-1:], self.first_index - 1])
             # If the lost saves did not extend the log, they may have replaced or dropped intact entries.
@@ -153,7 +162,8 @@ class Survey:
             if isinstance(found, CorruptionError):
                 self.damage.append(found)
                 if isinstance(found, TornWriteError):
-                    break  # nothing after it was acknowledged
+                    self.is_cut = isinstance(found, CutRecordError)
+                    break  # nothing intact follows, or nothing that was acknowledged
                 gaps.append(found)
                 continue
             if gaps or found.path != path:
@@ -169,6 +179,7 @@ class Survey:
             self._add(found.type, found.data)
         for gap in gaps:
             if isinstance(gap, LostSavesError):
+                self._counts_agree = False  # the lost saves are not counted, so ``live`` could agree only by chance
                 self.sections.append(Section(self._section.last, self._section.last, self.state))
             else:
                 self._skip(gap.path, end if gap.path == path else 0, None)
@@ -219,7 +230,8 @@ class Survey:
             self.current.append((self._ordinal, indexes))
         self._ordinal += len(indexes)
         section.entries += len(indexes)
-        section.last = indexes[-1]
+        section.first, section.last = min(section.first or indexes.start, indexes.start), indexes[-1]
+        self.first_index = min(self.first_index, indexes.start)
 
     def _add_marker(self, data: bytes) -> None:
         section = self._section
@@ -275,6 +287,8 @@ class Survey:
     def _drop_before(self, first: int) -> None:
         self.first_index = max(self.first_index, first)
         self._section.floor = max(self._section.floor, first - 1)
+        if self._section.first is not None:
+            self._section.first = max(self._section.first, first)
         while self.current and self.current[0][1].start < first:
             ordinal, run = self.current.pop(0)
             if run.stop > first:

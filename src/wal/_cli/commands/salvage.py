@@ -49,6 +49,8 @@ def salvage(
     truncations, so entries that those had dropped reappear. These entries are reported as stale. Replacements that the
     damaged save itself made cannot be detected.
 
+    The lost indexes are all that the new log lacks or has only in a stale version, even if a snapshot covers them.
+
     Exits with 0 even if some data is lost, and with 1 if nothing could be saved.
 
     \b
@@ -98,7 +100,9 @@ def _bounds(runs: list[range] | None) -> list[dict[str, int]] | None:
 
 
 def _explain_values(result: Salvaged, new: Path, kind: bytes) -> None:
-    if result.lost and kind == QUEUE:
+    if result.lost is None:
+        explain("The end of the log is damaged, so which indexes are lost is unknown.")
+    if result.lost != [] and kind == QUEUE:
         explain("A lost value is either a job or an acknowledgment. In the second case, the job is delivered again.")
     say(f"{new} has {plural(result.count, 'value')}. Open it with {python_call(MAKERS[kind], new)}")
 
@@ -108,13 +112,15 @@ def _explain_wal(result: Salvaged, path: Path, new: Path) -> None:
         say(f"stale  {index_range(result.stale)}")
         explain("Stale entries were rewritten or truncated after the damage. The new log has their earlier versions.")
     if result.snapshot:
-        explain(f"The new log starts at snapshot {result.snapshot:,}.")
+        explain(f"The new log starts at snapshot {result.snapshot:,}. Recovery needs no lost entry up to there.")
     if not result.has_start:
         explain("The new log is truncated and has no snapshot, so a replay lacks the effect of the lost entries.")
     if result.lost is None:
-        explain(f"The new log ends at the damage; which indexes are lost is unknown. {_REGISTRY_ADVICE}")
+        extent = "lacks the entries on one side of" if result.snapshot else "ends at"
+        explain(f"The new log {extent} the damage; which indexes are lost is unknown. {_REGISTRY_ADVICE}")
     if result.omitted:
-        explain(f"Left out {plural(result.omitted, 'intact entry')} after the damage. {_export_advice(path, new)}")
+        reason = "because a log cannot have gaps" if result.snapshot else "after the damage"
+        explain(f"Left out {plural(result.omitted, 'intact entry')} {reason}. {_export_advice(path, new)}")
     if not result.has_metadata:
         explain("The metadata was damaged, and is empty in the new log.")
     if result.damage:
