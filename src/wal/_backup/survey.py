@@ -298,30 +298,84 @@ class Survey:
 
     def _skip(self, path: Path, start: int, stop: int | None) -> None:
         """Apply rule 1 to a gap. Without ``stop``, it extends to the end of the segment."""
-        with File(_FS, path, READ) as file:
-            end = file.size() if stop is None else stop
-            lost = _lost_frames(file, start, end)
-            head = [] if start else list(_intact_head(file, end))
-        name = SegmentName.parse(path.name)
-        last = self._section.last if start else max(name.first_index - 1, 0)
-        may_restart = not start and name.sequence > 0
-        self._counts_agree = self._counts_agree and last == self._section.last
-        is_harmless = lost and last == self._section.last and all(_is_dispensable(frame, may_restart) for frame in lost)
-        self._is_state_stale |= lost is None or any(frame.type is RecordType.STATE for frame in lost)
-        for frame in head:
-            if frame.type is not RecordType.SNAPSHOT or not may_restart:
-                self._add(frame.type, frame.data)
-            elif self._indexes.marker(frame.data) == name.first_index:
-                last = name.first_index
-                self._remember(name.first_index, frame.data)
-        if not is_harmless:
-            self._is_state_stale |= bool(head)  # the gap goes on after the head
-            entries = sum(frame.type is RecordType.ENTRY for frame in lost or ())
-            is_countable = lost is not None and not self.is_packed
-            last += entries if is_countable else (end - start) // (1 if self.is_packed else _MIN_FRAME_BYTES)
+        gap = _read_gap(path, start, stop)
+        last = max(gap.segment.first_index - 1, 0) if gap.is_at_start else self._section.last
+        is_contiguous = last == self._section.last
+        self._counts_agree = self._counts_agree and is_contiguous
+        self._is_state_stale |= gap.may_hold_state
+
+        if self._apply_head(gap):
+            last = gap.segment.first_index
+        if not (is_contiguous and gap.is_dispensable):
+            self._is_state_stale |= bool(gap.head)  # the gap goes on after the head
+            last += gap.max_entries(is_packed=self.is_packed)
             self.sections.append(Section(last, last, self.state))
-        if not start and not name.sequence and 0 not in self.markers and (registry := self._indexes.registry):
+
+        # Every log starts with the empty marker, so its class can replace a lost one.
+        is_log_start = gap.is_at_start and gap.segment.sequence == 0
+        if is_log_start and 0 not in self.markers and (registry := self._indexes.registry):
             self._remember(0, registry.snapshot_codec.marshal(registry.snapshot_codec.empty()))
+
+    def _apply_head(self, gap: _Gap) -> bool:
+        """Apply what is intact of a damaged segment head. Return whether its marker restarts the log."""
+        has_restarted = False
+        for frame in gap.head:
+            if frame.type is not RecordType.SNAPSHOT or not gap.may_restart:
+                self._add(frame.type, frame.data)
+            elif self._indexes.marker(frame.data) == gap.segment.first_index:
+                self._remember(gap.segment.first_index, frame.data)
+                has_restarted = True
+        return has_restarted
+
+
+class _Gap(NamedTuple):
+    """
+    The damaged bytes of one segment.
+
+    Attributes:
+        frames: Those in the gap, with unreliable data, or ``None`` if their boundaries are damaged too.
+        head: The intact frames of the segment's head, if the gap starts with that.
+    """
+
+    segment: SegmentName
+    start: int
+    end: int
+    frames: list[Frame] | None
+    head: list[Frame]
+
+    @property
+    def is_at_start(self) -> bool:
+        return self.start == 0
+
+    @property
+    def may_restart(self) -> bool:
+        """Whether a marker in it may restart the log. Only one in the head of a later segment can."""
+        return self.is_at_start and self.segment.sequence > 0
+
+    @property
+    def may_hold_state(self) -> bool:
+        return self.frames is None or any(frame.type is RecordType.STATE for frame in self.frames)
+
+    @property
+    def is_dispensable(self) -> bool:
+        """Whether it is known to have cost no entry, truncation or restart."""
+        return self.frames is not None and all(_is_dispensable(frame, self.may_restart) for frame in self.frames)
+
+    def max_entries(self, *, is_packed: bool) -> int:
+        """Return an upper bound of the entries that were in it."""
+        if is_packed:  # a damaged batch does not say how many it held
+            return self.end - self.start
+        if self.frames is None:
+            return (self.end - self.start) // _MIN_FRAME_BYTES
+        return sum(frame.type is RecordType.ENTRY for frame in self.frames)
+
+
+def _read_gap(path: Path, start: int, stop: int | None) -> _Gap:
+    with File(_FS, path, READ) as file:
+        end = file.size() if stop is None else stop
+        frames = _lost_frames(file, start, end)
+        head = list(_intact_head(file, end)) if start == 0 else []
+    return _Gap(SegmentName.parse(path.name), start, end, frames, head)
 
 
 def _lost_frames(file: File, start: int, end: int) -> list[Frame] | None:
