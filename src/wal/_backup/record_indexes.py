@@ -43,13 +43,17 @@ class RecordIndexes:
     """
     Decodes indexes. Each method returns ``None`` if the record's class is unknown.
 
+    Args:
+        registry: The record classes, if they are known.
+        is_lenient: Whether a record that they reject counts as unknown. Otherwise it raises ``RecordTypeError``.
+
     Attributes:
         has_default_entries: Whether ``calibrate`` has found only entries of the class ``Entry``.
         is_settled: Whether it has confirmed some entries. Otherwise, a longer sample may give another answer.
     """
 
-    def __init__(self, registry: RecordRegistry[Any] | None = None) -> None:
-        self.registry = registry
+    def __init__(self, registry: RecordRegistry[Any] | None = None, *, is_lenient: bool = False) -> None:
+        self.registry, self._is_lenient = registry, is_lenient
         self.has_default_entries = self.is_settled = self._is_etcd = False
         self._is_confirmed: bool | None = None
 
@@ -86,7 +90,7 @@ class RecordIndexes:
         if type is RecordType.BATCH:
             return batch_range(data)
         if self.registry:
-            index: int | None = _unmarshal_index(self.registry.entry_codec, data)
+            index = self._unmarshal_index(self.registry.entry_codec, data)
         else:
             index = _classify_entry(data)[1] if self._is_confirmed else None
         return range(index, index + 1) if index else None
@@ -94,9 +98,19 @@ class RecordIndexes:
     def marker(self, data: bytes) -> int | None:
         """Return the index of a snapshot marker. Outside etcd's logs, one like etcd's may have its fields swapped."""
         if self.registry:
-            return _unmarshal_index(self.registry.snapshot_codec, data)
+            return self._unmarshal_index(self.registry.snapshot_codec, data)
         index = _recognize_marker(data)
         return index if index is None or self._is_etcd or data == SnapshotMarker(index).marshal() else _json_index(data)
+
+    def _unmarshal_index(self, codec: RecordCodec, data: bytes) -> int | None:
+        try:
+            return int(codec.unmarshal(data).index)
+        except Exception as error:
+            if self._is_lenient:
+                return None
+            raise RecordTypeError(
+                f"the registry does not match the log: {codec.name}.unmarshal raised {error!r}"
+            ) from error
 
     def guess(self, type: RecordType, data: bytes) -> Guess | None:
         """Guess the index of an entry or a marker that cannot be decoded."""
@@ -139,15 +153,6 @@ def empty_marker(registry: RecordRegistry[Any] | None, records: Iterable[RawReco
         elif isinstance(found, RawRecord) and found.type is RecordType.BATCH and found.data and not is_default:
             is_default = decode_batch(found.data)[2]
     return SnapshotMarker(0).marshal() if is_default else None
-
-
-def _unmarshal_index(codec: RecordCodec, data: bytes) -> int:
-    try:
-        return int(codec.unmarshal(data).index)
-    except Exception as error:
-        raise RecordTypeError(
-            f"the registry does not match the log: {codec.name}.unmarshal raised {error!r}"
-        ) from error
 
 
 def _classify_entry(data: bytes) -> tuple[str, int | None]:

@@ -104,5 +104,6 @@ ReplicaUrl = Annotated[str, argument("URL", "The replica, such as s3://bucket/ev
 
 AsJson = Annotated[bool, typer.Option("--json", help="Print JSON, one object per line.")]
 Full = Annotated[bool, typer.Option("--full", help="Do not shorten long values on a terminal.")]
+Decode = Annotated[bool, typer.Option("--decode", help="Show records as the classes of --registry read them.")]
 Last = Annotated[int, typer.Option("--last", metavar="N", min=0, help="Show the last N records.", show_default=False)]
 RegistryOption = Annotated[Any, option("--registry", "MODULE:NAME", REGISTRY_HELP, import_registry)]

@@ -15,6 +15,7 @@ from .._core.segment.truncation import decode_truncation
 from .._queue import jobs
 from .._queue.attempts import Recorded
 from .._times import format_time
+from .decoding import decoded_fields
 from .output import line_width, say, say_json, text_or_hex, visible
 from .rows.row import Row
 
@@ -25,13 +26,25 @@ _CLASSES: dict[str, tuple[Any, ...]] = {
 }
 
 
-def show(row: Row, path: Path | str, prefix: str, *, as_json: bool, full: bool) -> None:
-    """Print a row on one line."""
+def show(
+    row: Row,
+    path: Path | str,
+    prefix: str,
+    *,
+    as_json: bool,
+    full: bool,
+    classes: wal.RecordRegistry[Any] | None = None,
+) -> None:
+    """Print a row on one line. With ``classes``, show a record as they read it."""
     kind, fields = _decode(row)
+    if classes is not None:
+        fields |= decoded_fields(row, classes)
     if as_json:
         position = {"segment": row.segment, "offset": row.offset} if row.segment else {}
         say_json({"path": path, **position, "type": kind, **fields})
         return
+    if "decoded" in fields:  # it takes the place of the stored data
+        fields = {"index": fields.get("index", ""), "text": fields["decoded"]}
     line = visible(prefix) + f"{fields.pop('index', ''):>10}  "
     if kind != "VALUE":
         line += f"{kind.lower():<8}  "

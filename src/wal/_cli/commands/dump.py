@@ -10,7 +10,8 @@ from typing import Annotated
 import wal
 
 from ..._core.segment.truncation import decode_truncation
-from ..arguments import AsJson, Full, Last, LogLocations, RegistryOption, index_number, option, select_indexes
+from ..arguments import AsJson, Decode, Full, Last, LogLocations, RegistryOption, index_number, option, select_indexes
+from ..decoding import check_decode
 from ..display import show
 from ..exits import ArgumentsError, Exit, for_each, report_damage
 from ..output import is_output_to_file
@@ -29,6 +30,7 @@ def dump(
     registry: RegistryOption = None,
     as_json: AsJson = False,
     full: Full = False,
+    decode: Decode = False,
 ) -> Exit:
     """
     Print the records of a log, even if it is damaged.
@@ -39,11 +41,16 @@ def dump(
     on, and a truncate record drops those outside its range. Entries whose index cannot be decoded are always shown; see
     --registry.
 
+    With --decode, a record that its class cannot read is shown as it is stored, with the error. --json adds the field
+    decoded or decode_error to the usual ones.
+
     \b
     Examples:
       wal dump events --last 20
       wal dump events --from 100 --to 199 --json | jq -r .text
+      wal dump orders --registry shop:REGISTRY --decode
     """
+    check_decode(decode, registry)
     has_range = first != 0 or to is not None
     if last and has_range:
         raise ArgumentsError("--last cannot be combined with --from or --to")
@@ -52,7 +59,7 @@ def dump(
         code, prefix = Exit.OK, f"{path}: " if len(paths) > 1 else ""
         # A bar would garble a terminal that shows the rows, directly or through a pager.
         bar = progress_bar("Reading", enabled=is_output_to_file())
-        with bar as progress, closing(open_rows(path, registry, progress)) as log:
+        with bar as progress, closing(open_rows(path, registry, progress, is_lenient=decode)) as log:
             wanted = select_indexes(first, to, lambda: _last_index(log))
             rows: Iterable[Row | wal.CorruptionError] = log.newest(last) if last else log.read(wanted.start)
             if has_range:
@@ -61,7 +68,7 @@ def dump(
                 if isinstance(row, wal.CorruptionError):
                     code = report_damage(row)
                 else:
-                    show(row, log.path, prefix, as_json=as_json, full=full)
+                    show(row, log.path, prefix, as_json=as_json, full=full, classes=registry if decode else None)
         return code
 
     return for_each(paths, dump_one)

@@ -5,7 +5,8 @@ from __future__ import annotations
 
 import time
 
-from ..arguments import AsJson, Full, Last, LogLocations, RegistryOption
+from ..arguments import AsJson, Decode, Full, Last, LogLocations, RegistryOption
+from ..decoding import check_decode
 from ..display import show
 from ..exits import Exit
 from ..output import write_output
@@ -15,7 +16,12 @@ _PAUSE_S = 0.1
 
 
 def follow(
-    paths: LogLocations, last: Last = 0, registry: RegistryOption = None, as_json: AsJson = False, full: Full = False
+    paths: LogLocations,
+    last: Last = 0,
+    registry: RegistryOption = None,
+    as_json: AsJson = False,
+    full: Full = False,
+    decode: Decode = False,
 ) -> Exit:
     """
     Print records as they are appended, like tail -f.
@@ -27,14 +33,15 @@ def follow(
       wal follow events --last 20
       wal follow events orders --json | jq .index
     """
-    logs = [open_rows(path, registry) for path in paths]
+    check_decode(decode, registry)
+    logs = [open_rows(path, registry, is_lenient=decode) for path in paths]
     prefixes = [f"{path}: " if len(paths) > 1 else "" for path in paths]
     followers = [log.follow(last) for log in logs]
     while True:
         is_idle = True
         for log, prefix, follower in zip(logs, prefixes, followers, strict=True):
             for row in next(follower):  # one log at a time, so that only one segment is open
-                show(row, log.path, prefix, as_json=as_json, full=full)
+                show(row, log.path, prefix, as_json=as_json, full=full, classes=registry if decode else None)
                 is_idle = False
             write_output(flush=True)
         if is_idle:

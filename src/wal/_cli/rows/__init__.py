@@ -14,9 +14,13 @@ from .remote import RemoteRows
 
 
 def open_rows(
-    location: str, registry: RecordRegistry[Any] | None = None, progress: Progress | None = None
+    location: str,
+    registry: RecordRegistry[Any] | None = None,
+    progress: Progress | None = None,
+    *,
+    is_lenient: bool = False,
 ) -> LocalRows | RemoteRows:
-    """Open a log for reading."""
+    """Open a log for reading. If it ``is_lenient``, a record that the registry rejects is a row without an index."""
     if is_url(location):
-        return RemoteRows(location, registry, progress)
-    return LocalRows(Path(location), registry, progress)
+        return RemoteRows(location, registry, progress, is_lenient=is_lenient)
+    return LocalRows(Path(location), registry, progress, is_lenient=is_lenient)

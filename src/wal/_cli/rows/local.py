@@ -49,13 +49,18 @@ class LocalRows:
     """
 
     def __init__(
-        self, path: Path, registry: RecordRegistry[Any] | None = None, progress: Progress | None = None
+        self,
+        path: Path,
+        registry: RecordRegistry[Any] | None = None,
+        progress: Progress | None = None,
+        *,
+        is_lenient: bool = False,
     ) -> None:
         self.path = local_path(path)
         self._scan = LogScan(self.path, progress)
         self.has_values = self._scan.kind is not None
         self.is_queue = self._scan.kind == QUEUE
-        self._indexes = RecordIndexes(registry)
+        self._indexes = RecordIndexes(registry, is_lenient=is_lenient)
         if not self.has_values:
             self._indexes.calibrate(self._scan.records(self._scan.names[:1]))
 

@@ -87,8 +87,15 @@ class RemoteRows:
         WALNotFoundError: There is nothing in the store.
     """
 
-    def __init__(self, url: str, registry: RecordRegistry[Any] | None = None, progress: Progress | None = None) -> None:
-        self._registry, self._progress = registry, progress
+    def __init__(
+        self,
+        url: str,
+        registry: RecordRegistry[Any] | None = None,
+        progress: Progress | None = None,
+        *,
+        is_lenient: bool = False,
+    ) -> None:
+        self._registry, self._progress, self._is_lenient = registry, progress, is_lenient
         self.path = url
         self._store = ReadOnlyStore(open_store(url))
         self._objects = LogObjects(self._store)
@@ -236,7 +243,7 @@ class RemoteRows:
 
     @cached_property
     def _indexes(self) -> RecordIndexes:
-        indexes = RecordIndexes(self._registry)
+        indexes = RecordIndexes(self._registry, is_lenient=self._is_lenient)
         with suppress(CorruptionError, CompactedError):  # then no index is known
             if self._registry is None:
                 extent = self._extent  # a cursor would prefetch many more objects
