@@ -63,12 +63,22 @@ def parts(value: Any) -> Iterator[tuple[str, Any]]:
 
 
 def why_unsupported(cls: type) -> str | None:
-    """Return the message for a class that msgspec does not support."""
+    """
+    Return the message for a class that msgspec does not support.
+
+    Raises:
+        RecordTypeError: It has a recursive alias. Then it is of no use to convert its fields one by one either.
+    """
     inspect = import_msgspec().inspect
     try:
         info = inspect.type_info(cls)
     except NameError as error:
         return f"{cls.__name__} cannot be stored: an annotation cannot be resolved ({error}). {IMPORT_ADVICE}"
+    except RecursionError:
+        raise RecordTypeError(
+            f"{cls.__name__} cannot be stored: a `type` alias in its annotations refers to itself. Write typing.Any"
+            " where it does, as in `type Json = int | str | list[Any]`, or move that field into a pydantic model"
+        ) from None
     except (TypeError, KeyError, NotImplementedError) as error:
         advice = (
             f"Serialize it yourself, make any union's members Structs with tag=True, or {cls.__name__} a pydantic model"
