@@ -58,6 +58,7 @@ def test_wrong_arguments_are_refused_with_advice(local_shops):
                 next(shop.events(**arguments))
 
 
+@pytest.mark.slow
 def test_the_lost_events_of_a_salvaged_log_do_not_count(memory):
     with wal.StateMachine(memory / "damaged", nothing, 0) as machine:
         for save in [b"a"] * 4, [b"needle"] * 9, [b"b"] * 2:
