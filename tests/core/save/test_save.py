@@ -68,7 +68,7 @@ def test_a_save_is_one_write_and_one_sync(
 ) -> None:
     save(log)
     assert record_types(segments(log.path)[0])[3:] == expected
-    assert fs.io == ["pwrite", "fdatasync"]
+    assert fs.io == ["pread", "pwrite", "fdatasync"]
 
 
 def test_a_save_of_nothing_new_does_not_touch_the_disk(log: wal.WAL, fs: Disk) -> None:
@@ -271,18 +271,18 @@ def test_sync_false_only_skips_the_sync_of_saves(path: Path, fs: Disk) -> None:
     log = wal.WAL.create(path, segment_bytes=SMALL, sync=False, fs=fs)
     fs.trace.clear()
     log.save(CommitState(1), [Entry(1, bytes(SMALL))])
-    assert fs.io == ["pwrite"]
+    assert fs.io == ["pread", "pwrite"]
     log.save_snap(SnapshotMarker(1))
     assert len(segments(path)) == 2
     assert fs.trace.count("fsync") == 3
     fs.trace.clear()
     log.sync()
     log.sync()
-    assert fs.io == ["fdatasync"]
+    assert fs.io == ["pread", "fdatasync"]
     log.save_entry([Entry(2)])
     fs.trace.clear()
     log.close()
-    assert fs.io[0] == "fdatasync"
+    assert fs.io[:2] == ["pread", "fdatasync"]
 
 
 @pytest.mark.posix("sending signals")
