@@ -3,18 +3,30 @@
 Deciding which timestamps have expired when the wall clock can jump.
 
 A device without a battery-backed clock stamps values with a date in the past until NTP corrects it. Those values must
-not expire at that moment. A jump shows as a change in the distance between the wall clock and the monotonic clock, and
-the time that it skipped does not count towards the age of a value. Errors are on the side of keeping values longer.
+not expire at that moment. A jump shows as a change in the distance between the wall clock and the uptime, and the time
+that it skipped does not count towards the age of a value. Errors are on the side of keeping values longer.
+
+1. The uptime includes sleep. Otherwise, every night of a laptop would be a jump.
+2. A reading is compared only with the clock that it came from, and each boot has its own. So the wall clock alone says
+   how long a machine was off.
+3. Where no id tells boots apart, only a lower uptime shows a reboot. So the stored reading is renewed as the uptime
+   grows. A reboot that still goes unnoticed counts as a jump.
+4. Version 0.6 shares the state. It looks up a reading of ``time.monotonic`` under the boot id, and passes over other
+   keys. Each reading is stored in that form too, so that after an upgrade or a rollback, no jump is missed or counted
+   twice.
 """
 
 from __future__ import annotations
 
 import json
 import time
+import zlib
 from contextlib import suppress
 from pathlib import Path
+from typing import NamedTuple
 
 from .._disk import processes
+from .._disk.clock import monotonic_name, time_asleep
 from .._disk.files import CREATE, READ, READ_WRITE, File, FileSystem, sync_directory
 
 CLOCK = "clock"
@@ -22,18 +34,31 @@ CLOCK = "clock"
 
 MIN_JUMP_S = 1.0
 MAX_JUMPS = 64
-MAX_BOOTS = 8
+MAX_READINGS = 16  # two for each boot
+
+UPTIME_KEYS = 1 << 32
+"""The lowest key of a reading that includes sleep. Boot ids are below it."""
+
+RENEWAL = 9 / 8
+"""The factor by which the uptime grows before a reading is renewed. That makes about 100 writes in a year."""
+
+
+class _Reading(NamedTuple):
+    """What the wall clock and a steady clock showed at one moment."""
+
+    wall: float
+    steady: float
 
 
 class ExpiryClock:
     """Tracks jumps of the wall clock. Create it before the first value is stamped. Not thread-safe."""
 
     def __init__(self, saved: bytes = b"") -> None:
-        self._readings: dict[int, tuple[float, float]] = {}  # the wall clock and the monotonic clock, by boot id
+        self._readings: dict[int, _Reading] = {}  # by clock, oldest first
         self._jumps: list[tuple[float, float]] = []  # when each was noticed, and its size
         with suppress(ValueError, TypeError):  # nothing was saved, or a power cut tore it
             readings, jumps = json.loads(saved)
-            self._readings = {int(boot): (float(wall), float(steady)) for boot, wall, steady in readings}
+            self._readings = {int(key): _Reading(float(wall), float(steady)) for key, wall, steady in readings}
             self._jumps = [(float(noticed), float(size)) for noticed, size in jumps]
         self._observe()
 
@@ -48,24 +73,38 @@ class ExpiryClock:
         return earliest
 
     def to_bytes(self) -> bytes:
-        """Return the state to pass to a later ``ExpiryClock``. It changes only after a jump or a reboot."""
-        return json.dumps([[(boot, *reading) for boot, reading in self._readings.items()], self._jumps]).encode()
+        """Return the state to pass to a later ``ExpiryClock``. Only a jump, a reboot or a renewal changes it."""
+        return json.dumps([[(key, *reading) for key, reading in self._readings.items()], self._jumps]).encode()
 
     def _observe(self) -> float:
         """Record a jump if there was one, and return the time."""
+        boot = processes.boot_id()
+        own = UPTIME_KEYS + (boot or zlib.crc32(monotonic_name().encode(errors="replace")))
         # Not the clock for timeouts: a test that moves both clocks with freezegun expects values to expire.
-        boot, wall, steady = processes.boot_id(), time.time(), time.monotonic()
-        last = self._readings.get(boot)
-        if last and (boot or steady >= last[1]):  # without a boot id, a lower reading means a reboot
-            size = (wall - last[0]) - (steady - last[1])
-            if abs(size) < MIN_JUMP_S:
+        wall, awake = time.time(), time.monotonic()
+        now = {boot: _Reading(wall, awake), own: _Reading(wall, awake + time_asleep())}
+        key = boot if self._is_from_old_version(boot) else own
+        last, steady = self._readings.get(key), now[key].steady
+        # Without a boot id, a lower reading means a reboot, unless the difference is only noise.
+        if last is not None and (boot or steady > last.steady - MIN_JUMP_S):
+            size = (wall - last.wall) - (steady - last.steady)
+            if abs(size) >= MIN_JUMP_S:
+                self._add_jump(wall, round(size))  # the rest is noise: the clocks are read one after the other
+            elif key == own and (boot or steady <= last.steady * RENEWAL):
                 return wall
-            self._jumps.append((wall, size))
-            if len(self._jumps) > MAX_JUMPS:
-                self._jumps[:2] = [(self._jumps[1][0], self._jumps[0][1] + self._jumps[1][1])]
-        self._readings[boot] = wall, steady
-        self._readings = dict(list(self._readings.items())[-MAX_BOOTS:])
+        others = [(other, reading) for other, reading in self._readings.items() if other not in now]
+        self._readings = dict([*others, *now.items()][-MAX_READINGS:])
         return wall
+
+    def _is_from_old_version(self, boot: int) -> bool:
+        """Return whether version 0.6 has stored the reading under a boot id: then no uptime was read with it."""
+        moments = [reading.wall for key, reading in self._readings.items() if key >= UPTIME_KEYS]
+        return boot in self._readings and self._readings[boot].wall not in moments
+
+    def _add_jump(self, noticed: float, size: float) -> None:
+        self._jumps.append((noticed, size))
+        if len(self._jumps) > MAX_JUMPS:
+            self._jumps[:2] = [(self._jumps[1][0], self._jumps[0][1] + self._jumps[1][1])]
 
 
 def stored_cutoff(fs: FileSystem, directory: Path, seconds: float) -> float:
