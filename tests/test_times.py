@@ -2,8 +2,9 @@
 
 import math
 import time
-from datetime import UTC, date, datetime, timedelta
+from datetime import UTC, date, datetime, timedelta, timezone
 from decimal import Decimal
+from itertools import product
 
 import pytest
 
@@ -103,6 +104,25 @@ TIMES = {
     "2026-03-04T18:00-12:00": ["2026-03-04T18-1200", "2026-03-04 18:00-12", "2026-03-05 21:00+15:00"],
     "2026-03-04T09:00-13:00": ["2026-03-04T09:00:00-13:00", "2026-03-04 09:00:00.000 -1300"],
     "2026-03-04T09:30+05:30": ["2026-03-04 9:30+5:30", "2026/03/04 4:00 utc", "2026-03-04 04:00:00 Z"],
+    "2026-03-04T18:30:00.123456+01:00": [
+        "2026-03-04 6:30:00.123456 PM UTC+01:00",
+        "2026-03-04 6:30:00.123456789pm GMT+0100",
+        "2026-03-04 18:30:00.123456 CET +0100",
+        "2026-03-04 18:30:00:123456+01",
+        "20260304T183000123456+0100",
+    ],
+    "2026-03-04T21:00Z": ["2026-03-04 0900pZ", "2026-03-04 21:00h+00", "2026-03-04 21:00:00.Z", "2026-03-04 24:00+03"],
+    "2026-03-04T09:00-10:00": [
+        "2026-03-04T09:00-10:00",
+        "2026-03-04 09:00-10:00",
+        "2026-03-04 9:00:00-10:00",
+        "2026-03-04 9:00-1000",
+        "2026-03-04 9:00 UTC-10",
+        "2026-03-04T09:00:00-10:00:00",
+        "4 Mar 2026 09:00 -10:00",
+        "2026/3/4 11:00 am -08:00",
+    ],
+    "2026-03-04T07:00-08:00": ["2026-03-04 7:00-08:00", "2026-03-04 10:00 -5", "2026-03-04 15:00-0"],
 }
 
 
@@ -130,13 +150,31 @@ def test_an_upper_bound_includes_its_second_in_every_spelling():
         ([" 123Z", " 18:305Z", " 181+01", " 12345 UTC", " 18:30:005-05:00", "T1830005Z"], "a digit too many"),
         (["+01:00", " +0100", " -05", "Z", " UTC"], "needs a time of day"),
         ([" 18:30 pm", " 0:30 am"], "from 1 to 12"),
-        ([" noon", "T"], "the time of day"),
+        ([" noon", "T", "\N{MINUS SIGN}05:00"], "the time of day"),
+        ([" 9:00-10:00", " 9:00 -10:00", " 9-10:00", " 9:30-11", " 9am-10:00", " 8:15-9:45"], "may be a range"),
+        ([" 9:00-5:00", " 12:00-1:00", " 6:15pm-7:30", " 9:00pm-11:00", " 9:00:00-10:00:00"], "may be a range"),
+        ([" 09:00-10:30", "T09:15-09:45", " 0900-1030", " 09:00:00-10:00:00"], "may be a range"),
+        ([" 18:15+05:75", " 18:15+0560", " 18:15:00-05:00:60", " 18:15+24:00", " 18:60", " 24:01"], "out of range"),
+        ([" 18:30:00.123456 or so+01:00", " 18:30:00.123456 EST+5", " 18:30x+01:00", " 18:30:Z"], "malformed"),
     ],
 )
 def test_a_time_of_day_is_not_misread(day, rests, advice):
     for rest in rests:
         with pytest.raises(ValueError, match=advice):
             timestamp("at", day + rest)
+
+
+def test_a_range_after_a_date_in_words_is_not_an_offset():
+    with pytest.raises(ValueError, match="may be a range"):
+        timestamp("at", "4 Mar 2026 09:00-10:00")
+
+
+def test_what_python_prints_is_read_back_in_every_zone():
+    for hours, hour in product([*range(-12, 15), -9.5, -3.5, 5.75], [0, 3, 9, 12, 23]):
+        moment = datetime(2026, 3, 4, hour, tzinfo=timezone(timedelta(hours=hours)))
+        texts = [moment.isoformat(*form) for form in product("T ", ["hours", "minutes", "seconds", "microseconds"])]
+        texts += map(moment.strftime, ["%Y%m%dT%H%M%z", "%Y/%m/%d %H:%M %z", "%d %b %Y %I:%M:%S.%f %p %Z"])
+        assert {text: timestamp("at", text) for text in texts} == dict.fromkeys(texts, moment.timestamp())
 
 
 @pytest.mark.parametrize("text", ["2026/3/4 9:30 cet", "4 Mar 2026 18h15", "2026-w60-1"])

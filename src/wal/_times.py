@@ -4,6 +4,21 @@ Parse the durations and points in time that users pass in.
 
 Every function takes the name of the argument, for its error message. Convert once, at the public entry point: the
 layers below work with floats.
+
+A time in text is a Unix timestamp, or else all of it must fit this grammar. Case and repeated spaces do not matter.
+``datetime.fromisoformat`` is no help: it skips some characters, and what it accepts varies with the version of Python.
+
+    time      = date [separator clock [am | pm] [zone]]
+    date      = 2027-01-31 | 2027/1/31 | 2027.1.31 | 2027_1_31 | 20270131 | 2027-W04-7 | 2027W047 | 2027-W04
+              | 31 Jan 2027 | 31-Jan-2027 | January 31, 2027
+    separator = ", " | one character that is no digit and no sign | "-" after 20270131 or a week
+    clock     = 9 | 9:30 | 9:30:15 | 0930 | 093015, where only seconds can have a fraction
+    zone      = Z | UTC | GMT | offset | UTC offset | GMT offset | an abbreviation and its offset, as in CET+01:00,
+                after an optional space, comma, underscore or "h"
+    offset    = + or -, and then 1 | 01:00 | 0100 | 01:00:00 | 010000
+
+Each number must be in its range. Text that fits but has two meanings is refused: a local time that a clock change
+repeats or skips, and a negative offset that may be the end of a range (see ``_check_minus``).
 """
 
 from __future__ import annotations
@@ -12,7 +27,7 @@ import math
 import re
 from _thread import TIMEOUT_MAX
 from contextlib import suppress
-from datetime import date, datetime, timedelta
+from datetime import UTC, date, datetime, timedelta, timezone
 
 Duration = float | timedelta
 """A number of seconds, or a ``timedelta``."""
@@ -37,12 +52,51 @@ _TERM = r"(\d+(?:\.\d*)?|\.\d+) *([A-Za-zµ]+),? *"
 
 _MONTHS = "JANUARY FEBRUARY MARCH APRIL MAY JUNE JULY AUGUST SEPTEMBER OCTOBER NOVEMBER DECEMBER"
 _MONTH_NUMBERS = {name: number for number, month in enumerate(_MONTHS.split(), 1) for name in (month, month[:3])}
+_MONTH = "|".join(_MONTH_NUMBERS)
+
+_SEPARATOR = r"(?:, |[^\d+\-\N{MINUS SIGN}\N{EN DASH}])"
 _DATES = (
-    r"(?P<year>\d{4})([-/._])(?P<month>\d\d?)\2 ?(?P<day>\d\d?)",
-    rf"(?P<day>\d\d?)[ -](?P<month>{'|'.join(_MONTH_NUMBERS)})[ -](?P<year>\d{{4}})",
-    rf"(?P<month>{'|'.join(_MONTH_NUMBERS)}) (?P<day>\d\d?),? (?P<year>\d{{4}})",
+    # Each with what may come between it and a time of day. A hyphen is usual in file names, as in 20270131-1800.
+    (r"(?P<year>\d{4})(?P<month>\d\d)(?P<day>\d\d)", rf"{_SEPARATOR}|-|(?=\d{{4}}(?:\d\d)?(?!\d))"),
+    (r"(?P<year>\d{4})(?P<mark>-?)W(?P<week>\d\d)(?:(?P=mark)(?P<weekday>\d)(?!\d))?+", rf"{_SEPARATOR}|-"),
+    (r"(?P<year>\d{4})(?P<mark>[-/._])(?P<month>\d\d?)(?P=mark) ?(?P<day>\d\d?)(?!\d)", _SEPARATOR),
+    (rf"(?P<day>\d\d?)[ -](?P<month>{_MONTH})[ -](?P<year>\d{{4}})(?!\d)", _SEPARATOR),
+    (rf"(?P<month>{_MONTH}) (?P<day>\d\d?),? (?P<year>\d{{4}})(?!\d)", _SEPARATOR),
 )
-_OTHER_ISO_DATES = r"\d{8}|\d{4}-W\d\d(-\d(?!\d))?|\d{4}W\d\d\d?"
+_CLOCK = r"""(?x)
+    (?P<clock>
+        \d\d? (?: :\d\d )?
+      | \d\d? :\d\d? :\d\d? (?: [.,:]\d+ )?
+      | \d{4}
+      | \d{6} (?: [.,]\d+ | \d{2,} )?
+    )
+    (?: [ ]? (?P<half>[AP]) (?: \.?M\.? )? )?
+    (?:
+        (?P<gap> ,[ ] | [ ,_H] | (?<=:\d\d:\d\d)\. | (?<=\d{6})\. )?
+        (?:
+            (?P<utc> Z | UTC | GMT )
+          | (?P<name> (?: UTC | GMT ) [ ]? | (?<![A-Z]) (?: [A-Z]{2,3}T | MSK | WIB | WITA ) [ ]? (?=.\d\d:?\d\d) )?
+            (?P<sign>[+-])
+            (?P<offset> \d\d? (?: :\d\d )? | \d{4} | (?: \d\d?:\d\d:\d\d | \d{6} ) (?: [.,]\d+ )? )
+        )
+    )?
+"""
+
+_HOURS_OR_OFFSET = "it is ambiguous; write 18:15 for hours and minutes, or 18:00-05:00 for a UTC offset"
+_MALFORMED = "the date, the time of day or the UTC offset is malformed or out of range"
+_ADVICE = {
+    # For what follows a date and does not fit the grammar. This only chooses the message.
+    r" ?([+-]|(UTC|GMT|Z)$)": "a UTC offset needs a time of day",
+    r"(?!(, |\D)\d)": "write the date, a space, and the time of day",
+    r"(\D+|.*[+-])(\d{1,4}|\d\d?:\d\d?)[.,]": (
+        "only seconds can have a fraction; write hours and minutes with a colon, as in 18:15"
+    ),
+    r"\D+\d\d?-\d\d?(?![\d:])": _HOURS_OR_OFFSET,
+    r"\D+\d\d(:?\d\d){0,2}\d(?![\d:])": "it has a digit too many or too few; write hours and minutes as in 18:15",
+}
+
+_OFFSETS_WEST = {timedelta(hours=hours) for hours in (*range(13), 2.5, 3.5, 4.5, 9.5)}
+"""How far behind UTC the places of the world are."""
 
 
 def seconds(name: str, value: Duration, *, positive: bool = False) -> float:
@@ -118,8 +172,8 @@ def timestamp(name: str, value: Time, *, inclusive: bool = False) -> float:
 
     Args:
         name: The name of the argument.
-        value: A ``datetime``, a ``date`` (its start), a Unix timestamp, or text: ISO 8601, or a spelling as clear as
-            ``2027/1/31 9:30`` or ``31 Jan 2027 6:30 pm``. Without a UTC offset, it is in local time.
+        value: A ``datetime``, a ``date`` (its start), a Unix timestamp, or text in the grammar of this module,
+            such as ``2027-01-31T09:30Z`` or ``31 Jan 2027 6:30 pm``. Without a UTC offset, it is in local time.
         inclusive: Text in whole seconds stands for the end of that second. Use this for upper bounds, so that they
             include everything that ``format_time`` prints as this text.
     """
@@ -152,67 +206,111 @@ def _parse_time(text: str, inclusive: bool) -> float:
         return int(text) / 1000
     if re.fullmatch(r"@?\d+(\.\d+)?", text) and not re.fullmatch(r"\d{8}|\d{12}|\d{14}", text):
         return _check_unix_time(float(text.removeprefix("@")))
-    text = re.sub(r"^(\d{8})(\d{4}|\d{6})(?!\d)", r"\1T\2", " ".join(text.upper().split()))
-    day, rest = _split_date(text)
-    clock = _iso_clock(rest) if rest else "00:00"
-    _check_clock(clock)
-    try:
-        moment = datetime.fromisoformat(f"{day}T{clock}")
-    except ValueError:  # its message would quote text that the user has not written
-        raise ValueError("the date, the time of day or the UTC offset is malformed or out of range") from None
+    day, clock = _match_grammar(" ".join(text.upper().split()))
+    moment = _to_datetime(day, clock)
+    if clock["sign"] == "-" and not clock["name"]:
+        _check_minus(day, clock)
     if _is_ambiguous(moment):
         raise ValueError("a clock change repeats or skips this local time; add a UTC offset")
-    if inclusive and re.match(r"(\d\d:\d\d:\d\d|\d{6})($|[Z+-])", clock):
+    if inclusive and len(_fields(clock["clock"])) == 3:
         return math.nextafter(_to_timestamp(moment) + 1, -math.inf)
     return _to_timestamp(moment)
 
 
-def _split_date(text: str) -> tuple[str, str]:
-    """Return the date that text starts with, in ISO 8601, and the rest."""
-    if found := re.match(_OTHER_ISO_DATES, text):
-        return found[0], re.sub("^-", "T", text[found.end() :])  # as in the file name 20270131-1800
-    for pattern in _DATES:
-        if found := re.match(rf"{pattern}(?!\d)", text):
-            month = int(found["month"]) if found["month"].isdigit() else _MONTH_NUMBERS[found["month"]]
-            return date(int(found["year"]), month, int(found["day"])).isoformat(), text[found.end() :]
+def _match_grammar(text: str) -> tuple[re.Match[str], re.Match[str]]:
+    """Return the parts of the date, and those of the time of day and its zone. Together, they are all of the text."""
+    for pattern, separator in _DATES:
+        if day := re.match(pattern, text):
+            rest = text[day.end() :] or "T00"
+            between = re.match(separator, rest)
+            if between and (clock := re.fullmatch(_CLOCK, rest[between.end() :])):
+                return day, clock
+            raise ValueError(next((advice for start, advice in _ADVICE.items() if re.match(start, rest)), _MALFORMED))
     raise ValueError("write the year, the month and the day, in this order")
 
 
-def _iso_clock(rest: str) -> str:
-    """Return what follows a date as an ISO 8601 time of day."""
-    if re.match(r" ?([+-]|(UTC|GMT|Z)$)", rest):
-        raise ValueError("a UTC offset needs a time of day")
-    found = re.fullmatch(r"(?:, |\D)(\d.*)", rest)
-    if not found:
-        raise ValueError("write the date, a space, and the time of day")
-    text = found[1]
-    if re.search(r"(^|[+-])(\d{1,4}|\d\d?:\d\d?)[.,]", text):  # 18.15 would be 18:00:00.15, also in an offset
-        raise ValueError("only seconds can have a fraction; write hours and minutes with a colon, as in 18:15")
-    text = re.sub(r" ?(UTC|GMT|Z)$", "Z", text)
-    text = re.sub(r" (?=[+-][\d:]+$)", "", text)
-    text = re.sub(
-        r"^(\d\d?):(\d\d?):(\d\d?)(?!\d)", lambda found: ":".join(part.zfill(2) for part in found.groups()), text
-    )
-    text = re.sub(r"(?:^|(?<=[+-]))(\d)(?!\d)", r"0\1", text)  # the hour, and that of the offset
-    if found := re.fullmatch(r"(\d\d)(:[\d:.,]+)? ?([AP])(?:\.?M\.?)?(Z|[+-].+)?", text):
-        hour, minutes, half, offset = found.groups("")
-        if not 1 <= int(hour) <= 12:
-            raise ValueError("with am or pm, the hour must be from 1 to 12")
-        return f"{int(hour) % 12 + (12 if half == 'P' else 0):02}{minutes}{offset}"
-    return text
+def _to_datetime(day: re.Match[str], clock: re.Match[str]) -> datetime:
+    """Put the parts together, and check the range of each."""
+    since_midnight = _time_of_day(clock)
+    try:
+        if "week" in day.groupdict():
+            midnight = datetime.fromisocalendar(int(day["year"]), int(day["week"]), int(day["weekday"] or 1))
+        else:
+            midnight = datetime(
+                int(day["year"]), _MONTH_NUMBERS.get(day["month"]) or int(day["month"]), int(day["day"])
+            )
+        if clock["offset"]:
+            offset = _length(clock["offset"])
+            return midnight.replace(tzinfo=timezone(-offset if clock["sign"] == "-" else offset)) + since_midnight
+        return midnight.replace(tzinfo=UTC if clock["utc"] else None) + since_midnight
+    except (ValueError, OverflowError):  # its message may quote text that the user has not written
+        raise ValueError(_MALFORMED) from None
 
 
-def _check_clock(clock: str) -> None:
-    """Refuse a time of day that ``fromisoformat`` would misread."""
-    if re.match(r"\d\d-\d\d(?![\d:])", clock):
-        raise ValueError("it is ambiguous; write 18:15 for hours and minutes, or 18:00-05:00 for a UTC offset")
-    if re.match(r"\d\d(:?\d\d){0,2}\d[Z+-]", clock):  # it skips one character before an offset
-        raise ValueError("it has a digit too many or too few; write hours and minutes as in 18:15")
-    # Programs write seconds and then an offset, and may use any. Elsewhere, the hyphen may separate, or form a range.
-    is_complete = re.fullmatch(r"\d\d:?\d\d:?\d\d([.,]\d+)?-\d\d:?\d\d", clock)
-    offset = re.search(r"-(\d\d):?(\d\d)?", clock)
-    if offset and not is_complete and (int(offset[1]), int(offset[2] or 0)) > (12, 0):
+def _time_of_day(clock: re.Match[str]) -> timedelta:
+    """Return the time since midnight."""
+    length = _length(clock["clock"])
+    if not clock["half"]:
+        return length
+    if not timedelta(hours=1) <= length < timedelta(hours=13):
+        raise ValueError("with am or pm, the hour must be from 1 to 12")
+    return length % timedelta(hours=12) + timedelta(hours=12 if clock["half"] == "P" else 0)
+
+
+def _fields(digits: str) -> list[str]:
+    """Split a clock or an offset into as many of these as it has: hours, minutes, seconds, and their fraction."""
+    found = re.fullmatch(r"(\d\d?):?(\d\d?)?:?(\d\d?)?[.,:]?(\d+)?", digits)
+    assert found
+    return [field for field in found.groups() if field]
+
+
+def _length(digits: str) -> timedelta:
+    """Return the value of a clock or an offset. ISO 8601 allows 24:00 for the end of a day."""
+    hours, minutes, seconds, fraction = (*_fields(digits), "0", "0", "0")[:4]
+    microseconds = int(fraction[:6].ljust(6, "0"))
+    length = timedelta(hours=int(hours), minutes=int(minutes), seconds=int(seconds), microseconds=microseconds)
+    if int(minutes) > 59 or int(seconds) > 59 or length > timedelta(days=1):
+        raise ValueError(_MALFORMED)
+    return length
+
+
+def _check_minus(day: re.Match[str], clock: re.Match[str]) -> None:
+    """Refuse a negative offset whose sign may be a hyphen, as in ``18-15`` or ``9:00-10:00``."""
+    start, end = _fields(clock["clock"]), _fields(clock["offset"])
+    offset = _length(clock["offset"])
+    if len(start) >= 3 and len(end) == 2:
+        return  # programs write seconds and then an offset, and may use any
+    if len(start) == len(end) == 1:
+        raise ValueError(_HOURS_OR_OFFSET)
+    if offset > max(_OFFSETS_WEST):
         raise ValueError("what follows the hyphen is no UTC offset of any place; write a single time, as in 18:15:30")
+    if _looks_like_range(clock) and not _is_standard_offset(day, clock):
+        raise ValueError("it may be a range; write a single time, or seconds before a UTC offset, as in 9:00:00-10:00")
+
+
+def _looks_like_range(clock: re.Match[str]) -> bool:
+    """Return whether the offset is written like the time before it, and could be a later time of that day."""
+    start, end = _fields(clock["clock"]), _fields(clock["offset"])
+    if (len(start) >= 3) != (len(end) >= 3):
+        return False  # 9:00:00-10
+    if len(end) > 1 and ":" not in clock["offset"] and (":" in clock["clock"] or len(start) == 1):
+        return False  # 9:00-1000
+    if end[0].startswith("0") and (len(start[0]) == 1 or clock["half"]):
+        return False  # 7:00-08:00
+    is_on_12_hour_dial = int(start[0]) <= 12 and int(end[0]) > 0 and (len(end[0]) == 1 or clock["half"] == "P")
+    may_be_pm = is_on_12_hour_dial and not clock["gap"]  # 9:00-5:00, but not 9:00 -5
+    return _length(clock["offset"]) + timedelta(hours=12 if may_be_pm else 0) > _time_of_day(clock)
+
+
+def _is_standard_offset(day: re.Match[str], clock: re.Match[str]) -> bool:
+    """Return whether the text is what programs write for a real place, as in ``2027-01-31 03:00-05:00``."""
+    start, end = _fields(clock["clock"]), _fields(clock["offset"])
+    if len(start[0]) == 1 or len(end[0]) == 1:
+        return False
+    if len(end) >= 3:  # such an offset is rarer than a range
+        return day.string.startswith("T", day.end())
+    is_iso = not clock["half"] and re.fullmatch(r"\d{4}-\d\d-\d\d|\d{8}|\d{4}-?W.*", day[0])
+    return bool(is_iso or clock["gap"]) and _length(clock["offset"]) in _OFFSETS_WEST
 
 
 def _to_timestamp(moment: datetime) -> float:
