@@ -115,36 +115,43 @@ class PointRestore:
 
     def _finish(self, cut: Cut, limit: Limit, before: Point | None, after: Point | None) -> None:
         """Add the snapshots and the consumers, and check the result. Without ``after``, it is the point ``before``."""
-        directory, base = self._directory, before or after
+        base = before or after
         assert base
         old, new = (self._manifest(point) if point else Manifest() for point in (before, after))
         if cut.segment < base.start:
             raise out_of_reach(self._points.path, limit)
-        for name in _FS.listdir(directory):
-            if name < base.start:
-                _FS.unlink(directory / name)
+        self._remove_segments_before(base)
         if cut.has_values:
-            last = last_index(directory)
-            snapshots = {
-                name: m.files[name] for m in (old, new) for name in m.names(".snap") if snapshot_index(name) <= last
-            }
+            last = last_index(self._directory)
+            snapshots = _snapshots_of_values(old, new, last)
             if not before and not self._has_start(cut, limit, base, snapshots):
                 raise out_of_reach(self._points.path, limit)
-            for name, file in (new.files | old.files).items():
-                if name.startswith(f"{CONSUMERS}/"):
-                    # Where a consumer was before its first point is unknown, so it gets all values again.
-                    highest = last if name in old.files else value_before(_FS, directory, SegmentName.parse(base.start))
-                    write_positions(directory, {name: limit_position(unpack_text(file.text), highest)})
+            self._write_consumers(old, new, base, last)
         else:
-            # The file that a point has ahead of its marker may be one that a crash or a failover has left behind.
-            later = {index for index, at in cut.markers.items() if after and (not before or at > before.end[:2])}
-            snapshots = {name: old.files[name] for name in old.names(".snap") if snapshot_index(name) not in later}
-            snapshots |= {name: new.files[name] for name in new.names(".snap") if snapshot_index(name) in later}
+            snapshots = _snapshots_of_records(old, new, _marked_between(cut, before, after))
         damage = self.download_snapshots(snapshots)
-        registry = limit.registry or (cut.indexes.stand_ins() if after or damage else None)
+        if after or damage or limit.registry:  # a point by itself was checked when it was captured
+            self._check(cut, limit, damage, needs_file=bool(old.names(".snap") or new.names(".snap")))
+
+    def _remove_segments_before(self, point: Point) -> None:
+        for name in _FS.listdir(self._directory):
+            if name < point.start:
+                _FS.unlink(self._directory / name)
+
+    def _write_consumers(self, old: Manifest, new: Manifest, base: Point, last: int) -> None:
+        """Write the position of each consumer, at most ``last``."""
+        directory = self._directory
+        for name, file in (new.files | old.files).items():
+            if name.startswith(f"{CONSUMERS}/"):
+                # Where a consumer was before its first point is unknown, so it gets all values again.
+                highest = last if name in old.files else value_before(_FS, directory, SegmentName.parse(base.start))
+                write_positions(directory, {name: limit_position(unpack_text(file.text), highest)})
+
+    def _check(self, cut: Cut, limit: Limit, damage: CorruptionError | None, *, needs_file: bool) -> None:
+        """Raise unless the log opens. If it lacks a snapshot, ``damage`` is the reason to report."""
+        registry = limit.registry or cut.indexes.stand_ins()
         try:
-            if after or damage or registry:  # a point by itself was checked when it was captured
-                check_opens(directory, registry, needs_file=bool(old.names(".snap") or new.names(".snap")))
+            check_opens(self._directory, registry, needs_file=needs_file)
         except LostSnapshotError as error:
             raise damage or error from None
 
@@ -176,3 +183,20 @@ class PointRestore:
                 logger.error("%s. The restore leaves out the older snapshot %s", error, name, extra=extra)
                 damage = error
         return damage
+
+
+def _snapshots_of_values(old: Manifest, new: Manifest, last: int) -> dict[str, StoredFile]:
+    """Return the snapshots of either point that a log of values has reached when it ends at ``last``."""
+    return {name: m.files[name] for m in (old, new) for name in m.names(".snap") if snapshot_index(name) <= last}
+
+
+def _marked_between(cut: Cut, before: Point | None, after: Point | None) -> set[int | None]:
+    """Return the indexes of the snapshots whose markers come after the point ``before``, and before the cut."""
+    return {index for index, at in cut.markers.items() if after and (not before or at > before.end[:2])}
+
+
+def _snapshots_of_records(old: Manifest, new: Manifest, later: set[int | None]) -> dict[str, StoredFile]:
+    """Return the snapshots of a log of records: those at the indexes ``later`` from ``new``, the rest from ``old``."""
+    # The file that a point has ahead of its marker may be one that a crash or a failover has left behind.
+    snapshots = {name: old.files[name] for name in old.names(".snap") if snapshot_index(name) not in later}
+    return snapshots | {name: new.files[name] for name in new.names(".snap") if snapshot_index(name) in later}

@@ -7,7 +7,7 @@ import json
 import math
 from ast import literal_eval
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import lru_cache
@@ -19,6 +19,9 @@ from .plan import Plan
 from .shapes import shape_of
 from .stored_names import Upgrade
 from .unset import copy_unset, restore_unset, steps_of
+
+_Pairs = list[tuple[Any, str, Any]]
+"""For each part of a given container: its key, the step to it in the decoded value, and what was decoded there."""
 
 
 @dataclass
@@ -87,28 +90,68 @@ def _reconcile(given: Any, back: Any, path: str, unset: set[str]) -> Difference 
     if type(given) in (str, int, bool, type(None)) or (type(given) is float and math.isfinite(given)):
         return None
     if not isinstance(given, dict) and type(given) not in (list, tuple):
-        copy_unset(given, back)
-        return None if isinstance(given, set) and given == back else find_difference(given, back)
+        return _reconcile_object(given, back)
     back = back.root if getattr(back, "__pydantic_root_model__", False) else back
-    if type(back) in (list, dict) and type(given) is not type(back):  # only JSON's own types are left to the decoder
+    if _has_lost_a_type(given, back):
         return Difference("", given, back)
-    pairs: list[tuple[Any, str, Any]] = []
     if not isinstance(given, dict):
-        if isinstance(back, (list, tuple, deque)) and len(back) == len(given):
-            pairs = [(number, f"[{number}]", item) for number, item in enumerate(back)]
+        pairs = _pair_items(given, back)
     elif isinstance(back, dict):
-        decoded = {key: key for key in back}
-        if any(type(key) is not str and not same(key, decoded.get(key, LOST)) for key in given):
-            return Difference("", given, back)
-        keys = zip(given, back, strict=True) if len(given) == len(back) and not given.keys() & back.keys() else ()
-        pairs = [(key, f"[{to!r}]", back[to]) for key, to in keys or ((key, key) for key in given if key in back)]
+        pairs = _pair_values(given, back)
     else:
-        names = {key: key for key in getattr(back, "__pydantic_extra__", None) or ()} | _attributes(back.__class__)
-        pairs = [(key, f".{names[key]}", getattr(back, names[key], None)) for key in given if key in names]
-        if unset and hasattr(back, "__pydantic_fields_set__"):
-            back.__pydantic_fields_set__.difference_update(names[key] for key in names if f"{path}.{key}" in unset)
-    found = ((step, _reconcile(given[key], item, f"{path}.{key}", unset)) for key, step, item in pairs)
-    return next((difference.below(step) for step, difference in found if difference), None)
+        names = _names_by_key(back)
+        pairs = _pair_fields(given, back, names)
+        if unset:
+            _mark_unset(back, names, path, unset)
+    for key, step, item in pairs:
+        if difference := _reconcile(given[key], item, f"{path}.{key}", unset):
+            return difference.below(step)
+    return None
+
+
+def _reconcile_object(given: Any, back: Any) -> Difference | None:
+    """An object that the upgrade has made knows its own unset fields, and must come back as it is."""
+    copy_unset(given, back)
+    return None if isinstance(given, set) and given == back else find_difference(given, back)
+
+
+def _has_lost_a_type(given: Any, back: Any) -> bool:
+    """Return whether a container or a key has changed its type. Only JSON's own types are left to the decoder."""
+    if type(back) in (list, dict) and type(given) is not type(back):
+        return True
+    if not isinstance(given, dict) or not isinstance(back, dict):
+        return False
+    decoded = {key: key for key in back}
+    return any(type(key) is not str and not same(key, decoded.get(key, LOST)) for key in given)
+
+
+def _pair_items(given: Sequence[Any], back: Any) -> _Pairs:
+    """Pair by position, unless the decoder has made something else of the sequence, such as a set."""
+    if isinstance(back, (list, tuple, deque)) and len(back) == len(given):
+        return [(number, f"[{number}]", item) for number, item in enumerate(back)]
+    return []
+
+
+def _pair_values(given: dict[Any, Any], back: dict[Any, Any]) -> _Pairs:
+    """Pair by key, or by position if the decoder has converted every key."""
+    if len(given) == len(back) and not given.keys() & back.keys():
+        return [(key, f"[{to!r}]", back[to]) for key, to in zip(given, back, strict=True)]
+    return [(key, f"[{key!r}]", back[key]) for key in given if key in back]
+
+
+def _pair_fields(given: dict[Any, Any], back: Any, names: dict[str, str]) -> _Pairs:
+    """Pair the values of a dict with the attributes of the object that it was decoded to."""
+    return [(key, f".{names[key]}", getattr(back, names[key], None)) for key in given if key in names]
+
+
+def _mark_unset(back: Any, names: dict[str, str], path: str, unset: set[str]) -> None:
+    if hasattr(back, "__pydantic_fields_set__"):
+        back.__pydantic_fields_set__.difference_update(names[key] for key in names if f"{path}.{key}" in unset)
+
+
+def _names_by_key(back: Any) -> dict[str, str]:
+    """Return the attribute of an object that each key in JSON stands for, including a model's extra fields."""
+    return {key: key for key in getattr(back, "__pydantic_extra__", None) or ()} | _attributes(back.__class__)
 
 
 @lru_cache(maxsize=1024)

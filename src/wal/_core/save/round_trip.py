@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Set
 from contextlib import suppress
 from functools import cached_property
 from typing import Any
@@ -11,6 +12,11 @@ from ..._codec.classes import field_names
 from ..._codec.messages import Difference, warn_caller, warn_once
 from ..._errors import RecordTypeError
 from ..records import RecordCodec
+
+_Pairs = list[tuple[str, Any, Any]]
+"""For each part of a value: the step to it, the part, and what has come back in its place."""
+
+_BUILT_IN = (str, bytes, int, float, dict, list, tuple, set, frozenset)
 
 
 def check_round_trip(record: Any, data: bytes, codec: RecordCodec) -> None:
@@ -71,32 +77,66 @@ def _is_equal(record: Any, decoded: Any) -> bool | None:
 
 def _find_loss(value: Any, back: Any, seen: dict[int, Any]) -> Difference | None:
     """Look for evidence of a loss. Other bytes are none, since equal sets and pickles can be serialized differently."""
-    with suppress(Exception):
-        if id(value) in seen or value is back or (value == back) is True or (value != value) is (back != back) is True:
-            return None
-    pairs: list[tuple[str, Any, Any]]
-    if isinstance(value, dict) and isinstance(back, dict) and value.keys() == back.keys():
-        pairs = [(f"[{key!r}]", item, back[key]) for key, item in value.items()]
-    elif isinstance(value, (list, tuple)) and isinstance(back, (list, tuple)) and len(value) == len(back):
-        pairs = [(f"[{number}]", *pair) for number, pair in enumerate(zip(value, back, strict=True))]
-    elif isinstance(value, (set, frozenset)) and isinstance(back, (set, frozenset)) and len(value) == len(back):
-        is_matched = all(any(not _find_loss(item, other, {**seen}) for other in back - value) for item in value - back)
-        return None if is_matched else Difference("", value, back)
-    elif type(value) is not type(back) or isinstance(
-        value, (str, bytes, int, float, dict, list, tuple, set, frozenset)
-    ):
-        return Difference("", value, back)
-    elif (mine := _attributes(value)) is not None:
-        theirs = _attributes(back) or {}
-        names = (name for name in mine if not isinstance(getattr(type(value), name, None), cached_property))
-        pairs = [(f".{name}", mine[name], theirs.get(name)) for name in sorted(names, key=lambda name: name[:1] == "_")]
-    else:  # a class in C, such as an array
-        with suppress(TypeError):
-            if _find_loss(value.__reduce_ex__(4)[1:3], back.__reduce_ex__(4)[1:3], seen):
-                return Difference("", value, back)
+    if id(value) in seen or _is_unchanged(value, back):
         return None
+    pairs = _pair_items(value, back)
+    if pairs is None:
+        if isinstance(value, (set, frozenset)) and isinstance(back, (set, frozenset)):
+            return None if _has_same_members(value, back, seen) else Difference("", value, back)
+        if type(value) is not type(back) or isinstance(value, _BUILT_IN):
+            return Difference("", value, back)
+        pairs = _pair_attributes(value, back)
+    if pairs is None:
+        return _find_loss_in_c_object(value, back, seen)
     seen[id(value)] = value
-    return next((loss.below(step) for step, one, other in pairs if (loss := _find_loss(one, other, seen))), None)
+    for step, one, other in pairs:
+        if loss := _find_loss(one, other, seen):
+            return loss.below(step)
+    return None
+
+
+def _is_unchanged(value: Any, back: Any) -> bool:
+    """Return whether two values are plainly equal, or both unequal to themselves, as NaN is."""
+    try:
+        return value is back or (value == back) is True or (value != value) is (back != back) is True
+    except Exception:
+        return False
+
+
+def _pair_items(value: Any, back: Any) -> _Pairs | None:
+    """Pair the items of dicts with the same keys, or of sequences of the same length."""
+    if isinstance(value, dict) and isinstance(back, dict) and value.keys() == back.keys():
+        return [(f"[{key!r}]", item, back[key]) for key, item in value.items()]
+    if isinstance(value, (list, tuple)) and isinstance(back, (list, tuple)) and len(value) == len(back):
+        return [(f"[{number}]", *pair) for number, pair in enumerate(zip(value, back, strict=True))]
+    return None
+
+
+def _has_same_members(value: Set[Any], back: Set[Any], seen: dict[int, Any]) -> bool:
+    """Members that ``==`` does not match have no order to pair them by, so each is tried against all the others."""
+    if len(value) != len(back):
+        return False
+    for item in value - back:  # noqa: SIM110  # a generator would take one more frame for each level of nesting
+        if all(_find_loss(item, other, {**seen}) for other in back - value):
+            return False
+    return True
+
+
+def _pair_attributes(value: Any, back: Any) -> _Pairs | None:
+    """Pair the attributes of two objects of one class, public ones first, or return ``None`` if it shows none."""
+    if (mine := _attributes(value)) is None:
+        return None
+    theirs = _attributes(back) or {}
+    names = (name for name in mine if not isinstance(getattr(type(value), name, None), cached_property))
+    return [(f".{name}", mine[name], theirs.get(name)) for name in sorted(names, key=lambda name: name[:1] == "_")]
+
+
+def _find_loss_in_c_object(value: Any, back: Any, seen: dict[int, Any]) -> Difference | None:
+    """Compare what pickle would rebuild them from, as for an array."""
+    with suppress(TypeError):
+        if _find_loss(value.__reduce_ex__(4)[1:3], back.__reduce_ex__(4)[1:3], seen):
+            return Difference("", value, back)
+    return None
 
 
 def _attributes(value: Any) -> dict[str, Any] | None:
