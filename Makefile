@@ -32,9 +32,9 @@ test-slow: $(VENV)/.dev  ## Run the other tests: with servers, repeated in the p
 check: $(VENV)/.dev  ## Check format, style and types only.
 	$(BIN)/ruff format --check
 	$(BIN)/ruff check
-	$(BIN)/mypy
-	$(BIN)/mypy tests/typed
-	$(BIN)/basedpyright --pythonpath $(BIN)/python
+	@# The two type checkers run side by side, and either can fail the target.
+	$(BIN)/basedpyright --pythonpath $(BIN)/python & \
+	    $(BIN)/mypy && $(BIN)/mypy tests/typed; status=$$?; wait $$! && exit $$status
 
 proof: $(VENV)/.dev  ## Run the long tests in full: crashes, power cuts, kills, fuzzing, Go and etcd. Takes hours. OPTIONS='--effort quick'
 	$(PYTEST) --effort full -m proof --numprocesses auto --dist worksteal --timeout 0 $(OPTIONS)
@@ -48,7 +48,7 @@ bench-stores: $(VENV)/.dev  ## Measure logs in S3, etcd, PostgreSQL, and a direc
 docs: $(VENV)/.docs  ## Build the documentation site in site/. Every warning is an error.
 	$(BIN)/sphinx-build --fail-on-warning --keep-going --fresh-env --quiet docs site
 
-package: $(VENV)/.dev  ## Build the wheel and the source distribution, and run the README's example outside the checkout.
+package: $(VENV)/.package  ## Build the wheel and the source distribution, and run the README's example outside the checkout.
 	rm -rf dist
 	$(BIN)/python -m build --no-isolation --outdir dist
 	$(BIN)/twine check --strict dist/*
@@ -96,8 +96,8 @@ $(VENV)/.installed: pyproject.toml constraints.txt $(VENV)/.made
 	@$(INSTALL) --no-build-isolation --editable '.[json]'
 	@touch $@
 
-# The same with the tools to develop it, to compare it with other libraries, or to build its documentation.
-$(VENV)/.dev $(VENV)/.bench $(VENV)/.docs: $(VENV)/.%: $(VENV)/.installed
+# The same with the tools to develop it, to compare it with other libraries, or to build its documentation or package.
+$(VENV)/.dev $(VENV)/.bench $(VENV)/.docs $(VENV)/.package: $(VENV)/.%: $(VENV)/.installed
 	@$(INSTALL) --group $* $(DRIVERS)
 	@touch $@
 

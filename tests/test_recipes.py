@@ -49,7 +49,7 @@ def running(*arguments: object, output: str = "output.txt") -> Iterator[subproce
 
 
 def kill(process: subprocess.Popen[bytes]) -> None:
-    with suppress(ProcessLookupError):  # it has ended by itself
+    with suppress(ProcessLookupError, PermissionError):  # it has ended; macOS answers EPERM if only zombies are left
         os.killpg(process.pid, signal.SIGKILL)
 
 

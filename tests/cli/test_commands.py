@@ -23,6 +23,11 @@ from wal._cli.rows.local import LocalRows
 PROGRAM = [sys.executable, "-m", "wal"]
 
 
+@pytest.fixture(autouse=True)
+def _measure_briefly(monkeypatch):
+    monkeypatch.setattr("wal._cli.commands.ls.MEASURED_S", 0)
+
+
 @pytest.fixture
 def log(tmp_path: Path, packed: bool) -> Path:
     """A log of two segments."""
@@ -250,11 +255,7 @@ def test_follow_continues_if_a_segment_is_removed_before_it_was_read(tmp_path: P
     ("redirection", "code", "error"),
     [
         ("| head -n 0; exit $PIPESTATUS", Exit.BROKEN_PIPE, ""),
-        (
-            ">/dev/full",
-            Exit.SYSTEM,
-            "wal: No space left on device\n",
-        ),
+        pytest.param(">/dev/full", Exit.SYSTEM, "wal: No space left on device\n", marks=pytest.mark.linux("/dev/full")),
         (">&-", Exit.OK, ""),
         ("2>&- >/dev/null", Exit.OK, ""),
     ],

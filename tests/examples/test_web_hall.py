@@ -85,7 +85,7 @@ def serve(tmp_path):
             with httpx.Client(base_url=url, timeout=60, trust_env=False, headers={"Connection": "close"}) as client:
                 yield Server(process, client)
         finally:
-            with suppress(ProcessLookupError):
+            with suppress(ProcessLookupError, PermissionError):  # macOS answers EPERM if only zombies are left
                 os.killpg(process.pid, signal.SIGKILL)
             process.wait()
 
