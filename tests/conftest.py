@@ -2,18 +2,23 @@
 
 from __future__ import annotations
 
+import gc
+import shutil
 import signal
 import sys
+import tempfile
 from collections import Counter
 from collections.abc import Callable, Iterator
+from functools import cache
 from pathlib import Path
 from typing import Any
 
 import pytest
+import typer
 from hypothesis import settings
 
 from support.backends import any_backend, backend, etcd, open_store, postgres, s3  # noqa: F401  # fixtures
-from support.directories import in_memory
+from support.directories import has_ample_memory, in_memory
 from support.formats import packed  # noqa: F401  # a fixture
 from wal._core.records.registry import DEFAULT_REGISTRY
 
@@ -35,6 +40,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         default="quick",
         help="how much the long tests try: quick for every day, full for `make proof`, deep for a night",
     )
+    parser.addoption("--on-disk", action="store_true", help="keep the files of quick tests on disk, and not in memory")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -45,6 +51,18 @@ def pytest_configure(config: pytest.Config) -> None:
         config.addinivalue_line("markers", marker)
     # Many tests replace entries as programs did before ``replace=``. core/save/test_replace.py tests this warning.
     config.addinivalue_line("filterwarnings", "ignore:this save replaces entry :RuntimeWarning")
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    """Hide the modules and tests from the garbage collector. It would visit them all whenever a test calls it."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.collect()
+        gc.freeze()
+        gc.enable()
 
 
 def pytest_itemcollected(item):
@@ -92,6 +110,26 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
             terminalreporter.write_line(f"{number:12,} {what.replace('_', ' ')}")
 
 
+@pytest.fixture(scope="session")
+def _memory_root(request):
+    if request.config.getoption("--on-disk") or not has_ample_memory():
+        yield None
+    else:
+        with in_memory() as root:
+            yield root
+
+
+@pytest.fixture
+def tmp_path(request, _memory_root):
+    """Replaces pytest's fixture. A quick test gets a directory in memory if possible, where a sync does not wait."""
+    if _memory_root is None or request.node.get_closest_marker("slow"):
+        yield request.getfixturevalue("tmp_path")  # pytest's own
+    else:
+        directory = Path(tempfile.mkdtemp(dir=_memory_root))
+        yield directory
+        shutil.rmtree(directory, ignore_errors=True)  # the rest goes with the root
+
+
 @pytest.fixture
 def path(tmp_path: Path) -> Path:
     """A directory that does not exist yet, for a log."""
@@ -103,6 +141,14 @@ def memory(tmp_path: Path) -> Iterator[Path]:
     """An empty directory, in memory where the system has one: for tests that do not depend on the disk."""
     with in_memory(tmp_path) as path:
         yield path
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _build_the_parser_once():
+    """typer builds it for each call, which takes longer than most commands."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(typer.main, "get_command", cache(typer.main.get_command))
+        yield
 
 
 @pytest.fixture(autouse=True)

@@ -5,6 +5,7 @@ import re
 import shutil
 import subprocess
 import sys
+from functools import cache
 from graphlib import TopologicalSorter
 from importlib.util import resolve_name
 from pathlib import Path
@@ -39,6 +40,7 @@ RANKS = {name: rank for rank, layer in enumerate(LAYERS) for name in layer.split
 PACKAGE = Path(wal.__file__).parent
 
 
+@cache
 def import_graph(package):
     """Map each module of a package to the modules of that package that it imports."""
     files = {".".join(path.relative_to(package.parent).with_suffix("").parts): path for path in package.rglob("*.py")}

@@ -112,6 +112,7 @@ def test_help_shows_the_same_arguments_for_asyncio() -> None:
         assert arguments[0] == arguments[1], name
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.posix("setuid")
 def test_saving_imports_nothing_that_a_process_may_lose_access_to(tmp_path):
     """A server may drop its privileges between its imports and its first save."""

@@ -43,7 +43,7 @@ jobs:
           python -m pip install --constraint constraints.txt --group build
           python -m pip install --constraint constraints.txt --no-build-isolation --editable . --group dev --group drivers
       - name: Test
-        run: python -m pytest -m 'not slow' --numprocesses auto --dist worksteal
+        run: python -m pytest -m 'not slow or slow(everywhere=True) and not repeat' --numprocesses auto --dist worksteal
 
   slow:
     runs-on: ubuntu-latest

@@ -189,6 +189,7 @@ def test_a_value_that_cannot_be_decoded_comes_after_those_before_it(path: Path) 
     run(main)
 
 
+@pytest.mark.slow(everywhere=True)
 def test_hundreds_of_followers_get_each_value_and_need_no_thread_of_their_own(backend) -> None:
     async def main() -> None:
         async with wal.aio.open(backend()) as log:

@@ -196,6 +196,7 @@ def test_run_reports_at_once_that_it_has_failed(path: Path) -> None:
     run(main)
 
 
+@pytest.mark.slow(everywhere=True)
 def test_run_ends_if_the_queue_is_moved_while_it_waits(path: Path) -> None:
     async def main() -> None:
         queue, done = await wal.aio.Queue(path), asyncio.Event()

@@ -47,6 +47,7 @@ def test_what_would_stop_the_event_loop_says_so() -> None:
     run(main)
 
 
+@pytest.mark.slow(everywhere=True)
 def test_hundreds_of_followers_share_the_requests(monkeypatch: pytest.MonkeyPatch) -> None:
     async def main() -> None:
         store, asked = MemoryStore(), Counter[str]()
@@ -102,6 +103,7 @@ def counted(method: Callable[..., Any], asked: Counter[str]) -> Callable[..., An
     return call
 
 
+@pytest.mark.slow(everywhere=True)
 def test_cancelled_calls_lose_nothing() -> None:
     async def main() -> None:
         store = UnreliableStore(MemoryStore(), 1)

@@ -85,6 +85,7 @@ def is_tidy(store, fences):
     return store.count("log") <= fences + 3 and store.count("blobs") <= 4 and store.count("trimmed") <= 1
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("request_number", [1, 4, 8])
 @pytest.mark.parametrize("how", ["retry", "outage", "kill"])
 def test_an_interruption_repeats_one_slice_although_the_log_is_idle(log, store, how, request_number):

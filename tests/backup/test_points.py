@@ -65,6 +65,7 @@ def test_an_ordinary_interval_costs_one_write_and_an_idle_one_none(memory):
     assert counts[True] == 20
 
 
+@pytest.mark.slow
 def test_the_latest_restore_does_not_read_the_history(memory, monkeypatch):
     monkeypatch.setattr(replica_writer, "CHAIN_POINTS", 10)
     store, counts = counting({})
@@ -318,6 +319,7 @@ def old(memory, clock):
         yield storage, objects, time
 
 
+@pytest.mark.slow
 def test_a_migration_may_be_interrupted_after_any_write(old, memory):
     (storage, objects, time), images = old, []
     store = HookedStore(objects, lambda has_written: has_written and images.append(dict(objects)))

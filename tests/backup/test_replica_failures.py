@@ -300,6 +300,7 @@ def commands() -> Iterator[list[subprocess.Popen[str]]]:
         command.communicate()
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.posix("sending signals")
 def test_a_killed_command_continues_where_it_was(tmp_path: Path, commands: list[subprocess.Popen[str]]) -> None:
     path, url = tmp_path / "events", f"{tmp_path.as_uri()}/copy"

@@ -129,6 +129,7 @@ def test_a_clock_that_was_ahead_for_a_while_hides_nothing(tmp_path: Path, clock:
     assert wal.open(tmp_path / "new", "r").last_index == 80
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.usefixtures("short_chains")
 @BOTH_FORMATS
 def test_every_copy_of_a_consensus_log_can_be_restored(tmp_path: Path, clock: Clock) -> None:

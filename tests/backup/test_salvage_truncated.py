@@ -19,6 +19,7 @@ def damage_and_salvage(path, target, *flags):
     return done.stdout + done.stderr
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("packed", [False, True])
 def test_a_snapshot_without_a_hard_state_covers_damage_before_a_truncation(path, tmp_path, packed):
     with wal.open_storage(path, packed=packed)[0] as storage:
@@ -66,6 +67,7 @@ def test_entries_dropped_by_a_reset_after_the_damage_are_stale(path, tmp_path):
     assert b"stale  1 to 2" in damage_and_salvage(path, tmp_path / "new")
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("packed", [False, True])
 @pytest.mark.parametrize("is_emptied", [False, True])
 def test_a_log_that_has_lost_its_only_truncation_record_is_salvaged(path, tmp_path, packed, is_emptied):

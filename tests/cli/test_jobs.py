@@ -114,6 +114,7 @@ def test_top_counts_jobs_as_they_come_and_go(tmp_path: Path, monkeypatch: pytest
                 assert found.waiting == len(queue) == number + 2
 
 
+@pytest.mark.slow
 def test_a_long_backlog_does_not_hide_failed_jobs(queue):
     with wal.Queue(queue.path) as producer:
         for _ in range(60):

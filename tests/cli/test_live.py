@@ -69,6 +69,7 @@ log.append(b"two")
 """
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.linux("/proc")
 def test_a_process_that_keeps_the_lock_is_named(tmp_path: Path, start: Start) -> None:
     process = start(HANGING)
@@ -114,6 +115,7 @@ time.sleep(600)
 """
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_failed_write_is_reported_until_the_program_is_restarted(tmp_path: Path, start: Start) -> None:
     process = start(FAILED)
     assert "!! A write or sync failed" in ls(tmp_path)
@@ -125,6 +127,7 @@ def test_a_failed_write_is_reported_until_the_program_is_restarted(tmp_path: Pat
     assert "!!" not in ls(tmp_path)
 
 
+@pytest.mark.slow(everywhere=True)
 def test_damage_to_the_last_value_of_a_killed_program_is_reported(tmp_path: Path, start: Start) -> None:
     """It looks like a torn write, but the program had published that the value was durable."""
     process = start(SLOW.replace("while True", "for _ in range(2)"))
@@ -177,6 +180,7 @@ def test_a_full_disk_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     assert "!! The disk is almost full: 0 B free" in ls(tmp_path)
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_full_log_is_reported_until_it_has_room(tmp_path: Path) -> None:
     path = tmp_path / "log"
     with wal.open(path, keep=wal.Keep(consumed=True, bytes=1_000_000)) as log:
@@ -240,6 +244,7 @@ def test_a_consumer_that_has_met_damage_is_not_to_be_started_again(tmp_path: Pat
     assert "Restart it" not in output
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_consumer_is_told_that_its_values_were_removed(tmp_path: Path) -> None:
     path = tmp_path / "log"
     with wal.open(path, keep=wal.Keep(bytes=1_000_000)) as log:
@@ -303,6 +308,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.linux("/proc")
 @pytest.mark.parametrize("method", ["spawn", "forkserver"])
 def test_a_worker_process_has_the_name_of_its_program(tmp_path: Path, method: str) -> None:

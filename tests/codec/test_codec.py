@@ -310,6 +310,7 @@ ANYTHING = st.recursive(
 )
 
 
+@pytest.mark.slow(everywhere=True)
 @given(value=st.builds(Loose, ANYTHING, ANYTHING) | st.builds(Measured, ANYTHING, ANYTHING))
 def test_no_value_comes_back_changed(value: Any) -> None:
     codec = wal.JSON(Loose, Measured)

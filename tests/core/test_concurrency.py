@@ -287,6 +287,7 @@ def test_children_forked_while_threads_save_do_no_harm(path: Path, effort: Effor
     assert indexes(path) == list(range(1, numbered.last + 1))
 
 
+@pytest.mark.slow(everywhere=True)
 def test_the_newest_snapshot_can_be_opened_next_to_purges(path: Path, effort: Effort) -> None:
     """In each of many lives of a log, two threads purge, also while it is closed."""
     wal.WAL.create(path, segment_bytes=SMALL, fs=UNSYNCED).close()

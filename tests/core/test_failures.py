@@ -139,6 +139,7 @@ def fail_each_call(memory: Path, error: int | BaseException, *, persistent: bool
         shutil.rmtree(path)
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("sync", [True, False], ids=["sync", "no sync"])
 @pytest.mark.parametrize("persistent", [False, True], ids=["once", "from then on"])
 def test_a_close_that_fails_frees_everything(memory: Path, persistent: bool, sync: bool) -> None:

@@ -88,12 +88,13 @@ def why_not() -> str:
 
 
 @pytest.mark.proof
-@pytest.mark.skipif(bool(why_not()), reason=f"system calls cannot be watched: {why_not()}")
 @pytest.mark.parametrize("fault", ["error=EIO", "error=EINTR", "signal=KILL"])
 def test_no_system_call_that_fails_loses_an_acknowledged_save(
     fault: str, memory: Path, effort: Callable[..., int], count: Callable[..., None]
 ) -> None:
     """Nor does a kill just before the call. A call that a signal has interrupted is made again."""
+    if why_not():  # takes a second, so not while tests are collected
+        pytest.skip(f"system calls cannot be watched: {why_not()}")
     plan, path = Plan(3), memory / "log"
     _, calls, finished = run(path, plan)
     assert finished

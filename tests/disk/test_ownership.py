@@ -283,6 +283,7 @@ def test_an_object_keeps_its_descriptors(name, disturb, memory):
     assert set(open_descriptors()) <= set(before), f"{held!r} is closed, but still has descriptors"
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.posix("fork")
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_a_forked_child_keeps_no_descriptor_whose_number_a_daemon_could_reuse(name, memory):

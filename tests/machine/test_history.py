@@ -39,6 +39,7 @@ def fill(shop, start, stop):
         shop.transact(place, index, index + 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("background", [False, True])
 def test_any_range_is_read_behind_snapshots_and_restarts(shops, background):
     for first in 1, 15:
@@ -119,6 +120,7 @@ def test_removed_events_are_an_error_and_the_default_start_follows_them(shops):
                 next(shop.events(found[0][0] - 1, stop))
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("background", [False, True])
 def test_readers_beside_transactions_and_removals_get_consecutive_events(shops, background):
     def write():
@@ -308,6 +310,7 @@ def test_a_store_downloads_a_short_part_once_and_then_only_the_wanted_objects(mo
         assert store.requests == 1
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("has_snapshots", [False, True])
 def test_a_rebuild_in_a_store_holds_few_events(monkeypatch, has_snapshots):
     for module in "remote_part", "remote_records":

@@ -253,6 +253,7 @@ if sys.argv[2] == "killed":
 """
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize(("how", "expected"), [("returns", [1]), ("killed", [])])
 def test_an_exit_without_close_during_a_snapshot_loses_nothing(path, how, expected):
     done = subprocess.run([sys.executable, "-c", EXIT, path, how], capture_output=True, timeout=HANG)

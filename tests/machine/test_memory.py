@@ -4,6 +4,7 @@ import gc
 import sys
 
 import pydantic
+import pytest
 
 import wal
 
@@ -23,6 +24,7 @@ def replace_orders(shop, day):
     shop.orders = {f"{day}-{number}": Order(item="tea") for number in range(50)}
 
 
+@pytest.mark.slow(everywhere=True)
 def test_memory_is_flat_over_100_snapshots_of_a_model_whose_keys_change(memory):
     def blocks_after(days):
         for day in days:

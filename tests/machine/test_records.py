@@ -133,7 +133,8 @@ def test_open_storage_and_a_machine_take_turns(any_backend, entry, state, marker
 
 @pytest.mark.parametrize("keep_events", [True, False])
 @pytest.mark.parametrize("scheme", ["", "file://"])
-def test_the_commands_accept_the_log(tmp_path, scheme, keep_events):
+def test_the_commands_accept_the_log(tmp_path, monkeypatch, scheme, keep_events):
+    monkeypatch.setattr("wal._cli.commands.ls.MEASURED_S", 0)
     path = (tmp_path / "log").as_uri() if scheme else tmp_path / "log"
     with open_books(path, snapshot_every=2, keep_events=keep_events) as books:
         for _ in range(9):

@@ -157,6 +157,7 @@ def test_a_state_that_cannot_be_stored_takes_nothing_over() -> None:
         assert counter.update(b"1") == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hook", ["before", "after"])
 def test_nothing_is_lost_whichever_request_is_the_last(hook: str) -> None:
     """The connection breaks before a request, or before its answer."""
@@ -238,6 +239,7 @@ def serve(path: Path, pipe: int, first: int) -> None:
             os.write(pipe, b"%d\n" % name)
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.posix("fork")
 def test_no_kill_loses_an_event(memory: Path, effort: Callable[..., int]) -> None:
     """The next owner does not wait for the death of the one before."""

@@ -147,6 +147,7 @@ def test_attempts_are_remembered_when_a_job_is_moved(monkeypatch: pytest.MonkeyP
     queue.close()
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize(("count", "size"), [(10, 50_000), (2500, 200)])
 @pytest.mark.parametrize("straggler", ["none", "retried", "dead-lettered"])
 def test_a_finished_batch_gives_back_its_space(path: Path, monkeypatch, count: int, size: int, straggler: str) -> None:

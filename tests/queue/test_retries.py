@@ -113,6 +113,7 @@ def test_an_interrupt_is_not_an_attempt(queue: wal.Queue[bytes]) -> None:
     assert queue.failed() == []
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_program_that_runs_for_a_moment_tries_a_job_again_in_time(backend) -> None:
     with wal.Queue(backend()) as queue:
         queue.put(b"job")
@@ -136,6 +137,7 @@ def test_fewer_attempts_than_before_do_not_put_a_job_aside(backend) -> None:
         assert [failed.error for failed in queue.failed()] == ["ConnectionError: down"]
 
 
+@pytest.mark.slow
 def test_retrying_jobs_that_were_put_together_reads_them_a_few_times(path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("wal._queue.schedule.MAX_CACHED_JOBS", 10)
     reads: list[int | None] = []
@@ -185,6 +187,7 @@ def test_take_waits_for_the_next_attempt(backend) -> None:
         assert [fail(queue, OSError()), take(queue)] == [b"job", b"job"]
 
 
+@pytest.mark.slow(everywhere=True)
 def test_failed_jobs_that_wait_do_not_fill_the_memory(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     clock = Clock()
     monkeypatch.setattr("wal._queue.schedule.monotonic", clock.monotonic)

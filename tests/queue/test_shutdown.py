@@ -158,6 +158,7 @@ def test_ctrl_c_ends_the_waiting_for_jobs_and_costs_no_attempt(backend, monkeypa
     running.join()
 
 
+@pytest.mark.slow(everywhere=True)
 def test_an_interrupt_at_any_place_costs_no_attempt(path: Path, effort: Callable[..., int]) -> None:
     """Nor does it make ``close`` wait for a job that nobody works on."""
 

@@ -26,6 +26,7 @@ def test_a_full_disk_does_not_skip_a_job(path: Path, monkeypatch: pytest.MonkeyP
         assert [take(queue), take(queue)] == [b"one", b"two"]
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.skipif(bool(why_not()), reason=f"needs to mount file systems: {why_not()}")
 def test_a_queue_that_has_filled_its_disk_can_finish_its_jobs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """That takes some space, too."""

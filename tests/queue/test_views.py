@@ -48,6 +48,7 @@ def test_views_match_a_model_while_the_log_is_compacted(backend, monkeypatch, se
         assert queue._log.first_index > 1
 
 
+@pytest.mark.slow
 def test_retrying_dead_letters_one_by_one_is_linear(backend, monkeypatch):
     with wal.Queue(backend(), attempts=1) as queue:
         queue.put(*[b"job"] * 200)

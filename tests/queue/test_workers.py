@@ -171,6 +171,7 @@ def test_run_ends_if_the_queue_is_replaced(path: Path, new: int) -> None:
         queue.close()
 
 
+@pytest.mark.slow(everywhere=True)
 def test_run_in_a_daemon_thread_does_not_keep_the_process_alive(path: Path) -> None:
     program = """
 import sys, threading, wal

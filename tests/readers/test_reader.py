@@ -433,6 +433,7 @@ def test_a_record_of_another_class_is_not_damage(path: Path) -> None:
         assert wal.verify(directory).records == 4  # it needs no classes
 
 
+@pytest.mark.slow
 def test_thousands_of_segments_are_read_in_linear_time(path: Path) -> None:
     """Each is listed once and opened a few times, not once for every other one."""
     forge(path, *[[] for _ in range(500)], [forged_entry(1)])

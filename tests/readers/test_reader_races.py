@@ -108,6 +108,7 @@ def test_saves_between_any_two_calls_of_a_reader_do_no_harm(path: Path) -> None:
         assert number > 6
 
 
+@pytest.mark.slow(everywhere=True)
 def test_half_a_write_is_not_damage(path: Path) -> None:
     """A write may look incomplete at one call of a reader, and be complete some calls later."""
     with create(path) as log:

@@ -35,6 +35,7 @@ def place(request: pytest.FixtureRequest, memory: Path, monkeypatch: pytest.Monk
     return "s3://bucket/shop"
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_killed_shop_ships_every_order(place: str) -> None:
     command = [sys.executable, "-W", "error", str(PROGRAM), place]
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}

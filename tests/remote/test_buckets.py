@@ -261,6 +261,7 @@ def served():
         server.shutdown()
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_download_may_take_longer_than_the_timeout_while_bytes_arrive(served):
     assert served[0].read(1) == b"x" * 12
 

@@ -57,6 +57,7 @@ def test_trimming_one_value_at_a_time_is_linear(url, listings):
         assert sum(listings) < 500
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_reader_finds_the_end_after_trims_and_takeovers(url):
     rng = random.Random(1)
     wal.open(url).close()

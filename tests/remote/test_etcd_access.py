@@ -19,6 +19,7 @@ from wal.stores import EtcdStore
 pytestmark = pytest.mark.skipif(Etcd.missing is not None, reason=str(Etcd.missing))
 
 
+@pytest.mark.slow(everywhere=True)
 def test_certificates(tmp_path: Path) -> None:
     authority = trustme.CA()
     server = authority.issue_cert("127.0.0.1")
@@ -109,6 +110,7 @@ def test_a_learner_is_skipped(etcd, code):
             learner.stop(0).wait()
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_full_cluster_refuses_and_has_exactly_what_was_acknowledged(tmp_path):
     cluster = Etcd(tmp_path / "etcd", options=["--quota-backend-bytes=1000000"])
     try:

@@ -146,6 +146,7 @@ def test_what_a_killed_writer_has_left_in_a_directory_is_removed(tmp_path: Path)
     assert sorted(os.listdir(tmp_path / "log")) == [f"{3:020}", f"{3:020}.5f2a.tmp"]
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_bucket_can_be_used_in_a_function_of_atexit() -> None:
     """Such as ``atexit.register(replicator.close)``. No thread can be started there."""
     pytest.importorskip("obstore")
@@ -167,6 +168,7 @@ def test_a_bucket_can_be_used_in_a_function_of_atexit() -> None:
     assert output.stdout.splitlines() == ["[(1, b'a'), (2, b'b')]", "[]"], output.stderr
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_queue_can_be_used_in_a_function_of_atexit() -> None:
     program = """if True:
         import atexit
@@ -206,10 +208,12 @@ class TestOnDirectory(RemoteConformance):
     kind = "directory"
 
 
+@pytest.mark.slow(everywhere=True)
 class TestOnEtcd(RemoteConformance):
     kind = "etcd"
 
 
+@pytest.mark.slow(everywhere=True)
 class TestOnPostgres(RemoteConformance):
     kind = "postgres"
 

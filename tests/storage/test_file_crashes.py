@@ -118,6 +118,7 @@ def test_no_crash_loses_an_acknowledged_save_or_snapshot(sync: bool, effort: Cal
     assert life.watch.crashes > 100
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("quiet")
 def test_no_crash_during_a_recovery_loses_anything() -> None:
     """A recovery that is interrupted at any point can be repeated."""

@@ -77,6 +77,7 @@ def test_a_snapshot_that_was_not_saved_can_be_saved_again(tmp_path: Path) -> Non
     assert number > 10
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_failed_open_loses_nothing(tmp_path: Path) -> None:
     """Whichever call fails, everything is closed, and the next one finds the same. Also if there was no storage yet."""
     original = grown(tmp_path / "original", 20, 5, 15)

@@ -123,6 +123,7 @@ def test_only_one_process_opens_a_storage(path: Path) -> None:
         assert tree(path) == before
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("stays", [True, False])
 def test_two_processes_create_a_storage(stays: bool) -> None:
     """At any step, another process can be faster. Either it has the lock, or what it has saved is found."""

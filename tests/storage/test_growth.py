@@ -64,6 +64,7 @@ def test_reading_the_entries_of_one_object_takes_one_request():
         assert store.requests == 1
 
 
+@pytest.mark.slow(everywhere=True)
 def test_lazy_recovery_does_not_hold_the_entries(location):
     with location()[0] as storage:
         for index in range(1, 201):

@@ -42,7 +42,7 @@ def stored_bytes(location):
 
 
 @pytest.mark.parametrize("method", ["release", "truncate_before", "reset"])
-@pytest.mark.parametrize("index", [0, 1])
+@pytest.mark.parametrize("index", [pytest.param(0, marks=pytest.mark.slow), 1])
 def test_outdated_hard_states_are_freed(location, method, index):
     sizes = []
     for turn in range(4):
@@ -306,6 +306,7 @@ def test_ctrl_c_in_a_remote_release_is_raised():
     assert wal.open_reader(store).read_all().snapshot == snapshot(3)
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.posix("Windows cannot replace a file whose closing was interrupted")
 def test_after_ctrl_c_in_save_snap_the_snapshot_can_be_saved_again_and_relied_on(new_storage):
     def interrupt_at(calls):

@@ -159,6 +159,7 @@ STEPS = st.lists(
 )
 
 
+@pytest.mark.slow
 @given(steps=STEPS)
 def test_it_behaves_like_a_dictionary(steps: list[tuple[str, int, int]]) -> None:
     """A plain model, which has each entry by its index, predicts every result and every error."""

@@ -228,6 +228,7 @@ def test_threads_and_processes_can_purge_at_once(original: Path, tmp_path: Path)
         check(path, 28)
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_failed_purge_leaves_no_gap(original: Path, tmp_path: Path) -> None:
     names = names_in(original)
     for number in count(1):

@@ -266,6 +266,7 @@ STEPS = st.lists(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=60)
 @given(retention=st.none() | st.builds(Retention, st.integers(1, 3)), steps=STEPS)
 def test_the_newest_intact_snapshot_is_always_recovered(

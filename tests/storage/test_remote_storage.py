@@ -370,6 +370,7 @@ def test_a_replaced_owner_deletes_no_snapshots() -> None:
     new.close()
 
 
+@pytest.mark.slow
 def test_one_lost_request_or_answer_does_no_harm(monkeypatch: pytest.MonkeyPatch) -> None:
     """Whichever it is."""
     monkeypatch.setattr("wal._remote.requests.FIRST_PAUSE_S", 0.0)

@@ -81,6 +81,7 @@ def test_go_and_we_write_the_same_files(original: Path, path: Path) -> None:
     assert untouched(original) == before
 
 
+@pytest.mark.slow
 @given(st.builds(SnapshotData, st.integers(1, 2**64 - 1), st.binary(max_size=300), st.binary(max_size=300)))
 def test_a_file_has_the_bytes_that_the_format_says(snapshot: SnapshotData) -> None:
     disk = SimulatedDisk()
@@ -136,6 +137,7 @@ def test_every_damaged_byte_is_noticed(path: Path) -> None:
     assert snapshots.read(2) == snapshot(2)
 
 
+@pytest.mark.slow
 @given(
     st.binary(max_size=60)
     | st.binary(max_size=60).map(lambda payload: field(0x08, crc32c(payload)) + field(0x12, payload))

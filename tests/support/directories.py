@@ -2,9 +2,15 @@
 
 import os
 import shutil
+import sys
 import tempfile
 from contextlib import contextmanager
 from pathlib import Path
+
+
+def has_ample_memory():
+    """Whether any test's files fit in memory. A container often allows only 64 MB."""
+    return sys.platform == "linux" and os.access("/dev/shm", os.W_OK) and shutil.disk_usage("/dev/shm").free > 2**30
 
 
 @contextmanager

@@ -65,6 +65,7 @@ def test_frames_inside_a_value_are_not_mistaken_for_the_log(path):
         assert get(LocalValues(UNSYNCED, path / "outer"), index) == expected[index - 1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_lookups_agree_with_a_list(path, seed, monkeypatch):
     rng, expected, times = random.Random(seed), [], []
@@ -104,6 +105,7 @@ def test_index_at_does_not_reread_a_large_save_at_each_step(path, gap):
         assert fs.bytes_read < 3 * 8_000_000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_indexing_agrees_with_a_list_while_the_log_grows_and_is_trimmed(path, seed):
     rng, expected, first = random.Random(seed), [], 1

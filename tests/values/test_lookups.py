@@ -39,6 +39,7 @@ def test_a_slice_does_not_hide_that_its_start_is_missing(backend):
             log["a":]
 
 
+@pytest.mark.slow
 def test_index_at_agrees_with_a_scan_across_trims_and_reopens(backend, monkeypatch):
     rng, start, now_us, times = random.Random(1), datetime(2020, 1, 1, tzinfo=UTC), 0, {}
     monkeypatch.setattr(time, "time_ns", lambda: int(start.timestamp()) * 10**9 + now_us * 1000)

@@ -25,6 +25,7 @@ def test_the_rules_hold(effort: Callable[..., int], count: Callable[..., None]) 
         count(states_of_shared_logs=states)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rule", RULES)
 def test_each_rule_is_needed(rule: str) -> None:
     """Without it, the search finds a failure."""

@@ -108,6 +108,7 @@ def test_every_opening_call_uses_the_given_file_system():
         wal.open(MemoryStore(), fs=disk)
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_local_log_loads_no_remote_module(path):
     script = """
 import sys, wal

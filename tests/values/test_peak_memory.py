@@ -39,6 +39,7 @@ def test_reading_a_value_holds_its_save_once(source, values, index):
         assert log[index:] == values[index - 1 :]
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_replicator_holds_a_large_save_once(source, memory, values, small_objects):
     store = DirectoryStore(memory / "replica")
     assert measure(replica_writer.ReplicaWriter(OPERATING_SYSTEM, source, store, None).copy)["memory"] < 1.5 * SIZE

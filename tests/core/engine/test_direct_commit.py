@@ -55,6 +55,7 @@ def test_a_submit_does_not_wait_for_a_direct_commit():
     assert commits.state == 2
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("threads", [2, 3, 16])
 def test_direct_and_queued_commits_lose_no_save_and_no_wake_up(threads, monkeypatch):
     monkeypatch.setattr(commit, "MAX_SLEEP_S", 2 * HANG)

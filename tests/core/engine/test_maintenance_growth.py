@@ -3,6 +3,8 @@
 import shutil
 from functools import partial
 
+import pytest
+
 import wal
 from support.costs import measure
 from support.formats import BOTH_FORMATS
@@ -27,6 +29,7 @@ def build(path, count):
     return path
 
 
+@pytest.mark.slow
 @BOTH_FORMATS
 def test_scans_are_linear(memory):
     logs = [build(memory / str(count), count) for count in (5, 50)]

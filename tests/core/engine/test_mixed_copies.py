@@ -58,6 +58,7 @@ def day(kind, path, snapshots):
 every_kind = pytest.mark.parametrize("kind", [storage, small_storage, machine])
 
 
+@pytest.mark.slow(everywhere=True)
 @every_kind
 @pytest.mark.parametrize("snapshots", [1, 2, 3, 5])
 def test_daily_backups_in_one_directory_open_at_the_newest_state(memory, kind, snapshots):

@@ -223,6 +223,7 @@ def test_a_slow_sync_is_logged_with_its_duration(
         assert [record.__dict__["wal_seconds"] for record in caplog.records] == [seconds] * expected
 
 
+@pytest.mark.slow(everywhere=True)
 def test_warnings_are_shown_without_a_configuration_of_logging(path: Path) -> None:
     program = """
 import itertools, logging, sys, time, wal

@@ -5,10 +5,9 @@ import os
 import shutil
 from contextlib import closing
 from dataclasses import dataclass
-from functools import cache, partial
+from functools import partial
 
 import pytest
-import typer
 
 import wal
 from support.commands import run
@@ -124,14 +123,10 @@ KINDS = {
 }
 
 
-get_command = cache(typer.main.get_command)  # building the parser takes longer than most commands
-
-
 @pytest.fixture(params=KINDS)
 def kind(request, monkeypatch):
     monkeypatch.setattr(machine, "Log", partial(small_log, machine.Log))
     monkeypatch.setattr(ls, "MEASURED_S", 0.0)
-    monkeypatch.setattr(typer.main, "get_command", get_command)
     return KINDS[request.param]
 
 
@@ -334,6 +329,7 @@ def test_a_search_finds_a_log_without_segments_and_ignores_other_files_with_the_
         assert (code, output.count("all segments are missing")) == (Exit.FOUND, 1)
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("count", [3, COUNT], ids=["only segment", "several segments"])
 def test_force_removes_a_segment_that_was_cut_anywhere_in_its_head(memory, kind, count):
     build(kind, memory / "log", count)
@@ -380,6 +376,7 @@ def test_the_snapshot_that_a_log_is_said_to_need_is_the_first_that_can_open_it(m
         assert wal.valid_snapshots(log)[0].index == needed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("killed", [False, True], ids=["closed", "killed"])
 def test_an_old_or_missing_witness_raises_nothing(memory, kind, killed):
     witnesses = build(kind, memory, killed=killed)

@@ -108,6 +108,7 @@ Step = st.tuples(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=25, derandomize=True)
 @given(steps=st.lists(Step, max_size=30))
 @REPLACES_COMMITTED
@@ -399,6 +400,7 @@ def test_recent_entries_are_read_from_memory_while_the_log_grows(path):
         assert fs.trace == []
 
 
+@pytest.mark.slow(everywhere=True)
 def test_the_cache_stays_within_its_budget(path, monkeypatch):
     monkeypatch.setattr("wal._core.lookup.recent.CACHE_BYTES", 200_000)
     with create(path, 1 << 22) as log:
@@ -416,6 +418,7 @@ def test_the_cache_stays_within_its_budget(path, monkeypatch):
             tracemalloc.stop()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_opened_at_a_snapshot", [False, True])
 @pytest.mark.parametrize(("method", "index"), [("truncate_after", 2990), ("truncate_before", 10), ("entry", 1500)])
 def test_the_first_truncation_or_lookup_does_not_read_all_that_was_saved(path, is_opened_at_a_snapshot, method, index):

@@ -53,6 +53,7 @@ def test_released_segments_of_a_storage_leave_nothing_in_memory(path, user):
         assert growth_per_cycle(cycle) < 30
 
 
+@pytest.mark.slow(everywhere=True)
 def test_trimmed_segments_leave_nothing_in_a_follower_of_values(path):
     with wal.Log(path, None, fs=UNSYNCED, segment_bytes=4096) as log:
         values = log.follow(timeout_s=0)

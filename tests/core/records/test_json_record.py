@@ -64,6 +64,7 @@ def round_trip(path, state, entries, marker=None, /, **classes):
     assert (found_state, found) == (state or wal.CommitState(), entries)
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("name", ["type", "data", "size", "empty", "marshal", "unmarshal", "cls", "register", "mro"])
 @pytest.mark.filterwarnings('ignore:Field name "(register|mro)"')  # pydantic warns about these in any model
 def test_fields_can_have_any_name(path, define, name):

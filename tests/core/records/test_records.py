@@ -28,6 +28,7 @@ def values_of(cls: type[Any]) -> st.SearchStrategy[dict[str, Any]]:
 # -------------------------------------------------------------------------------------------------------- bytes
 
 
+@pytest.mark.slow
 @each_class
 @given(data=st.data())
 def test_a_record_comes_back_from_its_bytes(cls: Any, data: st.DataObject) -> None:
@@ -39,6 +40,7 @@ def test_a_record_comes_back_from_its_bytes(cls: Any, data: st.DataObject) -> No
     assert (record == other) == (record.marshal() == other.marshal()) == (values == others)
 
 
+@pytest.mark.slow
 @each_class
 @given(data=st.binary(max_size=40))
 def test_arbitrary_bytes_are_rejected_or_understood(cls: Any, data: bytes) -> None:

@@ -213,6 +213,7 @@ def other_files(path: Path) -> None:
     (path / f"{FIRST}.tmp").write_bytes(b"left by a killed writer")
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("error", [errno.EIO, errno.EAGAIN, errno.ENOENT, KeyboardInterrupt(), MemoryError()], ids=repr)
 @pytest.mark.parametrize("scene", [nothing, other_files])
 def test_a_create_that_fails_at_any_call_leaves_nothing(
@@ -335,6 +336,7 @@ def test_a_create_killed_at_any_call_is_no_obstacle(memory: Path) -> None:
     assert outcomes == {(True, False), (True, True), (False, True)}
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.posix("fork")
 def test_a_rotation_killed_at_any_call_loses_nothing(memory: Path) -> None:
     def save_and_die(path: Path, number: int) -> None:

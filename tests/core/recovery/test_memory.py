@@ -8,6 +8,8 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
+import pytest
+
 import wal
 from support import frames
 from support.damage import overwrite, remove_footer, truncate
@@ -33,6 +35,7 @@ def most_memory(limit: int) -> Iterator[None]:
     assert peak < limit
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_long_log_is_read_in_bounded_memory(path: Path) -> None:
     """20 MB, by everything that does not return it all."""
     with wal.WAL.create(path, segment_bytes=8 * MEBIBYTE, fs=UNSYNCED) as log:

@@ -135,6 +135,7 @@ def test_the_limit_of_a_record_is_exact_in_a_long_list(path, assigned):
         assert log.save(None, entries(100)) == range(1, 30)
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_large_list_is_not_held_twice(path):
     entries = [Plain("x" * 1000, index, 0) for index in range(1, 20_001)]
     with wal.WAL.create(path, registry=REGISTRY, fs=UNSYNCED) as log:

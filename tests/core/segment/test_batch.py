@@ -6,6 +6,7 @@ import struct
 import time
 from pathlib import Path
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -26,6 +27,7 @@ def test_batches_have_the_documented_format(path: Path) -> None:
     assert before <= times[0] <= times[1] <= time.time_ns()
 
 
+@pytest.mark.slow
 @given(
     values=st.lists(st.binary(max_size=9), min_size=1) | st.integers(1, 2500).map(lambda count: [b"abc"] * count),
     entry=st.integers(1, 2**63),

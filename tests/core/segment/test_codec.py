@@ -7,6 +7,8 @@ import tarfile
 from collections.abc import Iterator
 from pathlib import Path
 
+import pytest
+
 from support import frames
 from support.frames import CRC, ENTRY, METADATA, SNAPSHOT, STATE, Save
 from wal._core.segment.decoder import CHUNK_BYTES, START, Decoder, Position, parse_frame
@@ -51,6 +53,7 @@ def test_the_writer_writes_what_the_format_says_and_the_reader_reads_it() -> Non
         assert (reader.last_sync is not None) == reader.marked == marked
 
 
+@pytest.mark.slow
 def test_frames_have_the_right_bytes_whatever_the_length_of_data_and_crc() -> None:
     for type in RecordType:
         for length in (*range(300), 16_383, 16_384, 16_385):

@@ -219,6 +219,7 @@ def test_a_file_of_any_length_gives_its_complete_saves_unless_later_segments_fol
                 assert (error is None) == ((name, size) in log.ends or size > log.end)
 
 
+@pytest.mark.slow
 def test_bytes_after_the_end_lose_nothing() -> None:
     for log in samples():
         for name, data in log.files.items():

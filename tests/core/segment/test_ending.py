@@ -6,6 +6,8 @@ import random
 from collections.abc import Callable
 from pathlib import Path
 
+import pytest
+
 from support.damage import PAGE, SECTOR, flipped, noise
 from support.frames import CRC, ENTRY, FIRST_HEAD, METADATA, SNAPSHOT, STATE, Save, frame, frames, segment
 from wal import TornWriteError
@@ -80,6 +82,7 @@ def test_what_the_end_of_a_segment_means() -> None:
         assert ending(data, is_last=False) == (expected if expected.startswith("clean") else "corrupt"), what
 
 
+@pytest.mark.slow
 def test_no_damage_to_a_closed_log_is_taken_for_a_crash() -> None:
     data = closed(segment([FIRST_HEAD], [ONE], [TWO]))
     end = frames(data)[-1].end
@@ -92,6 +95,7 @@ def test_no_damage_to_a_closed_log_is_taken_for_a_crash() -> None:
                 assert ending(data[:start] + fill(stop - start) + data[stop:]) == "corrupt"
 
 
+@pytest.mark.slow
 def test_a_footer_counts_only_at_its_place() -> None:
     """A copy of it may be in the data of a record."""
     for size in range(0, PAGE + 200, 8):
@@ -120,6 +124,7 @@ def test_a_torn_save_is_recovered_whichever_of_its_sectors_are_there() -> None:
     assert len(outcomes) == 2
 
 
+@pytest.mark.slow
 def test_a_torn_save_is_recovered_wherever_it_stops_and_whatever_follows() -> None:
     before, after = segment([FIRST_HEAD], [ONE]), segment([FIRST_HEAD], [ONE], [LARGE])
     padding = after[frames(after)[-1].offset + 7] & 7
@@ -128,6 +133,7 @@ def test_a_torn_save_is_recovered_wherever_it_stops_and_whatever_follows() -> No
             assert ending(after[:size] + fill) == "torn 1", size
 
 
+@pytest.mark.slow
 def test_a_torn_save_of_a_go_log_loses_no_earlier_record() -> None:
     """Its records are not tied together, so each one that is there counts."""
     before, after = segment([FIRST_HEAD], [ONE], marked=False), segment([FIRST_HEAD], [ONE], [LARGE], marked=False)

@@ -23,6 +23,7 @@ def test_every_power_of_two_and_its_neighbors_come_back() -> None:
             varint(value)
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=12))
 def test_a_number_has_one_encoding(data: bytes) -> None:
     try:
@@ -35,6 +36,7 @@ def test_a_number_has_one_encoding(data: bytes) -> None:
 TAGS = b"\x08\x10\x1a"
 
 
+@pytest.mark.slow
 @given(st.integers(0, (1 << 64) - 1), st.integers(0, 300), st.binary(max_size=200))
 def test_a_message_comes_back_without_the_fields_that_are_zero(first: int, second: int, data: bytes) -> None:
     message = b"\x08" + varint(first) if first else b""

@@ -52,6 +52,7 @@ def test_a_torn_save_is_truncated_and_the_log_continues(memory: Path) -> None:
         assert entries[9:] == [Entry(10, b"short")]
 
 
+@pytest.mark.slow
 def test_a_writer_does_what_a_reader_says(memory: Path) -> None:
     """It refuses damage and changes nothing, or truncates exactly the torn write, and keeps a copy."""
     path, numbers = memory / "log", random.Random(1)

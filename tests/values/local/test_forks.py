@@ -51,6 +51,7 @@ def test_a_forked_child_appends_to_the_log_of_its_parent(path: Path) -> None:
         assert values(log).count(b"child") == 200
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.posix("fork")
 def test_a_fork_that_python_does_not_know_of_mixes_nothing(path: Path) -> None:
     """uWSGI does that, with its default settings. Parent and child would have the same lock."""
@@ -114,6 +115,7 @@ def test_what_a_child_opens_after_such_a_fork_stays_open(path: Path) -> None:
         assert os.waitpid(child, 0)[1] == 0
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("is_opening", [False, True])
 @pytest.mark.posix("fork")
 def test_a_dead_parent_does_not_keep_its_lock(path: Path, is_opening: bool) -> None:

@@ -43,6 +43,7 @@ def test_a_signal_handler_can_close_the_log(path: Path) -> None:
         assert values(log) == [b"interrupted"]
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_signal_handler_can_read_while_the_log_is_read(path: Path) -> None:
     """At every line of the code that remembers where values are."""
     interruptions = 0

@@ -83,6 +83,7 @@ def test_keep_bounds_the_log(path: Path) -> None:
     assert removed
 
 
+@pytest.mark.slow(everywhere=True)
 def test_old_segments_are_removed_quickly(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Others cannot append meanwhile. So an append removes only some, and does not look at all that are kept."""
     disk = FaultyFileSystem()
@@ -157,6 +158,7 @@ def size(path: Path) -> int:
     return sum(file.stat().st_size for file in path.glob("*.wal"))
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("length", [1000, 50_000])
 def test_a_limit_in_bytes_is_never_exceeded(path: Path, length: int) -> None:
     limit = 1_000_000

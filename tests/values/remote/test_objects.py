@@ -67,6 +67,7 @@ def test_opening_reads_only_the_last_object(monkeypatch: pytest.MonkeyPatch) -> 
         assert len(read) < 20
 
 
+@pytest.mark.slow
 def test_a_long_life_of_one_owner_does_not_slow_down_opening(monkeypatch: pytest.MonkeyPatch) -> None:
     """Whoever opens the log lists the objects after the last claim."""
     monkeypatch.setattr(remote_log, "OWNER_CHECK_S", 0.0)
@@ -91,6 +92,7 @@ def test_a_long_life_of_one_owner_does_not_slow_down_opening(monkeypatch: pytest
                 log.append(b"late")
 
 
+@pytest.mark.slow
 def test_every_value_is_found_among_fences_and_after_a_trim() -> None:
     store = MemoryStore()
     written: dict[int, bytes] = {}
