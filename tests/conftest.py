@@ -70,6 +70,8 @@ def pytest_itemcollected(item):
     fixtures = {*item.fixturenames, *(value for value in parameters if isinstance(value, str))}
     if fixtures & {"azure", "cluster", "etcd", "pgbouncer", "postgres", "s3"}:
         item.add_marker("server")
+    if Path(__file__).with_name("crash") in item.path.parents:  # their plans restart logs over any entries
+        item.add_marker(pytest.mark.filterwarnings("ignore:a snapshot that is saved with a state:RuntimeWarning"))
     is_repeat = hasattr(item, "callspec") and item.callspec.params.get("packed") is True
     if is_repeat or any(isinstance(value, str) and value == "packed" for value in parameters):
         item.add_marker("repeat")
