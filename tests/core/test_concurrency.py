@@ -99,6 +99,7 @@ def test_threads_that_save_lose_nothing(path: Path, sync: bool, effort: Effort) 
     assert len(segments(path)) > 5
 
 
+# Reported in https://github.com/etcd-io/etcd/issues/5374: A save during a close used a closed file.
 def test_a_close_loses_no_acknowledged_save(memory: Path, effort: Effort) -> None:
     for number in range(effort(quick=30, full=500, deep=5000)):
         path = memory / str(number)
@@ -166,6 +167,7 @@ def test_no_save_is_acknowledged_before_its_own_sync(path: Path, effort: Effort)
         assert len(numbered.acknowledged) == acknowledged
 
 
+# Reported in https://github.com/dgraph-io/dgraph/issues/1185: Two processes wrote to one directory.
 def test_of_many_writers_one_gets_the_log(memory: Path, effort: Effort) -> None:
     """Threads and processes create the log, or open it. The winner stays alone until all have tried."""
     for number in range(effort(quick=10, full=200, deep=3000)):
@@ -214,6 +216,7 @@ def winners(call: Callable[[], wal.WAL]) -> int:
     return outcomes.count(True)
 
 
+# Reported in https://github.com/etcd-io/etcd/issues/6269: The lock was lost for a moment when a segment was renamed.
 @linux
 def test_the_lock_is_never_dropped_in_a_rotation(path: Path, effort: Effort) -> None:
     """Neither for another writer of this library nor for a program in Go, which opens the log at a snapshot."""

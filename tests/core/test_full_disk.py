@@ -65,6 +65,8 @@ def check_that_it_has_stopped(log: wal.WAL) -> None:
     assert untouched(log.path) == before
 
 
+# Reported in https://github.com/prometheus/prometheus/issues/13027: After a full disk, commits were acknowledged and
+# lost.
 @pytest.mark.parametrize("sizes", [[700], [SMALL], [2000] * 30, [64 * KIB]], ids=str)
 def test_a_full_disk_stops_the_log_and_costs_nothing(volume: Volume, effort: Effort, sizes: list[int]) -> None:
     """The disk is full in a save or in a rotation. Space that is free again does not revive the log."""
@@ -109,6 +111,7 @@ def test_a_create_on_a_full_disk_leaves_nothing(volume: Volume) -> None:
     assert refused
 
 
+# Reported in https://github.com/etcd-io/etcd/issues/2819: On a full disk, the log could not be opened.
 def test_a_log_on_a_full_disk_can_be_opened(volume: Volume) -> None:
     """Unless it has a torn write and there is no space for the copy. Then nothing is truncated."""
     path = volume.path / "log"

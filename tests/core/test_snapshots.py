@@ -54,6 +54,7 @@ def test_every_listed_snapshot_opens(path: Path) -> None:
     log.close()
 
 
+# Reported in https://github.com/etcd-io/etcd/issues/11308: Live segments were purged.
 def test_what_is_needed_is_never_purged(path: Path) -> None:
     """Before the snapshot, entries were replaced, so the indexes in the names of segments go up and down."""
     with wal.WAL.create(path, segment_bytes=SMALL, fs=UNSYNCED) as log:

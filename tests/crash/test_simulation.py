@@ -70,6 +70,8 @@ def test_no_crash_during_a_recovery_loses_an_acknowledged_save(effort: Effort, c
     assert recoveries > 100
 
 
+# Reported in https://wiki.postgresql.org/wiki/Fsync_Errors: A failed `fsync` was retried and succeeded without the
+# data.
 def test_nothing_acknowledged_after_a_failed_sync_is_lost(effort: Effort) -> None:
     """
     After a failed sync, Linux reads bytes that are not on the disk, and does not write them at the next sync.

@@ -147,6 +147,7 @@ def test_a_snapshot_that_is_not_in_the_log_is_an_error(path: Path) -> None:
             assert caught.value.index == index
 
 
+# Reported in https://github.com/etcd-io/etcd/issues/22442: Replaced entries came back after a snapshot.
 @REPLACES_COMMITTED
 def test_replaced_entries_do_not_come_back_at_any_snapshot(path: Path) -> None:
     """Go returns the replaced entry 5 if it opens such a log at snapshot 4."""
@@ -388,6 +389,7 @@ def test_what_is_no_file_does_not_hang(path: Path) -> None:
                 read(path / make.__name__)
 
 
+# Reported in https://github.com/etcd-io/etcd/issues/7287: `lost+found` was mistaken for a log.
 def test_other_files_are_ignored(path: Path) -> None:
     create_segments(path, 2)
     before = [read(path) for read in READERS]

@@ -24,6 +24,7 @@ from wal import Retention
 pytestmark = BOTH_FORMATS
 
 
+# Reported in https://github.com/etcd-io/etcd/issues/22314: The log referred to a snapshot that had vanished.
 @pytest.mark.parametrize("sync", [True, False], ids=["sync", "no sync"])
 def test_every_step_is_durable_before_the_next(path: Path, sync: bool) -> None:
     """First the snapshot, then its marker. Then older snapshots are removed, and then the segments that they needed."""

@@ -156,6 +156,7 @@ def test_two_processes_create_a_storage(stays: bool) -> None:
 # ----------------------------------------------------------------------------- which snapshot is recovered
 
 
+# Reported in https://github.com/etcd-io/etcd/issues/10219: The log was opened at a snapshot that was not committed.
 @pytest.mark.parametrize(
     ("file", "marker", "state", "expected"),
     [

@@ -91,6 +91,7 @@ def test_newer_snapshots_than_the_released_one_are_kept(path: Path) -> None:
         check_every_snapshot(path, 40)
 
 
+# Reported in https://github.com/etcd-io/etcd/issues/5518: On a full disk, an empty snapshot replaced the good ones.
 def test_a_damaged_snapshot_does_not_count(path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """Even if this process has written it, and it rotted since. An older one is kept in its place."""
     storage, _ = open_storage(path)
@@ -148,6 +149,7 @@ def locked(segment: Path) -> Iterator[None]:
         OPERATING_SYSTEM.close(fd)
 
 
+# Reported in https://github.com/etcd-io/etcd/issues/12841: One locked file stopped all purging, silently.
 def test_a_segment_in_use_is_removed_later(path: Path) -> None:
     storage, _ = open_storage(path, retention=Retention(1))
     with storage:

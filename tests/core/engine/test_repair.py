@@ -317,6 +317,7 @@ FORCED: dict[str, Callable[[list[Path]], None]] = {
 }
 
 
+# Reported in https://github.com/prometheus/prometheus/issues/13152: A repair deleted all segments after the damage.
 def test_damage_to_acknowledged_saves_is_refused(path: Path) -> None:
     """Every segment stays as it is. ``force`` does not remove a segment that has records, either."""
     for name, damage in (REFUSED | FORCED).items():

@@ -180,6 +180,7 @@ def test_new_files_are_private(memory: Path) -> None:
     assert all(mode == (0o700 if path.is_dir() else 0o600) for path, mode in modes.items())
 
 
+# Reported in https://github.com/etcd-io/etcd/issues/6368: A new segment vanished in a power cut.
 def test_every_new_name_is_synced_in_order(memory: Path) -> None:
     path, fs = memory / "a" / "wal", Disk()
     with wal.WAL.create(path, fs=fs):
@@ -318,6 +319,7 @@ class Killed(Disk):
         return super()._run(name, call, *args)
 
 
+# Reported in https://github.com/etcd-io/etcd/issues/5270: A kill left an empty first segment, and the restart panicked.
 @pytest.mark.posix("fork")
 @pytest.mark.proof
 def test_a_create_killed_at_any_call_is_no_obstacle(memory: Path) -> None:

@@ -67,6 +67,7 @@ def test_a_long_log_is_read_in_bounded_memory(path: Path) -> None:
             call()
 
 
+# Reported in https://github.com/etcd-io/etcd/issues/14098: A damaged length made the reader allocate petabytes.
 def test_a_damaged_length_is_not_believed(path: Path) -> None:
     """Whatever bit is set in it, refusing it takes less than a few MiB, also with much reserved space."""
     with wal.WAL.create(path, fs=UNSYNCED) as log:

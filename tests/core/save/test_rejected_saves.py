@@ -189,6 +189,7 @@ def test_a_save_has_a_greatest_length(log: wal.WAL, monkeypatch: pytest.MonkeyPa
     assert caught.value.limit == 100_000
 
 
+# Reported in https://github.com/etcd-io/etcd/issues/14025: The writer accepted records that no reader accepts.
 def test_the_longest_record_is_accepted(memory: Path) -> None:
     for limit in (16, 200, 5000):
         for size in (limit, limit + 1):

@@ -109,6 +109,8 @@ def test_a_footer_counts_only_at_its_place() -> None:
         assert ending(data + bytes(8) + found) == ("clean 1" if offset == len(data) + 8 else "torn 1")
 
 
+# Reported in https://github.com/etcd-io/etcd/issues/5230: A record was torn at a page boundary, and the node did not
+# start.
 def test_a_torn_save_is_recovered_whichever_of_its_sectors_are_there() -> None:
     before, after = segment([FIRST_HEAD], [ONE]), segment([FIRST_HEAD], [ONE], [LARGE])
     sectors = range(len(before) // SECTOR * SECTOR, len(after), SECTOR)

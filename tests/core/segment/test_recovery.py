@@ -19,6 +19,7 @@ from wal import CommitState, Entry
 pytestmark = BOTH_FORMATS
 
 
+# Reported in https://github.com/etcd-io/etcd/issues/6271: Remnants of a torn write reappeared after shorter records.
 def test_a_torn_save_is_truncated_and_the_log_continues(memory: Path) -> None:
     path = memory / "log"
     with wal.WAL.create(path, fs=UNSYNCED) as log:
