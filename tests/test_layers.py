@@ -10,6 +10,8 @@ from graphlib import TopologicalSorter
 from importlib.util import resolve_name
 from pathlib import Path
 
+import pytest
+
 import wal
 
 LAYERS = [
@@ -76,6 +78,7 @@ def test_the_core_knows_no_deprecated_name():
                 assert not re.search("legacy|deprecat|_compat", file.read_text("utf-8"), re.IGNORECASE), file
 
 
+@pytest.mark.slow(everywhere=True)
 def test_the_first_example_of_the_readme_runs_without_the_packages_above_the_core(tmp_path):
     above = [name for name in RANKS if RANKS[name] > RANKS["_core"] and (PACKAGE / name).is_dir()]
     shutil.copytree(PACKAGE, tmp_path / "wal", ignore=shutil.ignore_patterns(*above))

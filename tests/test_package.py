@@ -31,6 +31,7 @@ def test_import_is_cheap_and_public_modules_are_attributes() -> None:
     assert (done.stdout, done.stderr) == ("[]\n", "")
 
 
+@pytest.mark.slow(everywhere=True)
 def test_help_needs_no_optional_package() -> None:
     script = "import sys; sys.modules['prometheus_client'] = None; import wal; help(wal); wal.prometheus"
     done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True)

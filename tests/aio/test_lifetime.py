@@ -135,6 +135,7 @@ asyncio.run(main())
 """
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("until_exit", [False, True])
 def test_a_forgotten_close_is_a_warning_and_the_program_ends(path: Path, until_exit: bool) -> None:
     command = [sys.executable, "-W", "always", "-c", FORGOTTEN, str(path), *["global"] * until_exit]
@@ -195,6 +196,7 @@ def test_ctrl_c_closes_the_log_and_keeps_what_was_acknowledged(path: Path) -> No
     assert any(b"wal ends" in segment.read_bytes() for segment in path.glob("*.wal"))
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize(
     "open",
     [wal.aio.open, wal.aio.Queue, lambda path: wal.aio.consumer(path, "name", missing_ok=True)],

@@ -165,6 +165,7 @@ def test_a_job_whose_task_is_cancelled_is_delivered_again_without_counting(path:
     run(main)
 
 
+@pytest.mark.slow(everywhere=True)
 def test_cancelled_takes_lose_no_job(backend) -> None:
     found: list[bytes] = []
 

@@ -68,6 +68,7 @@ def test_the_command_needs_a_place_without_a_log(tmp_path: Path) -> None:
     assert run("copy", url, f"{url}-2")[0] == Exit.USAGE
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_state_machine_whose_old_events_were_removed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("wal._values.log.SEGMENT_BYTES", 4096)
     path, url = tmp_path / "bank", f"{tmp_path.as_uri()}/stored"

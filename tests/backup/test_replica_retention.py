@@ -73,6 +73,7 @@ def test_every_state_of_a_storage_can_be_restored(memory: Path, clock: Clock, ef
         assert snapshots < 10
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("is_restarted", [False, True])
 @BOTH_FORMATS
 def test_a_purge_while_nobody_copied_hides_no_state(memory: Path, is_restarted: bool) -> None:

@@ -114,6 +114,7 @@ def test_every_time_can_be_restored(tmp_path: Path, clock: Clock) -> None:
         assert wal.open(tmp_path / str(index), "r").last_index == index
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("wrong", [range(30, 31), range(30, 45)])
 def test_a_clock_that_was_ahead_for_a_while_hides_nothing(tmp_path: Path, clock: Clock, wrong: range) -> None:
     store, path = MemoryStore(), tmp_path / "events"

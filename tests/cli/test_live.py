@@ -281,6 +281,7 @@ time.sleep(600)
 """
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("program", [HANGING, CONSUMER])
 def test_a_log_that_is_in_use_is_not_salvaged(tmp_path: Path, start: Start, program: str) -> None:
     """What the program appends or commits meanwhile would be missing in the new log."""
@@ -346,6 +347,7 @@ def test_prometheus_gets_the_live_numbers(tmp_path: Path) -> None:
         assert f"\n{metric}{{" in text, metric
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_log_of_wal_has_live_numbers(tmp_path: Path) -> None:
     path = tmp_path / "log"
     with wal.WAL.create(path, segment_bytes=4096) as log:

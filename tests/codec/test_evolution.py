@@ -247,6 +247,7 @@ def upgrading(cls, upgrade):
     return wal.stored_as("New", upgrades={"Old": upgrade})(cls)
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("nesting", NESTINGS)
 @pytest.mark.parametrize(
     ("annotation", "given"),

@@ -71,6 +71,7 @@ OPERATIONS = {
 }
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("name", OPERATIONS)
 def test_the_cost_does_not_grow_with_the_log(memory, name):
     costs = []

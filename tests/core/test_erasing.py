@@ -259,6 +259,7 @@ def test_submitted_saves_are_completed_and_erased(path):
         assert (holders(path), log.state) == ([], CommitState(1))
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("is_full", [False, True])
 def test_a_save_beside_erasing_is_either_erased_or_kept(path, is_full):
     stop, saved, names = threading.Event(), [], count()

@@ -193,6 +193,7 @@ def test_a_release_that_fails_leaks_nothing(memory: Path) -> None:
         assert indexes(log.path) == [1, 2, 3, 4, 5, 6]
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_short_write_is_continued(memory: Path) -> None:
     for taken in (7, 511):
         fs, acknowledged = Disk(), Acknowledged()

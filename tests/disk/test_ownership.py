@@ -262,7 +262,10 @@ def close_in_child(held):
     assert in_child(close) == "None"
 
 
-@pytest.mark.parametrize("disturb", [duplicate, pytest.param(close_in_child, marks=pytest.mark.posix("fork"))])
+@pytest.mark.parametrize(
+    "disturb",
+    [duplicate, pytest.param(close_in_child, marks=[pytest.mark.posix("fork"), pytest.mark.slow(everywhere=True)])],
+)
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_an_object_keeps_its_descriptors(name, disturb, memory):
     async def run():

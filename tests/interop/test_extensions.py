@@ -29,6 +29,7 @@ def check_refused(go, path):
     assert tree(path) == before
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("save_marks", [True, False])
 def test_go_reads_and_continues_a_log_without_its_suffix(go, path, save_marks):
     with create(path, save_marks=save_marks) as log:
@@ -40,6 +41,7 @@ def test_go_reads_and_continues_a_log_without_its_suffix(go, path, save_marks):
     assert wal.WALReader(path, registry=log.registry).read_all().entries == ENTRIES[:10]
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize(
     ("method", "index"), [("truncate_after", 8), ("truncate_before", 2), ("reset", 9), ("reset", 100)]
 )
@@ -49,12 +51,14 @@ def test_go_refuses_a_truncation_that_its_records_cannot_express(go, path, metho
     check_refused(go, path)
 
 
+@pytest.mark.slow(everywhere=True)
 def test_go_refuses_an_erased_log(go, path):
     with create(path) as log:
         log.reset(9, erase=True)
     check_refused(go, path)
 
 
+@pytest.mark.slow(everywhere=True)
 def test_go_refuses_a_packed_log_even_if_it_is_empty(go, tmp_path):
     create(tmp_path / "full", packed=True).close()
     wal.WAL.create(tmp_path / "empty", packed=True).close()
@@ -62,6 +66,7 @@ def test_go_refuses_a_packed_log_even_if_it_is_empty(go, tmp_path):
     check_refused(go, tmp_path / "empty")
 
 
+@pytest.mark.slow(everywhere=True)
 def test_go_reads_a_storage_whose_old_hard_states_were_released(go, path):
     with wal.open_storage(path, registry=wal.etcd.registry(), segment_bytes=4096)[0] as storage:
         storage.save(HardState(term=1, commit=8), ENTRIES[:8])

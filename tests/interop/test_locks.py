@@ -45,6 +45,7 @@ def is_locked_for_etcd(go: GoWAL, path: Path) -> bool:
     return bool(refusals)
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.linux("etcd uses OFD locks")
 def test_etcd_cannot_open_a_log_that_is_open_here(go: GoWAL, log_path: Path) -> None:
     """From the first moment to the last: also while segments are added, released, and purged. Reading is possible."""
@@ -66,6 +67,7 @@ def test_etcd_cannot_open_a_log_that_is_open_here(go: GoWAL, log_path: Path) -> 
             go.open(log_path, SNAPSHOT)
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.linux("etcd uses OFD locks")
 def test_a_log_that_etcd_has_open_is_locked_here(go: GoWAL, log_path: Path) -> None:
     """Nothing is changed or purged, and etcd continues undisturbed."""
@@ -90,6 +92,7 @@ def test_a_log_that_etcd_has_open_is_locked_here(go: GoWAL, log_path: Path) -> N
     assert [entry.index for entry in found.entries] == list(range(1, 61))
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_kill_unlocks_the_log(go: GoWAL, log_path: Path) -> None:
     """The lock of an etcd that was killed is gone at once."""
     go.open(log_path)

@@ -87,6 +87,7 @@ def test_a_log_does_not_open_as_a_queue(backend):
         assert log.append(b"not fenced") == 1
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("attempts", [1, 2], ids=["dead-lettered", "awaiting a retry"])
 def test_a_short_look_is_quick_although_many_jobs_have_failed(backend, attempts):
     def calls_after_failures(count):

@@ -155,6 +155,7 @@ def test_a_thread_that_holds_a_job_gets_another_one_after_a_crash(path: Path) ->
         assert queue.failed() == []
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_thread_that_takes_what_is_there_gets_one_job_after_a_crash(path: Path) -> None:
     with wal.Queue(path) as queue:
         queue.put(b"a", b"b")

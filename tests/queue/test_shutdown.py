@@ -180,6 +180,7 @@ def test_an_interrupt_at_any_place_costs_no_attempt(path: Path, effort: Callable
         work(number)
 
 
+@pytest.mark.slow(everywhere=True)
 def test_an_interrupt_at_any_place_loses_no_job(path: Path, effort: Callable[..., int]) -> None:
     def work(number: int) -> Interrupt:
         with suppress(wal.WALFailedError), wal.Queue(path / str(number)) as queue:  # a write may be interrupted

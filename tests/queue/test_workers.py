@@ -150,6 +150,7 @@ def test_run_reports_at_once_that_it_has_failed(path: Path) -> None:
     assert len(messages) == 1 and "run has failed" in messages[0] and "CorruptionError" in messages[0]
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("new", [0, 1, 50])
 @pytest.mark.posix("renaming a directory that has open files")
 def test_run_ends_if_the_queue_is_replaced(path: Path, new: int) -> None:

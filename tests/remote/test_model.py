@@ -26,6 +26,7 @@ def test_no_order_of_events_loses_a_save(effort: Callable[..., int], count: Call
         count(states_of_the_remote_protocol=states)
 
 
+@pytest.mark.slow
 def test_a_store_that_goes_back_in_time_leaves_no_gap() -> None:
     for saves in [(1, 1), (2, 1)]:
         _, steps = search(Model(saves, (0, 0), losses=1), most_states=10_000_000)

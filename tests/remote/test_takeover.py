@@ -120,6 +120,7 @@ def warnings_in(caplog):
     return [record for record in caplog.records if record.wal_event == "slow_takeover"]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("earlier_owner")
 @pytest.mark.parametrize("head_start_s", HEAD_STARTS_S)
 @pytest.mark.parametrize(("owner_s", "opener_s"), [(0.03, 0.1), (0.002, 0.01), (0.01, 0.15)])

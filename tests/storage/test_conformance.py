@@ -265,6 +265,7 @@ class Attempt(TestFileStorage):
         return False
 
 
+@pytest.mark.slow
 def test_each_conformance_test_can_fail(tmp_path: Path) -> None:
     """A storage with one thing wrong fails the test for it, and a storage without passes."""
     names = {name.removeprefix("test_") for name in vars(StorageConformance) if name.startswith("test_")}

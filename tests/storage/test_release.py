@@ -296,6 +296,7 @@ class Measured(Unsynced):
         super().unlink(path)
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_storage_does_not_grow(path: Path) -> None:
     """
     However much is written, the files have at most: the log of three intervals between snapshots, three snapshots, and

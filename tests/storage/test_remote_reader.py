@@ -115,6 +115,7 @@ def test_another_thread_can_close_a_follower(store: MemoryStore) -> None:
     closer.join()
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize(("timeout_s", "list_s"), [(0, 60), (0.01, 60), (20, 0.2), (None, 0.2)])
 def test_a_follower_does_not_mistake_deleted_saves_for_the_end(store, monkeypatch, timeout_s, list_s) -> None:
     def overtake(cursor: StoredCursor, timeout_s: float) -> bool:

@@ -243,6 +243,7 @@ def test_an_unloaded_snapshot_that_was_released_stays_readable_in_a_directory(lo
     assert len(open_descriptors()) == held - 1
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("locate", [str, DirectoryStore])
 def test_a_streamed_snapshot_is_never_in_memory(memory, locate, monkeypatch):
     monkeypatch.setattr("wal._core.snapshots.CHUNK_BYTES", 1 << 18)

@@ -144,6 +144,7 @@ def test_a_memory_storage_behaves_like_a_list():
             model.step(storage)
 
 
+@pytest.mark.slow
 def test_a_remote_reader_agrees_with_the_writer():
     for seed in range(5):
         model, store = Model(seed), MemoryStore()

@@ -217,9 +217,20 @@ class Shops:
             series.delete([*series.numbers()])
 
 
+QUICK_FORMS = {
+    ("blocking", "records", "directory"),
+    ("blocking", "values", "store"),
+    ("asyncio", "values", "directory"),
+    ("asyncio", "records", "store"),
+}
+"""Any two choices meet in one of these. The other forms are slow tests."""
+
+
 def _forms(*places):
     forms = [(api, kind, each) for api in ("blocking", "asyncio") for kind in ("records", "values") for each in places]
-    return {"params": forms, "ids": "-".join}
+    slow = pytest.mark.slow(everywhere=True)
+    params = [pytest.param(form, marks=() if form in QUICK_FORMS else slow) for form in forms]
+    return {"params": params, "ids": "-".join}
 
 
 @pytest.fixture(**_forms("directory", "store"))

@@ -27,6 +27,7 @@ def switch_boot(request, monkeypatch):
     return lambda: monkeypatch.setattr(processes, "boot_id", lambda: request.param[1])
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("size", [1, 1000])
 def test_a_stale_tail_hides_no_value(path, switch_boot, size):
     with small(path) as log:

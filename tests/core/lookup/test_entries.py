@@ -452,6 +452,7 @@ def test_one_entry_takes_one_short_read(path: Path) -> None:
     assert fs.bytes_read < 16 * CHECKPOINT_BYTES
 
 
+@pytest.mark.slow
 def test_the_index_grows_with_the_log_and_not_with_its_entries(path: Path) -> None:
     """Also if each second entry replaces the one before."""
     with create(path, 1 << 22) as log:

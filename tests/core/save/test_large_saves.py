@@ -17,6 +17,7 @@ from wal.testing import SimulatedDisk
 pytestmark = BOTH_FORMATS
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_large_save_is_copied_only_once(path):
     entries = [Entry(index, b"%10000d" % index) for index in range(1, 2001)]
     with wal.WAL.create(path, fs=UNSYNCED) as log:

@@ -107,6 +107,7 @@ def test_plain_classes_are_not_copied(path, cls, monkeypatch):
         assert log.entries(1, 13) == [cls(text="%", index=index, number=0) for index in range(1, 13)]
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("assigned", [False, True], ids=["explicit", "NEXT"])
 @pytest.mark.parametrize("count", [16, PART_ENTRIES, PART_ENTRIES + 1, 2 * PART_ENTRIES + 20])
 @pytest.mark.parametrize("classes", [[Plain], [Model], [Attrs, Struct], STAMPED], ids=len)

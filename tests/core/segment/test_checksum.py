@@ -25,6 +25,7 @@ print(extend.__module__, "crcmod" in sys.modules)
 """
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize(
     ("missing", "used"),
     [

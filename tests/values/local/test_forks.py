@@ -81,6 +81,7 @@ def test_a_fork_that_python_does_not_know_of_mixes_nothing(path: Path) -> None:
         assert len(queue) == 301
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.posix("fork")
 def test_threads_of_a_child_can_append_at_once_after_such_a_fork(path: Path) -> None:
     class Other:

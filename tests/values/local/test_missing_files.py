@@ -119,6 +119,7 @@ def test_a_shortage_of_descriptors_stops_no_log(path: Path, monkeypatch: pytest.
         assert len(list(path.glob("*.wal"))) == 3
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("change", ["moved", "replaced", "deleted", "without segments"])
 @pytest.mark.posix("renaming a directory with open files")
 def test_a_writer_stops_soon_if_its_files_are_gone(path: Path, change: str) -> None:

@@ -119,6 +119,7 @@ def test_a_forked_child_cannot_use_the_log() -> None:
         assert log.append(b"two") == 2
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.posix("setitimer")
 def test_a_signal_handler_can_close_a_log_that_is_being_read(open_store: Callable[[], Store]) -> None:
     """Although other threads are appending, and ``close`` waits for them."""
