@@ -1,6 +1,7 @@
 """``save_snap(snapshot, state)`` warns before it drops entries that the caller probably wants to keep."""
 
 import asyncio
+import pickle
 import warnings
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
@@ -160,6 +161,20 @@ def test_in_asyncio_the_warning_changes_nothing_either(memory, options, save, co
     assert wal.Snapshotter(memory).indexes() == []
 
 
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+def test_in_asyncio_a_write_that_is_not_awaited_saves_no_empty_snapshot(memory):
+    async def main():
+        storage, _ = await wal.aio.open_storage(memory, registry=REGISTRY)
+        async with storage:
+            await storage.save(None, APPENDED)
+            with pytest.raises(RuntimeError, match=r"not awaited.*file\.file"):
+                async with storage.write_snapshot(8) as file:
+                    pickle.dump("the state", file)
+
+    asyncio.run(main())
+    assert wal.Snapshotter(memory).indexes() == []
+
+
 def test_the_conformance_suite_does_not_warn_about_a_storage_that_reads_last_index(memory):
     class Conformance(StorageConformance):
         def open(self, path):
@@ -183,7 +198,7 @@ def test_the_advice_for_a_leaders_snapshot_does_not_commit_overruled_entries(mem
         with pytest.raises(wal.IndexOrderError, match=r"save_snap\(snapshot, state\)") as past_the_end:
             log.save_snap(Mark(20))
         assert "save_state" not in str(past_the_end.value)
-        with pytest.raises(wal.IndexOrderError, match=r"another node.*save_snap\(snapshot, state\).*own.*save_state"):
+        with pytest.raises(wal.IndexOrderError, match=r"own.*save_state.*another node.*save_snap\(snapshot, state\)"):
             log.save_snap(Mark(5))
 
 

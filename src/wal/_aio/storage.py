@@ -4,10 +4,10 @@
 from __future__ import annotations
 
 from asyncio import CancelledError
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Coroutine, Sequence
 from contextlib import ExitStack, asynccontextmanager
 from functools import partial
-from typing import BinaryIO, Literal, Unpack, overload
+from typing import Any, BinaryIO, Literal, Unpack, overload
 
 from .._core.options import Options
 from .._core.records import EntryT, NewEntryT, NewMarkerT, NewStateT, RecordRegistry, Snapshot, StateT
@@ -57,8 +57,14 @@ class AsyncStorage(AsyncWAL[EntryT, StateT]):
         writing = self.log.write_snapshot(index, state=state, marker=marker, metadata=metadata)
         file = await worker.open(partial(block.enter_context, writing), lambda _: _abandon(block))
         try:
-            yield AsyncSnapshotFile(worker, file)
+            async_file = AsyncSnapshotFile(worker, file)
+            yield async_file
             await self._call(int)
+            if async_file._unawaited:
+                raise RuntimeError(
+                    "the snapshot was not saved, because a write was not awaited. Give blocking code such as"
+                    " pickle.dump file.file, and run it with asyncio.to_thread"
+                )
             await worker.call(block.close)
         finally:
             await worker.close()
@@ -75,9 +81,15 @@ class AsyncSnapshotFile:
     def __init__(self, worker: Worker, file: BinaryIO) -> None:
         self.file: BinaryIO = file
         self._worker = worker
+        self._unawaited = 0
 
-    async def write(self, data: bytes | bytearray | memoryview) -> int:
-        """Append data, and return its length."""
+    def write(self, data: bytes | bytearray | memoryview) -> Coroutine[Any, Any, int]:
+        """Append data, and return its length. If the result is never awaited, the block raises ``RuntimeError``."""
+        self._unawaited += 1
+        return self._write(data)
+
+    async def _write(self, data: bytes | bytearray | memoryview) -> int:
+        self._unawaited -= 1
         return await self._worker.call(self.file.write, data)
 
 
