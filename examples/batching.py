@@ -2,7 +2,9 @@
 Save the entries of many threads or tasks in batches, which is faster than one call of ``save`` for each.
 
 A caller hands over one entry whose index is ``wal.NEXT``, and gets its index once it is durable. The entry is encoded
-later, in another thread, so it must stay unchanged until the call returns. Close the batcher before its log.
+later, in another thread, so it must stay unchanged until the call returns.
+
+Both batchers take a blocking log, and save no hard state. Close a batcher before its log.
 """
 
 import asyncio
@@ -83,14 +85,16 @@ class AsyncBatcher:
         self._log = log
         self._waiting: list[tuple[wal.LogEntry, asyncio.Future[Result]]] = []
         self._is_closed = False
-        self._writer: asyncio.Task[None] | None = None
+        self._idle = asyncio.Event()
+        self._idle.set()
 
     async def save(self, entry: wal.LogEntry) -> int:
         check(entry, self._is_closed)
         reply: asyncio.Future[Result] = asyncio.Future()
         self._waiting.append((entry, reply))
-        if self._writer is None or self._writer.done():
-            self._writer = asyncio.create_task(self._write())
+        if self._idle.is_set():
+            self._idle.clear()
+            asyncio.get_running_loop().call_soon(self._write)  # not a task, which a shutdown could cancel
         result = await reply
         if isinstance(result, Exception):
             raise result
@@ -99,13 +103,19 @@ class AsyncBatcher:
     async def close(self) -> None:
         """Complete the saves that wait, and refuse later ones."""
         self._is_closed = True
-        if self._writer is not None:
-            await asyncio.shield(self._writer)
+        await self._idle.wait()
 
-    async def _write(self) -> None:
-        while self._waiting:
-            batch, self._waiting = self._waiting, []
-            results = await asyncio.to_thread(save_batch, self._log, [entry for entry, _ in batch])
-            for (_, reply), result in zip(batch, results, strict=True):
+    def _write(self) -> None:
+        loop = asyncio.get_running_loop()
+        batch, self._waiting = self._waiting, []
+
+        def answer(saving: asyncio.Future[list[Result]]) -> None:
+            for (_, reply), result in zip(batch, saving.result(), strict=True):
                 if not reply.cancelled():
                     reply.set_result(result)
+            loop.call_soon(self._write)
+
+        if batch:
+            loop.run_in_executor(None, save_batch, self._log, [entry for entry, _ in batch]).add_done_callback(answer)
+        else:
+            self._idle.set()

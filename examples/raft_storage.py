@@ -2,7 +2,7 @@
 The durable state of a Raft node: its term and vote, its entries, and its newest snapshot.
 
 Every method is durable on return, so the node may answer its peer afterwards. Use it from one thread. Elections,
-messages and the state machine are up to the node, which calls ``set_term`` as soon as a message has a newer term.
+messages and the state machine are up to the node, which calls ``set_term`` first, for each message.
 """
 
 from dataclasses import dataclass, replace
@@ -43,11 +43,19 @@ class RaftStorage:
         self.mark = recovered.marker or Mark()
         self.snapshot = recovered.snapshot.data if recovered.snapshot else b""
 
-    def set_term(self, term: int, vote: str | None = None) -> None:
-        self._save(replace(self.state, term=term, vote=vote), [])
+    def set_term(self, term: int) -> None:
+        """Enter a term, unless the node is in it or a later one."""
+        if term > self.state.term:
+            self._save(replace(self.state, term=term, vote=None), [])
+
+    def vote(self, candidate: str) -> bool:
+        """Vote in the current term. Return ``False`` if the node has voted for another candidate."""
+        if self.state.vote is None:
+            self._save(replace(self.state, vote=candidate), [])
+        return self.state.vote == candidate
 
     def commit(self, index: int) -> None:
-        """As the leader, record that a majority has the entries up to this one."""
+        """As the leader, commit up to an entry of the current term that a majority has."""
         self._save(replace(self.state, committed=max(self.state.committed, index)), [])
 
     def term_at(self, index: int) -> int | None:

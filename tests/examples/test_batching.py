@@ -144,6 +144,20 @@ def test_a_cancelled_task_disturbs_no_other(log):
     assert keys(log) == ["first", "a", "b", "c"]
 
 
+def test_a_shutdown_that_cancels_every_task_leaves_close_to_complete_the_saves(log):
+    async def main():
+        batcher = batching.AsyncBatcher(log)
+        callers = [asyncio.create_task(batcher.save(Put(key))) for key in "ab"]
+        await asyncio.sleep(0)
+        for task in asyncio.all_tasks() - {asyncio.current_task()}:
+            task.cancel()
+        await batcher.close()
+        assert all(caller.cancelled() for caller in callers)
+        assert keys(log) == ["a", "b"]
+
+    asyncio.run(main())
+
+
 def test_a_cancelled_close_disturbs_no_save(log):
     with one_batch(in_tasks, HeldLog(log), [Put("a")]) as (batcher, start, futures):
         closing = start(batcher.close)

@@ -43,7 +43,7 @@ def contents(storage):
 
 
 class Cluster:
-    """Sends a node what leaders may send. Each step makes one call, and returns the node's durable states in order."""
+    """Sends a node what leaders may send. A step is one message, and returns the durable states in order."""
 
     def __init__(self, random):
         self.random, self.seen = random, Counter()
@@ -52,8 +52,11 @@ class Cluster:
     def step(self, storage, node):
         if node.state.term < self.term:
             vote = self.random.choice([None, "a", "b"])
-            storage.set_term(self.term, vote)
-            return [replace(node, state=replace(node.state, term=self.term, vote=vote))]
+            storage.set_term(self.term)
+            assert vote is None or (storage.vote(vote), storage.vote("c"), storage.vote(vote)) == (True, False, True)
+            for term in self.term, self.term - 1:  # neither takes back the vote
+                storage.set_term(term)
+            return [replace(node, state=replace(node.state, term=self.term, vote=each)) for each in (None, vote)]
         if not self.term or self.random.random() < 0.25:  # a new leader has all committed entries, and maybe more
             self.term += 1
             self.terms = self.terms[: self.random.randint(self.committed, len(self.terms) - 1) + 1]
