@@ -16,6 +16,7 @@ import wal
 from support.faults import FaultyFileSystem
 from support.logs import HANG
 from support.waiting import wait_until
+from wal._remote.stores.memory import MemorySeries
 
 
 @dataclass
@@ -168,14 +169,15 @@ def test_a_cancelled_close_disturbs_no_save(log):
 
 
 @both
-def test_a_batch_stays_within_the_limits_of_a_save(callers):
-    store, large = wal.stores.MemoryStore(), [letter * 4000 for letter in "abcdef"]
-    store.max_bytes = 10_000
+def test_a_batch_stays_within_the_limits_of_a_save(callers, monkeypatch):
+    store, large = wal.stores.MemoryStore(), [letter * 20_000 for letter in "abcdef"]
+    monkeypatch.setattr(MemorySeries, "max_bytes", 50_000)
     with wal.open_storage(store, registry=REGISTRY)[0] as log:
-        with one_batch(callers, HeldLog(log), map(Put, large)) as (_, _, futures):
+        with one_batch(callers, held := HeldLog(log), map(Put, large)) as (_, _, futures):
             pass
         assert [future.result() for future in futures] == [1, 2, 3, 4, 5, 6, 7]
         assert keys(log) == ["first", *large]
+    assert held.sizes[1] == 6 and held.sizes[-1] <= 2  # refused whole, and saved in parts
 
 
 @both

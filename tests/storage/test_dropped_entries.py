@@ -9,6 +9,7 @@ from dataclasses import dataclass
 import pytest
 
 import wal
+from wal._remote.stores.memory import MemorySeries
 from wal.testing import SimulatedDisk, StorageConformance
 
 
@@ -212,10 +213,9 @@ def test_a_marker_that_is_too_large_names_snapshot_data(memory, kind):
         log.save_snap(wal.SnapshotData(5, b"x" * 1000), marker=Mark(5))
 
 
-def test_a_marker_that_exceeds_an_object_of_the_store_names_snapshot_data():
-    store = wal.stores.MemoryStore()
-    store.max_bytes = 10_000
-    with wal.open_storage(store, registry=REGISTRY)[0] as log:
+def test_a_marker_that_exceeds_an_object_of_the_store_names_snapshot_data(monkeypatch):
+    monkeypatch.setattr(MemorySeries, "max_bytes", 50_000)
+    with wal.open_storage(wal.stores.MemoryStore(), registry=REGISTRY)[0] as log:
         log.save(None, APPENDED)
         with pytest.raises(wal.EntryTooLargeError, match=r"the store's limit.*SnapshotData"):
-            log.save_snap(Mark(5, "x" * 10_000))
+            log.save_snap(Mark(5, "x" * 50_000))
