@@ -208,12 +208,10 @@ class TestOnDirectory(RemoteConformance):
     kind = "directory"
 
 
-@pytest.mark.slow(everywhere=True)
 class TestOnEtcd(RemoteConformance):
     kind = "etcd"
 
 
-@pytest.mark.slow(everywhere=True)
 class TestOnPostgres(RemoteConformance):
     kind = "postgres"
 
