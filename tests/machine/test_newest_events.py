@@ -37,9 +37,11 @@ def test_the_newest_events_come_oldest_first_across_snapshots_and_restarts(shops
 
 
 def test_removed_events_are_left_out(shops, small_segments):
-    with shops(keep_events=False, snapshot_every=3) as shop:
+    with shops(keep_events=False) as shop:
         for index in range(1, 14):
             shop.update(order(index, "ada" * 500))
+            if index % 3 == 0:
+                shop.snapshot()  # an automatic one is skipped while another runs in the background
     with shops(keep_events=False) as shop:
         newest = indexes(shop.events(last=99))
         assert newest == indexes(shop.events()) and newest[0] > 1
