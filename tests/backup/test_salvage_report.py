@@ -160,6 +160,7 @@ def check_report(result, old, new):
     return True
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("classes", REGISTRIES)
 def test_the_report_on_entries_agrees_with_the_new_log(memory, packed, classes, effort):
     registry, known = REGISTRIES[classes], 0

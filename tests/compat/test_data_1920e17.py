@@ -46,6 +46,7 @@ def test_split_storage_may_link_to_another_disk(samples):
     assert recover("shop")[:4] == (snapshot(80), b"node-1", wal.CommitState(100), orders(81, 100))
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("command", ["verify shop", "dump shop", "ls shop", "stat shop", "repair --dry-run shop"])
 def test_commands_read_a_split_storage_without_changing_it(command):
     before = tree("shop")

@@ -117,6 +117,7 @@ def test_replica_restores(kind):
     check_storage("earlier", 150, 200)
 
 
+@pytest.mark.slow(everywhere=True)
 @both_formats
 def test_replication_continues(kind):
     wal.restore(url(f"{kind}-replica"), "standby")

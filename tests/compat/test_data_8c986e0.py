@@ -248,6 +248,7 @@ def test_replica_of_wal(kind):
     format3.check_log(restore(name, to_time=noted_time(name)), 1, 60)
 
 
+@pytest.mark.slow(everywhere=True)
 @both_formats
 def test_replica_of_storage(kind):
     name, size = f"{kind}-storage", LARGE if kind == "plain" else 9

@@ -46,6 +46,7 @@ def test_every_class_and_function_loads(commit):
     assert [name for name, text in names.items() if load(text) is not pkgutil.resolve_name(name)] == []
 
 
+@pytest.mark.slow(everywhere=True)
 @each_release
 def test_classes_and_functions_load_before_wal_is_imported(commit):
     names = PICKLES[commit]["names"]

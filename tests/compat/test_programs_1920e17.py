@@ -34,6 +34,7 @@ def run_document(samples, monkeypatch):
     return run
 
 
+@pytest.mark.slow(everywhere=True)
 def test_readme(run_document, capsys):
     run_document("README.md")
     assert "run 2: 200 before, 300 now\n1000\n" in capsys.readouterr().out
@@ -53,6 +54,7 @@ def test_cluster_guide(run_document, etcd):
     run_document("docs/cluster.md", endpoints=etcd.endpoints)
 
 
+@pytest.mark.slow(everywhere=True)
 def test_kvstore(capsys):
     assert runpy.run_path("examples/kvstore.py")["main"](kills=1) == 0
     assert "bytes cut" in capsys.readouterr().out
@@ -75,6 +77,7 @@ def test_ledger_on_etcd(etcd):
             first.transfer("ada", "bob", 1)
 
 
+@pytest.mark.slow(everywhere=True)
 def test_current_restore_flags_do_not_select_the_deprecated_parser(tmp_path):
     (tmp_path / "merged").mkdir()
     command = [sys.executable, "-m", "wal", "restore", tmp_path, tmp_path / "new", "--to-index", "1"]
@@ -83,6 +86,7 @@ def test_current_restore_flags_do_not_select_the_deprecated_parser(tmp_path):
     assert "file://" in done.stderr
 
 
+@pytest.mark.slow(everywhere=True)
 def test_restore_from_a_directory_needs_no_record_classes(tmp_path):
     with wal.WAL.create(tmp_path / "log", registry=OPAQUE) as log:
         log.save(None, [Opaque(1, b"one"), Opaque(2, b"two")])

@@ -147,6 +147,7 @@ SITUATIONS = {
 }
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_raft_node_recovers_what_it_has_acknowledged():
     assert set(+live(seed=3, steps=60, cuts_per_step=2)) == SITUATIONS
 

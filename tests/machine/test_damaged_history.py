@@ -102,7 +102,9 @@ def fill(shop, damaged):
             shop.snapshot()
 
 
-@pytest.mark.parametrize("damaged", [1, 6, 8])
+@pytest.mark.parametrize(
+    "damaged", [pytest.param(1, marks=pytest.mark.slow), 6, pytest.param(8, marks=pytest.mark.slow)]
+)
 def test_damage_hides_no_other_segment_or_object(shops, small_segments, damaged):
     with shops() as shop:
         fill(shop, damaged)
@@ -182,7 +184,7 @@ def adopt(location, random, **options):
     return dict(enumerate(amounts, 1)), cents - 1
 
 
-@pytest.mark.parametrize("seeds", [range(4), pytest.param(range(4, 30), marks=pytest.mark.slow)], ids=["few", "many"])
+@pytest.mark.parametrize("seeds", [range(1), pytest.param(range(1, 30), marks=pytest.mark.slow)], ids=["few", "many"])
 @pytest.mark.parametrize("fault", ["none", "damage", "refusal"])
 @pytest.mark.parametrize("form", ["store", "directory", "packed"])
 def test_no_fault_brings_a_replaced_entry_back(memory, form, fault, seeds):

@@ -111,6 +111,7 @@ ORDERS = {
 }
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("method", ["each_number", "numbers"])
 @pytest.mark.parametrize("step", [1, 1 << 24], ids=["consecutive", "sparse"])
 @pytest.mark.parametrize("order", ORDERS)
