@@ -42,18 +42,18 @@ class Batcher:
 
     def __init__(self, log: wal.WAL[Any]) -> None:
         self._log = log
-        self._waiting: list[tuple[wal.LogEntry, SimpleQueue[Result]]] = []
-        self._changed = threading.Condition()
+        self._waiting: SimpleQueue[tuple[wal.LogEntry, SimpleQueue[Result]] | None] = SimpleQueue()
         self._is_closed = False
         self._writer = threading.Thread(target=self._write, daemon=True)
         self._writer.start()
 
     def save(self, entry: wal.LogEntry) -> int:
+        check(entry, self._is_closed)
         reply: SimpleQueue[Result] = SimpleQueue()
-        with self._changed:
-            check(entry, self._is_closed)
-            self._waiting.append((entry, reply))
-            self._changed.notify()
+        self._waiting.put((entry, reply))
+        if self._is_closed:  # close has come in between, so the writer may end without this entry
+            self._writer.join()
+            reply.put(wal.WALClosedError("the batcher is closed"))  # the writer's own answer comes first
         result = reply.get()
         if isinstance(result, Exception):
             raise result
@@ -61,21 +61,20 @@ class Batcher:
 
     def close(self) -> None:
         """Complete the saves that wait, and refuse later ones."""
-        with self._changed:
-            self._is_closed = True
-            self._changed.notify()
+        self._is_closed = True
+        self._waiting.put(None)
         self._writer.join()
 
     def _write(self) -> None:
         while True:
-            with self._changed:
-                self._changed.wait_for(lambda: self._waiting or self._is_closed)
-                batch, self._waiting = self._waiting, []
-            if not batch:
+            items = [self._waiting.get()]
+            items += [self._waiting.get() for _ in range(self._waiting.qsize())]
+            if batch := [item for item in items if item is not None]:
+                results = save_batch(self._log, [entry for entry, _ in batch])
+                for (_, reply), result in zip(batch, results, strict=True):
+                    reply.put(result)
+            if len(batch) < len(items):
                 return
-            results = save_batch(self._log, [entry for entry, _ in batch])
-            for (_, reply), result in zip(batch, results, strict=True):
-                reply.put(result)
 
 
 class AsyncBatcher:

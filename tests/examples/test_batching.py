@@ -74,12 +74,16 @@ def one_batch(callers, held, entries):
             assert held.entered.wait(HANG)
             for entry in entries:
                 futures.append(start(batcher.save, entry))
-                wait_until(lambda: len(batcher._waiting) == len(futures) - 1)
+                wait_until(lambda: waiting(batcher) == len(futures) - 1)
             yield batcher, start, futures
         finally:
             held.released.set()
             start(batcher.close).result(HANG)
             wait_until(lambda: all(future.done() for future in futures))
+
+
+def waiting(batcher):
+    return batcher._waiting.qsize() if isinstance(batcher, batching.Batcher) else len(batcher._waiting)
 
 
 def keys(log):
@@ -191,6 +195,14 @@ def test_closing_completes_what_waits_and_refuses_the_rest(callers, log):
         closing.result(HANG)
         assert keys(log) == ["first", "a", "b"]
     assert [future.result() for future in futures] == [1, 2, 3]
+
+
+def test_a_save_that_close_overtakes_is_refused(log, monkeypatch):
+    batcher = batching.Batcher(log)
+    monkeypatch.setattr(batching, "check", lambda *_: batcher.close())
+    with pytest.raises(wal.WALClosedError):
+        batcher.save(Put("late"))
+    assert keys(log) == []
 
 
 PROGRAM = """
