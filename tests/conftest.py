@@ -51,6 +51,8 @@ def pytest_configure(config: pytest.Config) -> None:
         config.addinivalue_line("markers", marker)
     # Many tests replace entries as programs did before ``replace=``. core/save/test_replace.py tests this warning.
     config.addinivalue_line("filterwarnings", "ignore:this save replaces entry :RuntimeWarning")
+    # Hypothesis asks the garbage collector what holds its generator, and ``pytest_collection`` has hidden that object.
+    config.addinivalue_line("filterwarnings", "ignore:It looks like `register_random` was passed an object")
 
 
 @pytest.hookimpl(wrapper=True)
