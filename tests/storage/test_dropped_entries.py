@@ -1,6 +1,7 @@
 """``save_snap(snapshot, state)`` warns before it drops entries that the caller probably wants to keep."""
 
 import asyncio
+import inspect
 import pickle
 import warnings
 from concurrent.futures import ThreadPoolExecutor
@@ -174,6 +175,19 @@ def test_in_asyncio_a_write_that_is_not_awaited_saves_no_empty_snapshot(memory):
 
     asyncio.run(main())
     assert wal.Snapshotter(memory).indexes() == []
+
+
+def test_code_that_takes_any_file_can_tell_that_it_must_await_a_write(memory):
+    async def main():
+        storage, _ = await wal.aio.open_storage(memory, registry=REGISTRY)
+        async with storage:
+            await storage.save(None, APPENDED)
+            async with storage.write_snapshot(8) as file:
+                assert inspect.iscoroutinefunction(file.write)
+                assert await file.write(data=b"the state") == 9
+
+    asyncio.run(main())
+    assert wal.Snapshotter(memory).load().data == b"the state"
 
 
 def test_the_conformance_suite_does_not_warn_about_a_storage_that_reads_last_index(memory):

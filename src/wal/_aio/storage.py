@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from asyncio import CancelledError
-from collections.abc import AsyncIterator, Coroutine, Sequence
+from collections.abc import AsyncIterator, Sequence
 from contextlib import ExitStack, asynccontextmanager
 from functools import partial
 from typing import Any, BinaryIO, Literal, Unpack, overload
@@ -60,7 +60,7 @@ class AsyncStorage(AsyncWAL[EntryT, StateT]):
             async_file = AsyncSnapshotFile(worker, file)
             yield async_file
             await self._call(int)
-            if async_file._unawaited:
+            if async_file._started < async_file._calls.count:
                 raise RuntimeError(
                     "the snapshot was not saved, because a write was not awaited. Give blocking code such as"
                     " pickle.dump file.file, and run it with asyncio.to_thread"
@@ -81,16 +81,24 @@ class AsyncSnapshotFile:
     def __init__(self, worker: Worker, file: BinaryIO) -> None:
         self.file: BinaryIO = file
         self._worker = worker
-        self._unawaited = 0
+        self._started = 0
+        self._calls = vars(self)["write"] = _CountedCalls(self.write)
 
-    def write(self, data: bytes | bytearray | memoryview) -> Coroutine[Any, Any, int]:
-        """Append data, and return its length. If the result is never awaited, the block raises ``RuntimeError``."""
-        self._unawaited += 1
-        return self._write(data)
-
-    async def _write(self, data: bytes | bytearray | memoryview) -> int:
-        self._unawaited -= 1
+    async def write(self, data: bytes | bytearray | memoryview) -> int:
+        """Append data, and return its length. If the call is never awaited, the block raises ``RuntimeError``."""
+        self._started += 1
         return await self._worker.call(self.file.write, data)
+
+
+class _CountedCalls(partial[Any]):
+    """Unlike a plain wrapper, a ``partial`` passes ``iscoroutinefunction``, by which callers decide what to await."""
+
+    count = 0
+
+    def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
+        coroutine = super().__call__(*args, **kwargs)
+        self.count += 1
+        return coroutine
 
 
 def _abandon(block: ExitStack) -> None:
