@@ -11,6 +11,7 @@ import pytest
 import wal
 from support.commands import run
 from support.damage import flip_bit, truncate, zero
+from support.frames import frames
 from support.histories import OPAQUE, REGISTRIES, Opaque, random_history
 from support.logs import SMALL
 from wal._backup.salvage import UnsalvageableError, salvage_entries_as_values, salvage_values, salvage_wal
@@ -87,6 +88,29 @@ def test_a_save_that_was_cut_short_is_lost(memory, packed):
     [segment] = memory.glob("log/*.wal")
     truncate(segment, segment.read_bytes().index(b"<12>"))
     assert salvage(memory / "log")[0] == {"saved": [(1, 11)], "lost": [(12, 12)]}
+
+
+@pytest.mark.parametrize(("number", "saved", "lost"), [(0, (4, 12), (1, 3)), (1, (7, 12), (1, 6))])
+def test_an_old_segment_that_was_cut_at_any_frame_loses_its_entries(memory, packed, number, saved, lost):
+    with wal.open_storage(memory / "whole", retention=None, sync=False)[0] as storage:
+        for index in range(1, 13):
+            storage.save(wal.CommitState(index), [wal.Entry(index, b"<%d>" % index)])
+            if index in (3, 6, 9):
+                storage.save_snap(wal.SnapshotData(index, b"state"))
+    segment = sorted(memory.glob("whole/*.wal"))[number]
+    for frame in frames(segment):
+        path = shutil.copytree(memory / "whole", memory / str(frame.offset) / "log")
+        truncate(path / segment.name, frame.offset)
+        assert salvage(path)[0] == {"saved": [saved], "lost": [lost]}, frame
+        assert held(path.with_name("new"), None) == [*range(saved[0], 13)]
+        wal.verify(path.with_name("new"))
+
+
+def test_the_last_segment_that_was_cut_in_its_head_loses_its_entries(memory, packed):
+    write(memory / "log", 12, snapshot=8)
+    segment = max(memory.glob("log/*.wal"))
+    truncate(segment, frames(segment)[1].offset)
+    assert salvage(memory / "log")[0] == {"saved": [(1, 8)], "lost": [(9, 12)]}
 
 
 def test_lost_is_null_without_the_class_that_knows_the_indexes(memory):

@@ -333,7 +333,7 @@ class _Gap(NamedTuple):
     The damaged bytes of one segment.
 
     Attributes:
-        frames: Those in the gap, with unreliable data, or ``None`` if their boundaries are damaged too.
+        frames: Those in the gap, with unreliable data, or ``None`` if they cannot all be found.
         head: The intact frames of the segment's head, if the gap starts with that.
     """
 
@@ -375,6 +375,8 @@ def _read_gap(path: Path, start: int, stop: int | None) -> _Gap:
         end = file.size() if stop is None else stop
         frames = _lost_frames(file, start, end)
         head = list(_intact_head(file, end)) if start == 0 else []
+    if stop is None and frames and not frames[-1].mark.ends_save:
+        frames = None  # the file was cut between two frames of a save, and anything may have followed
     return _Gap(SegmentName.parse(path.name), start, end, frames, head)
 
 
