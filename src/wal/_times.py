@@ -14,7 +14,7 @@ A time in text is a Unix timestamp, or else all of it must fit this grammar. Cas
     separator = ", " | one character that is no digit and no sign | "-" after 20270131 or a week
     clock     = 9 | 9:30 | 9:30:15 | 0930 | 093015, where only seconds can have a fraction
     zone      = Z | UTC | GMT | offset | UTC offset | GMT offset | an abbreviation and its offset, as in CET+01:00,
-                after an optional space, comma, underscore or "h"
+                after an optional comma, underscore or "h", and an optional space
     offset    = + or -, and then 1 | 01:00 | 0100 | 01:00:00 | 010000
 
 Each number must be in its range. Text that fits but has two meanings is refused: a local time that a clock change
@@ -72,7 +72,7 @@ _CLOCK = r"""(?x)
     )
     (?: [ ]? (?P<half>[AP]) (?: \.?M\.? )? )?
     (?:
-        (?P<gap> ,[ ] | [ ,_H] | (?<=:\d\d:\d\d)\. | (?<=\d{6})\. )?
+        (?P<gap> (?: [,_H] | (?<=:\d\d:\d\d)\. | (?<=\d{6})\. )? [ ]? )
         (?:
             (?P<utc> Z | UTC | GMT )
           | (?P<name> (?: UTC | GMT ) [ ]? | (?<![A-Z]) (?: [A-Z]{2,3}T | MSK | WIB | WITA ) [ ]? (?=.\d\d:?\d\d) )?
@@ -309,8 +309,8 @@ def _is_standard_offset(day: re.Match[str], clock: re.Match[str]) -> bool:
         return False
     if len(end) >= 3:  # such an offset is rarer than a range
         return day.string.startswith("T", day.end())
-    is_iso = not clock["half"] and re.fullmatch(r"\d{4}-\d\d-\d\d|\d{8}|\d{4}-?W.*", day[0])
-    return bool(is_iso or clock["gap"]) and _length(clock["offset"]) in _OFFSETS_WEST
+    is_padded = not clock["half"] and re.fullmatch(r"\d{4}\D\d\d\D\d\d|\d{8}|\d{4}-?W.*", day[0])
+    return bool(is_padded or clock["gap"]) and _length(clock["offset"]) in _OFFSETS_WEST
 
 
 def _to_timestamp(moment: datetime) -> float:
