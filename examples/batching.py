@@ -4,11 +4,16 @@ Save the entries of many threads or tasks in batches, which is faster than one c
 A caller hands over one entry whose index is ``wal.NEXT``, and gets its index once it is durable. The entry is encoded
 later, in another thread, so it must stay unchanged until the call returns.
 
-Both batchers take a blocking log, and save no hard state. Close a batcher before its log.
+Both batchers take a blocking log, and save no hard state. Close a batcher before its log or its event loop, so that
+the entries that still wait are saved:
+
+    with contextlib.closing(Batcher(log)) as batcher:
+        index = batcher.save(Put("color", "blue"))  # in any thread
 """
 
 import asyncio
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from queue import SimpleQueue
 from typing import Any
 
@@ -84,6 +89,7 @@ class AsyncBatcher:
         self._log = log
         self._waiting: list[tuple[wal.LogEntry, asyncio.Future[Result]]] = []
         self._is_closed = False
+        self._writer = ThreadPoolExecutor(1)  # the loop's own threads could all be waiting for a save
         self._idle = asyncio.Event()
         self._idle.set()
 
@@ -103,6 +109,7 @@ class AsyncBatcher:
         """Complete the saves that wait, and refuse later ones."""
         self._is_closed = True
         await self._idle.wait()
+        self._writer.shutdown()
 
     def _write(self) -> None:
         loop = asyncio.get_running_loop()
@@ -115,6 +122,7 @@ class AsyncBatcher:
             loop.call_soon(self._write)
 
         if batch:
-            loop.run_in_executor(None, save_batch, self._log, [entry for entry, _ in batch]).add_done_callback(answer)
+            entries = [entry for entry, _ in batch]
+            loop.run_in_executor(self._writer, save_batch, self._log, entries).add_done_callback(answer)
         else:
             self._idle.set()

@@ -205,6 +205,17 @@ def test_a_save_that_close_overtakes_is_refused(log, monkeypatch):
     assert keys(log) == []
 
 
+def test_threads_of_the_event_loop_can_all_wait_for_a_save(log):
+    async def main():
+        loop, batcher = asyncio.get_running_loop(), batching.AsyncBatcher(log)
+        loop.set_default_executor(ThreadPoolExecutor(1))
+        saving = asyncio.run_coroutine_threadsafe(batcher.save(Put("a")), loop)
+        assert await asyncio.to_thread(saving.result, HANG) == 1
+        await batcher.close()
+
+    asyncio.run(main())
+
+
 PROGRAM = """
 import asyncio, itertools, os, sys, threading
 import batching, wal
