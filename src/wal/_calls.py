@@ -7,6 +7,10 @@ could wait for a lock that this thread holds, or see a state that is half change
 ``close`` is possible there: it happens when the interrupted call is done. The same goes for an observer, a logging
 handler, or another function that the object calls, and for a ``__del__``.
 
+A handler can also raise anywhere. Code that catches ``Exception`` in order to continue must first call
+``raise_interrupt``, or it would swallow the program's timeout. Take locks from ``_disk.threads``, which an exception
+cannot leak, and log inside ``log_afterwards``, which delays the logging handlers until the locks are free.
+
 A ``__del__`` may also run while the interpreter exits. By then, daemon threads have stopped for good, wherever they
 were. So ``close`` does nothing if it would have to wait for one. The system closes the files, as after a crash.
 """

@@ -192,7 +192,8 @@ class WAL(Uncopyable, Closing, Storage[EntryT, StateT]):
         Warns:
             RuntimeWarning: The restart drops entries after the snapshot, and that looks unintended: the state commits
                 one of them or is the log's first, the log has ``replace=False``, or it has no ``replace=`` and they
-                were appended since it was opened. If the warning is raised as an error, nothing has changed.
+                were saved at ``wal.NEXT`` or ``last_index + 1`` since it was opened. If the warning is raised as an
+                error, nothing has changed.
         """
         commits, guard = self._commits, self._restart_guard()
         place = self._place_marker(marker_of(self.registry, snapshot, marker), state)
