@@ -23,6 +23,7 @@ async def take(queue: wal.aio.Queue[bytes], timeout_s: float = HANG) -> bytes:
         return job
 
 
+@pytest.mark.slow(everywhere=True)
 def test_each_job_is_done_once_by_many_tasks(backend) -> None:
     async def main() -> None:
         done: Counter[bytes] = Counter()

@@ -103,6 +103,7 @@ def test_an_interruption_repeats_one_slice_although_the_log_is_idle(log, store, 
 
 
 @pytest.mark.parametrize("listed", [0, 5])
+@pytest.mark.slow(everywhere=True)
 def test_one_failure_in_the_listing_of_blobs_does_not_end_a_pass(log, store, monkeypatch, caplog, listed):
     def numbers(series, start=1):
         for count, number in enumerate(real(series, start)):
@@ -158,6 +159,7 @@ def test_close_waits_only_for_the_slice_that_is_under_way(log, store):
     assert store.sent == [SLICE]
 
 
+@pytest.mark.slow(everywhere=True)
 def test_replicators_that_are_closed_at_once_catch_up(log, store):
     """Each also has a blob to delete, so that less than a whole slice is left for the points."""
     closing = threading.Event()

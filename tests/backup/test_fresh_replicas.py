@@ -244,6 +244,7 @@ def test_an_interrupted_snapshot_resumes_with_what_still_matches(storage, memory
     assert set(store.numbers("blobs")) == {blob[0] for blob in writer._manifest.blobs()}
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_replicator_does_not_download_its_uploads(memory, clock, monkeypatch):
     monkeypatch.setattr(replica_writer, "CHAIN_POINTS", 5)
     monkeypatch.setattr("wal._remote.values.writer.RECENT_BYTES", 0)

@@ -50,6 +50,7 @@ def test_an_index_inside_a_save_gets_a_warning(memory, caplog, index, is_inside)
 
 
 @pytest.mark.parametrize("kind", ["values", "wal"])
+@pytest.mark.slow(everywhere=True)
 def test_a_damaged_point_blocks_only_the_restores_that_need_it(memory, clock, monkeypatch, kind):
     monkeypatch.setattr(replica_writer, "CHAIN_POINTS", 4)
     objects, times, new = {}, {}, memory / "new"

@@ -91,6 +91,7 @@ def test_a_save_that_was_cut_short_is_lost(memory, packed):
 
 
 @pytest.mark.parametrize(("number", "saved", "lost"), [(0, (4, 12), (1, 3)), (1, (7, 12), (1, 6))])
+@pytest.mark.slow(everywhere=True)
 def test_an_old_segment_that_was_cut_at_any_frame_loses_its_entries(memory, packed, number, saved, lost):
     with wal.open_storage(memory / "whole", retention=None, sync=False)[0] as storage:
         for index in range(1, 13):

@@ -19,8 +19,15 @@ from support.directories import in_memory
 from wal.__main__ import main
 
 DATA = Path(__file__).parent / "data"
+RELEASES = ["2ee3873", "622676c", "8c986e0", "b042370", "6847e6c", "06b1b198"]
 
 _FLAGS_OF_OTHER_PROGRAMS = {"$ wal dump -r", "$ wal follow -f"}  # the help mentions jq -r and tail -f
+
+
+def written_since(commit):
+    """Parameters for the samples that a release has introduced. Those of later releases are repeats, and so slow."""
+    later = RELEASES[RELEASES.index(commit) + 1 :]
+    return [commit, *(pytest.param(each, marks=pytest.mark.slow(everywhere=True)) for each in later)]
 
 
 def unpack(sample, directory, folder=""):

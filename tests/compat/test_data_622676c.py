@@ -9,7 +9,7 @@ from uuid import UUID
 import pytest
 
 import wal
-from compat.released import unpack
+from compat.released import unpack, written_since
 
 
 @dataclass
@@ -82,7 +82,7 @@ def check_log(path: str, first: int, last: int) -> None:
 both_formats = pytest.mark.parametrize("kind", ["plain", "packed"])
 
 
-@pytest.fixture(autouse=True, params=["622676c", "8c986e0", "b042370", "6847e6c", "06b1b198"])
+@pytest.fixture(autouse=True, params=written_since("622676c"))
 def _samples(request, memory, monkeypatch):
     unpack(f"{request.param}/logs.tar.xz", memory, "format3")
     with monkeypatch.context() as patch:

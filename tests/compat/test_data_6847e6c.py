@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 import wal
-from compat.released import working_in
+from compat.released import working_in, written_since
 from compat.test_data_8c986e0 import check_storage
 from compat.test_data_622676c import REGISTRY, Vote, url
 from compat.test_data_b042370 import REPLAYED, Stock, bank, both_places, check_stock, machine, place, stock
@@ -22,7 +22,7 @@ VALUES = {"registry": None, "codec": CODEC}
 both_backups = pytest.mark.parametrize("kind", ["storage", "machine"])
 
 
-@pytest.fixture(autouse=True, scope="module", params=["6847e6c", "06b1b198"])
+@pytest.fixture(autouse=True, scope="module", params=written_since("6847e6c"))
 def _samples(request):
     """The samples are unpacked once. No two tests open the same one."""
     with working_in(f"{request.param}/logs.tar.xz", "format6"):

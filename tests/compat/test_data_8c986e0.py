@@ -15,7 +15,7 @@ import pytest
 
 import wal
 from compat import test_data_622676c as format3
-from compat.released import working_in
+from compat.released import working_in, written_since
 from compat.test_data_622676c import REGISTRY, Delete, Marker, Vote, both_formats, entries, fill, url
 from compat.test_data_kinds import CODEC, VALUES, Bank, apply
 
@@ -23,7 +23,7 @@ T = TypeVar("T")
 LARGE = 17_000_000  # three objects in a store, and five blobs in a replica
 
 
-@pytest.fixture(autouse=True, scope="module", params=["8c986e0", "b042370", "6847e6c", "06b1b198"])
+@pytest.fixture(autouse=True, scope="module", params=written_since("8c986e0"))
 def _samples(request):
     """The samples are large, so they are unpacked once. No two tests open the same one."""
     with working_in(f"{request.param}/logs.tar.xz", "format4"):

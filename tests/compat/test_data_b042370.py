@@ -12,7 +12,7 @@ import pydantic
 import pytest
 
 import wal
-from compat.released import working_in
+from compat.released import working_in, written_since
 from compat.test_data_8c986e0 import check_storage
 from compat.test_data_622676c import REGISTRY, Delete, Marker, Put, Vote, both_formats, entries, url
 from compat.test_data_kinds import CODEC, Bank, Moved, apply
@@ -23,7 +23,7 @@ LARGE = 13_000_000  # four blobs in a replica
 both_places = pytest.mark.parametrize("kind", ["local", "remote"])
 
 
-@pytest.fixture(autouse=True, scope="module", params=["b042370", "6847e6c", "06b1b198"])
+@pytest.fixture(autouse=True, scope="module", params=written_since("b042370"))
 def _samples(request):
     """The samples are large, so they are unpacked once. No two tests open the same one."""
     with working_in(f"{request.param}/logs.tar.xz", "format5"):

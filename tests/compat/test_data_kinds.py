@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 import wal
-from compat.released import unpack
+from compat.released import unpack, written_since
 
 
 @dataclass
@@ -47,13 +47,7 @@ CODEC = wal.JSON(Opened, Moved)
 VALUES = [b"", b"x", "h\u00e4user".encode(), bytes(range(256)), b"v" * 5000]
 
 
-BETWEEN = [
-    pytest.param(commit, marks=pytest.mark.slow(everywhere=True))
-    for commit in ("622676c", "8c986e0", "b042370", "6847e6c")
-]
-
-
-@pytest.fixture(autouse=True, params=["2ee3873", *BETWEEN, "06b1b198"])
+@pytest.fixture(autouse=True, params=written_since("2ee3873"))
 def _samples(request, memory, monkeypatch):
     folder = "" if request.param == "2ee3873" else "logs"
     unpack(f"{request.param}/logs.tar.xz", memory, folder)

@@ -95,6 +95,7 @@ def test_store_loads(commit, name, driver):
 
 @pytest.mark.linux("the pickles name Linux's file system, and a path in /proc")
 @each_release
+@pytest.mark.slow(everywhere=True)
 def test_readers_and_reports_are_usable(commit):
     with working_in(f"{commit}/logs.tar.xz", "format5"):
         assert handle(commit, "report").segments[0].entries == 2

@@ -79,6 +79,7 @@ class Numbered:
 
 
 @pytest.mark.parametrize("sync", [True, False], ids=["sync", "no sync"])
+@pytest.mark.slow(everywhere=True)
 def test_threads_that_save_lose_nothing(path: Path, sync: bool, effort: Effort) -> None:
     saves = effort(quick=60, full=1000, deep=10_000)
     with wal.WAL.create(path, segment_bytes=SMALL, sync=sync, fs=UNSYNCED) as log:

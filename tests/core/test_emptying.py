@@ -55,6 +55,7 @@ def test_saving_and_emptying_costs_two_syncs_and_no_file(path, empty):
 
 
 @EACH_WAY
+@pytest.mark.slow(everywhere=True)
 def test_a_follower_can_lag_behind_a_log_that_is_emptied_often(path, empty):
     with wal.WAL.create(path, fs=UNSYNCED) as log, wal.WALReader(path).follow(timeout_s=0) as follower:
         fill_and_empty(log, empty, 100)

@@ -7,6 +7,8 @@ import sys
 from pathlib import Path
 from types import SimpleNamespace
 
+import pytest
+
 import wal
 from wal._disk.files import OPERATING_SYSTEM, OperatingSystem
 
@@ -44,6 +46,7 @@ def is_platform_specific(node):
             return text.startswith(("/proc", "/dev/", "/sys/"))
 
 
+@pytest.mark.slow(everywhere=True)
 def test_nothing_above_the_seam_depends_on_the_platform():
     package = Path(wal.__file__).parent
     found = [

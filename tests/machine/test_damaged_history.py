@@ -187,6 +187,7 @@ def adopt(location, random, **options):
 @pytest.mark.parametrize("seeds", [range(1), pytest.param(range(1, 30), marks=pytest.mark.slow)], ids=["few", "many"])
 @pytest.mark.parametrize("fault", ["none", "damage", "refusal"])
 @pytest.mark.parametrize("form", ["store", "directory", "packed"])
+@pytest.mark.slow(everywhere=True)
 def test_no_fault_brings_a_replaced_entry_back(memory, form, fault, seeds):
     for seed in seeds:
         random, location = Random(seed), MemoryStore() if form == "store" else memory / str(seed)

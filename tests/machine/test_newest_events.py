@@ -138,6 +138,7 @@ def test_the_end_of_a_long_segment_gives_what_the_whole_one_does(memory, packed)
             assert [event for _, event in machine.events(last=last)] == expected[-last:]
 
 
+@pytest.mark.slow(everywhere=True)
 def test_paging_backwards_reads_the_log_a_few_times_at_most(memory):
     def page_backwards():
         for stop in range(1201, 1, -30):

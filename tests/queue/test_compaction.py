@@ -29,6 +29,7 @@ def test_a_discarded_job_gives_back_its_space(local_queue: wal.Queue[bytes]) -> 
         assert disk_bytes(local_queue.path) < 1_000_000
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_hanging_job_does_not_hold_the_space_of_finished_ones(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(wal.Queue, "_segment_bytes", 20_000)
     with wal.Queue(path, attempts=1) as queue:

@@ -107,6 +107,7 @@ def test_nothing_is_trimmed_if_the_tail_cannot_be_synced():
         assert queue._log.first_index == 1
 
 
+@pytest.mark.slow(everywhere=True)
 def test_no_crash_during_compaction_passes_for_a_loss(caplog):
     caplog.set_level(logging.CRITICAL, logger="wal")  # many repairs
     disk, random, firsts = SimulatedDisk(), Random(0), set()

@@ -64,6 +64,7 @@ def test_retrying_dead_letters_one_by_one_is_linear(backend, monkeypatch):
         assert len(compactions) < 20
 
 
+@pytest.mark.slow(everywhere=True)
 def test_len_of_a_long_queue_retains_little_and_then_reads_only_the_end(path):
     disk = CountingDisk()
     with wal.Queue(path, fs=disk) as queue:

@@ -324,6 +324,7 @@ def test_any_thread_can_close_it(path: Path) -> None:
         assert open_descriptors() == before
 
 
+@pytest.mark.slow(everywhere=True)
 def test_closing_at_any_moment_ends_the_iteration(path: Path) -> None:
     """Before any system call of the iterating thread."""
     with create(path) as log:
@@ -407,6 +408,7 @@ def test_a_look_costs_the_same_however_long_the_log_is(path: Path) -> None:
                 assert "listdir" not in fs.trace
 
 
+@pytest.mark.slow(everywhere=True)
 def test_it_sleeps_while_nothing_changes(path: Path) -> None:
     watched = watch.Watch(path.parent)
     notified = watched.is_notified

@@ -149,6 +149,7 @@ def test_a_snapshot_that_is_not_in_the_log_is_an_error(path: Path) -> None:
 
 # Reported in https://github.com/etcd-io/etcd/issues/22442: Replaced entries came back after a snapshot.
 @REPLACES_COMMITTED
+@pytest.mark.slow(everywhere=True)
 def test_replaced_entries_do_not_come_back_at_any_snapshot(path: Path) -> None:
     """Go returns the replaced entry 5 if it opens such a log at snapshot 4."""
     model: list[Entry] = numbered(1, 9)

@@ -61,6 +61,7 @@ def failing():
         (503, "SlowDown", wal.StoreUnavailableError),
     ],
 )
+@pytest.mark.slow(everywhere=True)
 def test_every_request_classifies_an_error_and_gives_its_reason(failing, status, code, error):
     series = failing(status, code)
     for request in (

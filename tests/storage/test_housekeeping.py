@@ -43,6 +43,7 @@ def stored_bytes(location):
 
 @pytest.mark.parametrize("method", ["release", "truncate_before", "reset"])
 @pytest.mark.parametrize("index", [pytest.param(0, marks=pytest.mark.slow), 1])
+@pytest.mark.slow(everywhere=True)
 def test_outdated_hard_states_are_freed(location, method, index):
     sizes = []
     for turn in range(4):

@@ -70,6 +70,7 @@ DROPS = {
 
 @pytest.mark.parametrize("has_caught_up", [False, True])
 @pytest.mark.parametrize("drop", DROPS)
+@pytest.mark.slow(everywhere=True)
 def test_whatever_drops_entries_reaches_every_running_follower(backend, packed, drop, has_caught_up):
     with open_storage(backend, replace=True) as log, ExitStack() as stack:
         log.save(CommitState(1), [Put(NEXT, "old")] * 5)

@@ -131,6 +131,7 @@ def test_a_failed_write_that_the_application_ignores_saves_nothing(path):
         assert not list(path.glob("*.snap*"))
 
 
+@pytest.mark.slow(everywhere=True)
 def test_whichever_call_fails_the_snapshot_is_whole_or_absent(tmp_path):
     for number in count(1):
         path, fs, is_saved = tmp_path / str(number), Disk(), False

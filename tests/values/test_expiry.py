@@ -26,6 +26,7 @@ def wait(monkeypatch):
 
 @pytest.mark.parametrize("step", [0.3, 1.1, 5, 7.9, 90])
 @pytest.mark.parametrize("reopens", [False, True])
+@pytest.mark.slow(everywhere=True)
 def test_values_expire_within_an_eighth_of_the_limit_and_never_early(backend, wait, step, reopens):
     log = wal.open(backend(), keep=WEEK)
     for number in range(1, int(12 / step) + 4):

@@ -12,6 +12,7 @@ from support.tasks import run
 
 
 @pytest.mark.parametrize("trimmed", [0, 4])
+@pytest.mark.slow(everywhere=True)
 def test_slices_agree_with_a_list(backend, trimmed):
     with wal.open(backend(), codec=wal.JSON(int)) as log:
         assert log[:] == log[-10:] == log[1:] == log[::-1] == []

@@ -75,6 +75,7 @@ def test_a_list_with_indexes_out_of_range_is_rejected(path, first):
 
 
 @PLACES
+@pytest.mark.slow(everywhere=True)
 def test_one_bad_value_rejects_all(tmp_path, place):
     codec = wal.JSON(Put)
     with wal.open(tmp_path / "log", codec=codec, fs=UNSYNCED) as log, wal.Queue(tmp_path / "q", codec) as queue:

@@ -206,6 +206,7 @@ def test_the_loss_is_reported_until_it_is_accepted(memory, clock, kind, change, 
 
 
 @pytest.mark.parametrize(("kind", "change", "sequel"), list(cases(UNSYNCED_KINDS)))
+@pytest.mark.slow(everywhere=True)
 def test_later_unsynced_saves_do_not_hide_the_loss_of_synced_ones(memory, clock, kind, change, sequel):
     old = begin(kind, memory)
     with kind.open(memory, sync=False) as log:  # closing syncs

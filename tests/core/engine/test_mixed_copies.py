@@ -92,6 +92,7 @@ def test_a_backup_over_its_purged_log_is_refused(memory, kind, tool):
 
 @every_kind
 @pytest.mark.parametrize("tool", [copy_log, restore])
+@pytest.mark.slow(everywhere=True)
 def test_daily_backups_by_the_library_can_share_a_directory_too(memory, kind, tool):
     for name in "monday", "tuesday":
         day(kind, memory / "log", 5)

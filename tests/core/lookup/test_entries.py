@@ -68,6 +68,7 @@ def source(request: pytest.FixtureRequest, path: Path) -> Iterator[WALReader[Any
         yield WALReader(path)
 
 
+@pytest.mark.slow(everywhere=True)
 def test_every_entry_and_every_range_is_found(source: WALReader[Any] | wal.WAL[Any]) -> None:
     numbers = random.Random(1)
     assert (source.first_index, source.last_index) == (1, LAST)

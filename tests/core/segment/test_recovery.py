@@ -20,6 +20,7 @@ pytestmark = BOTH_FORMATS
 
 
 # Reported in https://github.com/etcd-io/etcd/issues/6271: Remnants of a torn write reappeared after shorter records.
+@pytest.mark.slow(everywhere=True)
 def test_a_torn_save_is_truncated_and_the_log_continues(memory: Path) -> None:
     path = memory / "log"
     with wal.WAL.create(path, fs=UNSYNCED) as log:
