@@ -18,7 +18,7 @@ from ..options import Settings
 from ..records import CommitState, Entry, HardState, RecordCodec, RecordRegistry, Snapshot, SnapshotMarker
 from ..records.registry import has_committed, missing_key, resolve_registry
 from ..segment.entries import batch_records, encode_batches, encode_one_plain, encode_plain
-from ..segment.format import Payload, Records, RecordType, flatten
+from ..segment.format import Payload, Records, RecordType
 from ..state import MAX_INDEX
 from .lines import Lines, MarshalledEntries
 from .numbering import NEXT, copy_with, is_next, mixed_indexes, numbered, warn_if_leaked
@@ -179,8 +179,11 @@ class Marshaller:
         """Return the entries of a save as recovery will."""
         unmarshal = self.registry.entry_codec.unmarshal
         entries: list[Any] = []
-        for type, data in flatten(save.records):
-            entries += map(unmarshal, [data] if type == _ENTRY else batch_records(data))
+        for type, data in save.records:
+            if isinstance(data, list):
+                entries += map(unmarshal, data)
+            else:
+                entries += map(unmarshal, [data] if type == _ENTRY else batch_records(data))
         return entries
 
     # ---------------------------------------------------------------------------------------- single records
