@@ -114,8 +114,6 @@ def test_a_snapshot_of_events_that_a_forced_repair_has_cut_is_never_uploaded(mem
     (segment,) = segments(path)
     segment.write_bytes(segment.read_bytes().replace(b"X   ", b"Y   "))
     wal.repair(path, force=True)
-    (aside,) = path.glob("*.snap.broken")
-    aside.rename(aside.with_suffix(""))  # where the repair of 0.6 left it
     with wal.Replicator(path, store) as replicator:
         replicator.sync()
         (snapshot,) = path.glob("*.snap")

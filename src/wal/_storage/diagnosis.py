@@ -6,13 +6,10 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from .._core.engine.directory import SegmentName, exists, list_segments
+from .._core.engine.directory import SegmentName, exists
 from .._core.engine.findings import DamagedSnapshotError, Use, find_closed_end, raise_fatal, segments_after
-from .._core.engine.kinds import is_shared, value_before
 from .._core.engine.repair import RepairReport, repair_end
 from .._core.engine.saves import SaveReader
-from .._core.segment.batch import read_header
-from .._core.segment.format import RecordType
 from .._core.snapshots import Snapshotter
 from .._deprecation import legacy
 from .._disk.files import OPERATING_SYSTEM, FileSystem, sync_directory
@@ -81,8 +78,8 @@ def repair(
     Args:
         path: The directory of the log, which must not be open for writing.
         force: Also truncate at other damage in the last segment, and accept that saves or jobs are lost. This can
-            remove acknowledged saves, which then exist only in the copy. Snapshot files that would keep the log
-            from opening get the suffix ``.broken``: all if no segment is left, and those after a machine's last event.
+            remove acknowledged saves, which then exist only in the copy. If no segment is left, the snapshot files get
+            the suffix ``.broken``, so that a new log can start.
         dry_run: Only report what would be done. This takes no lock and changes nothing.
         fs: The file system.
 
@@ -96,26 +93,11 @@ def repair(
     if exists(segments, fs=fs):
         raise_fatal([LogStart.read(segments, fs).find_loss(snapshots)], use)
     report = repair_end(fs, segments, use, dry_run=flag("dry_run", dry_run, default=False))
-    if not dry_run:
-        for index in _find_orphans(fs, segments, snapshots.indexes(), use):
+    if not dry_run and not exists(segments, fs=fs):
+        for index in snapshots.indexes():
             fs.rename(file := snapshots.path / f"{index:016x}.snap", file.with_suffix(".snap.broken"))
             sync_directory(fs, snapshots.path)
     return report
-
-
-def _find_orphans(fs: FileSystem, path: Path, snapshots: list[int], use: Use) -> list[int]:
-    """Return the snapshots of what a repaired log has lost. A ``WAL`` ignores those whose marker is gone."""
-    names = list_segments(fs, path, missing_ok=True)
-    if not names:
-        return snapshots
-    if use is not Use.FORCE or not snapshots or not is_shared(path, fs=fs):
-        return []
-    last = value_before(fs, path, names[-1])
-    for block in SaveReader(fs, path, names[-1:]).blocks():
-        if block.types[-1] == RecordType.ENTRY:
-            first, _, count = read_header(block.data[-1])
-            last = first + count - 1
-    return [index for index in snapshots if index > last]
 
 
 def check_quickly(fs: FileSystem, path: Path) -> None:

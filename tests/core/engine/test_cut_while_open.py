@@ -181,6 +181,9 @@ def check_reported(kind, path, change):
         with pytest.raises(wal.CorruptionError), kind.open(path) as log:
             kind.count(log)
     wal.repair(path, force=True)
+    if kind is KINDS["machine"]:  # it refuses a snapshot of the lost events
+        for snapshot in path.glob("*.snap"):
+            snapshot.unlink()
     with kind.open(path) as log:
         assert kind.count(log) == (0 if change in ("cut to zero", "deleted") else KEPT)
         save(kind, log, 1)
@@ -319,15 +322,16 @@ def test_a_tail_of_0_6_is_not_taken_for_more_than_it_says(flags, synced_end):
         assert decode_tail(bytes(writer.data[:292]) + rest).synced_end == synced_end
 
 
-def test_a_forced_repair_keeps_the_snapshot_of_lost_events_aside_and_the_earlier_one_in_use(memory):
+def test_after_a_forced_repair_a_machine_refuses_the_snapshot_of_lost_events(memory):
     with (kind := KINDS["machine"]).open(memory) as machine:
         for _ in range(2):
             save(kind, machine, KEPT)
             machine.snapshot()
         os.truncate(segments(memory)[-1], list(wal.salvage(memory))[-1].offset)
-    older, newer = sorted(memory.glob("*.snap"))
-    data = newer.read_bytes()
     wal.repair(memory, force=True)
-    assert (list(memory.glob("*.snap")), newer.with_suffix(".snap.broken").read_bytes()) == ([older], data)
+    with pytest.raises(wal.CorruptionError, match="move that snapshot"):
+        kind.open(memory)
+    _, newer = sorted(memory.glob("*.snap"))
+    newer.unlink()
     with kind.open(memory) as machine:
         assert machine.state == COUNT - 1
