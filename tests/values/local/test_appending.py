@@ -17,6 +17,7 @@ from support.damage import overwrite
 from support.frames import frames
 from support.logs import comes_to_its_end, files_in, segments
 from support.value_logs import small, values
+from support.waiting import wait_until
 from wal._core.engine import locks, observer
 from wal._core.engine.tail import published
 from wal._disk.files import OPERATING_SYSTEM, OperatingSystem, open_directory
@@ -69,7 +70,17 @@ def test_many_threads_append(path: Path) -> None:
         def committed(self, commit: wal.Commit) -> None:
             syncs.append(commit.records)
 
-    with wal.open(path, observer=Syncs()) as log:
+    class SlowFirstSync(OperatingSystem):
+        is_armed = False
+
+        def fdatasync(self, fd: int) -> None:
+            if self.is_armed:  # in memory, a sync can end before any other thread has run
+                self.is_armed = False
+                wait_until(lambda: len(log._commits._queue) > 2)
+            super().fdatasync(fd)
+
+    with wal.open(path, observer=Syncs(), fs=(fs := SlowFirstSync())) as log:
+        fs.is_armed = True
 
         def append(thread: int) -> None:
             for number in range(20):
