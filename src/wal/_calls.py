@@ -21,9 +21,10 @@ import os
 import signal
 import sys
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from inspect import getargvalues
 from itertools import pairwise
-from threading import get_ident, main_thread
+from threading import get_ident, local, main_thread
 from traceback import walk_stack, walk_tb
 from types import CodeType, FrameType
 from typing import Any, TypeVar
@@ -94,6 +95,33 @@ def raise_interrupt(error: BaseException) -> None:
         raise interrupt
 
 
+class _Postponed(local):
+    """The closes that were requested while this thread is in ``close_afterwards``."""
+
+    closes: list[Callable[[], None]] | None = None
+
+
+_postponed = _Postponed()
+
+
+def close_afterwards(call: Callable[..., _T], *arguments: Any) -> _T:
+    """
+    Make a call that takes a process-wide lock. If a signal handler closes any log meanwhile, do that afterwards.
+
+    ``close`` waits for the threads that are writing, and they may be waiting for that lock.
+    """
+    if _postponed.closes is not None:  # the handler's own call
+        return call(*arguments)
+    closes: list[Callable[[], None]] = []
+    _postponed.closes = closes
+    try:
+        return call(*arguments)
+    finally:
+        _postponed.closes = None
+        for close in closes:
+            close()
+
+
 class Calls:
     """The calls of one object, and its ``close``. ``name`` is the path or the URL of the log, for messages."""
 
@@ -138,7 +166,10 @@ class Calls:
         if get_ident() in self._in_call:
             self._in_call[get_ident()] = close
         elif forks.current_process() == self._process and not (sys.is_finalizing() and self._is_busy()):
-            self.call(close)
+            if _postponed.closes is None:
+                self.call(close)
+            else:
+                _postponed.closes.append(partial(self._close_late, close))
 
     def _is_busy(self) -> bool:
         """Return whether another thread may hold something that ``close`` needs."""

@@ -35,8 +35,8 @@ class Connections:
     """
     Connections to a server: objects of a client library that have a ``close`` method.
 
-    Requests never wait for each other. So a signal handler that has interrupted one can close the log. A forked child
-    gets connections of its own.
+    A request never waits for a connection. So a signal handler that has interrupted one can close the log. A forked
+    child gets connections of its own.
     """
 
     def __init__(self, connect: Callable[[], Any]) -> None:

@@ -121,6 +121,7 @@ def test_a_forked_child_cannot_use_the_log() -> None:
 
 @pytest.mark.slow(everywhere=True)
 @pytest.mark.posix("setitimer")
+@pytest.mark.timeout(method="thread")  # the default method needs the timer that this test replaces
 def test_a_signal_handler_can_close_a_log_that_is_being_read(open_store: Callable[[], Store]) -> None:
     """Although other threads are appending, and ``close`` waits for them."""
 

@@ -16,6 +16,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
+from ..._calls import close_afterwards
 from ..._core.segment.protobuf import read_varint, varint
 from ..._deprecation import LegacyFormatError
 from ..._disk.clock import monotonic
@@ -222,6 +223,9 @@ class EtcdStore(Store):
     def call(self, method: str, request: bytes) -> dict[int, list[Any]]:
         """Send one request to one member, and return its answer."""
         check_process("grpcio", self.name)
+        return close_afterwards(self._call_member, method, request)  # grpcio has a lock that all channels share
+
+    def _call_member(self, method: str, request: bytes) -> dict[int, list[Any]]:
         member = self._member
         try:
             with self._connections[member].use() as channel:
