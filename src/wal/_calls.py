@@ -21,10 +21,10 @@ import os
 import signal
 import sys
 from collections.abc import Callable, Iterable, Iterator
-from functools import partial
+from contextlib import suppress
 from inspect import getargvalues
 from itertools import pairwise
-from threading import get_ident, local, main_thread
+from threading import RLock, get_ident, main_thread
 from traceback import walk_stack, walk_tb
 from types import CodeType, FrameType
 from typing import Any, TypeVar
@@ -34,6 +34,14 @@ from ._errors import WALClosedError, WALError
 from ._logger import log_error
 
 _T = TypeVar("_T")
+
+client_locks: list[RLock] = []
+"""
+Process-wide locks that a client library takes in each request.
+
+A signal handler may have interrupted the holder of one. ``close`` waits for the threads that are writing, and they need
+that lock, so it is released meanwhile. Postponing ``close`` would not do: the handler may end the process next.
+"""
 
 
 def _signal_handlers() -> set[CodeType]:
@@ -95,33 +103,6 @@ def raise_interrupt(error: BaseException) -> None:
         raise interrupt
 
 
-class _Postponed(local):
-    """The closes that were requested while this thread is in ``close_afterwards``."""
-
-    closes: list[Callable[[], None]] | None = None
-
-
-_postponed = _Postponed()
-
-
-def close_afterwards(call: Callable[..., _T], *arguments: Any) -> _T:
-    """
-    Make a call that takes a process-wide lock. If a signal handler closes any log meanwhile, do that afterwards.
-
-    ``close`` waits for the threads that are writing, and they may be waiting for that lock.
-    """
-    if _postponed.closes is not None:  # the handler's own call
-        return call(*arguments)
-    closes: list[Callable[[], None]] = []
-    _postponed.closes = closes
-    try:
-        return call(*arguments)
-    finally:
-        _postponed.closes = None
-        for close in closes:
-            close()
-
-
 class Calls:
     """The calls of one object, and its ``close``. ``name`` is the path or the URL of the log, for messages."""
 
@@ -166,10 +147,20 @@ class Calls:
         if get_ident() in self._in_call:
             self._in_call[get_ident()] = close
         elif forks.current_process() == self._process and not (sys.is_finalizing() and self._is_busy()):
-            if _postponed.closes is None:
-                self.call(close)
-            else:
-                _postponed.closes.append(partial(self._close_late, close))
+            self._close_without_client_locks(close)
+
+    def _close_without_client_locks(self, close: Callable[[], None]) -> None:
+        released = []
+        try:
+            for lock in client_locks:
+                with suppress(RuntimeError):  # this thread does not hold it, or no longer does
+                    while True:
+                        lock.release()
+                        released.append(lock)
+            self.call(close)
+        finally:
+            for lock in released:
+                lock.acquire()
 
     def _is_busy(self) -> bool:
         """Return whether another thread may hold something that ``close`` needs."""

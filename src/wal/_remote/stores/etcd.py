@@ -16,7 +16,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from ..._calls import close_afterwards
+from ..._calls import client_locks
 from ..._core.segment.protobuf import read_varint, varint
 from ..._deprecation import LegacyFormatError
 from ..._disk.clock import monotonic
@@ -28,6 +28,11 @@ from ..store import Series, Store
 grpc: Any = None
 with suppress(ModuleNotFoundError):
     import grpc  # type: ignore[no-redef]
+
+with suppress(ImportError):  # the name is private, so another version may lack it
+    from grpc._observability import _plugin_lock
+
+    client_locks.append(_plugin_lock)  # it only guards grpcio's optional plugin for metrics
 
 MAX_REQUEST_BYTES = 3 << 19
 """etcd's default of ``--max-request-bytes``."""
@@ -223,9 +228,6 @@ class EtcdStore(Store):
     def call(self, method: str, request: bytes) -> dict[int, list[Any]]:
         """Send one request to one member, and return its answer."""
         check_process("grpcio", self.name)
-        return close_afterwards(self._call_member, method, request)  # grpcio has a lock that all channels share
-
-    def _call_member(self, method: str, request: bytes) -> dict[int, list[Any]]:
         member = self._member
         try:
             with self._connections[member].use() as channel:
