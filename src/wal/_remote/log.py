@@ -171,11 +171,29 @@ def _create_fence(
 
 
 def _check_conditional_writes(objects: LogObjects, fence: LogObject) -> None:
-    if objects.requests.create(fence.number, replace(fence, owner="nobody").encode())[0]:
-        raise StoreRefusedError(
-            f"{objects.name}: this store replaces existing objects, so a log would lose data. Use a store that supports"
-            " conditional writes"
-        )
+    """
+    Raise if the store lets a new fence be replaced.
+
+    A fence that is not the last object proves nothing. It may have got the number of a trimmed object, and a late or
+    repeated deletion may have freed that number again. Then the first object decides, since it is never deleted.
+    """
+    if not objects.requests.create(fence.number, replace(fence, owner="nobody").encode())[0]:
+        return
+    if objects.requests.numbers(fence.number + 1) and _protects_first_object(objects):
+        return
+    raise StoreRefusedError(
+        f"{objects.name}: this store replaces existing objects, so a log would lose data. Use a store that supports"
+        " conditional writes"
+    )
+
+
+def _protects_first_object(objects: LogObjects) -> bool:
+    """Return whether the store refuses to create it again. The bytes are the same, so replacing it does no harm."""
+    first = objects.requests.read(1)
+    if first is None:
+        return False
+    _, existing = objects.requests.create(1, first)
+    return existing is not None
 
 
 def _is_last(objects: LogObjects, fence: LogObject) -> bool:

@@ -85,8 +85,8 @@ class RepeatedRequests:
         Create an object. See ``Series.create`` for the arguments.
 
         Returns:
-            Whether it was created; and if not, the other object with this number, or ``None`` if there is none: that
-            was deleted meanwhile, or the object before is not the expected one.
+            Whether the object has these bytes now; and if the store declined, the object with this number, or ``None``
+            if there is none: that was deleted meanwhile, or the object before is not the expected one.
 
         Raises:
             StoreUnavailableError: Nobody knows whether it exists, or will.
