@@ -9,6 +9,7 @@ import pytest
 import wal
 from support.costs import measure
 from wal._disk.files import OPERATING_SYSTEM
+from wal._remote.stores.directory import DirectorySeries
 from wal.stores import DirectoryStore
 
 
@@ -70,6 +71,42 @@ def test_a_reader_finds_the_end_after_trims_and_takeovers(url):
                 if rng.random() < 0.5:
                     assert (reader.first_index, reader.last_index) == (log.first_index, log.last_index)
                     assert list(reader) == list(log)
+
+
+@pytest.mark.parametrize("misses", [1, 2, 5])
+def test_an_opener_whose_listings_miss_the_end_does_not_become_a_second_owner(url, memory, monkeypatch, misses):
+    """Its fence gets the number of a trimmed object. Then the owner replaces the last objects during each pass."""
+    monkeypatch.setattr("wal._remote.log.GIVE_WAY_S", 0)
+    passes, create, listdir = [], DirectorySeries.create, OPERATING_SYSTEM.listdir
+
+    def write_and_trim():
+        append(owner, 2)
+        owner.trim(owner.last_index)
+        os.utime(memory / "log", (0, owner.last_index))  # the clock may not have ticked
+
+    def late_create(series, *arguments):
+        monkeypatch.setattr(DirectorySeries, "create", create)
+        write_and_trim()
+        passes.extend(range(misses))
+        return create(series, *arguments)
+
+    def disturbed_listdir(path):
+        if path != memory / "log" or not passes:
+            return listdir(path)
+        passes.pop()
+        before = set(listdir(path))
+        write_and_trim()
+        return list(before.intersection(listdir(path)))
+
+    with wal.open(url) as owner:
+        monkeypatch.setattr(DirectorySeries, "_remove_temporary_files", lambda *_: None)  # only the opener lists
+        monkeypatch.setattr(DirectorySeries, "create", late_create)
+        monkeypatch.setattr(type(OPERATING_SYSTEM), "listdir", staticmethod(disturbed_listdir))
+        with wal.open(url) as log:
+            assert log.append(b"new") == owner.last_index + 1
+        assert not passes
+        with pytest.raises(wal.FencedError):
+            owner.append(b"old")
 
 
 def test_a_lost_object_is_not_taken_for_the_end(url, memory):

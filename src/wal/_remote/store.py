@@ -40,7 +40,12 @@ class Series(Protocol):
         """Return an object, or ``None`` if it does not exist."""
 
     def numbers(self, start: int = 1) -> Iterator[int]:
-        """Yield object numbers from ``start``, in order. Objects created or deleted meanwhile may be omitted."""
+        """
+        Yield object numbers from ``start``, in order.
+
+        Objects created or deleted meanwhile may be omitted. But an empty listing must mean that there was no such
+        object at some moment, since it tells an opener that it owns the log.
+        """
 
     def objects(self, start: int) -> Iterator[tuple[int, bytes]]:
         """Yield ``(number, data)`` from ``start``, in order. Override this to save a round trip per object."""

@@ -36,6 +36,8 @@ from ..store import ProbedSeries, Store
 
 DIGITS = 20
 
+MAX_PASSES = 20
+"""How often a listing reads a directory that keeps changing. Without a limit, an opener would wait out a long trim."""
 
 _REFUSALS = {
     errno.EACCES,
@@ -130,15 +132,22 @@ class DirectorySeries(ProbedSeries):
         return File(OPERATING_SYSTEM, self._file(number), READ)
 
     def numbers(self, start: int = 1) -> Iterator[int]:
-        names: set[str] = set()
+        """
+        Directories are unordered, so one pass can miss both a deleted object and the successor that replaced it.
+
+        So a pass is repeated if the directory changed meanwhile: once, and then for as long as nothing is found. An
+        empty listing tells an opener that it owns the log.
+        """
+        found: set[int] = set()
         with _translated_errors(self._path), suppress(FileNotFoundError):  # only `create` creates the directory
-            modified = status(self._path).st_mtime_ns
-            names.update(OPERATING_SYSTEM.listdir(self._path))
-            # Directories are unordered, so one pass can miss both a deleted object and the successor that replaced it.
-            if status(self._path).st_mtime_ns != modified:
-                names.update(OPERATING_SYSTEM.listdir(self._path))
-        numbers = (int(name) for name in names if len(name) == DIGITS and name.isdecimal())
-        return iter(sorted(number for number in numbers if number >= start))
+            for repeats in range(MAX_PASSES):
+                modified = status(self._path).st_mtime_ns
+                names = OPERATING_SYSTEM.listdir(self._path)
+                numbers = (int(name) for name in names if len(name) == DIGITS and name.isdecimal())
+                found.update(number for number in numbers if number >= start)
+                if (repeats and found) or status(self._path).st_mtime_ns == modified:
+                    break
+        return iter(sorted(found))
 
     def check_vacant(self) -> None:
         """Raise if the store holds a log in another format."""
