@@ -68,7 +68,8 @@ class CountingStore(MemoryStore):
         return CountingSeries(super().series(name), self.requests)
 
 
-def test_a_job_takes_three_saves_and_waiting_takes_no_request() -> None:
+def test_a_job_takes_three_saves_and_waiting_takes_no_request(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(remote_log, "monotonic", lambda: 0.0)  # or a slow test would check for other owners
     store = CountingStore()
     with wal.Queue(store) as queue:
         assert is_empty(queue)
