@@ -9,7 +9,7 @@ import pytest
 import wal
 from support.costs import measure
 from wal._disk.files import OPERATING_SYSTEM
-from wal._remote.stores.directory import DirectorySeries
+from wal._remote.stores.directory import MAX_PASSES, DirectorySeries
 from wal.stores import DirectoryStore
 
 
@@ -73,7 +73,7 @@ def test_a_reader_finds_the_end_after_trims_and_takeovers(url):
                     assert list(reader) == list(log)
 
 
-@pytest.mark.parametrize("misses", [1, 2, 5])
+@pytest.mark.parametrize("misses", [1, 2, MAX_PASSES + 2])
 def test_an_opener_whose_listings_miss_the_end_does_not_become_a_second_owner(url, memory, monkeypatch, misses):
     """Its fence gets the number of a trimmed object. Then the owner replaces the last objects during each pass."""
     monkeypatch.setattr("wal._remote.log.GIVE_WAY_S", 0)
@@ -107,6 +107,22 @@ def test_an_opener_whose_listings_miss_the_end_does_not_become_a_second_owner(ur
         assert not passes
         with pytest.raises(wal.FencedError):
             owner.append(b"old")
+
+
+def test_an_empty_listing_does_not_wait_for_the_end_of_a_long_trim(memory, monkeypatch):
+    series, numbers = DirectoryStore(memory).series("log"), range(1, 11)
+    for number in numbers:
+        series.create(number, b"object")
+
+    def trimming_listdir(path, listdir=OPERATING_SYSTEM.listdir):
+        oldest, *others = sorted(listdir(path))
+        (path / oldest).unlink()
+        os.utime(path, (0, int(oldest)))  # the clock may not have ticked
+        return others
+
+    monkeypatch.setattr(type(OPERATING_SYSTEM), "listdir", staticmethod(trimming_listdir))
+    assert list(series.numbers(11)) == []
+    assert [number for number in numbers if not series.has(number)] == [1, 2, 3]
 
 
 def test_a_lost_object_is_not_taken_for_the_end(url, memory):

@@ -37,7 +37,7 @@ from ..store import ProbedSeries, Store
 DIGITS = 20
 
 MAX_PASSES = 20
-"""How often a listing reads a directory that keeps changing. Without a limit, an opener would wait out a long trim."""
+"""How often a listing rereads a directory that keeps changing, before it fails like an unanswered request."""
 
 _REFUSALS = {
     errno.EACCES,
@@ -135,19 +135,32 @@ class DirectorySeries(ProbedSeries):
         """
         Directories are unordered, so one pass can miss both a deleted object and the successor that replaced it.
 
-        So a pass is repeated if the directory changed meanwhile: once, and then for as long as nothing is found. An
-        empty listing tells an opener that it owns the log.
+        So a pass is repeated if the directory changed meanwhile. An empty listing tells an opener that it owns the log,
+        so it needs more evidence: an undisturbed pass, or a trim that is still below ``start``. Objects are deleted in
+        ascending order, so such a trim has hidden nothing from the first pass.
         """
-        found: set[int] = set()
+        found, is_undisturbed = self._list_once()
+        previous: set[int] = set()  # never the first pass, during which the trim may have gone beyond `start`
+        for _ in range(MAX_PASSES):
+            if is_undisturbed:
+                break
+            listed, is_undisturbed = self._list_once()
+            found |= listed
+            if any(number >= start for number in found) or previous - listed:
+                break
+            previous = listed
+        else:
+            raise StoreUnavailableError(f"{self._path}: the directory changed during each attempt to list it")
+        return iter(sorted(number for number in found if number >= start))
+
+    def _list_once(self) -> tuple[set[int], bool]:
+        """Return the numbers that one pass finds, and whether the directory stayed unchanged meanwhile."""
         with _translated_errors(self._path), suppress(FileNotFoundError):  # only `create` creates the directory
-            for repeats in range(MAX_PASSES):
-                modified = status(self._path).st_mtime_ns
-                names = OPERATING_SYSTEM.listdir(self._path)
-                numbers = (int(name) for name in names if len(name) == DIGITS and name.isdecimal())
-                found.update(number for number in numbers if number >= start)
-                if (repeats and found) or status(self._path).st_mtime_ns == modified:
-                    break
-        return iter(sorted(found))
+            modified = status(self._path).st_mtime_ns
+            names = OPERATING_SYSTEM.listdir(self._path)
+            is_undisturbed = status(self._path).st_mtime_ns == modified
+            return {int(name) for name in names if len(name) == DIGITS and name.isdecimal()}, is_undisturbed
+        return set(), True
 
     def check_vacant(self) -> None:
         """Raise if the store holds a log in another format."""
