@@ -37,7 +37,7 @@ from ..store import ProbedSeries, Store
 DIGITS = 20
 
 MAX_PASSES = 20
-"""How often a listing rereads a directory that keeps changing, before it fails like an unanswered request."""
+"""How often a listing reads a directory that keeps changing, before it fails like an unanswered request."""
 
 _REFUSALS = {
     errno.EACCES,
@@ -139,19 +139,17 @@ class DirectorySeries(ProbedSeries):
         so it needs more evidence: an undisturbed pass, or a trim that is still below ``start``. Objects are deleted in
         ascending order, so such a trim has hidden nothing from the first pass.
         """
-        found, is_undisturbed = self._list_once()
-        previous: set[int] = set()  # never the first pass, during which the trim may have gone beyond `start`
-        for _ in range(MAX_PASSES):
-            if is_undisturbed:
-                break
+        found: set[int] = set()
+        previous: set[int] = set()
+        for attempt in range(1, MAX_PASSES + 1):
             listed, is_undisturbed = self._list_once()
-            found |= listed
-            if any(number >= start for number in found) or previous - listed:
-                break
+            found.update(number for number in listed if number >= start)
+            # Only an object that outlived the first pass shows where the trim was during that pass.
+            is_trim_below_start = attempt > 2 and bool(previous - listed)
+            if is_undisturbed or (attempt > 1 and found) or is_trim_below_start:
+                return iter(sorted(found))
             previous = listed
-        else:
-            raise StoreUnavailableError(f"{self._path}: the directory changed during each attempt to list it")
-        return iter(sorted(number for number in found if number >= start))
+        raise StoreUnavailableError(f"{self._path}: the directory changed during each attempt to list it")
 
     def _list_once(self) -> tuple[set[int], bool]:
         """Return the numbers that one pass finds, and whether the directory stayed unchanged meanwhile."""
