@@ -4,7 +4,7 @@ import signal
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import nullcontext
+from contextlib import closing, nullcontext
 
 import pytest
 
@@ -42,13 +42,16 @@ def test_close_completes_the_save_of_another_thread_before_it_returns(etcd, monk
         if exits:
             sys.exit()
 
+    name = f"signalled-{kind}-{exits}"
     before = signal.signal(signal.SIGTERM, handler)
     try:
-        with open_log(etcd.store(f"signalled-{kind}-{exits}")) as log, ThreadPoolExecutor(1) as pool:
+        with open_log(etcd.store(name)) as log, ThreadPoolExecutor(1) as pool:
             monkeypatch.setattr(EtcdStore, "_send", send_or_fail)
             with pytest.raises(SystemExit) if exits else nullcontext(), lock, lock:  # it is reentrant
                 writing = pool.submit(write, log)
                 assert is_waiting.wait(HANG)
                 signal.raise_signal(signal.SIGTERM)
+                with closing(etcd.store(name)) as store:
+                    assert store.series("log").read(1)  # the interrupted thread can still make requests
     finally:
         signal.signal(signal.SIGTERM, before)
