@@ -14,6 +14,7 @@ from types import ModuleType
 from typing import Any
 
 _MOVED = {
+    "wal._core.recovery.stretches": "wal._core.recovery.unindexed",
     "wal._engine": "wal._core.engine",
     "wal._engine.calls": "wal._calls",
     "wal._engine.expiry": "wal._values.expiry",

@@ -160,7 +160,7 @@ BUGS: dict[str, tuple[Proof, object, str, Any]] = {
     "the directory is not synced": (crashes, LogDirectory, "sync", nothing),
     "a new segment and a full one are not synced": (crashes, SimulatedDisk, "fsync", sync_only_directories),
     "what is read at opening is not made durable": (crashes, opening, "rewrite_unsynced", nothing),
-    "a torn write is not truncated": (torn_write, opening, "truncate_tail", nothing),
+    "a torn write is not truncated": (torn_write, opening, "truncate_torn_write", nothing),
     "nothing is kept of a torn write": (crashes, repair, "_back_up", empty_backup),
     "a purge removes the newest segment first": (crashes, purge, "remove_segments", purge_newest_first),
     "a purge does not sync": (crashes, removal, "sync_directory", nothing),

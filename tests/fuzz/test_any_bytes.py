@@ -70,7 +70,9 @@ def logs(draw: st.DrawFn) -> Files:
     crc, first_index = 0, 0
     for sequence in range(draw(st.integers(1, 3))):
         head = draw(heads if draw(st.integers(0, 9)) == 0 else st.just(frames.FIRST_HEAD if not sequence else HEAD))
-        data = frames.segment([head] if head else [], *draw(groups), crc=crc, marked=draw(st.integers(0, 3)) > 0)
+        data = frames.segment(
+            [head] if head else [], *draw(groups), crc=crc, has_save_marks=draw(st.integers(0, 3)) > 0
+        )
         if data:
             crc = last_crc(data)
         for offset, other in draw(damage):

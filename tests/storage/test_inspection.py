@@ -288,7 +288,7 @@ def test_an_unknown_record_costs_itself_and_the_next_one(path: Path) -> None:
     (segment,) = segments(path)
     last = frames.frames(segment)[-1]
     saves = [[(9, b"from the future")], [(frames.ENTRY, b"tells the CRC")], [(frames.ENTRY, b"after")]]
-    after = frames.segment(saves, crc=last.crc, marked=False)
+    after = frames.segment(saves, crc=last.crc, has_save_marks=False)
     overwrite(segment, last.end, after)
     found, gaps = salvage(path)
     assert [gap.offset for gap in gaps] == [last.end]

@@ -64,7 +64,7 @@ def frames(segment: Path | bytes) -> list[Frame]:
     return found
 
 
-def segment(*groups: Sequence[Save], crc: int = 0, marked: bool = True) -> bytes:
+def segment(*groups: Sequence[Save], crc: int = 0, has_save_marks: bool = True) -> bytes:
     """Return a segment with these groups of saves, without reserved space."""
     encoded = b""
     for saves in groups:
@@ -72,7 +72,7 @@ def segment(*groups: Sequence[Save], crc: int = 0, marked: bool = True) -> bytes
         for save in saves:
             for left, (type, data) in zip(reversed(range(len(save))), save, strict=True):
                 crc = extend(crc, data)
-                encoded += frame(type, data, crc, *((synced_before, not left) if marked else (None, None)))
+                encoded += frame(type, data, crc, *((synced_before, not left) if has_save_marks else (None, None)))
                 synced_before = False
     return encoded
 

@@ -64,7 +64,7 @@ def forge(path: Path, *logs: frames.Save, metadata: tuple[bytes, ...] = (), firs
         head = [(frames.CRC, b""), (frames.METADATA, metadata[number] if metadata else b"node")]
         if not number:
             head.append((frames.SNAPSHOT, b""))
-        data = frames.segment([[record] for record in [*head, *records]], crc=crc, marked=False)
+        data = frames.segment([[record] for record in [*head, *records]], crc=crc, has_save_marks=False)
         (path / f"{number:016x}-{first_index if number else 0:016x}.wal").write_bytes(data)
         crc = frames.frames(data)[-1].crc
     return segments(path)

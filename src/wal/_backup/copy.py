@@ -93,7 +93,7 @@ def _copy_image(capture: Capture, image: Image, target: Path, copied: set[str], 
     with File(_FS, target / image.end.segment, READ_WRITE) as file:
         last = Decoder(file.read, image.end.size, Position(image.end.last, None))
         next(last.blocks())
-        Encoder(file, image.end.size, image.end.crc, marked=last.marked).write_footer()
+        Encoder(file, image.end.size, image.end.crc, has_save_marks=last.has_save_marks).write_footer()
 
 
 def copy_snapshots(source: Path, target: Path, suffixes: str | tuple[str, ...] = (".snap", ".snap.db")) -> None:

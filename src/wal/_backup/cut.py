@@ -87,12 +87,12 @@ class Cut:
         self._directory, self._source, self._limit = directory, source, limit
         self.metadata = b""
         self.indexes = RecordIndexes(limit.registry if limit.index is not None else None)
-        self.segment, self.end, self._marked = "", Position(0, 0), True
+        self.segment, self.end, self._has_save_marks = "", Position(0, 0), True
         self.rest: list[Payload] = []
         self._is_late_at_end = self._has_read = self._has_passed = self._is_skipped = False
         self._last_index, self._time = 0, 0.0
         self._last_entry: Frame | None = None  # decoded only on demand; then ``_last_index`` is that of later markers
-        self._within = self.segment, self.end, self._marked  # the last place that is within the limit
+        self._within = self.segment, self.end, self._has_save_marks  # the last place that is within the limit
         self.markers: dict[int | None, tuple[str, int]] = {}
 
     @property
@@ -131,11 +131,11 @@ class Cut:
             crc = decoder.end.crc
         else:
             if crc is not None and self._is_at_index and not self._is_late_at_end:
-                self.segment, self.end, self._marked = name, decoder.end, decoder.marked
+                self.segment, self.end, self._has_save_marks = name, decoder.end, decoder.has_save_marks
         if (index := self._limit.index) is not None and not self.segment and self._has_read:
             if not self._has_passed:
                 raise UnavailableError(index, f"{self._source}: the replica ends with index {self._last_index}")
-            self.segment, self.end, self._marked = self._within
+            self.segment, self.end, self._has_save_marks = self._within
             self._is_skipped = True
         self.markers = {index: at for index, at in self.markers.items() if at <= (self.segment, self.end.offset)}
 
@@ -181,14 +181,14 @@ class Cut:
             elif (rest := self._take_save(name, save)) is not None:
                 self._has_passed = True
                 if rest and not is_head and self._is_at_index:
-                    self.segment, self.end, self._marked, self.rest = name, before, decoder.marked, rest
+                    self.segment, self.end, self._has_save_marks, self.rest = name, before, decoder.has_save_marks, rest
                 return True
             else:
                 self._has_read = True
                 if not (is_head and self._is_late_at_end):  # a head has no time of its own
-                    self._within = name, decoder.end, decoder.marked
+                    self._within = name, decoder.end, decoder.has_save_marks
                     if self._is_at_index:
-                        self.segment, self.end, self._marked = self._within
+                        self.segment, self.end, self._has_save_marks = self._within
                         self._is_late_at_end = False
             before = decoder.end
         return is_late_here and self.segment != name
@@ -200,7 +200,7 @@ class Cut:
                 _FS.unlink(self._directory / name)
         with File(_FS, self._directory / self.segment, READ_WRITE) as file:
             _FS.truncate(file.fd, self.end.offset)
-            encoder = Encoder(file, self.end.offset, self.end.crc or 0, marked=self._marked)
+            encoder = Encoder(file, self.end.offset, self.end.crc or 0, has_save_marks=self._has_save_marks)
             encoder.write([self.rest])
             encoder.write_footer()
 

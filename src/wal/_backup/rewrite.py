@@ -31,7 +31,7 @@ def rewrite_section(survey: Survey, section: Section, target: Path, meter: Segme
             if not span.start:  # a span whose head is lost continues the previous segment
                 segments.start(SegmentName.parse(span.path.name))
             for save in span.saves():
-                segments.marked = save[0].mark is not UNMARKED
+                segments.has_save_marks = save[0].mark is not UNMARKED
                 segments.write([(frame.type, frame.data) for frame in save])
                 meter.advance(span.path, save[-1].end)
         segments.finish()
@@ -57,7 +57,7 @@ def _start_log(segments: _Segments, survey: Survey, section: Section) -> None:
     if before:
         segments.state = survey.markers[section.base][1] if section.base else section.state
     if section.spans:
-        segments.marked = next(section.spans[0].saves())[0].mark is not UNMARKED
+        segments.has_save_marks = next(section.spans[0].saves())[0].mark is not UNMARKED
     is_truncated = section.marker is not None and not section.may_rewind
     if before and before in survey.markers and is_truncated and segments.state is None:
         # Without a hard state, a marker does not restart the log, so a truncation could not end at its index.
@@ -78,7 +78,7 @@ class _Segments:
         self._file: File | None = None
         self._sequence = self.size = self._crc = 0
         self._is_truncated = False
-        self.marked = True
+        self.has_save_marks = True
         self.state: bytes | None = None
 
     def start(self, name: SegmentName) -> None:
@@ -111,14 +111,14 @@ class _Segments:
                 self.write_head(SegmentName(1, last + 1 if first <= last else last), *save)
                 return
         assert self._file
-        data, self._crc = encode([save], self._crc, synced=True, marked=self.marked)
+        data, self._crc = encode([save], self._crc, synced=True, has_save_marks=self.has_save_marks)
         self._file.write(data, self.size)
         self.size += len(data)
 
     def finish(self) -> None:
         assert self._file
         _FS.fsync(self._file.fd)
-        Encoder(self._file, self.size, self._crc, marked=self.marked).write_footer()
+        Encoder(self._file, self.size, self._crc, has_save_marks=self.has_save_marks).write_footer()
 
     def close(self) -> None:
         if self._file:

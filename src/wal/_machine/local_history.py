@@ -24,8 +24,8 @@ from .._core.engine.saves import SaveReader, retry_if_purged
 from .._core.local import LocalBackend
 from .._core.lookup.entries import EntryReader, Writer
 from .._core.recovery.replay import Replay
-from .._core.recovery.rules import Rules
-from .._core.recovery.stretches import Stretches
+from .._core.recovery.rules import ReplayState
+from .._core.recovery.unindexed import UnindexedRanges
 from .._core.segment.decoder import Position, find_frames
 from .._core.segment.format import ALIGNMENT
 from .._core.segment.index import CHECKPOINT_BYTES
@@ -146,7 +146,7 @@ class LocalHistory:
         """Return a scan that starts anywhere in the first of these segments, and so with any index."""
         adjacent = [name for number, name in enumerate(names) if name.sequence == names[0].sequence + number]
         reader = SaveReader(self._fs, self._path, adjacent, start=start)
-        return Replay(reader, Rules(self._registry, MAX_INDEX, names[0], 0))
+        return Replay(reader, ReplayState(self._registry, MAX_INDEX, names[0], 0))
 
     def _position_after(self, name: SegmentName, offset: int) -> Position | None:
         """Return the end of the first thing from an offset on that looks like a frame."""
@@ -188,8 +188,8 @@ class LocalHistory:
 
     def _reader_of(self, replay: Replay) -> EntryReader[Any]:
         """Return a reader that scans no further."""
-        place = replay.place
-        writer = Writer(limit=lambda: place, version=lambda: None, stretches=Stretches())
+        end = replay.position
+        writer = Writer(limit=lambda: end, version=lambda: None, unindexed=UnindexedRanges())
         return EntryReader(self._fs, self._path, registry=self._registry, writer=writer, replay=replay)
 
 

@@ -167,7 +167,7 @@ class Follower(BaseFollower, Generic[EntryT]):
             if not exists(self.path, fs=self._stream.reader.fs):
                 raise
             if not self._stream.reader.leave_removed_segment():
-                last = self._stream.rules.last_entry
+                last = self._stream.state.last_entry
                 reason = f"{self.path}: what follows entry {last} was purged before it was read"
                 raise CompactedError(last + 1, reason) from error
             self._reading = self._stream.read(self._news_from)
@@ -207,4 +207,4 @@ class Follower(BaseFollower, Generic[EntryT]):
             self._reading.close()
 
     def __repr__(self) -> str:
-        return f"<Follower of {str(self.path)!r} after entry {self._stream.rules.last_entry}>"
+        return f"<Follower of {str(self.path)!r} after entry {self._stream.state.last_entry}>"

@@ -66,11 +66,11 @@ class WALReader(Generic[EntryT, StateT]):
 
     def __iter__(self) -> Iterator[LogRecord]:
         self.tail = None
-        reader, rules = start_reading(self._fs, self.path, self._start, self._registry)
-        yield from RecordStream(reader, rules).read()
+        reader, state = start_reading(self._fs, self.path, self._start, self._registry)
+        yield from RecordStream(reader, state).read()
         tail = reader.check_end()
         if self._start is not None:
-            rules.find_start(self.path)
+            state.find_start(self.path)
         self.tail = tail
 
     def read_all(self) -> LogContents[EntryT, StateT]:
@@ -82,8 +82,8 @@ class WALReader(Generic[EntryT, StateT]):
         replay = Replay(*start_reading(self._fs, self.path, self._start, self._registry))
         entries = EntryList(after=self._start or 0)
         replay.scan_to_end(entries)
-        state, found, self.tail = replay.rules.state, entries.after(replay.find_start()), replay.tail
-        return LogContents(replay.rules.metadata or b"", state, found, replay.tail)
+        state, found, self.tail = replay.state.hard_state, entries.after(replay.find_start()), replay.torn_write
+        return LogContents(replay.state.metadata or b"", state, found, replay.torn_write)
 
     def follow(self, index: int | None = None, timeout_s: Duration | None = None) -> Follower[EntryT]:
         """

@@ -66,7 +66,9 @@ def recover(
             skipped.append(error)
     snapshotter.skipped = tuple(skipped)
     found = entries.after(replay.find_start()) if entries else []
-    recovered = Recovered(snapshot, replay.rules.metadata or b"", replay.rules.state, found, None, snapshotter.skipped)
+    recovered = Recovered(
+        snapshot, replay.state.metadata or b"", replay.state.hard_state, found, None, snapshotter.skipped
+    )
     return recovered._with_marker(markers[start] if snapshot else None), replay
 
 

@@ -22,7 +22,7 @@ from support.formats import BOTH_FORMATS, REPLACES_COMMITTED
 from support.logs import HANG, SMALL, Child, HeldDisk, comes_to_its_end, segments
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, SnapshotMarker, WALReader
-from wal._core.recovery.stretches import STRETCH_BYTES
+from wal._core.recovery.unindexed import RANGE_BYTES
 from wal._core.segment.index import CHECKPOINT_BYTES
 from wal._disk.files import OperatingSystem
 
@@ -335,8 +335,8 @@ def test_a_writer_that_caches_and_skips_finds_what_a_full_read_does(path, monkey
     for module in "wal._core.recovery.index", "wal._core.recovery.replay":
         monkeypatch.setattr(f"{module}.CHECKPOINT_BYTES", 300)
     monkeypatch.setattr("wal._core.lookup.entries.LONGEST_CHUNK", 500)
-    monkeypatch.setattr("wal._core.recovery.stretches.STRETCH_BYTES", 1000)
-    monkeypatch.setattr("wal._core.recovery.stretches.MAX_STRETCHES", 16)
+    monkeypatch.setattr("wal._core.recovery.unindexed.RANGE_BYTES", 1000)
+    monkeypatch.setattr("wal._core.recovery.unindexed.MAX_RANGES", 16)
     monkeypatch.setattr("wal._core.lookup.recent.CACHE_BYTES", 20_000)
     rng, log, expected, first, covered = random.Random(seed), create(path, 20_000), {}, 1, 0
     for step in range(150):
@@ -431,7 +431,7 @@ def test_the_first_truncation_or_lookup_does_not_read_all_that_was_saved(path, i
         for first in range(2, 3000, 20):
             log.save(None, [Entry(first + at, bytes(4000)) for at in range(20)])
         getattr(log, method)(index)
-        assert fs.bytes_read < 4 * STRETCH_BYTES < wal.verify(path).bytes / 5
+        assert fs.bytes_read < 4 * RANGE_BYTES < wal.verify(path).bytes / 5
 
 
 def test_one_entry_takes_one_short_read(path: Path) -> None:

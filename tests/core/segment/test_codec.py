@@ -39,18 +39,18 @@ def random_groups(numbers: random.Random) -> list[list[Save]]:
 def test_the_writer_writes_what_the_format_says_and_the_reader_reads_it() -> None:
     for seed in range(100):
         numbers = random.Random(seed)
-        groups, crc, marked = random_groups(numbers), numbers.getrandbits(32), seed % 4 > 0
+        groups, crc, has_save_marks = random_groups(numbers), numbers.getrandbits(32), seed % 4 > 0
         data, end = b"", crc
         for saves in groups:
-            encoded, end = encode(saves, end, synced=True, marked=marked)
+            encoded, end = encode(saves, end, synced=True, has_save_marks=has_save_marks)
             data += encoded
-        assert data == frames.segment(*groups, crc=crc, marked=marked)
+        assert data == frames.segment(*groups, crc=crc, has_save_marks=has_save_marks)
 
         found, reader = read(data + bytes(100), Position(0, crc))
         saves = [save for saves in groups for save in saves]
-        assert found == (saves if marked else [[record] for save in saves for record in save])
+        assert found == (saves if has_save_marks else [[record] for save in saves for record in save])
         assert reader.end == reader.stop == (len(data), end)
-        assert (reader.last_sync is not None) == reader.marked == marked
+        assert (reader.last_sync is not None) == reader.has_save_marks == has_save_marks
 
 
 @pytest.mark.slow
@@ -59,9 +59,9 @@ def test_frames_have_the_right_bytes_whatever_the_length_of_data_and_crc() -> No
         for length in (*range(300), 16_383, 16_384, 16_385):
             data = bytes(length)
             for crc in (0, 1, 127, 128, 1 << 14, 1 << 21, 1 << 28, (1 << 32) - 1):
-                for marked in {True, type > SNAPSHOT}:
-                    encoded, after = encode([[(type, data)]], crc, synced=True, marked=marked)
-                    assert encoded == frames.segment([[(type, data)]], crc=crc, marked=marked)
+                for has_save_marks in {True, type > SNAPSHOT}:
+                    encoded, after = encode([[(type, data)]], crc, synced=True, has_save_marks=has_save_marks)
+                    assert encoded == frames.segment([[(type, data)]], crc=crc, has_save_marks=has_save_marks)
                     frame = parse_frame(b"12345678" + encoded, 8, 1000)
                     assert frame
                     assert frame[:5] == (type, data, 1008, 1008 + len(encoded), after)
@@ -139,6 +139,6 @@ def test_segments_of_go_programs_are_read_and_written_byte_for_byte(tmp_path: Pa
         data = segment.read_bytes()
         crc = frames.frames(data)[0].crc
         saves, reader = read(data, Position(0, crc))
-        assert not reader.marked
+        assert not reader.has_save_marks
         assert not any(data[reader.end.offset :])
-        assert encode(saves, crc, synced=True, marked=False) == (data[: reader.end.offset], reader.end.crc)
+        assert encode(saves, crc, synced=True, has_save_marks=False) == (data[: reader.end.offset], reader.end.crc)

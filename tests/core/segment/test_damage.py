@@ -53,7 +53,7 @@ class Sample(NamedTuple):
         ends: Where each complete save ends, and how many records there are up to there.
         groups: Where each group of saves starts: what was written after a sync of everything before it.
         heads: Where the head of each segment ends.
-        marked: Whether it has save marks. If not, each record is a save and a group.
+        has_save_marks: Whether it has save marks. If not, each record is a save and a group.
     """
 
     files: Files
@@ -62,7 +62,7 @@ class Sample(NamedTuple):
     ends: dict[Place, int]
     groups: list[Place]
     heads: dict[str, int]
-    marked: bool
+    has_save_marks: bool
 
     @property
     def last(self) -> str:
@@ -79,16 +79,16 @@ class Sample(NamedTuple):
                 yield name, data, offset
 
 
-def sample(*, marked: bool, segments: int, saves_per_sync: int) -> Sample:
+def sample(*, has_save_marks: bool, segments: int, saves_per_sync: int) -> Sample:
     files: Files = {}
-    log = Sample(files, [], [], {}, [], {}, marked)
+    log = Sample(files, [], [], {}, [], {}, has_save_marks)
     records = crc = 0
     saves = [[(TYPES[type(record)], record.marshal()) for record in save] for save in SAVES]
     borders = [len(saves) * number // segments for number in range(segments + 1)]
     for number, (first, last) in enumerate(pairwise(borders)):
         head = [(CRC, b""), (METADATA, b""), (STATE, CommitState(3).marshal())] if number else FIRST_HEAD
         groups = [saves[at : min(at + saves_per_sync, last)] for at in range(first, last, saves_per_sync)]
-        data = segment([head], *groups, crc=crc, marked=marked)
+        data = segment([head], *groups, crc=crc, has_save_marks=has_save_marks)
         name = f"{number:016x}-{[0, 4, 6][number]:016x}.wal"
         files[name] = data + bytes(SECTOR if number == segments - 1 else 0)
         for frame in frames(data):
@@ -99,7 +99,7 @@ def sample(*, marked: bool, segments: int, saves_per_sync: int) -> Sample:
             records += frame.type != CRC
             if frame.ends_save is not False:
                 log.ends[name, frame.end] = records
-        log.heads[name] = frames(data)[2 if number == 0 or marked else 1].end
+        log.heads[name] = frames(data)[2 if number == 0 or has_save_marks else 1].end
     found, error = read(files)
     assert error is None
     assert len(found) == records
@@ -110,10 +110,10 @@ def sample(*, marked: bool, segments: int, saves_per_sync: int) -> Sample:
 @cache
 def samples() -> list[Sample]:
     return [
-        sample(marked=True, segments=1, saves_per_sync=1),
-        sample(marked=True, segments=3, saves_per_sync=2),
-        sample(marked=False, segments=1, saves_per_sync=1),
-        sample(marked=False, segments=3, saves_per_sync=1),
+        sample(has_save_marks=True, segments=1, saves_per_sync=1),
+        sample(has_save_marks=True, segments=3, saves_per_sync=2),
+        sample(has_save_marks=False, segments=1, saves_per_sync=1),
+        sample(has_save_marks=False, segments=3, saves_per_sync=1),
     ]
 
 
@@ -165,14 +165,14 @@ def test_no_flipped_bit_gives_a_wrong_record_or_loses_acknowledged_saves() -> No
         for name, data, offset in log.places(1):
             for bit in range(8):
                 is_type = (name, offset - 9) in log.frames
-                if is_type and not log.marked:
+                if is_type and not log.has_save_marks:
                     continue  # nothing in the format of Go protects the type
                 outcome = check(log, name, flipped(data, offset * 8 + bit), offset, offset + 1)
                 is_mark = (name, offset - 7) in log.frames and 3 <= bit <= 6
                 assert outcome == "error" or not (is_type or is_mark)  # a crash does not flip single bits
                 outcomes[outcome] += 1
         assert outcomes["error"] > outcomes["same"] > 0  # in the padding and after the end
-        assert (outcomes["torn"] > 0) == log.marked  # in the last group
+        assert (outcomes["torn"] > 0) == log.has_save_marks  # in the last group
 
 
 @pytest.mark.slow

@@ -50,7 +50,7 @@ def closed(data: bytes, *, end: int = 0, crc: int = 0) -> bytes:
 def test_what_the_end_of_a_segment_means() -> None:
     synced = segment([FIRST_HEAD], [ONE], [TWO])  # a sync after each save
     group = segment([FIRST_HEAD], [ONE, TWO])  # one sync for both saves
-    go = segment([FIRST_HEAD], [ONE], [TWO], marked=False)
+    go = segment([FIRST_HEAD], [ONE], [TWO], has_save_marks=False)
     for what, data, expected in (
         ("nothing", b"", "corrupt"),
         ("only zeros", bytes(ROOM), "corrupt"),
@@ -138,7 +138,10 @@ def test_a_torn_save_is_recovered_wherever_it_stops_and_whatever_follows() -> No
 @pytest.mark.slow
 def test_a_torn_save_of_a_go_log_loses_no_earlier_record() -> None:
     """Its records are not tied together, so each one that is there counts."""
-    before, after = segment([FIRST_HEAD], [ONE], marked=False), segment([FIRST_HEAD], [ONE], [LARGE], marked=False)
+    before, after = (
+        segment([FIRST_HEAD], [ONE], has_save_marks=False),
+        segment([FIRST_HEAD], [ONE], [LARGE], has_save_marks=False),
+    )
     for size in range(len(before) + 8, len(after), 8):
         complete = sum(frame.end <= size for frame in frames(after)) - 1
         for rest in b"", bytes(ROOM):
@@ -163,13 +166,13 @@ def test_data_that_contains_frames_hides_no_damage_and_does_not_look_like_a_late
 def test_a_torn_record_that_contains_frames_is_torn_wherever_it_stops() -> None:
     """The frames inside say that everything before them was synced, but they are only data."""
     value = b"".join(bytes(shift) + segment([FIRST_HEAD], [ONE], [TWO]) for shift in range(8)) + bytes(SECTOR)
-    for marked in True, False:
-        before = segment([FIRST_HEAD], [ONE], marked=marked)
-        whole = segment([FIRST_HEAD], [ONE], [[(ENTRY, value)]], marked=marked)
+    for has_save_marks in True, False:
+        before = segment([FIRST_HEAD], [ONE], has_save_marks=has_save_marks)
+        whole = segment([FIRST_HEAD], [ONE], [[(ENTRY, value)]], has_save_marks=has_save_marks)
         for size in range(len(before) + 24, len(whole) - SECTOR, 8):
             torn = whole[:size].ljust(len(whole) + SECTOR, b"\0")
             assert ending(torn) == ending(before).replace("clean", "torn"), size
-        if marked:
+        if has_save_marks:
             later = segment([ONE], crc=frames(whole)[-1].crc)
             assert ending(whole[:-SECTOR] + noise(SECTOR) + later) == "corrupt"
 

@@ -59,8 +59,8 @@ def test_a_writer_does_what_a_reader_says(memory: Path) -> None:
     """It refuses damage and changes nothing, or truncates exactly the torn write, and keeps a copy."""
     path, numbers = memory / "log", random.Random(1)
     outcomes: Counter[str] = Counter()
-    for marked in True, False:
-        with wal.WAL.create(path, b"node", segment_bytes=4096, fs=UNSYNCED, save_marks=marked) as log:
+    for has_save_marks in True, False:
+        with wal.WAL.create(path, b"node", segment_bytes=4096, fs=UNSYNCED, save_marks=has_save_marks) as log:
             for index in range(1, 100):
                 log.save(CommitState(index), [Entry(index, noise(index)), Entry(index + 1, b"replaced")])
             files = load(path)
@@ -83,7 +83,7 @@ def test_a_writer_does_what_a_reader_says(memory: Path) -> None:
                 outcomes["refused"] += 1
                 continue
 
-            opened, _, _, entries = wal.read_wal(path, fs=UNSYNCED, save_marks=marked)
+            opened, _, _, entries = wal.read_wal(path, fs=UNSYNCED, save_marks=has_save_marks)
             report = opened.repaired
             assert entries == without_replaced(records)
             assert (report is None) == (error is None)

@@ -30,7 +30,7 @@ def create_temporary(fs: FileSystem, directory: Path, name: str, previous: File 
 
 
 def write_head(
-    file: File, crc: int, metadata: bytes, records: Sequence[Payload], *, marked: bool = True, zeros: int = 0
+    file: File, crc: int, metadata: bytes, records: Sequence[Payload], *, has_save_marks: bool = True, zeros: int = 0
 ) -> Encoder:
     """
     Write and sync the head of a new segment, and return the encoder that continues it.
@@ -40,14 +40,14 @@ def write_head(
         crc: The CRC of everything before the segment.
         metadata: The metadata of the log.
         records: What else belongs in the head.
-        marked: Whether to write save marks.
+        has_save_marks: Whether to write save marks.
         zeros: How many zeros follow.
     """
     save = [(RecordType.CRC.value, b""), (RecordType.METADATA.value, metadata), *records]
-    head, crc = encode([save], crc, synced=True, marked=marked)
+    head, crc = encode([save], crc, synced=True, has_save_marks=has_save_marks)
     file.write(head + bytes(zeros), 0)
     _sync(file)
-    encoder = Encoder(file, len(head), crc, marked=marked)
+    encoder = Encoder(file, len(head), crc, has_save_marks=has_save_marks)
     encoder.zeros_end += zeros
     encoder.last_bytes = head[-LAST_BYTES:]
     return encoder

@@ -198,7 +198,7 @@ class LogDirectory:
         metadata: bytes,
         records: Sequence[Payload],
         *,
-        marked: bool,
+        has_save_marks: bool,
         unsealed: Encoder | None = None,
     ) -> Encoder:
         """
@@ -218,7 +218,7 @@ class LogDirectory:
             self._lock(file, self.fs.lock, self.fs.unlock)
             if name.sequence == 0 and list_segments(self.fs, self.path):
                 raise WALExistsError(self.path, "another process has just created a log here")
-            encoder = write_head(file, crc, metadata, records, marked=marked)
+            encoder = write_head(file, crc, metadata, records, has_save_marks=has_save_marks)
             if unsealed is not None:
                 seal(unsealed)
             install(file, self._directory)

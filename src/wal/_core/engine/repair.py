@@ -93,7 +93,7 @@ def _repair_last(reader: SaveReader, use: Use, lock: LogDirectory | None) -> Rep
         raise_fatal([finding], use if offset or _ends_at(file, segment.stop.offset) else Use.REPAIR)
         if lock is None:
             return RepairReport(path, offset, _used_bytes(file, offset) - offset, None, finding.reason)
-    return truncate_tail(lock.newest[1], offset, finding)
+    return truncate_torn_write(lock.newest[1], offset, finding)
 
 
 def _ends_at(file: File, offset: int) -> bool:
@@ -104,7 +104,7 @@ def _ends_at(file: File, offset: int) -> bool:
     return not any(frame.offset > offset for frame in find_frames(file.read, size, offset))
 
 
-def truncate_tail(file: File, offset: int, finding: CorruptionError, *, must_copy: bool = True) -> RepairReport:
+def truncate_torn_write(file: File, offset: int, finding: CorruptionError, *, must_copy: bool = True) -> RepairReport:
     """
     Truncate a segment to its last complete save, which ends at ``offset``. Remove it if not even its head is left.
 

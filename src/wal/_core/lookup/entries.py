@@ -3,7 +3,7 @@
 Reading entries by index.
 
 The first lookup scans the log to build its index (see ``recovery.index``), unless recovery has done that. Later ones
-scan only what was written since, and a writer skips most of that (see ``recovery.stretches``).
+scan only what was written since, and a writer skips most of that (see ``recovery.unindexed``).
 
 A single entry is read by itself. If its span is asked for repeatedly, all of that is verified and cached (see
 ``recent``), but only while the writer's lock keeps the segment from being purged.
@@ -29,7 +29,7 @@ from ..recovery.head import segments_with, start_reading
 from ..recovery.index import EntryIndex, Span
 from ..recovery.replay import Replay
 from ..recovery.runs import EntryRun, split_block, unmarshal_run
-from ..recovery.stretches import Stretches
+from ..recovery.unindexed import UnindexedRanges
 from ..segment.decoder import LONGEST_CHUNK, Block, read_into
 from ..segment.lookup import read_entry
 from .recent import RecentEntries
@@ -51,12 +51,12 @@ class Writer(NamedTuple):
         limit: Returns where its completed saves end.
         version: Returns the sequence number of its oldest locked segment and its ``LogState.generation``, or ``None``
             once it is closed. While that stays the same, the entries in the locked segments do.
-        stretches: What it has appended.
+        unindexed: What it has appended.
     """
 
     limit: Limit
     version: Callable[[], tuple[int, int] | None]
-    stretches: Stretches
+    unindexed: UnindexedRanges
 
 
 class EntryReader(Generic[EntryT]):
@@ -102,13 +102,13 @@ class EntryReader(Generic[EntryT]):
     def last_index(self) -> int:
         with self._lock:
             replay = self._catch_up()
-            replay.check_certain(max(replay.index.last_index, replay.rules.last_snapshot + 1))
+            replay.check_certain(max(replay.index.last_index, replay.state.last_snapshot + 1))
             return replay.index.last_index
 
     def has_scanned(self, index: int) -> bool:
         """Return whether earlier calls have scanned the log up to this entry. This reads nothing."""
         with self._lock:
-            return self._replay is not None and self._replay.rules.last_index >= index
+            return self._replay is not None and self._replay.state.last_index >= index
 
     def catch_up(self) -> None:
         """Scan what is new in the log, as each lookup does."""
@@ -171,7 +171,7 @@ class EntryReader(Generic[EntryT]):
         return (run.decode(codec, start, stop) for run, start, stop in self._find(index, lo, hi, remember))
 
     def _read_one(self, span: Span, index: int) -> list[bytes] | None:
-        if span.is_consecutive and not span.is_stretch:
+        if span.is_consecutive and not span.is_unindexed:
             with suppress(FileNotFoundError), File(self._fs, span.path, READ) as file:
                 record = read_entry(file.read, span.start, span.end, span.first_index, index)
                 return None if record is None else [record]
@@ -182,7 +182,7 @@ class EntryReader(Generic[EntryT]):
         while at < hi:
             span = index.find(at)
             try:
-                if span.is_stretch:
+                if span.is_unindexed:
                     index.divide(span, self._read_runs(span, LONGEST_CHUNK))
                     continue
                 runs = list(self._read_runs(span, span.end))
@@ -191,7 +191,7 @@ class EntryReader(Generic[EntryT]):
                 check_range(lo, hi, index.first_index, index.last_index)
                 raise
             if span.is_consecutive:
-                _place(runs, span.first_index)
+                _fill_in_indexes(runs, span.first_index)
             if remember and self._replay:
                 with suppress(RecordDecodeError):  # it may concern only entries that were not asked for
                     self._replay.check_certain(first := max(span.first_index, index.first_index))
@@ -215,7 +215,7 @@ class EntryReader(Generic[EntryT]):
 
     def _catch_up(self) -> Replay:
         replay = self._replay
-        if replay and self._writer and self._writer.limit() == replay.place:
+        if replay and self._writer and self._writer.limit() == replay.position:
             return replay
         return retry_if_purged(self._scan)
 
@@ -224,14 +224,14 @@ class EntryReader(Generic[EntryT]):
         fs, path = self._fs, self._path
         replay = known or Replay(*start_reading(fs, path, None, self._registry, segments_with(fs, path, self._start)))
         segment = replay.reader.name
-        for stretch in self._writer.stretches.after(*replay.place) if self._writer else ():
-            replay.skip(stretch)
+        for appended in self._writer.unindexed.after(*replay.position) if self._writer else ():
+            replay.skip(appended)
         written = self._writer.limit() if self._writer else None
         replay.scan(until=written)
         replay.snapshots.clear()
         # Without these checks, damage would look like the end of the log.
-        if written and replay.place < written:
-            raise CorruptionError(replay.reader.path, replay.place[1], "this save was damaged after it was written")
+        if written and replay.position < written:
+            raise CorruptionError(replay.reader.path, replay.position[1], "this save was damaged after it was written")
         if known is None and not written:
             replay.reader.check_end()
         if replay.reader.name != segment:  # nobody reports a purge, so look for one whenever the index grows
@@ -241,12 +241,12 @@ class EntryReader(Generic[EntryT]):
         return replay
 
 
-def _place(runs: list[EntryRun], first: int) -> None:
+def _fill_in_indexes(runs: list[EntryRun], first: int) -> None:
     """Number the unplaced runs of a consecutive span. The scan has seen their neighbors, and knows what is certain."""
     for run in runs:
-        if run.unplaced:
-            run.place_at(first)
-            run.unplaced = None
+        if run.unknown_index_error:
+            run.assume_first_index(first)
+            run.unknown_index_error = None
         first = run.stop
 
 
@@ -254,8 +254,8 @@ def _select(runs: list[EntryRun], span: Span, lo: int, hi: int) -> list[_Piece]:
     """Return the pieces of a span's runs that make up a range. Of entries with the same index, the last one wins."""
     pieces = []
     for run in reversed(runs):
-        if run.unplaced:
-            raise run.unplaced
+        if run.unknown_index_error:
+            raise run.unknown_index_error
         if run.first < hi <= run.stop:
             pieces.append((run, max(run.first, lo), hi))
             if (hi := run.first) <= lo:

@@ -26,7 +26,7 @@ from ..records import RecordCodec, RecordRegistry, resolve_registry
 from ..segment.format import Payload, RecordType
 from ..segment.truncation import Truncation, decode_truncation
 from ..state import LogState
-from .rules import Rules
+from .rules import ReplayState
 from .runs import unmarshal_record
 
 
@@ -110,7 +110,7 @@ def start_reading(
     start: int | None,
     registry: RecordRegistry[Any] | None,
     names: list[SegmentName] | None = None,
-) -> tuple[SaveReader, Rules]:
+) -> tuple[SaveReader, ReplayState]:
     """Return a reader and the rules for a pass from a snapshot on, or over all. ``names`` selects the segments."""
     classes, names = resolve_registry(registry), names or segments_from(fs, path, start)
     named = min(name.first_index for name in names)
@@ -121,7 +121,7 @@ def start_reading(
             names = names[position:]
             break
     complete_after = start if start and named == start + 1 else named
-    return SaveReader(fs, path, names), Rules(classes, start, names[0], complete_after)
+    return SaveReader(fs, path, names), ReplayState(classes, start, names[0], complete_after)
 
 
 def _opening_marker(reader: SaveReader, codec: RecordCodec) -> int | None:

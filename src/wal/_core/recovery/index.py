@@ -37,7 +37,7 @@ class Span(NamedTuple):
     first_index: int
     next_index: int
     is_consecutive: bool
-    is_stretch: bool
+    is_unindexed: bool
 
 
 @dataclass(slots=True)
@@ -45,7 +45,7 @@ class _Segment:
     path: Path
     end: int = 0  # of its last entry
     irregular: set[int] = field(default_factory=set)  # the offsets of the spans whose indexes are not consecutive
-    stretches: dict[int, int] = field(default_factory=dict)  # the start and end of those that are still undivided
+    unindexed: dict[int, int] = field(default_factory=dict)  # the start and end of those that are still undivided
 
 
 class EntryIndex:
@@ -84,21 +84,21 @@ class EntryIndex:
         segment.end = offsets[numbers[-1] + 1]
         self._floor, self.last_index, self._last_stop = min(self._floor, run.first), run.stop - 1, run.stop
 
-    def add_stretch(self, path: Path, sequence: int, start: Position, end: int, last: int) -> None:
+    def add_unindexed(self, path: Path, sequence: int, start: Position, end: int, last: int) -> None:
         """Add the next entries up to ``last`` as one span, which must be at least ``CHECKPOINT_BYTES`` long."""
         self._checkpoints.add(self.last_index + 1, sequence, start.offset, start.crc or 0)
         segment = self._segment(sequence, path)
-        segment.end = segment.stretches[start.offset] = end
+        segment.end = segment.unindexed[start.offset] = end
         self.last_index, self._last_stop = last, last + 1
 
-    def divide(self, stretch: Span, runs: Iterable[EntryRun]) -> None:
+    def divide(self, span: Span, runs: Iterable[EntryRun]) -> None:
         """Replace the span of a stretch with ordinary ones, given its runs."""
-        finer = EntryIndex(stretch.first_index - 1)
+        finer = EntryIndex(span.first_index - 1)
         for run in runs:
-            finer.add(run, stretch.sequence)
-        finer._checkpoints.drop_after(stretch.next_index - 1)
+            finer.add(run, span.sequence)
+        finer._checkpoints.drop_after(span.next_index - 1)
         self._checkpoints.refine(finer._checkpoints)
-        del self._segments[stretch.sequence].stretches[stretch.start.offset]
+        del self._segments[span.sequence].unindexed[span.start.offset]
 
     def _segment(self, sequence: int, path: Path) -> _Segment:
         return self._segments.get(sequence) or self._segments.setdefault(sequence, _Segment(path))
@@ -127,6 +127,6 @@ class EntryIndex:
         """Return the span that holds an entry."""
         (first, sequence, offset, crc), following = self._checkpoints.find(index)
         segment, start, stop = self._segments[sequence], Position(offset, crc), following or self.last_index + 1
-        end = segment.stretches.get(offset) or min(offset + CHECKPOINT_BYTES, segment.end)
-        is_consecutive, is_stretch = offset not in segment.irregular, offset in segment.stretches
-        return Span(segment.path, sequence, start, end, first, stop, is_consecutive, is_stretch)
+        end = segment.unindexed.get(offset) or min(offset + CHECKPOINT_BYTES, segment.end)
+        is_consecutive, is_unindexed = offset not in segment.irregular, offset in segment.unindexed
+        return Span(segment.path, sequence, start, end, first, stop, is_consecutive, is_unindexed)

@@ -37,7 +37,7 @@ class Effect(NamedTuple):
     marker: Any = None
 
 
-class Rules:
+class ReplayState:
     """
     The state of a log after the records so far, for a pass from the snapshot ``start``, or from as early as possible.
 
@@ -54,7 +54,9 @@ class Rules:
         self.first_entry = 0
         self.last_entry = self.last_snapshot = max(first_segment.first_index - 1, 0)
         self.newest_marker = -1, b""
-        self.marked = range(0)  # spans the markers since the last restart, also those that a storage has passed over
+        self.snapshot_span = range(
+            0
+        )  # spans the markers since the last restart, also those that a storage has passed over
         self._state_at = Path(), 0
         self._complete_after = complete_after
         self._missing = 0  # the last entry that the log lacks because a snapshot covers it
@@ -73,7 +75,7 @@ class Rules:
         self.last_entry, self._is_in_head = last, False
 
     def apply(self, type: int, data: bytes, segment: SegmentName, path: Path, offset: int) -> Effect:
-        """Apply a record other than an entry. A hard state needs its class only when ``state`` is asked for."""
+        """Apply a record other than an entry. A hard state needs its class only when ``hard_state`` is asked for."""
         if type == RecordType.SNAPSHOT:
             return self._apply_snapshot(data, segment, path, offset)
         if type == RecordType.TRUNCATE:
@@ -95,7 +97,7 @@ class Rules:
             kept = Truncation(marker.index + 1, marker.index)
             self.first_entry = marker.index + 1 if self.first_entry else 0
             self.last_entry = self.last_snapshot = self._missing = marker.index
-            self._oldest_snapshot, self.newest_marker, self.marked = None, (-1, b""), range(0)
+            self._oldest_snapshot, self.newest_marker, self.snapshot_span = None, (-1, b""), range(0)
         self._add_marker(marker.index, data)
         return Effect(marker, kept, marker)
 
@@ -112,7 +114,7 @@ class Rules:
         is_repeated = truncation == (self.first_entry, self.last_entry)  # every head repeats the bounds
         self.first_entry, self.last_entry, self.last_snapshot, self._is_in_head = first, last, marker.index, False
         self.newest_marker = marker.index, marker_data  # a lower one, if a storage passed over an uncommitted marker
-        if is_new := not self.marked.start <= marker.index < self.marked.stop:
+        if is_new := not self.snapshot_span.start <= marker.index < self.snapshot_span.stop:
             self._add_marker(marker.index, marker_data)
         return Effect(None if is_repeated else truncation, Truncation(first, last), marker if is_new else None)
 
@@ -120,7 +122,10 @@ class Rules:
         self.last_snapshot = max(self.last_snapshot, index)
         if index >= self.newest_marker[0]:
             self.newest_marker = index, data
-        self.marked = range(min(self.marked.start, index) if self.marked else index, max(self.marked.stop, index + 1))
+        self.snapshot_span = range(
+            min(self.snapshot_span.start, index) if self.snapshot_span else index,
+            max(self.snapshot_span.stop, index + 1),
+        )
         self._has_start = self._has_start or index == self.start
         if index >= self.coverage.complete_after and (self._oldest_snapshot is None or index < self._oldest_snapshot):
             self._oldest_snapshot = index
@@ -146,7 +151,7 @@ class Rules:
         return Coverage(max(self._missing, self._complete_after), self.first_entry, self.last_snapshot)
 
     @property
-    def state(self) -> Any:
+    def hard_state(self) -> Any:
         """The last hard state."""
         codec = self.registry.state_codec
         return codec.empty() if self.state_data is None else unmarshal_record(codec, self.state_data, *self._state_at)
@@ -154,7 +159,7 @@ class Rules:
     @property
     def committed(self) -> int:
         """The index up to which the last hard state commits entries."""
-        return getattr(self.state, "committed", 0)
+        return getattr(self.hard_state, "committed", 0)
 
     @property
     def last_index(self) -> int:

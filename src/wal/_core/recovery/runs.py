@@ -42,7 +42,8 @@ class EntryRun:
         numbers: The numbers of their frames in ``block``.
         starts: The index of the first entry in each of these frames.
         stop: The index after the last entry.
-        unplaced: Why the indexes are unknown, if they are. They then count from 0, until ``place_at`` assumes others.
+        unknown_index_error: Why the indexes are unknown, if they are. They then count from 0, until
+            ``assume_first_index`` is called.
     """
 
     path: Path
@@ -50,13 +51,13 @@ class EntryRun:
     numbers: Sequence[int]
     starts: Sequence[int]
     stop: int
-    unplaced: RecordDecodeError | None = None
+    unknown_index_error: RecordDecodeError | None = None
 
     @property
     def first(self) -> int:
         return self.starts[0]
 
-    def place_at(self, first: int) -> None:
+    def assume_first_index(self, first: int) -> None:
         """Number the entries of an unplaced run."""
         self.stop = first + len(self.numbers)
         self.starts = range(first, self.stop)
@@ -166,8 +167,8 @@ def _entry_runs(
         known = range(stop - start) if shift is None else range(start + shift, stop + shift)
         run = EntryRun(path, block, numbers[start:stop], known, known.stop)
         if shift is None and isinstance(error := indexes[start], Exception):
-            run.unplaced = decode_error(codec, block.data[numbers[start]], path, run.offset(0), error)
-            run.unplaced.__cause__ = error
+            run.unknown_index_error = decode_error(codec, block.data[numbers[start]], path, run.offset(0), error)
+            run.unknown_index_error.__cause__ = error
         yield run
         start = stop
 
@@ -251,7 +252,7 @@ class EntryList:
     def add(self, run: EntryRun, codec: RecordCodec) -> None:
         """Add a run, which replaces all entries from its first index on."""
         first = max(run.first, self._skipped + 1)
-        data = run.plain_data(codec, first, run.stop) if first < run.stop and not run.unplaced else None
+        data = run.plain_data(codec, first, run.stop) if first < run.stop and not run.unknown_index_error else None
         if not (data and self._unbuilt and first == self._unbuilt_stop):
             self._build()
             if not self._first <= first <= self._first + len(self._entries):

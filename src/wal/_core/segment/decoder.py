@@ -269,7 +269,7 @@ class Decoder:
         stop: Where the last intact frame ends. If this is not ``end``, the last save is incomplete.
         last_sync: Where the last save starts that was written after a sync: everything before it is on disk. ``None``
             if no save says so.
-        marked: Whether the last complete save has save marks.
+        has_save_marks: Whether the last complete save has save marks.
         missing_head: What was not found yet of ``head``.
     """
 
@@ -278,7 +278,7 @@ class Decoder:
         self.size = size
         self.end = self.stop = start
         self.last_sync: Position | None = None
-        self.marked = True
+        self.has_save_marks = True
         self.missing_head = list(head)
 
     def __iter__(self) -> Iterator[list[Frame]]:
@@ -298,7 +298,7 @@ class Decoder:
             yield block
 
     def _advance(self, end: Position, mark: SaveMark, frames: int) -> None:
-        self.end, self.marked = end, mark is not UNMARKED
+        self.end, self.has_save_marks = end, mark is not UNMARKED
         del self.missing_head[:frames]
 
     def _read_blocks(self) -> Iterator[Block]:

@@ -15,7 +15,7 @@ from .checksum import extend
 from .crc_digits import DIGITS, encode_crcs
 from .decoder import Decoder, Position
 from .ending import footer
-from .format import ALIGNMENT, Payload, Run
+from .format import ALIGNMENT, Payload, RecordGroup
 from .layout import template
 from .protobuf import varint
 from .values import split_values
@@ -35,14 +35,19 @@ PIECE_BYTES = 1 << 20
 LAST_BYTES = 2 * ALIGNMENT
 """How much of its last save an encoder remembers. No frame is shorter."""
 
-_MIN_COLUMN_RUN = 12
+_MIN_BULK_RECORDS = 12
 """A shorter run is faster frame by frame."""
 
 _pack_digits, _pack_four_digits = Struct(f"{DIGITS}B").pack, Struct("4B").pack
 
 
 def encode(
-    saves: Iterable[Sequence[Payload | Run]], crc: int, *, synced: bool, marked: bool = True, whole: bool = True
+    saves: Iterable[Sequence[Payload | RecordGroup]],
+    crc: int,
+    *,
+    synced: bool,
+    has_save_marks: bool = True,
+    whole: bool = True,
 ) -> tuple[bytes, int]:
     """
     Return the frames of some saves, and the CRC after them.
@@ -51,7 +56,7 @@ def encode(
         saves: The records of each save.
         crc: The CRC before them.
         synced: Whether everything before them in the segment is synced.
-        marked: Whether to write save marks.
+        has_save_marks: Whether to write save marks.
         whole: ``False`` for a piece of a save that has more records to come.
     """
     frames: list[bytes] = []
@@ -60,16 +65,16 @@ def encode(
         for type, data in save:
             left -= 1
             if isinstance(data, bytes):
-                frame, crc = encode_frame(type, data, crc, synced, not left, marked)
+                frame, crc = encode_frame(type, data, crc, synced, not left, has_save_marks)
             else:
-                frame, crc = _encode_run(type, data, crc, synced, not left, marked)
+                frame, crc = _encode_group(type, data, crc, synced, not left, has_save_marks)
             frames.append(frame)
             synced = False
     return frame if len(frames) == 1 else b"".join(frames), crc
 
 
 def encode_frame(
-    type: int, data: bytes, crc: int, synced: bool, ends_save: bool, marked: bool = True
+    type: int, data: bytes, crc: int, synced: bool, ends_save: bool, has_save_marks: bool = True
 ) -> tuple[bytes, int]:
     """Return the frame of one record, and the CRC after it."""
     crc = extend(crc, data)
@@ -77,23 +82,25 @@ def encode_frame(
         digits = _pack_digits(crc & 127 | 128, crc >> 7 & 127 | 128, crc >> 14 & 127 | 128, crc >> 21 & 127 | 128, high)
     else:
         digits = _short_varint(crc)
-    return template(type, len(data), len(digits), synced, ends_save, marked) % (digits, data), crc
+    return template(type, len(data), len(digits), synced, ends_save, has_save_marks) % (digits, data), crc
 
 
-def _encode_run(
-    type: int, records: list[bytes], crc: int, synced: bool, ends_save: bool, marked: bool
+def _encode_group(
+    type: int, records: list[bytes], crc: int, synced: bool, ends_save: bool, has_save_marks: bool
 ) -> tuple[bytes, int]:
     """Like ``encode_frame`` for each record. The templates are joined, and filled in by a single ``%``."""
     count, last = len(records), len(records) - 1
-    if count < _MIN_COLUMN_RUN:
+    if count < _MIN_BULK_RECORDS:
         frames = []
         for number, data in enumerate(records):
-            frame, crc = encode_frame(type, data, crc, synced and not number, ends_save and number == last, marked)
+            frame, crc = encode_frame(
+                type, data, crc, synced and not number, ends_save and number == last, has_save_marks
+            )
             frames.append(frame)
         return b"".join(frames), crc
 
     crcs, lengths = list(accumulate(records, extend, initial=crc))[1:], list(map(len, records))
-    by_length = {length: template(type, length, DIGITS, False, False, marked) for length in set(lengths)}
+    by_length = {length: template(type, length, DIGITS, False, False, has_save_marks) for length in set(lengths)}
     templates = list(map(by_length.__getitem__, lengths)) if len(by_length) > 1 else [*by_length.values()] * count
     digits = encode_crcs(crcs)
     values = [b""] * (2 * count)
@@ -103,7 +110,7 @@ def _encode_run(
     for number in 0, last, *map(re.Match.start, re.finditer(b"\0", digits[DIGITS - 1 :: DIGITS])):
         values[2 * number] = exact = _short_varint(crcs[number])
         templates[number] = template(
-            type, lengths[number], len(exact), synced and not number, ends_save and number == last, marked
+            type, lengths[number], len(exact), synced and not number, ends_save and number == last, has_save_marks
         )
     return b"".join(templates) % tuple(values), crcs[last]
 
@@ -115,17 +122,17 @@ def _short_varint(crc: int) -> bytes:
     return varint(crc) if crc else b""
 
 
-def _split_save(save: Sequence[Payload | Run]) -> Iterator[list[Payload | Run]]:
+def _split_save(save: Sequence[Payload | RecordGroup]) -> Iterator[list[Payload | RecordGroup]]:
     """Divide the records of a save into pieces of at most ``PIECE_BYTES``. A longer record is a piece by itself."""
-    piece: list[Payload | Run] = []
+    piece: list[Payload | RecordGroup] = []
     size = 0
     for type, data in save:
-        for run in split_values([data] if isinstance(data, bytes) else data, PIECE_BYTES):
-            length = sum(map(len, run))
+        for group in split_values([data] if isinstance(data, bytes) else data, PIECE_BYTES):
+            length = sum(map(len, group))
             if piece and size + length > PIECE_BYTES:
                 yield piece
                 piece, size = [], 0
-            piece.append((type, run[0]) if len(run) == 1 else (type, list(run)))
+            piece.append((type, group[0]) if len(group) == 1 else (type, list(group)))
             size += length
     yield piece
 
@@ -147,7 +154,7 @@ class Encoder:
         file: The segment.
         offset: Where its saves end.
         crc: The CRC there.
-        marked: Whether to write save marks.
+        has_save_marks: Whether to write save marks.
 
     Attributes:
         synced: Whether everything before ``offset`` is durable. Set it after you have synced the file yourself.
@@ -155,20 +162,20 @@ class Encoder:
         last_bytes: The ``LAST_BYTES`` before ``offset``, or nothing if they are unknown.
     """
 
-    def __init__(self, file: File, offset: int, crc: int, *, marked: bool = True) -> None:
+    def __init__(self, file: File, offset: int, crc: int, *, has_save_marks: bool = True) -> None:
         self.file = file
         self.offset = offset
         self.crc = crc
         self.synced = True
-        self._marked = marked
+        self._has_save_marks = has_save_marks
         self.zeros_end = offset
         self.last_bytes = b""
 
     def write(
-        self, saves: Iterable[Sequence[Payload | Run]], max_zeros: int = MAX_ZEROS_AHEAD, whole: bool = True
+        self, saves: Iterable[Sequence[Payload | RecordGroup]], max_zeros: int = MAX_ZEROS_AHEAD, whole: bool = True
     ) -> None:
         """Append saves. They are durable after the next ``sync``. ``max_zeros`` may follow them."""
-        data, self.crc = encode(saves, self.crc, synced=self.synced, marked=self._marked, whole=whole)
+        data, self.crc = encode(saves, self.crc, synced=self.synced, has_save_marks=self._has_save_marks, whole=whole)
         if not data:
             return
         self.synced, self.last_bytes = False, data[-LAST_BYTES:]
@@ -182,7 +189,7 @@ class Encoder:
             file.finish_write(data, self.offset, written)
         self.offset = end
 
-    def write_in_pieces(self, save: Sequence[Payload | Run], max_zeros: int) -> None:
+    def write_in_pieces(self, save: Sequence[Payload | RecordGroup], max_zeros: int) -> None:
         """Append one large save. Only its last piece ends the save, so recovery returns all of it or nothing."""
         *pieces, last = _split_save(save)
         for piece in pieces:
@@ -213,7 +220,7 @@ class Encoder:
 
     def write_footer(self) -> None:
         """Record on disk that the log was closed after a sync of all its saves."""
-        if self._marked:
+        if self._has_save_marks:
             self.file.write(*footer(self.offset, self.crc))
             self.file.sync()
 

@@ -108,7 +108,7 @@ def classify(segment: Decoder, path: Path, *, is_last: bool) -> CorruptionError 
     later = next((f for f in found if f.offset > stop.offset and (f.mark.synced_before or f.mark is UNMARKED)), None)
     if later and later.mark.synced_before:
         return corrupt()
-    if later or not (segment.marked or _has_lost_sector(segment, frame)):
+    if later or not (segment.has_save_marks or _has_lost_sector(segment, frame)):
         return corrupt(
             "the record here is damaged or missing. There are no save marks, as in a log from a Go program, so a crash"
             " may have interrupted its last save",

@@ -34,11 +34,11 @@ byte for the data. Its ``unpack`` returns three digits, the fourth as a number, 
 
 
 @lru_cache(4096)
-def template(type: int, length: int, crc_bytes: int, synced: bool, ends_save: bool, marked: bool) -> bytes:
+def template(type: int, length: int, crc_bytes: int, synced: bool, ends_save: bool, has_save_marks: bool) -> bytes:
     """Return the format for which ``template % (crc_digits, data)`` is a frame."""
     tag, field = b"\x10" if crc_bytes else b"", data_field(length)
     size = 2 + len(tag) + crc_bytes + len(field) + length
-    prefix = frame_start(size, type, save_mark(synced, ends_save, marked)) + tag
+    prefix = frame_start(size, type, save_mark(synced, ends_save, has_save_marks)) + tag
     return b"%b".join(part.replace(b"%", b"%%") for part in (prefix, field, bytes(-size % ALIGNMENT)))
 
 

@@ -11,7 +11,7 @@ from ..._core.engine.directory import SegmentName, check_not_moved, list_segment
 from ..._core.engine.findings import Use, judge_end, raise_fatal, segments_after
 from ..._core.engine.observer import Rotation
 from ..._core.engine.removal import warn_of_replicas
-from ..._core.engine.repair import RepairReport, truncate_tail
+from ..._core.engine.repair import RepairReport, truncate_torn_write
 from ..._core.engine.sizing import fit_segment_bytes
 from ..._core.engine.tail import (
     FAILED,
@@ -243,7 +243,7 @@ class ActiveSegment:
         finding = judge_end(file, decoder, is_last=True)
         raise_fatal([finding], Use.OPEN)
         if finding:
-            self.events.append(truncate_tail(file, end.offset, finding, must_copy=False))  # rule 4
+            self.events.append(truncate_torn_write(file, end.offset, finding, must_copy=False))  # rule 4
         if end != start:
             rewrite_unsynced(file, decoder)  # rules 3 and 7
         encoder = Encoder(file, end.offset, end.crc or 0)

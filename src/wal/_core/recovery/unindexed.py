@@ -19,12 +19,12 @@ from ..engine.directory import list_segments
 from ..segment.decoder import Position
 from ..state import LogState
 
-STRETCH_BYTES = 1 << 19
-MAX_STRETCHES = 1 << 14
+RANGE_BYTES = 1 << 19
+MAX_RANGES = 1 << 14
 """They cover 8 GB or more, and take 5 MB. Older saves are scanned."""
 
 
-class Stretch(NamedTuple):
+class UnindexedRange(NamedTuple):
     """Saves in one segment that neither replace nor drop entries, with their entries and the newest snapshot."""
 
     sequence: int
@@ -34,25 +34,25 @@ class Stretch(NamedTuple):
     last_snapshot: int
 
 
-class Stretches:
+class UnindexedRanges:
     """Finds the stretches between the points that a writer reports. Other threads may read them meanwhile."""
 
     def __init__(self) -> None:
         self.due = 0  # the offset from which the next point is wanted
-        self._found: list[Stretch] = []
+        self._found: list[UnindexedRange] = []
         self._last = -1, Position(0, 0), LogState()
 
-    def mark(self, sequence: int, end: Position, after: LogState) -> None:
+    def note_end(self, sequence: int, end: Position, after: LogState) -> None:
         """Note where the completed saves end, and the state after them."""
         last_sequence, start, before = self._last
-        self._last, self.due = (sequence, end, after), end.offset + STRETCH_BYTES
+        self._last, self.due = (sequence, end, after), end.offset + RANGE_BYTES
         is_appended = (last_sequence, before.generation) == (sequence, after.generation)
         # Behind a snapshot, a scan that starts in this segment would not know where the entries continue.
         if is_appended and before.last_snapshot <= before.last_entry < after.last_entry:
-            if len(self._found) == MAX_STRETCHES:
-                self._found = self._found[MAX_STRETCHES // 4 :]
+            if len(self._found) == MAX_RANGES:
+                self._found = self._found[MAX_RANGES // 4 :]
             entries = range(before.last_entry + 1, after.last_entry + 1)
-            self._found.append(Stretch(sequence, start, end, entries, after.last_snapshot))
+            self._found.append(UnindexedRange(sequence, start, end, entries, after.last_snapshot))
 
     def forget_purged(self, fs: FileSystem, path: Path) -> None:
         """Drop the stretches in segments that no longer exist. If the directory cannot be listed, they stay."""
@@ -62,7 +62,7 @@ class Stretches:
         except OSError as error:
             raise_interrupt(error)
 
-    def after(self, sequence: int, offset: int) -> list[Stretch]:
+    def after(self, sequence: int, offset: int) -> list[UnindexedRange]:
         """Return the stretches that end after a place in the log."""
         found = self._found
         return found[bisect_right(found, (sequence, offset), key=lambda each: (each.sequence, each.end.offset)) :]
