@@ -13,7 +13,7 @@ from wal._backup.points import OLD_KIND
 from wal._compat.old_replica import PIECE, CopiedSegment
 from wal._core.engine.directory import list_segments
 from wal._core.engine.kinds import is_shared, value_before
-from wal._core.engine.removal import file_of_copy
+from wal._core.engine.replicas import file_of_copy
 from wal._core.segment.decoder import Decoder, Position
 from wal._disk.files import OPERATING_SYSTEM
 from wal._remote.store import SubStore, identity_of

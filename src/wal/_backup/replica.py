@@ -11,7 +11,7 @@ from typing import NamedTuple, TypeVar
 
 from .._core.engine.directory import SegmentName
 from .._core.engine.findings import LostSnapshotError
-from .._core.engine.removal import Copied, file_of_copy, keep_uncopied
+from .._core.engine.replicas import Copied, file_of_copy, keep_uncopied
 from .._deprecation import old_replicas
 from .._disk.files import OPERATING_SYSTEM
 from .._errors import CompactedError, CorruptionError, UnavailableError, WALNotFoundError

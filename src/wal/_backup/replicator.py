@@ -14,7 +14,7 @@ from contextlib import ExitStack, suppress
 from typing import Any
 
 from .._calls import Calls
-from .._core.engine.removal import OVERDUE_S, Copied, file_of_copy
+from .._core.engine.replicas import OVERDUE_S, Copied, file_of_copy
 from .._disk.files import OPERATING_SYSTEM
 from .._disk.ownership import Closing, Uncopyable
 from .._disk.probe import hold

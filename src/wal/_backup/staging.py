@@ -19,7 +19,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from .._core.engine.findings import add_witness
-from .._core.engine.removal import COPIED
+from .._core.engine.replicas import COPIED
 from .._core.engine.tail import CONSUMERS, LIVE, TAIL
 from .._disk.files import (
     CREATE,

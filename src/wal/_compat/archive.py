@@ -25,7 +25,7 @@ from .._backup.staging import clear_directory, new_directory, write_file
 from .._backup.survey import Survey
 from .._core.engine.directory import SegmentName
 from .._core.engine.kinds import is_shared
-from .._core.engine.removal import file_of_copy
+from .._core.engine.replicas import file_of_copy
 from .._deprecation import LegacyFormatError, warn
 from .._disk.files import OPERATING_SYSTEM
 from .._locations import local_path

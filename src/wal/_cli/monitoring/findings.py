@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from enum import IntEnum
 from typing import NamedTuple
 
-from ..._core.engine.removal import replica_advice
+from ..._core.engine.replicas import replica_advice
 from ..._disk.shell import shell_quote
 from ..exits import describe, next_step
 from ..units import duration, plural, size

@@ -19,7 +19,7 @@ from ..._core.engine.findings import find_closed_end
 from ..._core.engine.kinds import read_metadata
 from ..._core.engine.live import read_live
 from ..._core.engine.locks import has_writer
-from ..._core.engine.removal import Copied, read_copies
+from ..._core.engine.replicas import Copied, read_copies
 from ..._core.engine.tail import ATTEMPTS, CONSUMERS, FAILED, FULL, OWNED, Tail, published
 from ..._core.segment.batch import QUEUE
 from ..._disk.files import OPERATING_SYSTEM

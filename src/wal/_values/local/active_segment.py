@@ -10,8 +10,8 @@ from ..._core.engine.creation import create_temporary, install, seal, write_head
 from ..._core.engine.directory import SegmentName, check_not_moved, list_segments, list_unfinished, shrunk_error
 from ..._core.engine.findings import Use, judge_end, raise_fatal, segments_after
 from ..._core.engine.observer import Rotation
-from ..._core.engine.removal import warn_of_replicas
 from ..._core.engine.repair import RepairReport, truncate_torn_write
+from ..._core.engine.replicas import warn_of_replicas
 from ..._core.engine.sizing import fit_segment_bytes
 from ..._core.engine.tail import (
     FAILED,

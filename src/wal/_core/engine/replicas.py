@@ -1,0 +1,153 @@
+# SPDX-License-Identifier: Apache-2.0
+"""How far a log was copied to each of its replicas."""
+
+from __future__ import annotations
+
+import math
+import re
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+from ..._disk.clock import monotonic
+from ..._disk.files import (
+    CREATE,
+    OPERATING_SYSTEM,
+    READ,
+    READ_WRITE,
+    File,
+    FileSystem,
+)
+from ..._disk.probe import is_held
+from ..._disk.system import status
+from ..._logger import log_warning
+from .directory import SegmentName
+from .tail import LIVE, TAIL, read_tail
+
+COPIED = "copied-"
+"""
+How the files start that keep segments. There is one for each place to which the log is copied.
+
+It has, with spaces between them: the name of the first segment that was not copied completely; the fields of
+``Copied`` and that name again, unless they are unknown; and the name of the store. A replicator locks it while it runs.
+"""
+
+
+OVERDUE_S = 60.0
+"""A replica is reported when it has been behind for this long, and for three intervals if its replicator is running."""
+
+
+_CONTENT = re.compile(r"([0-9a-f]{16}-[0-9a-f]{16}\.wal)?(?: (\d{20}) (\d{20}) (\d{20}) (\d{20}) (\S+))? ?(.*)", re.S)
+
+
+_next_warning: dict[Path, float] = {}
+
+
+class Copied(NamedTuple):
+    """
+    How far a log was copied to a store.
+
+    Attributes:
+        segment: The first segment that was not copied completely. It is empty, which keeps all, if that is unknown.
+        store: What tells the store apart from others.
+        size: How much of that segment was copied, or ``None`` if this and the rest is unknown.
+        last_index: The last index that was copied.
+        time: When the store last had everything, in seconds since 1970.
+        interval_s: The pause between the replicator's uploads.
+    """
+
+    segment: str
+    store: str
+    size: int | None = None
+    last_index: int = 0
+    time: float = 0.0
+    interval_s: float = 0.0
+
+    def lag(self, directory: Path) -> tuple[int, float]:
+        """Return by how many values and seconds the store is behind the log."""
+        if (end := read_tail(directory / TAIL)) and end.value <= self.last_index:
+            return 0, 0.0  # a log of values may start a segment just because it is opened
+        end, size = end or read_tail(directory / LIVE), math.inf if self.size is None else self.size
+        if not end or (str(SegmentName(*end[:2])), end.end) <= (self.segment, size):
+            return 0, 0.0
+        return max(end.value - self.last_index, 0), max(time.time() - self.time, 0.001)
+
+    def is_overdue(self, *, is_running: bool) -> bool:
+        """Return whether the store should have been brought up to date since ``time``."""
+        return time.time() - self.time > max(OVERDUE_S, 3 * self.interval_s * is_running)
+
+
+def keep_uncopied(fs: FileSystem, path: Path, copied: Copied, *, replace: bool = True) -> bool:
+    """
+    Record a position in a ``file_of_copy``, which keeps its segment and all later ones (see ``wal.Replicator``).
+
+    Return whether the file is new; otherwise ``replace`` applies.
+    """
+    numbers = copied.size or 0, copied.last_index, copied.time * 1000, copied.interval_s * 1000
+    fields = " ".join(f"{max(int(number), 0):020}" for number in numbers)  # fixed width, as it is overwritten in place
+    try:
+        file, is_new = File(fs, path, READ_WRITE), False
+    except FileNotFoundError:
+        file, is_new = File(fs, path, CREATE), True
+    with file:
+        if is_new or replace:
+            file.write(f"{copied.segment} {fields} {copied.segment} {copied.store}".encode(), 0)
+    return is_new
+
+
+def file_of_copy(directory: Path, store: str) -> Path:
+    """Return the file that keeps segments for a store."""
+    from hashlib import sha256  # loads OpenSSL, which a log without replicas never needs
+
+    return directory / f"{COPIED}{sha256(store.encode()).hexdigest()[:16]}"
+
+
+def read_copies(fs: FileSystem, directory: Path) -> dict[Path, Copied]:
+    """Return how far the log was copied to each store, by the file that says so."""
+    copies = {}
+    for path in sorted(directory / found for found in fs.listdir(directory) if found.startswith(COPIED)):
+        with suppress(FileNotFoundError), File(fs, path, READ) as file:
+            found = _CONTENT.match(file.read(0, file.size()).decode(errors="replace"))
+            assert found
+            name, size, index, time_ms, interval_ms, again, store = found.groups("")
+            modified = status(path).st_mtime if fs is OPERATING_SYSTEM else 0.0
+            if size and name == again:
+                time_s = min(int(time_ms) / 1000, modified)
+                copies[path] = Copied(name, store, int(size), int(index), time_s, int(interval_ms) / 1000)
+            else:  # the file is from an earlier version, or it is damaged
+                name = min(name, again or name)
+                last = max(SegmentName.parse(name).first_index - 1, 0) if name and not again else 0
+                copies[path] = Copied(name, store, None, last, modified)
+    return copies
+
+
+def first_uncopied(fs: FileSystem, directory: Path) -> tuple[str, str] | None:
+    """Return the first segment that must still be copied, and the name of the store, or ``None``."""
+    return min((copied[:2] for copied in read_copies(fs, directory).values()), default=None)
+
+
+def warn_of_replicas(fs: FileSystem, directory: Path, segment: str, *, is_kept: bool) -> None:
+    """
+    Warn of overdue replicas that lack a part of a segment, at most once a minute each.
+
+    If the segment ``is_kept`` only for them, warn also of those without a replicator.
+    """
+    if fs is not OPERATING_SYSTEM:
+        return  # a simulated disk has no times
+    with suppress(OSError):
+        for path, copied in read_copies(fs, directory).items():
+            is_behind = copied.segment <= segment if is_kept or copied.size is not None else copied.segment < segment
+            if is_behind and monotonic() >= _next_warning.get(path, 0.0):
+                is_running = is_held(fs, path, retries=False)  # a mistake only postpones a warning
+                if copied.is_overdue(is_running=is_running) or (is_kept and not is_running):
+                    _next_warning[path] = monotonic() + OVERDUE_S
+                    message = "replica %s is behind, and the log deletes nothing that it lacks. %s"
+                    log_warning("replica_behind", directory, message, copied.store, replica_advice(path, is_running))
+
+
+def replica_advice(file: Path, is_running: bool) -> str:
+    """Say what to do about a replica that is behind."""
+    if is_running:
+        return "Its replicator is running. Check what it logs, the store, and the speed of the connection."
+    return f"Start its replicator, or retire the replica by deleting {file}"
