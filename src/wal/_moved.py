@@ -14,6 +14,8 @@ from types import ModuleType
 from typing import Any
 
 _MOVED = {
+    "wal._core.engine.live": "wal._core.engine.high_water.live",
+    "wal._core.engine.tail": "wal._core.engine.high_water",
     "wal._core.recovery.stretches": "wal._core.recovery.unindexed",
     "wal._engine": "wal._core.engine",
     "wal._engine.calls": "wal._calls",

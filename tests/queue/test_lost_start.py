@@ -15,7 +15,7 @@ from support.damage import flip_bit
 from support.logs import segments
 from support.queues import take
 from wal._cli.exits import Exit
-from wal._core.engine.tail import NEEDED, TailWriter
+from wal._core.engine.high_water import NEEDED, TailWriter
 from wal._disk import processes
 from wal._values.local.shared_writer import SharedWriter
 from wal.stores import MemoryStore

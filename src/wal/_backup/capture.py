@@ -17,12 +17,12 @@ from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from .._core.engine.directory import SegmentName
+from .._core.engine.directory import CONSUMERS, SegmentName
 from .._core.engine.findings import Use, segments_after
+from .._core.engine.high_water import FAILED, LIVE, TAIL, PublishedEnd, Tail, is_from_this_boot, read_tail
 from .._core.engine.kinds import is_shared, read_head, value_before
 from .._core.engine.locks import has_writer
 from .._core.engine.saves import SaveReader, retry_if_purged
-from .._core.engine.tail import CONSUMERS, FAILED, LIVE, TAIL, PublishedEnd, Tail, is_from_this_boot, read_tail
 from .._core.segment.batch import MAX_HEADER_BYTES, read_header
 from .._core.segment.decoder import FRAME_START_BYTES, Frame, Position, parse_frame
 from .._core.segment.format import RecordType

@@ -14,10 +14,9 @@ from functools import lru_cache
 from itertools import chain
 from pathlib import Path
 
-from .._core.engine.directory import SegmentName
+from .._core.engine.directory import CONSUMERS, SegmentName
 from .._core.engine.findings import LostSnapshotError
 from .._core.engine.kinds import value_before
-from .._core.engine.tail import CONSUMERS
 from .._core.recovery.coverage import Coverage
 from .._core.segment.batch import QUEUE
 from .._disk.files import OPERATING_SYSTEM

@@ -10,8 +10,8 @@ from operator import attrgetter
 from pathlib import Path
 
 from .._core.engine.directory import SegmentName
+from .._core.engine.high_water import TAIL, published, read_tail
 from .._core.engine.kinds import read_metadata, value_before
-from .._core.engine.tail import TAIL, published, read_tail
 from .._core.segment.batch import LOG, MAKERS, QUEUE, STATE_MACHINE, Batch, unpack
 from .._core.segment.format import RecordType
 from .._disk.files import OPERATING_SYSTEM

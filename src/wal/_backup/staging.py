@@ -18,9 +18,9 @@ from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
-from .._core.engine.findings import add_witness
+from .._core.engine.directory import CONSUMERS
+from .._core.engine.high_water import LIVE, TAIL, add_witness
 from .._core.engine.replicas import COPIED
-from .._core.engine.tail import CONSUMERS, LIVE, TAIL
 from .._disk.files import (
     CREATE,
     OPERATING_SYSTEM,

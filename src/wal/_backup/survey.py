@@ -24,7 +24,7 @@ from typing import NamedTuple
 
 from .._core.engine.directory import SegmentName
 from .._core.engine.findings import CutRecordError, LostSavesError
-from .._core.engine.tail import LIVE, read_tail
+from .._core.engine.high_water import LIVE, read_tail
 from .._core.recovery.coverage import Coverage
 from .._core.segment.checksum import extend
 from .._core.segment.decoder import FRAME_START_BYTES, Decoder, Frame, Position, find_frames, parse_frame, read_frame

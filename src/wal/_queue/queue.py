@@ -16,8 +16,8 @@ from .._codec.bulk import encode_run
 from .._codec.classes import check_not_a_class
 from .._codec.codec import Codec, Serializer, check_codec
 from .._codec.json import JSON
+from .._core.engine.directory import ATTEMPTS
 from .._core.engine.observer import Observer
-from .._core.engine.tail import ATTEMPTS
 from .._core.segment.batch import QUEUE
 from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._disk.ownership import Closing, Uncopyable

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Generic, Self
 
 from .._core.engine.directory import exists
-from .._core.engine.tail import LIVE, read_tail
+from .._core.engine.high_water import LIVE, read_tail
 from .._core.lookup.entries import EntryReader
 from .._core.records import EntryT, RecordRegistry
 from .._core.recovery.head import segments_with, start_reading

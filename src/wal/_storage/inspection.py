@@ -26,8 +26,8 @@ from typing import NamedTuple
 
 from .._core.engine.directory import SegmentName, list_segments, segment_size
 from .._core.engine.findings import Use, is_fatal, judge_end, judge_gap, judge_start, segments_after
+from .._core.engine.high_water import has_shared_writer
 from .._core.engine.kinds import metadata_differs
-from .._core.engine.tail import has_shared_writer
 from .._core.segment.batch import is_batch, unpack
 from .._core.segment.checksum import extend
 from .._core.segment.decoder import FIRST_HEAD, HEAD, Decoder, Frame, Position, find_frames, read_frame

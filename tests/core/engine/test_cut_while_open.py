@@ -11,7 +11,7 @@ import pytest
 import wal
 from support.logs import SMALL, segments
 from wal._core.engine import directory
-from wal._core.engine.tail import FAILED, UNSYNCED, TailWriter, decode_tail
+from wal._core.engine.high_water import FAILED, UNSYNCED, TailWriter, decode_tail
 from wal._disk import processes
 from wal._values.local import shared_writer
 

@@ -12,8 +12,7 @@ import pytest
 
 import wal
 from support.value_logs import small, values
-from wal._core.engine import tail
-from wal._core.engine.tail import published
+from wal._core.engine.high_water import NOTHING, published
 from wal._disk import processes
 from wal._disk.files import OperatingSystem
 from wal._values.local import shared_writer
@@ -41,11 +40,11 @@ def test_a_closed_log_that_was_cut_short_is_not_continued(path: Path, monkeypatc
 def test_an_unsynced_log_can_be_opened_after_a_power_cut(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Also if its last save has just filled the zeros, so that ``tail`` looks as if the log had been closed there."""
     log = small(path, sync=False, segment_bytes=1 << 30)
-    start, end, size = tail.NOTHING, published(path) or tail.NOTHING, 1000
+    start, end, size = NOTHING, published(path) or NOTHING, 1000
     while left := end.zeros_end - end.end:
         size = left - (end.end - start.end - size) if 1000 < left < 3000 else 1000
         log.append(bytes(size))
-        start, end = end, published(path) or tail.NOTHING
+        start, end = end, published(path) or NOTHING
     log._backend.abandon()  # as if the process was killed
     (segment,) = path.glob("*.wal")
     os.truncate(segment, start.end)  # the last save is lost

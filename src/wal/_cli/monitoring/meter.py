@@ -14,13 +14,12 @@ from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
 
-from ..._core.engine.directory import SegmentName, list_segments, segment_size
+from ..._core.engine.directory import ATTEMPTS, CONSUMERS, SegmentName, list_segments, segment_size
 from ..._core.engine.findings import find_closed_end
+from ..._core.engine.high_water import FAILED, FULL, OWNED, Tail, published, read_live
 from ..._core.engine.kinds import read_metadata
-from ..._core.engine.live import read_live
 from ..._core.engine.locks import has_writer
 from ..._core.engine.replicas import Copied, read_copies
-from ..._core.engine.tail import ATTEMPTS, CONSUMERS, FAILED, FULL, OWNED, Tail, published
 from ..._core.segment.batch import QUEUE
 from ..._disk.files import OPERATING_SYSTEM
 from ..._disk.probe import is_held

@@ -10,7 +10,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from ..._core.engine.findings import had_log
-from ..._core.engine.tail import LIVE, TAIL
+from ..._core.engine.high_water import LIVE, TAIL
 from ..._disk.files import OPERATING_SYSTEM
 from ..._disk.processes import lock_table, open_files
 from ..exits import describe, next_step

@@ -18,9 +18,9 @@ from ..._backup.record_indexes import RecordIndexes
 from ..._backup.scan import LogScan
 from ..._core.engine.directory import first_needed
 from ..._core.engine.findings import segments_after
+from ..._core.engine.high_water import published
 from ..._core.engine.kinds import value_before
 from ..._core.engine.saves import SaveReader
-from ..._core.engine.tail import published
 from ..._core.records.registry import RecordRegistry
 from ..._core.segment.batch import QUEUE, unpack
 from ..._core.segment.decoder import Frame

@@ -44,6 +44,9 @@ from ..segment.encoder import Encoder
 from ..segment.format import Payload
 from .creation import create_temporary, install, seal, write_head
 
+CONSUMERS = "consumers"
+ATTEMPTS = "attempts"
+
 NEWEST_LOCKED = 16
 """How many of the newest segments are locked."""
 

@@ -40,16 +40,27 @@ from itertools import pairwise
 from pathlib import Path
 
 from ..._disk import processes
-from ..._disk.files import CREATE, OPERATING_SYSTEM, READ, File, FileSystem, is_from_handler, sync_directory
+from ..._disk.files import READ, File, FileSystem
 from ..._errors import CorruptionError, SnapshotNotFoundError, TornWriteError, WALError, WALNotFoundError
-from ..segment.batch import LOG, QUEUE, STATE_MACHINE
+from ..segment.batch import STATE_MACHINE
 from ..segment.decoder import Decoder, Position
 from ..segment.ending import classify, ends_with_footer, was_closed
 from ..segment.format import ALIGNMENT
 from .directory import SegmentName, exists, first_needed, list_segments
-from .kinds import is_shared, read_head, read_metadata, value_before
-from .live import is_original
-from .tail import ATTEMPTS, FAILED, LIVE, NOTHING, OPEN, TAIL, Tail, is_from_this_boot, is_latest, read_tail
+from .high_water import (
+    FAILED,
+    LIVE,
+    NOTHING,
+    OPEN,
+    TAIL,
+    Tail,
+    is_latest,
+    is_original,
+    is_passed,
+    read_live_mark,
+    read_tail,
+)
+from .kinds import is_shared, read_head, value_before
 
 _ACCEPT = "To accept the loss, call wal.repair(path, force=True)"
 
@@ -132,22 +143,10 @@ def judge_end(file: File, segment: Decoder, *, is_last: bool, is_current: bool =
 def _find_witness(last: File, end: int) -> tuple[str, Tail] | None:
     """Return the name and the content of the witness, if it says that the log was longer."""
     fs, path, sequence = last.fs, last.path.parent, SegmentName.parse(last.path.name).sequence
-    for name, tail in (TAIL, read_tail(path / TAIL, fs)), (LIVE, _read_live(fs, path)):
+    for name, tail in (TAIL, read_tail(path / TAIL, fs)), (LIVE, read_live_mark(fs, path)):
         if tail and (sequence, end) < (tail.sequence, tail.end) and is_shared(path, fs=fs) == (name == TAIL):
             return name, tail
     return None
-
-
-def _read_live(fs: FileSystem, path: Path) -> Tail | None:
-    try:
-        live = read_tail(path / LIVE) if fs is OPERATING_SYSTEM else None
-    except OSError as error:  # the log works without it
-        if is_from_handler(error):
-            raise
-        return None
-    if live and live.entry == live.value and any(live.latencies[:8]) and not is_from_this_boot(live):
-        return live._replace(synced_end=0)  # 0.1 counted commits without a sync, but set no flag
-    return live
 
 
 def _find_loss(
@@ -179,7 +178,7 @@ def _find_loss(
 
 def find_closed_end(fs: FileSystem, path: Path, names: list[SegmentName]) -> Tail | None:
     """Return the witness if the footer of the last segment confirms it. Then nothing is torn or lost."""
-    tail = read_tail(path / TAIL, fs) or _read_live(fs, path)
+    tail = read_tail(path / TAIL, fs) or read_live_mark(fs, path)
     if not tail or tail.flags & FAILED or names[-1:] != [tail[:2]]:
         return None
     with File(fs, path / str(names[-1]), READ) as file:
@@ -189,7 +188,7 @@ def find_closed_end(fs: FileSystem, path: Path, names: list[SegmentName]) -> Tai
 def judge_start(fs: FileSystem, path: Path, names: list[SegmentName]) -> LostSavesError | None:
     """Return a finding if the segments that were just listed lack the oldest ones of a queue, or all of any log."""
     if not names:
-        tail = read_tail(path / TAIL, fs) or _read_live(fs, path)
+        tail = read_tail(path / TAIL, fs) or read_live_mark(fs, path)
         if tail and (tail.value or any(tail.latencies)) and not exists(path, fs=fs):
             reason = f"all segments are missing. To keep the log, put them back. {_ACCEPT}"
             return LostSavesError(path / str(SegmentName(*tail[:2])), 0, reason)
@@ -220,11 +219,11 @@ def judge_gap(path: Path, before: SegmentName, after: SegmentName) -> Corruption
 
 def _judge_skipped(fs: FileSystem, path: Path, names: list[SegmentName]) -> CorruptionError | None:
     """Return a finding if the segments that recovery may skip show a backup over its log. This reads no records."""
-    live = _read_live(fs, path) if names else None
+    live = read_live_mark(fs, path) if names else None
     for name in names:
         with suppress(FileNotFoundError), File(fs, path / str(name), READ) as file:
             is_open = live and live[:2] == name and file.read(live.end, ALIGNMENT) == bytes(ALIGNMENT)
-            if is_open or (ends_with_footer(file.read, file.size()) and not _is_passed(fs, path / LIVE, name)):
+            if is_open or (ends_with_footer(file.read, file.size()) and not is_passed(fs, path / LIVE, name)):
                 reason = (
                     "the log ended in this segment, but later ones exist. If a backup was copied over the log, put it"
                     " in an empty directory instead"
@@ -245,17 +244,9 @@ def _without_leftovers(fs: FileSystem, path: Path, names: list[SegmentName]) -> 
         with suppress(CorruptionError, FileNotFoundError):
             head, before = read_head(fs, path, names[-1]), names[gaps[-1] - 1]
             knows_start, witness = head.metadata == STATE_MACHINE or head.truncation, TAIL if head.is_shared else LIVE
-            if knows_start and _is_passed(fs, path / witness, before) and _was_last(fs, path, before):
+            if knows_start and is_passed(fs, path / witness, before) and _was_last(fs, path, before):
                 return names[gaps[-1] :]
     return names
-
-
-def _is_passed(fs: FileSystem, witness: Path, name: SegmentName) -> bool:
-    """Return whether a witness, which may be from ``add_witness``, names a later segment than this one."""
-    with suppress(FileNotFoundError, PermissionError, IsADirectoryError, ValueError), File(fs, witness, READ) as file:
-        tail = read_tail(witness, fs)
-        return (tail[:2] if tail else SegmentName.parse(file.read(0, len(str(name))).decode())) > name
-    return False
 
 
 def _was_last(fs: FileSystem, path: Path, name: SegmentName) -> bool:
@@ -301,28 +292,3 @@ def segments_after(fs: FileSystem, path: Path, start: int | SegmentName | None) 
         if names == last:  # otherwise, the directory has changed while it was listed
             raise gap
         last = names
-
-
-def add_witness(fs: FileSystem, path: Path) -> None:
-    """
-    Give a backup a witness that only names its last segment. To all but ``_is_passed``, that is no witness at all.
-
-    If the backup is put over other files, it replaces their witness.
-    """
-    metadata = read_metadata(fs, path)
-    if metadata not in (None, LOG, QUEUE):  # in the last two, leftovers are an error anyway
-        witness = path / (TAIL if metadata == STATE_MACHINE else LIVE)
-        with suppress(FileExistsError), File(fs, witness, CREATE) as file:
-            file.write(str(list_segments(fs, path)[-1]).encode(), 0)
-
-
-def forget_witness(fs: FileSystem, path: Path) -> None:
-    """
-    Durably remove the record of how long a log was. This must precede making it shorter, or starting a new one.
-
-    A queue's count of attempts goes too, since new jobs will get the indexes of the lost ones.
-    """
-    if names := sorted({TAIL, LIVE, ATTEMPTS}.intersection(fs.listdir(path))):
-        for name in names:
-            fs.unlink(path / name)
-        sync_directory(fs, path)

@@ -19,8 +19,8 @@ from ..._disk.files import OPERATING_SYSTEM, File, FileSystem, list_if_present, 
 from ..._disk.probe import is_held
 from ..._errors import WALLockedError
 from ..._logger import attributes, logger
-from .directory import has_exclusive_writer, lock_holder, locking_process
-from .tail import CONSUMERS, OWNED, TAIL, has_shared_writer, read_tail
+from .directory import CONSUMERS, has_exclusive_writer, lock_holder, locking_process
+from .high_water import OWNED, TAIL, has_shared_writer, read_tail
 
 LOCK_TIMEOUT_S = 30.0
 """How long to wait for another process before giving up. It has the lock for one commit, so it must be stopped."""

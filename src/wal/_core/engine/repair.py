@@ -19,9 +19,9 @@ from ..._logger import log_warning
 from ..segment.advice import without_advice
 from ..segment.decoder import find_frames
 from .directory import LogDirectory, list_segments
-from .findings import Use, forget_witness, judge_start, raise_fatal, segments_after
+from .findings import Use, judge_start, raise_fatal, segments_after
+from .high_water import forget_witness, has_shared_writer
 from .saves import SaveReader, retry_if_purged
-from .tail import has_shared_writer
 
 COPY_BYTES = 1 << 20
 NOTHING_TO_REPAIR = "nothing to repair"

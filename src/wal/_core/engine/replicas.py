@@ -23,7 +23,7 @@ from ..._disk.probe import is_held
 from ..._disk.system import status
 from ..._logger import log_warning
 from .directory import SegmentName
-from .tail import LIVE, TAIL, read_tail
+from .high_water import LIVE, TAIL, read_tail
 
 COPIED = "copied-"
 """

@@ -9,11 +9,7 @@ from contextlib import suppress
 from ..._core.engine.creation import create_temporary, install, seal, write_head
 from ..._core.engine.directory import SegmentName, check_not_moved, list_segments, list_unfinished, shrunk_error
 from ..._core.engine.findings import Use, judge_end, raise_fatal, segments_after
-from ..._core.engine.observer import Rotation
-from ..._core.engine.repair import RepairReport, truncate_torn_write
-from ..._core.engine.replicas import warn_of_replicas
-from ..._core.engine.sizing import fit_segment_bytes
-from ..._core.engine.tail import (
+from ..._core.engine.high_water import (
     FAILED,
     FULL,
     NEEDED,
@@ -26,6 +22,10 @@ from ..._core.engine.tail import (
     decode_tail,
     publish_failure,
 )
+from ..._core.engine.observer import Rotation
+from ..._core.engine.repair import RepairReport, truncate_torn_write
+from ..._core.engine.replicas import warn_of_replicas
+from ..._core.engine.sizing import fit_segment_bytes
 from ..._core.segment.batch import read_header
 from ..._core.segment.decoder import FIRST_HEAD, HEAD, START, Decoder, Position
 from ..._core.segment.encoder import Encoder, rewrite_unsynced

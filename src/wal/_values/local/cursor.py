@@ -15,10 +15,10 @@ from typing import Self
 
 from ..._core.engine.directory import SegmentName, exists
 from ..._core.engine.findings import segments_after
+from ..._core.engine.high_water import TAIL, PublishedEnd, published, read_tail
 from ..._core.engine.kinds import read_metadata, value_before
 from ..._core.engine.observer import Observer
 from ..._core.engine.saves import SaveReader, retry_if_purged
-from ..._core.engine.tail import TAIL, PublishedEnd, published, read_tail
 from ..._core.segment.advice import salvage_advice
 from ..._core.segment.batch import QUEUE, read_header, unpack, unpack_run
 from ..._core.segment.decoder import Block, Position

@@ -17,8 +17,8 @@ from pathlib import Path
 
 from ..._core.engine.directory import SegmentName
 from ..._core.engine.findings import segments_after
+from ..._core.engine.high_water import Tail
 from ..._core.engine.kinds import value_before
-from ..._core.engine.tail import Tail
 from ..._core.segment.batch import read_header
 from ..._core.segment.decoder import START, Block, Decoder, Position, find_frames
 from ..._core.segment.format import ALIGNMENT, RecordType

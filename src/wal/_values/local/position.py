@@ -13,9 +13,8 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from ..._core.engine.directory import check_not_moved
+from ..._core.engine.directory import CONSUMERS, check_not_moved
 from ..._core.engine.locks import retention_lock
-from ..._core.engine.tail import CONSUMERS
 from ..._disk.files import CREATE, OPERATING_SYSTEM, READ, File, FileSystem, make_directories, sync_directory
 from ..._disk.names import from_file_name, to_file_name
 from ..._errors import CorruptionError

@@ -65,12 +65,12 @@ from pathlib import Path
 from time import perf_counter
 
 from ..._core.engine.commit import Rejected
-from ..._core.engine.directory import CHECK_S, check_not_moved, list_segments
+from ..._core.engine.directory import CHECK_S, CONSUMERS, check_not_moved, list_segments
 from ..._core.engine.findings import Use, find_closed_end, judge_start, raise_fatal
+from ..._core.engine.high_water import FAILED, FULL, OWNED, TAIL_BYTES, decode_tail, has_shared_writer
 from ..._core.engine.kinds import check_appendable, value_before
 from ..._core.engine.locks import LOCK_TIMEOUT_S, wait_for_lock
 from ..._core.engine.sizing import max_file_bytes
-from ..._core.engine.tail import CONSUMERS, FAILED, FULL, OWNED, TAIL_BYTES, decode_tail, has_shared_writer
 from ..._core.segment.batch import LOG, QUEUE, pack
 from ..._core.segment.encoder import LAST_BYTES, MAX_ZEROS_AHEAD, encode_frame, zeros_after
 from ..._core.segment.format import RecordType

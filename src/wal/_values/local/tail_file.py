@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from ..._core.engine.tail import TAIL, TAIL_BYTES
+from ..._core.engine.high_water import TAIL, TAIL_BYTES
 from ..._disk import probe
 from ..._disk.files import CREATE, READ_WRITE, File, FileSystem
 

@@ -10,9 +10,9 @@ from itertools import pairwise
 from pathlib import Path
 
 from ..._core.engine.directory import SegmentName, list_segments, segment_size
+from ..._core.engine.high_water import NOTHING, TAIL, read_tail
 from ..._core.engine.kinds import value_before
 from ..._core.engine.removal import remove_before
-from ..._core.engine.tail import NOTHING, TAIL, read_tail
 from ..._core.segment.batch import read_header
 from ..._core.segment.decoder import Decoder, Position
 from ..._core.segment.format import RecordType

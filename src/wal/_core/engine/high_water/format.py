@@ -11,26 +11,20 @@ two. So it does not count once such a release has published another tail.
 
 from __future__ import annotations
 
-import errno
 import os
 import time
 from contextlib import suppress
-from itertools import islice
 from pathlib import Path
 from struct import Struct
 from typing import NamedTuple
 from zlib import crc32
 
-from ..._disk import probe, processes
-from ..._disk.files import OPERATING_SYSTEM, READ, File, FileSystem, is_from_handler
-from ..segment.decoder import Decoder, Position
-from .directory import SegmentName, list_segments
+from ...._disk import processes
+from ...._disk.files import OPERATING_SYSTEM, READ, File, FileSystem, is_from_handler
 
 TAIL = "tail"
 LIVE = "live"
 """The same for a log that has one writer: see ``live``."""
-CONSUMERS = "consumers"
-ATTEMPTS = "attempts"
 
 FAILED = 1
 """A write or a sync has failed. Nobody appends until somebody opens the log."""
@@ -174,93 +168,9 @@ def decode_tail(data: bytes) -> Tail | None:
     return old if old.flags & (UNSYNCED | FAILED) else old._replace(synced_end=old.end)
 
 
-class PublishedEnd:
-    """
-    The ``limit`` of a reader that returns only what is durable (rule 9 of ``_values.local.shared_writer``).
-
-    A power cut or a copy can leave any earlier tail behind. So the tail applies only while a writer is alive, or if the
-    segments agree with it. Otherwise every complete save may be read, and ``refresh`` makes them durable.
-    """
-
-    def __init__(self, fs: FileSystem, path: Path) -> None:
-        self._fs, self._path = fs, path
-        self.tail: Tail | None = None
-        self.applies = False
-
-    def refresh(self) -> tuple[int, int] | None:
-        """Read the tail file again. Return the segment and the offset at which to stop, if there are any."""
-        fs, path = self._fs, self._path
-        while True:
-            is_live = has_shared_writer(fs, path)  # first: a writer takes this lock after it has published
-            self.tail = tail = read_tail(path / TAIL, fs)
-            self.applies = tail is not None and (is_live or _is_current(fs, path, tail))
-            if tail is None or self.applies:
-                return tail and (tail.sequence, tail.end)
-            if not tail.flags & UNSYNCED:
-                _sync_last_segment(fs, path)
-            if tail == read_tail(path / TAIL, fs):  # otherwise a writer has opened the log meanwhile
-                return None
-
-
-def published(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> Tail | None:
-    """Return the end up to which a log may be read, or ``None`` if every complete save in it may be."""
-    end = PublishedEnd(fs, path)
-    return end.tail if end.refresh() else None
-
-
-def has_shared_writer(fs: FileSystem, path: Path) -> bool:
-    try:
-        return probe.is_locked(fs, path / TAIL)
-    except FileNotFoundError:
-        return False
-
-
 def is_from_this_boot(tail: Tail) -> bool:
     """Return whether a tail was certainly published since the last boot."""
     return tail.boot == processes.boot_id() != 0
-
-
-def _is_current(fs: FileSystem, path: Path, tail: Tail) -> bool:
-    """Return whether nothing was acknowledged after the tail of a log that has no writer."""
-    name, around = SegmentName(tail.sequence, tail.first_entry), _read_around(fs, path, tail)
-    is_at_end = around[8:] == bytes(8)
-    if is_from_this_boot(tail) or (tail.flags & FAILED and tail.boot == processes.boot_id()):
-        return is_at_end or not _was_continued(fs, path, name, Position(tail.end, tail.crc))
-    return is_at_end and any(around) and not tail.flags & UNSYNCED
-
-
-def is_latest(fs: FileSystem, path: Path, tail: Tail) -> bool:
-    """Return whether a tail is not outdated. Unlike in ``published``, it may be ahead of what is durable."""
-    return _read_around(fs, path, tail)[8:] == bytes(8) or has_shared_writer(fs, path) or _is_current(fs, path, tail)
-
-
-def _read_around(fs: FileSystem, path: Path, tail: Tail) -> bytes:
-    with suppress(FileNotFoundError), File(fs, path / str(SegmentName(*tail[:2])), READ) as file:
-        return file.read(max(tail.end - 8, 0), 16)
-    return b""
-
-
-def _was_continued(fs: FileSystem, path: Path, name: SegmentName, end: Position) -> bool:
-    """Return whether more follows a published end than the one save that a killed or failed writer can leave."""
-    names = [later for later in list_segments(fs, path) if later >= name]
-    if names[:1] != [name]:
-        return bool(names)
-    saves = len(names) - 1  # the head of each later segment is one
-    for each, start in zip(names, (end, Position(0, None)), strict=False):
-        with suppress(FileNotFoundError), File(fs, path / str(each), READ) as file:
-            saves += len(list(islice(Decoder(file.read, file.size(), start), each != name, 2)))
-    return saves > 1
-
-
-def _sync_last_segment(fs: FileSystem, path: Path) -> None:
-    """Make the last save of a killed writer durable before a reader returns it."""
-    for name in list_segments(fs, path)[-1:]:
-        try:
-            with File(fs, path / str(name), READ) as file:
-                file.sync()
-        except OSError as error:  # read-only volumes refuse, and have nothing to sync
-            if error.errno in (None, errno.EIO):
-                raise
 
 
 def read_tail(path: Path, fs: FileSystem = OPERATING_SYSTEM) -> Tail | None:

@@ -13,10 +13,10 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
-from ..._disk.files import OPERATING_SYSTEM, READ_WRITE, File, FileSystem
-from ..._disk.system import status
-from .directory import has_exclusive_writer
-from .tail import (
+from ...._disk.files import OPERATING_SYSTEM, READ_WRITE, File, FileSystem, is_from_handler
+from ...._disk.system import status
+from ..directory import has_exclusive_writer
+from .format import (
     LIVE,
     NOTHING,
     OPEN,
@@ -79,3 +79,15 @@ class LiveNumbers(TailWriter):
         file, self.file = self.file, None
         if file:
             file.close()
+
+
+def read_live_mark(fs: FileSystem, path: Path) -> Tail | None:
+    try:
+        live = read_tail(path / LIVE) if fs is OPERATING_SYSTEM else None
+    except OSError as error:  # the log works without it
+        if is_from_handler(error):
+            raise
+        return None
+    if live and live.entry == live.value and any(live.latencies[:8]) and not is_from_this_boot(live):
+        return live._replace(synced_end=0)  # 0.1 counted commits without a sync, but set no flag
+    return live

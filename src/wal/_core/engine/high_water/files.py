@@ -1,0 +1,46 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The files ``live`` and ``tail`` in a backup, and their removal."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+
+from ...._disk.files import CREATE, READ, File, FileSystem, sync_directory
+from ...segment.batch import LOG, QUEUE, STATE_MACHINE
+from ..directory import ATTEMPTS, SegmentName, list_segments
+from ..kinds import read_metadata
+from .format import LIVE, TAIL, read_tail
+
+
+def add_witness(fs: FileSystem, path: Path) -> None:
+    """
+    Give a backup a witness that only names its last segment. To all but ``is_passed``, that is no witness at all.
+
+    If the backup is put over other files, it replaces their witness.
+    """
+    metadata = read_metadata(fs, path)
+    if metadata not in (None, LOG, QUEUE):  # in the last two, leftovers are an error anyway
+        witness = path / (TAIL if metadata == STATE_MACHINE else LIVE)
+        with suppress(FileExistsError), File(fs, witness, CREATE) as file:
+            file.write(str(list_segments(fs, path)[-1]).encode(), 0)
+
+
+def is_passed(fs: FileSystem, witness: Path, name: SegmentName) -> bool:
+    """Return whether a witness, which may be from ``add_witness``, names a later segment than this one."""
+    with suppress(FileNotFoundError, PermissionError, IsADirectoryError, ValueError), File(fs, witness, READ) as file:
+        tail = read_tail(witness, fs)
+        return (tail[:2] if tail else SegmentName.parse(file.read(0, len(str(name))).decode())) > name
+    return False
+
+
+def forget_witness(fs: FileSystem, path: Path) -> None:
+    """
+    Durably remove the record of how long a log was. This must precede making it shorter, or starting a new one.
+
+    A queue's count of attempts goes too, since new jobs will get the indexes of the lost ones.
+    """
+    if names := sorted({TAIL, LIVE, ATTEMPTS}.intersection(fs.listdir(path))):
+        for name in names:
+            fs.unlink(path / name)
+        sync_directory(fs, path)
