@@ -15,7 +15,7 @@ from support.damage import flip_bit
 from support.logs import segments
 from support.queues import take
 from wal._cli.exits import Exit
-from wal._core.engine.high_water import NEEDED, TailWriter
+from wal._core.engine.high_water import NEEDED, HighWaterWriter
 from wal._disk import processes
 from wal._values.local.shared_writer import SharedWriter
 from wal.stores import MemoryStore
@@ -142,14 +142,14 @@ def test_a_tail_from_before_a_trim_is_not_a_loss(path):
 
 
 def test_a_trim_by_an_earlier_release_is_not_a_loss(path, monkeypatch):
-    def commit(self, *arguments, commit=TailWriter.commit):
+    def publish(self, *arguments, publish=HighWaterWriter.publish):
         self.flags &= ~NEEDED
-        commit(self, *arguments)
+        publish(self, *arguments)
 
     with wal.Queue(path) as producer:
         work(producer)
         with monkeypatch.context() as patch:
-            patch.setattr(TailWriter, "commit", commit)
+            patch.setattr(HighWaterWriter, "publish", publish)
             patch.setattr(SharedWriter, "prepare_trim", lambda *_: None)
             with wal.Queue(path) as worker:
                 work(worker, 0, 30)

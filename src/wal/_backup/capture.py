@@ -18,8 +18,16 @@ from pathlib import Path
 from typing import NamedTuple
 
 from .._core.engine.directory import CONSUMERS, SegmentName
-from .._core.engine.findings import Use, segments_after
-from .._core.engine.high_water import FAILED, LIVE, TAIL, PublishedEnd, Tail, is_from_this_boot, read_tail
+from .._core.engine.findings import ReadPurpose, segments_after
+from .._core.engine.high_water import (
+    FAILED,
+    LIVE,
+    TAIL,
+    HighWaterMark,
+    PublishedEnd,
+    is_from_this_boot,
+    read_high_water_mark,
+)
 from .._core.engine.kinds import is_shared, read_head, value_before
 from .._core.engine.locks import has_writer
 from .._core.engine.saves import SaveReader, retry_if_purged
@@ -100,12 +108,12 @@ def check_whole(reader: SaveReader, fs: FileSystem = OPERATING_SYSTEM) -> None:
 
     Without syncs, a power cut may cost acknowledged saves. But if there was none since they were written, it is damage.
     """
-    tail = read_tail(reader.directory / (TAIL if reader.limit else LIVE), fs)
+    tail = read_high_water_mark(reader.directory / (TAIL if reader.limit else LIVE), fs)
     is_current = tail and not tail.flags & FAILED and (is_from_this_boot(tail) or _is_ahead_and_open(reader, tail, fs))
-    reader.check_end(Use.COPY, is_current=bool(is_current))
+    reader.check_end(ReadPurpose.COPY, is_current=bool(is_current))
 
 
-def _is_ahead_and_open(reader: SaveReader, tail: Tail, fs: FileSystem) -> bool:
+def _is_ahead_and_open(reader: SaveReader, tail: HighWaterMark, fs: FileSystem) -> bool:
     """Without a boot id, as on macOS and Windows, a live writer shows that there was no power cut since its tail."""
     is_ahead = (tail.sequence, tail.end) > (reader.name.sequence, reader.segment.end.offset)
     return not tail.boot and is_ahead and has_writer(reader.directory, fs=fs)  # last, since probing a lock takes time
@@ -177,7 +185,7 @@ class Capture:
         stack.close()
         fs, self._held = self.fs, {}
         names, positions = segments_after(fs, self.path, None), read_positions(self.path, fs)
-        live = None if self.has_values else read_tail(self.path / LIVE, fs)
+        live = None if self.has_values else read_high_water_mark(self.path / LIVE, fs)
         snapshots = {}
         for number, name in enumerate(map(snapshot_name, self.snapshots.indexes())):
             with suppress(FileNotFoundError):

@@ -10,7 +10,7 @@ from operator import attrgetter
 from pathlib import Path
 
 from .._core.engine.directory import SegmentName
-from .._core.engine.high_water import TAIL, published, read_tail
+from .._core.engine.high_water import TAIL, published, read_high_water_mark
 from .._core.engine.kinds import read_metadata, value_before
 from .._core.segment.batch import LOG, MAKERS, QUEUE, STATE_MACHINE, Batch, unpack
 from .._core.segment.format import RecordType
@@ -100,7 +100,7 @@ class LogScan:
         used = [first - 1, *committed_positions(self.path).values(), *self.snapshots.indexes()]
         with suppress(CorruptionError, FileNotFoundError):
             used.append(value_before(_FS, self.path, self.names[-1]))
-        if tail := read_tail(self.path / TAIL):  # even a stale one is a lower bound
+        if tail := read_high_water_mark(self.path / TAIL):  # even a stale one is a lower bound
             used.append(tail.value)
         return range(first, max(used) + 1)
 
@@ -108,5 +108,5 @@ class LogScan:
         """Return False if ``batches`` has ended in a gap, and the tail does not say which values were there."""
         if not self._ends_in_gap or published(self.path):
             return True
-        tail = read_tail(self.path / TAIL)
+        tail = read_high_water_mark(self.path / TAIL)
         return tail is not None and tail.value > last_intact

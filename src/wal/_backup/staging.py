@@ -19,7 +19,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from .._core.engine.directory import CONSUMERS
-from .._core.engine.high_water import LIVE, TAIL, add_witness
+from .._core.engine.high_water import LIVE, TAIL, add_backup_mark
 from .._core.engine.replicas import COPIED
 from .._disk.files import (
     CREATE,
@@ -76,7 +76,7 @@ def new_directory(target: Path, source: Path | None = None) -> Iterator[Path]:
     owner = source or (target if in_place else target.parent)
     with _stage_inside(target) if in_place else _stage_beside(target) as staging:
         yield staging
-        add_witness(_FS, staging)
+        add_backup_mark(_FS, staging)
         for path in _walk(staging):
             share_owner(path, owner)
             if _FS.is_directory(path):

@@ -24,7 +24,7 @@ from typing import NamedTuple
 
 from .._core.engine.directory import SegmentName
 from .._core.engine.findings import CutRecordError, LostSavesError
-from .._core.engine.high_water import LIVE, read_tail
+from .._core.engine.high_water import LIVE, read_high_water_mark
 from .._core.recovery.coverage import Coverage
 from .._core.segment.checksum import extend
 from .._core.segment.decoder import FRAME_START_BYTES, Decoder, Frame, Position, find_frames, parse_frame, read_frame
@@ -127,7 +127,7 @@ class Survey:
         self.first_index = max(scan.names[0].first_index, 1)
         self.sections = [Section(self.first_index - 1, self.first_index - 1, None)]
         self._read()
-        live = read_tail(scan.path / LIVE)
+        live = read_high_water_mark(scan.path / LIVE)
         self.is_exact = not self._is_counted or (self._counts_agree and bool(live and live.value == self._section.last))
         self.last_index, self.is_end_known = self._section.last, True
         if self.is_cut or (self.damage and not self._section.entries):  # the end is lost, so ``last`` does not tell it

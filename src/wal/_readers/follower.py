@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Generic, Self
 
 from .._core.engine.directory import exists
-from .._core.engine.high_water import LIVE, read_tail
+from .._core.engine.high_water import LIVE, read_high_water_mark
 from .._core.lookup.entries import EntryReader
 from .._core.records import EntryT, RecordRegistry
 from .._core.recovery.head import segments_with, start_reading
@@ -141,7 +141,7 @@ class Follower(BaseFollower, Generic[EntryT]):
         self._stream = RecordStream(*start_reading(fs, path, start, registry, names))
         if index is not None and index <= (truncated := self._stream.truncated):
             raise CompactedError(index, f"{path}: entry {index} was truncated; the first one is {truncated + 1}")
-        live = read_tail(path / LIVE, fs)  # without it, all counts as news, which only yields more records
+        live = read_high_water_mark(path / LIVE, fs)  # without it, all counts as news, which only yields more records
         self._news_from = (live.sequence, live.end) if live else (0, 0)
         self._reading = self._stream.read(self._news_from)
         self._last_read = monotonic()

@@ -7,7 +7,7 @@ import os
 from pathlib import Path
 
 from .._core.engine.directory import SegmentName, exists
-from .._core.engine.findings import DamagedSnapshotError, Use, find_closed_end, raise_fatal, segments_after
+from .._core.engine.findings import DamagedSnapshotError, ReadPurpose, find_closed_end, raise_fatal, segments_after
 from .._core.engine.repair import RepairReport, repair_end
 from .._core.engine.saves import SaveReader
 from .._core.snapshots import Snapshotter
@@ -62,7 +62,7 @@ def verify(
         WALNotFoundError: There is no log.
     """
     report = inspect(path, progress=progress, fs=fs)
-    raise_fatal(list_findings(report), Use.VERIFY)
+    raise_fatal(list_findings(report), ReadPurpose.VERIFY)
     return report
 
 
@@ -88,7 +88,7 @@ def repair(
         WALLockedError: A writer has the log open.
         WALNotFoundError: There is no log.
     """
-    use = Use.FORCE if flag("force", force, default=False) else Use.REPAIR
+    use = ReadPurpose.FORCE if flag("force", force, default=False) else ReadPurpose.REPAIR
     segments, snapshots = _find(fs, local_path(path))
     if exists(segments, fs=fs):
         raise_fatal([LogStart.read(segments, fs).find_loss(snapshots)], use)
@@ -101,14 +101,14 @@ def repair(
 
 
 def check_quickly(fs: FileSystem, path: Path) -> None:
-    """Like ``verify``, but read only how a log starts and, unless it was closed where its witness says, how it ends."""
+    """Like ``verify``, but read only how a log starts and, unless it was closed at its high-water mark, how it ends."""
     names, (segments, snapshots) = segments_after(fs, path, None), _find(fs, path)
     if not find_closed_end(fs, path, names):
         reader = SaveReader(fs, path, names[-1:])
         for _ in reader.blocks():
             pass
-        reader.check_end(Use.VERIFY)
-    raise_fatal([LogStart.read(segments, fs).find_loss(snapshots, snapshots.indexes())], Use.VERIFY)
+        reader.check_end(ReadPurpose.VERIFY)
+    raise_fatal([LogStart.read(segments, fs).find_loss(snapshots, snapshots.indexes())], ReadPurpose.VERIFY)
 
 
 def _find(fs: FileSystem, path: Path) -> tuple[Path, Snapshotter]:

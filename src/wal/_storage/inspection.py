@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from .._core.engine.directory import SegmentName, list_segments, segment_size
-from .._core.engine.findings import Use, is_fatal, judge_end, judge_gap, judge_start, segments_after
+from .._core.engine.findings import ReadPurpose, is_fatal, judge_end, judge_gap, judge_start, segments_after
 from .._core.engine.high_water import has_shared_writer
 from .._core.engine.kinds import metadata_differs
 from .._core.segment.batch import is_batch, unpack
@@ -132,7 +132,7 @@ class LogReport:
     @property
     def damage(self) -> CorruptionError | None:
         """The first damage, or ``None``."""
-        return next((finding for finding in list_findings(self) if is_fatal(finding, Use.VERIFY)), None)
+        return next((finding for finding in list_findings(self) if is_fatal(finding, ReadPurpose.VERIFY)), None)
 
 
 def list_findings(report: LogReport) -> list[CorruptionError]:

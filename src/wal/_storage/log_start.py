@@ -15,7 +15,7 @@ from functools import partial
 from pathlib import Path
 
 from .._core.engine.directory import SegmentName, list_segments
-from .._core.engine.findings import LostSnapshotError, Use, raise_fatal
+from .._core.engine.findings import LostSnapshotError, ReadPurpose, raise_fatal
 from .._core.engine.kinds import Head, read_head, value_before
 from .._core.engine.saves import SaveReader, retry_if_purged
 from .._core.records.defaults import SnapshotMarker
@@ -122,7 +122,7 @@ class LogStart:
 
     def check(self, snapshots: Snapshotter, intact: Collection[int] = ()) -> None:
         """Raise what ``find_loss`` finds."""
-        raise_fatal([self.find_loss(snapshots, intact)], Use.COPY)
+        raise_fatal([self.find_loss(snapshots, intact)], ReadPurpose.COPY)
 
     def find_loss(self, snapshots: Snapshotter, intact: Collection[int] = ()) -> LostSnapshotError | None:
         """Return an error unless the log opens with these snapshots, or with one known to be ``intact``."""

@@ -11,7 +11,7 @@ import pytest
 import wal
 from support.logs import SMALL, segments
 from wal._core.engine import directory
-from wal._core.engine.high_water import FAILED, UNSYNCED, TailWriter, decode_tail
+from wal._core.engine.high_water import FAILED, UNSYNCED, HighWaterWriter, decode_high_water_mark
 from wal._disk import processes
 from wal._values.local import shared_writer
 
@@ -314,12 +314,12 @@ def test_a_backup_can_still_be_put_over_the_segment_of_a_closed_log(memory):
 
 @pytest.mark.parametrize(("flags", "synced_end"), [(0, 200), (UNSYNCED, 0), (FAILED, 0)])
 def test_a_tail_of_0_6_is_not_taken_for_more_than_it_says(flags, synced_end):
-    writer = TailWriter()
-    writer.commit(100, 1, None)
+    writer = HighWaterWriter()
+    writer.publish(100, 1, None)
     earlier, writer.flags = bytes(writer.data), flags
-    writer.commit(200, 2, None)
+    writer.publish(200, 2, None)
     for rest in b"", earlier[292:]:  # 0.6 writes 292 bytes, and leaves what follows
-        assert decode_tail(bytes(writer.data[:292]) + rest).synced_end == synced_end
+        assert decode_high_water_mark(bytes(writer.data[:292]) + rest).synced_end == synced_end
 
 
 def test_after_a_forced_repair_a_machine_refuses_the_snapshot_of_lost_events(memory):

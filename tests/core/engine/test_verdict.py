@@ -15,7 +15,7 @@ from support.damage import flip_bit, overwrite, remove_footer, zero
 from support.logs import SMALL, segments, tree
 from wal._cli.commands import ls
 from wal._cli.exits import Exit
-from wal._core.engine.high_water import TailWriter, read_tail
+from wal._core.engine.high_water import HighWaterWriter, read_high_water_mark
 from wal._disk import processes
 from wal._machine import machine
 from wal._values.local.cursor import Cursor, first_index
@@ -37,7 +37,7 @@ REGISTRY = wal.RecordRegistry(entry=Put)
 class Records:
     """A ``WAL``. Each method that reads returns the number of entries."""
 
-    witness = "live"
+    mark_file = "live"
 
     def __init__(self, **options):
         self.options = {"registry": REGISTRY, "segment_bytes": SMALL, **options}
@@ -69,7 +69,7 @@ class Storage(Records):
 
 
 class Values:
-    witness = "tail"
+    mark_file = "tail"
 
     def writer(self, path):
         return wal.Log(path, None, segment_bytes=SMALL)
@@ -135,16 +135,16 @@ def small_log(make, *args, **options):
 
 
 def build(kind, path, count=COUNT, *, killed=False):
-    """Write a log, and return its witness after each save."""
-    witnesses = []
+    """Write a log, and return its high-water mark after each save."""
+    marks = []
     with kind.writer(path) as log:
         for index in range(1, count + 1):
             kind.append(log, index)
-            witnesses.append((path / kind.witness).read_bytes())
+            marks.append((path / kind.mark_file).read_bytes())
     if killed:
         remove_footer(segments(path)[-1])
-        (path / kind.witness).write_bytes(witnesses[-1])
-    return witnesses
+        (path / kind.mark_file).write_bytes(marks[-1])
+    return marks
 
 
 def last_save(path):
@@ -318,7 +318,7 @@ def test_a_log_that_has_lost_all_segments_is_not_replaced_by_an_empty_one(memory
 
 
 @pytest.mark.posix("named pipes")
-def test_a_search_finds_a_log_without_segments_and_ignores_other_files_with_the_name_of_a_witness(memory, kind):
+def test_a_search_finds_a_log_without_segments_and_ignores_other_files_with_the_name_live_or_tail(memory, kind):
     build(kind, memory / "log", 3)
     segments(memory / "log")[0].unlink()
     (memory / "tail").write_bytes(bytes(1000))
@@ -378,10 +378,10 @@ def test_the_snapshot_that_a_log_is_said_to_need_is_the_first_that_can_open_it(m
 
 @pytest.mark.slow
 @pytest.mark.parametrize("killed", [False, True], ids=["closed", "killed"])
-def test_an_old_or_missing_witness_raises_nothing(memory, kind, killed):
-    witnesses = build(kind, memory, killed=killed)
-    for data in *witnesses[::5], witnesses[-1][:100], b"", bytes(300), None:
-        (memory / kind.witness).unlink() if data is None else (memory / kind.witness).write_bytes(data)
+def test_an_old_or_missing_high_water_mark_raises_nothing(memory, kind, killed):
+    marks = build(kind, memory, killed=killed)
+    for data in *marks[::5], marks[-1][:100], b"", bytes(300), None:
+        (memory / kind.mark_file).unlink() if data is None else (memory / kind.mark_file).write_bytes(data)
         assert (wal.verify(memory).damage, kind.read(memory)) == (None, COUNT)
     assert kind.open(memory) == COUNT
 
@@ -414,7 +414,7 @@ def test_a_new_log_removes_the_live_file_of_an_earlier_one_first(memory, monkeyp
     for segment in segments(memory):
         segment.unlink()
     with monkeypatch.context() as patch:
-        patch.setattr("wal._core.local.LiveNumbers", lambda *_: 1 / 0)  # as if the process had died there
+        patch.setattr("wal._core.local.LiveFileWriter", lambda *_: 1 / 0)  # as if the process had died there
         with pytest.raises(ZeroDivisionError):
             wal.WAL.create(memory, registry=REGISTRY)
     assert WAL.open(memory) == 0
@@ -465,9 +465,9 @@ def test_saves_that_were_synced_later_are_a_loss(memory, finish):
 @pytest.mark.parametrize("sync", [False, True])
 def test_a_live_file_of_0_1_counts_after_a_reboot_only_if_every_save_was_synced(memory, sync, monkeypatch):
     build(WAL, memory)
-    live, writer = read_tail(memory / "live"), TailWriter()
+    live, writer = read_high_water_mark(memory / "live"), HighWaterWriter()
     writer.segment, writer.entry, writer.latencies[0] = live[:2], live.value, int(not sync)
-    writer.commit(live.end, live.value, None)
+    writer.publish(live.end, live.value, None)
     (memory / "live").write_bytes(writer.data)
     monkeypatch.setattr(processes, "boot_id", lambda: live.boot + 1)
     cut(memory, 0)

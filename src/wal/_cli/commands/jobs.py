@@ -10,7 +10,7 @@ import typer
 
 import wal
 
-from ..._core.engine.findings import Use, is_fatal
+from ..._core.engine.findings import ReadPurpose, is_fatal
 from ..._disk.processes import foreign_owner
 from ..._disk.shell import shell_quote
 from ..._locations import is_url
@@ -88,7 +88,7 @@ def _read_failed(path: str, *, count_retried: bool) -> tuple[list[FailedJob[byte
                 assert row.log_index is not None
                 failed.add(row.log_index, row.data)
                 counts.add(row.log_index, row.data)
-            elif is_fatal(row, Use.OPEN):
+            elif is_fatal(row, ReadPurpose.OPEN):
                 damage = damage or row
     retried = queue_status(log.path, counts).retried if count_retried and isinstance(log.path, Path) else 0
     return failed.jobs(), retried, damage

@@ -17,7 +17,7 @@ import wal
 from ..._backup.indexed import add_range, missing_ranges
 from ..._backup.scan import LogScan
 from ..._codec.drift import checks_all
-from ..._core.engine.findings import LostSavesError, Use, is_fatal
+from ..._core.engine.findings import LostSavesError, ReadPurpose, is_fatal
 from ..._core.engine.kinds import check_not_shared
 from ..._disk.files import OPERATING_SYSTEM
 from ..._locations import check_not_a_store, is_url, local_path
@@ -101,7 +101,7 @@ def _verify_local(path: Path, registry: RegistryOption, *, as_json: bool) -> Exi
     with progress_bar("Verifying") as progress:
         report = wal.inspect(path, progress=progress)
     found = list_findings(report)
-    is_readable = not any(is_fatal(finding, Use.OPEN) for finding in found)
+    is_readable = not any(is_fatal(finding, ReadPurpose.OPEN) for finding in found)
     recovery = _try_recovery(str(path), registry) if registry and is_readable else {}
     if as_json:
         lost = next((finding for finding in found if isinstance(finding, LostSavesError)), None)

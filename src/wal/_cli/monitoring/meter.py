@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from ..._core.engine.directory import ATTEMPTS, CONSUMERS, SegmentName, list_segments, segment_size
 from ..._core.engine.findings import find_closed_end
-from ..._core.engine.high_water import FAILED, FULL, OWNED, Tail, published, read_live
+from ..._core.engine.high_water import FAILED, FULL, OWNED, HighWaterMark, published, read_live
 from ..._core.engine.kinds import read_metadata
 from ..._core.engine.locks import has_writer
 from ..._core.engine.replicas import Copied, read_copies
@@ -41,7 +41,7 @@ _FS = OPERATING_SYSTEM
 
 class _Look(NamedTuple):
     time_s: float
-    tail: Tail | None
+    tail: HighWaterMark | None
     bytes: int
     locked_by: int
 
@@ -205,11 +205,11 @@ def _snapshot_bytes(path: Path) -> int:
     return size
 
 
-def _counts(tail: Tail) -> list[int]:
+def _counts(tail: HighWaterMark) -> list[int]:
     return list(memoryview(tail.latencies).cast("Q"))
 
 
-def _latency(before: Tail | None, after: Tail | None) -> float | None:
+def _latency(before: HighWaterMark | None, after: HighWaterMark | None) -> float | None:
     """Return the 99th percentile of sync latency between two samples, within a factor of two."""
     if before is None or after is None:
         return None

@@ -3,13 +3,14 @@
 Whether a log is whole. A *finding* is a ``CorruptionError``, and ``FATAL_FOR`` says whom each kind stops.
 
 Segments cannot show that their end is gone: a file that was cut short looks like a torn write, or like a shorter log.
-That takes a *witness*: the file ``tail`` of a shared log, or ``live`` of a ``WAL``. It is written after each sync, so
-any version of it that a power cut leaves is a lower bound. If the log ends before its witness does, the first row that
+That takes a *high-water mark*: the file ``tail`` of a shared log, or ``live`` of a ``WAL``.
+It is written after each sync, so
+any version of it that a power cut leaves is a lower bound. If the log ends before its mark does, the first row that
 applies counts:
 
 ==========================================================================================  ==================
 the segment is damaged (see ``_core.segment.ending``)                                            that damage
-the witness names this segment, and what is missing is not known to have been synced        torn, or whole
+the mark names this segment, and what is missing is not known to have been synced        torn, or whole
 the writer has stopped, as it does if it finds its segment cut or replaced                  saves are lost
 ``live``: the file stops inside the very last record                                        torn: see below
 part of a save follows                                                                      saves are lost
@@ -17,16 +18,16 @@ part of a save follows                                                          
 ``tail``: it names this segment, which stops at its last save, so it was cut short          saves are lost
 ``live``: the segment stops at its last save, so it was cut short or had a successor        saves are lost
 ``live``: the file is not a copy, and no footer follows or this segment was left open       saves are lost
-anything else: the witness may be from another log, or was copied later than the segments   whole
+anything else: the mark may be from another log, or was copied later than the segments   whole
 ==========================================================================================  ==================
 
 The manual of 0.1 imitated a crash by taking a few bytes off the last record, and programs that do so must keep working.
 
-Nor can segments show that their start is gone: that looks like a trim. For a queue, the tail is the witness of that too
+Nor can segments show that their start is gone: that looks like a trim. For a queue, the tail is the mark of that too
 (rule 18 of ``_values.local.shared_writer``). An outdated one may predate a trim, so it does not count.
 
 A copy that is put over another one leaves files of two times. A segment loses its zeros and its footer when it gets a
-successor, so one that still has them is from the earlier time. The witness is from the copy that came last. If it names
+successor, so one that still has them is from the earlier time. The mark is from the copy that came last. If it names
 a later segment, the old ones are *leftovers* that the log has purged since, as in a directory for daily backups.
 Otherwise a backup was put over its log, and to open that at its newest state would ignore the backup.
 """
@@ -53,12 +54,12 @@ from .high_water import (
     NOTHING,
     OPEN,
     TAIL,
-    Tail,
+    HighWaterMark,
     is_latest,
     is_original,
     is_passed,
+    read_high_water_mark,
     read_live_mark,
-    read_tail,
 )
 from .kinds import is_shared, read_head, value_before
 
@@ -85,7 +86,7 @@ class DamagedSnapshotError(CorruptionError):
     """A snapshot file is damaged. The log may still open with another one."""
 
 
-class Use(Flag):
+class ReadPurpose(Flag):
     """What a log is read for. ``OPEN`` is recovery, and any reader; ``FORCE`` is ``repair(force=True)``."""
 
     OPEN = auto()
@@ -95,24 +96,25 @@ class Use(Flag):
     FORCE = auto()
 
 
-FATAL_FOR: dict[type[CorruptionError], Use] = {
-    TornWriteError: Use(0),  # readers and copies stop before it, and writers truncate it
-    CutRecordError: Use.COPY,
-    CorruptionError: ~Use.FORCE,  # which changes only the last segment
-    LostSavesError: ~Use.FORCE,
-    LostJobsError: ~Use.FORCE,
-    LostSnapshotError: ~Use.OPEN,  # recovery has the classes and the caller's snapshot, so it asks ``Coverage`` itself
-    DamagedSnapshotError: Use.VERIFY,
+FATAL_FOR: dict[type[CorruptionError], ReadPurpose] = {
+    TornWriteError: ReadPurpose(0),  # readers and copies stop before it, and writers truncate it
+    CutRecordError: ReadPurpose.COPY,
+    CorruptionError: ~ReadPurpose.FORCE,  # which changes only the last segment
+    LostSavesError: ~ReadPurpose.FORCE,
+    LostJobsError: ~ReadPurpose.FORCE,
+    # Recovery has the record classes and the caller's snapshot, so it asks ``Coverage`` itself.
+    LostSnapshotError: ~ReadPurpose.OPEN,
+    DamagedSnapshotError: ReadPurpose.VERIFY,
 }
 
 
-def is_fatal(finding: CorruptionError, use: Use) -> bool:
-    return use in FATAL_FOR.get(type(finding), FATAL_FOR[CorruptionError])
+def is_fatal(finding: CorruptionError, purpose: ReadPurpose) -> bool:
+    return purpose in FATAL_FOR.get(type(finding), FATAL_FOR[CorruptionError])
 
 
-def raise_fatal(findings: Iterable[CorruptionError | None], use: Use) -> None:
+def raise_fatal(findings: Iterable[CorruptionError | None], purpose: ReadPurpose) -> None:
     for finding in findings:
-        if finding and is_fatal(finding, use):
+        if finding and is_fatal(finding, purpose):
             raise finding
 
 
@@ -127,32 +129,32 @@ def judge_end(file: File, segment: Decoder, *, is_last: bool, is_current: bool =
     """
     found = classify(segment, file.path, is_last=is_last)
     is_damaged = found and not isinstance(found, TornWriteError)
-    witness = _find_witness(file, segment.end.offset) if is_last and not is_damaged else None
-    if not found and not witness:
+    mark = _find_mark(file, segment.end.offset) if is_last and not is_damaged else None
+    if not found and not mark:
         return None
-    # Look again, now that the witness was read: a writer may have completed or truncated a save, or added one.
+    # Look again, now that the mark was read: a writer may have completed or truncated a save, or added one.
     again = Decoder(file.read, file.size(), segment.end, segment.missing_head)
     if next(iter(again), None):
         return None
     found = found if found and classify(again, file.path, is_last=True) else None
-    if witness and list_segments(file.fs, file.path.parent)[-1:] == [SegmentName.parse(file.path.name)]:
-        return _find_loss(file.path, again, *witness, is_torn=bool(found), is_current=is_current) or found
+    if mark and list_segments(file.fs, file.path.parent)[-1:] == [SegmentName.parse(file.path.name)]:
+        return _find_loss(file.path, again, *mark, is_torn=bool(found), is_current=is_current) or found
     return found
 
 
-def _find_witness(last: File, end: int) -> tuple[str, Tail] | None:
-    """Return the name and the content of the witness, if it says that the log was longer."""
+def _find_mark(last: File, end: int) -> tuple[str, HighWaterMark] | None:
+    """Return the name and the content of the mark, if it says that the log was longer."""
     fs, path, sequence = last.fs, last.path.parent, SegmentName.parse(last.path.name).sequence
-    for name, tail in (TAIL, read_tail(path / TAIL, fs)), (LIVE, read_live_mark(fs, path)):
+    for name, tail in (TAIL, read_high_water_mark(path / TAIL, fs)), (LIVE, read_live_mark(fs, path)):
         if tail and (sequence, end) < (tail.sequence, tail.end) and is_shared(path, fs=fs) == (name == TAIL):
             return name, tail
     return None
 
 
 def _find_loss(
-    last: Path, segment: Decoder, name: str, tail: Tail, *, is_torn: bool, is_current: bool
+    last: Path, segment: Decoder, name: str, tail: HighWaterMark, *, is_torn: bool, is_current: bool
 ) -> CorruptionError | None:
-    """Apply the table at the top to a log that ends before its witness."""
+    """Apply the table at the top to a log that ends before its mark."""
     newest, end, stop = SegmentName(tail.sequence, tail.first_entry), segment.end.offset, segment.stop.offset
     is_named, stops_at_save = last.name == str(newest), segment.size < end + ALIGNMENT
     if is_named and not is_current and end >= tail.synced_end:
@@ -176,9 +178,9 @@ def _find_loss(
     return LostSavesError(last, end, reason) if is_torn or is_lost else None
 
 
-def find_closed_end(fs: FileSystem, path: Path, names: list[SegmentName]) -> Tail | None:
-    """Return the witness if the footer of the last segment confirms it. Then nothing is torn or lost."""
-    tail = read_tail(path / TAIL, fs) or read_live_mark(fs, path)
+def find_closed_end(fs: FileSystem, path: Path, names: list[SegmentName]) -> HighWaterMark | None:
+    """Return the mark if the footer of the last segment confirms it. Then nothing is torn or lost."""
+    tail = read_high_water_mark(path / TAIL, fs) or read_live_mark(fs, path)
     if not tail or tail.flags & FAILED or names[-1:] != [tail[:2]]:
         return None
     with File(fs, path / str(names[-1]), READ) as file:
@@ -188,15 +190,17 @@ def find_closed_end(fs: FileSystem, path: Path, names: list[SegmentName]) -> Tai
 def judge_start(fs: FileSystem, path: Path, names: list[SegmentName]) -> LostSavesError | None:
     """Return a finding if the segments that were just listed lack the oldest ones of a queue, or all of any log."""
     if not names:
-        tail = read_tail(path / TAIL, fs) or read_live_mark(fs, path)
+        tail = read_high_water_mark(path / TAIL, fs) or read_live_mark(fs, path)
         if tail and (tail.value or any(tail.latencies)) and not exists(path, fs=fs):
             reason = f"all segments are missing. To keep the log, put them back. {_ACCEPT}"
             return LostSavesError(path / str(SegmentName(*tail[:2])), 0, reason)
-    elif names[0].sequence and (tail := read_tail(path / TAIL, fs)) and (needed := tail.first_needed):
+    elif names[0].sequence and (tail := read_high_water_mark(path / TAIL, fs)) and (needed := tail.first_needed):
         with suppress(WALError, FileNotFoundError):  # whatever reads that segment reports it
             last = value_before(fs, path, names[0])
             is_lost = needed <= last and is_latest(fs, path, tail)
-            if is_lost and (read_tail(path / TAIL, fs) or NOTHING).first_needed == needed:  # or a writer has just come
+            if (
+                is_lost and (read_high_water_mark(path / TAIL, fs) or NOTHING).first_needed == needed
+            ):  # or a writer has just come
                 reason = (
                     f"the segments before this one are missing, with the jobs among records {needed} to {last}."
                     f" To keep them, put those segments back. {_ACCEPT}"
@@ -243,8 +247,8 @@ def _without_leftovers(fs: FileSystem, path: Path, names: list[SegmentName]) -> 
     if gaps:
         with suppress(CorruptionError, FileNotFoundError):
             head, before = read_head(fs, path, names[-1]), names[gaps[-1] - 1]
-            knows_start, witness = head.metadata == STATE_MACHINE or head.truncation, TAIL if head.is_shared else LIVE
-            if knows_start and is_passed(fs, path / witness, before) and _was_last(fs, path, before):
+            knows_start, mark = head.metadata == STATE_MACHINE or head.truncation, TAIL if head.is_shared else LIVE
+            if knows_start and is_passed(fs, path / mark, before) and _was_last(fs, path, before):
                 return names[gaps[-1] :]
     return names
 
@@ -271,7 +275,7 @@ def segments_after(fs: FileSystem, path: Path, start: int | SegmentName | None) 
     while True:
         names = list_segments(fs, path, missing_ok=True)
         if start is None or not names:
-            raise_fatal([judge_start(fs, path, names)], Use.OPEN)
+            raise_fatal([judge_start(fs, path, names)], ReadPurpose.OPEN)
         if not names:
             raise WALNotFoundError(path, "there is no log in this directory")
         if isinstance(start, SegmentName):
@@ -282,7 +286,7 @@ def segments_after(fs: FileSystem, path: Path, start: int | SegmentName | None) 
             if (position := first_needed(names, start)) is None:
                 reason = f"{path}: entries after {start} were purged. Open the log at a snapshot from valid_snapshots()"
                 raise SnapshotNotFoundError(start, reason)
-            raise_fatal([_judge_skipped(fs, path, names[:-1][: position + 1])], Use.OPEN)
+            raise_fatal([_judge_skipped(fs, path, names[:-1][: position + 1])], ReadPurpose.OPEN)
             names = names[position:]
         else:
             names = _without_leftovers(fs, path, names)

@@ -20,7 +20,7 @@ from ..._disk.probe import is_held
 from ..._errors import WALLockedError
 from ..._logger import attributes, logger
 from .directory import CONSUMERS, has_exclusive_writer, lock_holder, locking_process
-from .high_water import OWNED, TAIL, has_shared_writer, read_tail
+from .high_water import OWNED, TAIL, has_shared_writer, read_high_water_mark
 
 LOCK_TIMEOUT_S = 30.0
 """How long to wait for another process before giving up. It has the lock for one commit, so it must be stopped."""
@@ -95,7 +95,7 @@ def wait_for_owner(open_log: Callable[[], _T], timeout_s: float | None) -> _T:
 
 
 def _is_owned(directory: File) -> bool:
-    tail = read_tail(directory.path / TAIL, directory.fs)
+    tail = read_high_water_mark(directory.path / TAIL, directory.fs)
     return tail is not None and bool(tail.flags & OWNED) and has_shared_writer(directory.fs, directory.path)
 
 

@@ -19,8 +19,8 @@ from ..._logger import log_warning
 from ..segment.advice import without_advice
 from ..segment.decoder import find_frames
 from .directory import LogDirectory, list_segments
-from .findings import Use, judge_start, raise_fatal, segments_after
-from .high_water import forget_witness, has_shared_writer
+from .findings import ReadPurpose, judge_start, raise_fatal, segments_after
+from .high_water import has_shared_writer, remove_high_water_mark
 from .saves import SaveReader, retry_if_purged
 
 COPY_BYTES = 1 << 20
@@ -50,36 +50,36 @@ class RepairReport:
     reason: str
 
 
-def repair_end(fs: FileSystem, directory: Path, use: Use, *, dry_run: bool) -> RepairReport:
-    """Truncate a log at what is wrong with its end, unless that is fatal for this use. See ``wal.repair``."""
+def repair_end(fs: FileSystem, directory: Path, purpose: ReadPurpose, *, dry_run: bool) -> RepairReport:
+    """Truncate a log at what is wrong with its end, unless that is fatal for this purpose. See ``wal.repair``."""
     if dry_run:
-        return retry_if_purged(lambda: _repair(fs, directory, use, None))
+        return retry_if_purged(lambda: _repair(fs, directory, purpose, None))
     lock = LogDirectory(fs, directory)
     try:
         if has_shared_writer(fs, directory):  # it locks the directory only to append
             raise WALLockedError(directory, "the log is open for appending. Close it there first")
-        return _repair(fs, directory, use, lock)
+        return _repair(fs, directory, purpose, lock)
     finally:
         lock.close()
 
 
-def _repair(fs: FileSystem, directory: Path, use: Use, lock: LogDirectory | None) -> RepairReport:
+def _repair(fs: FileSystem, directory: Path, purpose: ReadPurpose, lock: LogDirectory | None) -> RepairReport:
     """``lock`` is ``None`` for a dry run."""
     names = list_segments(fs, directory, missing_ok=True)
     if not (lost := judge_start(fs, directory, names)):
-        return _repair_last(SaveReader(fs, directory, segments_after(fs, directory, None)), use, lock)
-    raise_fatal([lost], use)
+        return _repair_last(SaveReader(fs, directory, segments_after(fs, directory, None)), purpose, lock)
+    raise_fatal([lost], purpose)
     report = RepairReport(lost.path, 0, 0, None, without_advice(lost.reason) if lock else lost.reason)
     if names:
-        end = _repair_last(SaveReader(fs, directory, segments_after(fs, directory, names[0])), use, lock)
+        end = _repair_last(SaveReader(fs, directory, segments_after(fs, directory, names[0])), purpose, lock)
         if end.reason != NOTHING_TO_REPAIR:
             report = replace(end, reason=f"{without_advice(lost.reason)}; {end.reason}")
     if lock:
-        forget_witness(fs, directory)
+        remove_high_water_mark(fs, directory)
     return report
 
 
-def _repair_last(reader: SaveReader, use: Use, lock: LogDirectory | None) -> RepairReport:
+def _repair_last(reader: SaveReader, purpose: ReadPurpose, lock: LogDirectory | None) -> RepairReport:
     if lock:  # only the last one is written to. But etcd unlocks a new segment for a moment, and never the one before
         lock.open_segments(reader.names[-2:])
     for _ in reader.blocks():
@@ -90,7 +90,7 @@ def _repair_last(reader: SaveReader, use: Use, lock: LogDirectory | None) -> Rep
     if finding is None:
         return RepairReport(path, offset, 0, None, NOTHING_TO_REPAIR)
     with File(reader.fs, path, READ) as file:
-        raise_fatal([finding], use if offset or _ends_at(file, segment.stop.offset) else Use.REPAIR)
+        raise_fatal([finding], purpose if offset or _ends_at(file, segment.stop.offset) else ReadPurpose.REPAIR)
         if lock is None:
             return RepairReport(path, offset, _used_bytes(file, offset) - offset, None, finding.reason)
     return truncate_torn_write(lock.newest[1], offset, finding)
@@ -113,7 +113,7 @@ def truncate_torn_write(file: File, offset: int, finding: CorruptionError, *, mu
     """
     fs, end, reason = file.fs, _used_bytes(file, offset), without_advice(finding.reason)  # too late to follow it
     if type(finding) is not TornWriteError:
-        forget_witness(fs, file.path.parent)
+        remove_high_water_mark(fs, file.path.parent)
     backup = None
     try:
         backup = _back_up(file, offset, end) if end > offset or not offset else None

@@ -23,7 +23,7 @@ from ..._disk.probe import is_held
 from ..._disk.system import status
 from ..._logger import log_warning
 from .directory import SegmentName
-from .high_water import LIVE, TAIL, read_tail
+from .high_water import LIVE, TAIL, read_high_water_mark
 
 COPIED = "copied-"
 """
@@ -66,9 +66,9 @@ class Copied(NamedTuple):
 
     def lag(self, directory: Path) -> tuple[int, float]:
         """Return by how many values and seconds the store is behind the log."""
-        if (end := read_tail(directory / TAIL)) and end.value <= self.last_index:
+        if (end := read_high_water_mark(directory / TAIL)) and end.value <= self.last_index:
             return 0, 0.0  # a log of values may start a segment just because it is opened
-        end, size = end or read_tail(directory / LIVE), math.inf if self.size is None else self.size
+        end, size = end or read_high_water_mark(directory / LIVE), math.inf if self.size is None else self.size
         if not end or (str(SegmentName(*end[:2])), end.end) <= (self.segment, size):
             return 0, 0.0
         return max(end.value - self.last_index, 0), max(time.time() - self.time, 0.001)

@@ -27,7 +27,7 @@ from ..segment.checksum import extend
 from ..segment.decoder import FIRST_HEAD, HEAD, Block, Decoder, Frame, Position, read_into
 from ..segment.ending import classify
 from .directory import SegmentName, list_segments
-from .findings import Use, judge_end, raise_fatal, segments_after
+from .findings import ReadPurpose, judge_end, raise_fatal, segments_after
 from .kinds import Head
 
 _T = TypeVar("_T")
@@ -166,10 +166,10 @@ class SaveReader:
             self._find_new_segments()
             return judge_end(file, self.segment, is_last=self.is_last, is_current=is_current)
 
-    def check_end(self, use: Use = Use.OPEN, *, is_current: bool = False) -> TornWriteError | None:
-        """Like ``judge_end``, but raise a finding that is fatal for this use, and return only a torn write."""
+    def check_end(self, purpose: ReadPurpose = ReadPurpose.OPEN, *, is_current: bool = False) -> TornWriteError | None:
+        """Like ``judge_end``, but raise a finding that is fatal for this purpose, and return only a torn write."""
         finding = self.judge_end(is_current=is_current)
-        raise_fatal([finding], use)
+        raise_fatal([finding], purpose)
         return finding if isinstance(finding, TornWriteError) else None
 
 

@@ -8,7 +8,7 @@ from contextlib import suppress
 
 from ..._core.engine.creation import create_temporary, install, seal, write_head
 from ..._core.engine.directory import SegmentName, check_not_moved, list_segments, list_unfinished, shrunk_error
-from ..._core.engine.findings import Use, judge_end, raise_fatal, segments_after
+from ..._core.engine.findings import ReadPurpose, judge_end, raise_fatal, segments_after
 from ..._core.engine.high_water import (
     FAILED,
     FULL,
@@ -17,9 +17,9 @@ from ..._core.engine.high_water import (
     NOTHING,
     OWNED,
     UNSYNCED,
-    Tail,
-    TailWriter,
-    decode_tail,
+    HighWaterMark,
+    HighWaterWriter,
+    decode_high_water_mark,
     publish_failure,
 )
 from ..._core.engine.observer import Rotation
@@ -62,7 +62,7 @@ class ActiveSegment:
         self.name = SegmentName(0, 0)
         self.entry = self.value = self.time_ns = 0
         self.flags = OWNED if owned else 0
-        self._tail = TailWriter()
+        self._tail = HighWaterWriter()
         self.latencies = self._tail.latencies
         self.full_at = self._segment_bytes = segment_bytes
         self.mirrored: bytes | None = None
@@ -71,7 +71,7 @@ class ActiveSegment:
         self._metadata = metadata
         self.tail_file = TailFile(self.fs, self.path)
 
-    def follow_tail(self) -> Tail | None:
+    def follow_tail(self) -> HighWaterMark | None:
         """
         Move to the published end and return it, or return ``None`` if nothing is published.
 
@@ -79,7 +79,7 @@ class ActiveSegment:
             WALFailedError: A failure is published (rule 6).
         """
         data = self.tail_file.read()
-        tail = decode_tail(data)
+        tail = decode_high_water_mark(data)
         if tail is None:
             self.flags &= ~NEEDED  # the queue may have been trimmed since
             return None
@@ -124,7 +124,7 @@ class ActiveSegment:
         tail.file, tail.segment, tail.entry = self.tail_file.file, self.name, self.entry
         tail.flags = self.flags if encoder.synced else self.flags | UNSYNCED
         # Not through mapped memory: the write wakes followers.
-        tail.commit(encoder.offset, self.value, sync_s, self.time_ns, encoder.crc, encoder.zeros_end)
+        tail.publish(encoder.offset, self.value, sync_s, self.time_ns, encoder.crc, encoder.zeros_end)
         self.mirrored = bytes(tail.data)
 
     def publish_failure(self, last: bytes | None) -> None:
@@ -213,7 +213,7 @@ class ActiveSegment:
         self.recover_last_segment(tail=None)
         self.rotate(self.prepare_next(self.value), self.value)
 
-    def recover_last_segment(self, tail: Tail | None) -> None:
+    def recover_last_segment(self, tail: HighWaterMark | None) -> None:
         """Read the whole last segment, and publish its end (rule 5)."""
         name = segments_after(self.fs, self.path, None)[-1]
         file = File(self.fs, self.path / str(name), READ_WRITE)
@@ -221,7 +221,7 @@ class ActiveSegment:
         self.mirrored, self.entry, self.value = None, max(name.first_index - 1, 0), 0
         self._adopt_saves(file, Decoder(file.read, file.size(), start, head), tail or NOTHING)
 
-    def _recover_after_dead_writer(self, tail: Tail) -> None:
+    def _recover_after_dead_writer(self, tail: HighWaterMark) -> None:
         """Read what a killed writer has left after the published end."""
         if segments_after(self.fs, self.path, None)[-1] != self.name:
             self.recover_last_segment(tail)
@@ -229,7 +229,7 @@ class ActiveSegment:
             file = File(self.fs, self.encoder.file.path, READ_WRITE)
             self._adopt_saves(file, Decoder(file.read, file.size(), Position(tail.end, tail.crc)), tail)
 
-    def _adopt_saves(self, file: File, decoder: Decoder, tail: Tail) -> None:
+    def _adopt_saves(self, file: File, decoder: Decoder, tail: HighWaterMark) -> None:
         """Make the decoder's complete saves durable, truncate a torn write after them, and publish the end."""
         self.mirrored, start = None, decoder.end
         self.fs.fsync(self.directory.fd)  # a writer may have died just after it had created the segment
@@ -241,7 +241,7 @@ class ActiveSegment:
                 self.value = read_varint(block.data[-1], 1)[0]
         end = decoder.end
         finding = judge_end(file, decoder, is_last=True)
-        raise_fatal([finding], Use.OPEN)
+        raise_fatal([finding], ReadPurpose.OPEN)
         if finding:
             self.events.append(truncate_torn_write(file, end.offset, finding, must_copy=False))  # rule 4
         if end != start:

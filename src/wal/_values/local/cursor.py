@@ -15,7 +15,7 @@ from typing import Self
 
 from ..._core.engine.directory import SegmentName, exists
 from ..._core.engine.findings import segments_after
-from ..._core.engine.high_water import TAIL, PublishedEnd, published, read_tail
+from ..._core.engine.high_water import TAIL, PublishedEnd, published, read_high_water_mark
 from ..._core.engine.kinds import read_metadata, value_before
 from ..._core.engine.observer import Observer
 from ..._core.engine.saves import SaveReader, retry_if_purged
@@ -184,7 +184,7 @@ class Cursor(ValueCursor):
             self._check_end(reader)
             self._blocks = None
             return False
-        if not self._limit.applies and read_tail(self.path / TAIL, self._fs) != self._limit.tail:
+        if not self._limit.applies and read_high_water_mark(self.path / TAIL, self._fs) != self._limit.tail:
             self._blocks = self._reader = None  # a writer has opened the log, so this may not be durable yet
         else:
             self._add_values(reader.name, block)

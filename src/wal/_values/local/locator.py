@@ -17,7 +17,7 @@ from pathlib import Path
 
 from ..._core.engine.directory import SegmentName
 from ..._core.engine.findings import segments_after
-from ..._core.engine.high_water import Tail
+from ..._core.engine.high_water import HighWaterMark
 from ..._core.engine.kinds import value_before
 from ..._core.segment.batch import read_header
 from ..._core.segment.decoder import START, Block, Decoder, Position, find_frames
@@ -49,7 +49,7 @@ class Locator:
         self._indexes: dict[SegmentName, SegmentIndex] = {}
         self._searched_bytes = 0
 
-    def segments(self, tail: Tail | None) -> list[SegmentName]:
+    def segments(self, tail: HighWaterMark | None) -> list[SegmentName]:
         """Return all segments. They change only at either end, so a tail usually saves listing the directory."""
         names = self._names
         if tail and names[-1] == tail[:2]:
@@ -81,7 +81,7 @@ class Locator:
         checkpoints = self._indexes.get(name)
         return checkpoints[-1].first_index if checkpoints else self.start_of(name)
 
-    def find(self, index: int, tail: Tail | None) -> tuple[list[SegmentName], Position | None]:
+    def find(self, index: int, tail: HighWaterMark | None) -> tuple[list[SegmentName], Position | None]:
         """
         Return the segments from the one that holds a value on, and a position in it at or before the value.
 
@@ -149,7 +149,9 @@ class Locator:
         if len(self._indexes) > MAX_INDEXED_SEGMENTS:
             self._indexes.pop(next(iter(self._indexes.copy()), name), None)
 
-    def _search_back(self, name: SegmentName, index: int, tail: Tail, estimate: int, gap: int) -> Position | None:
+    def _search_back(
+        self, name: SegmentName, index: int, tail: HighWaterMark, estimate: int, gap: int
+    ) -> Position | None:
         """
         Search growing windows before the tail for a value that is about ``estimate`` bytes away from it.
 
@@ -172,7 +174,7 @@ def _next_checkpoint(checkpoints: SegmentIndex | None) -> int:
     return (checkpoints[-1].offset if checkpoints else 0) + CHECKPOINT_BYTES
 
 
-def _first_save_after(file: File, offset: int, tail: Tail) -> tuple[int, Position] | None:
+def _first_save_after(file: File, offset: int, tail: HighWaterMark) -> tuple[int, Position] | None:
     """
     Return the first index and the position of a save that starts after an arbitrary offset.
 

@@ -66,8 +66,8 @@ from time import perf_counter
 
 from ..._core.engine.commit import Rejected
 from ..._core.engine.directory import CHECK_S, CONSUMERS, check_not_moved, list_segments
-from ..._core.engine.findings import Use, find_closed_end, judge_start, raise_fatal
-from ..._core.engine.high_water import FAILED, FULL, OWNED, TAIL_BYTES, decode_tail, has_shared_writer
+from ..._core.engine.findings import ReadPurpose, find_closed_end, judge_start, raise_fatal
+from ..._core.engine.high_water import FAILED, FULL, MARK_BYTES, OWNED, decode_high_water_mark, has_shared_writer
 from ..._core.engine.kinds import check_appendable, value_before
 from ..._core.engine.locks import LOCK_TIMEOUT_S, wait_for_lock
 from ..._core.engine.sizing import max_file_bytes
@@ -180,13 +180,13 @@ class SharedWriter:
     def _join(self, *, is_queue: bool) -> None:
         """Find the end of the log, or create it, and show that this writer is alive."""
         active, names = self._active, list_segments(self._fs, self.path)
-        raise_fatal([judge_start(self._fs, self.path, names)], Use.OPEN)
+        raise_fatal([judge_start(self._fs, self.path, names)], ReadPurpose.OPEN)
         if names:
             value_before(self._fs, self.path, names[-1])  # raises if the head is damaged
         is_alone = not has_shared_writer(self._fs, self.path)
         if self._owned and not is_alone:
             raise WALLockedError(self.path, "the log is also open for appending elsewhere. Close it there first")
-        tail = decode_tail(active.tail_file.read())
+        tail = decode_high_water_mark(active.tail_file.read())
         has_failed = tail is not None and tail.flags & FAILED
         needed = tail.first_needed if tail and names else 0
         if not is_alone:  # otherwise it may be outdated, and recovery must not publish it
@@ -242,7 +242,7 @@ class SharedWriter:
                 wait_for_lock(self._directory, math.inf)
             if (
                 monotonic() >= self._check_at
-                or fs.pread(active.tail_file.file.fd, TAIL_BYTES, 0) != active.mirrored
+                or fs.pread(active.tail_file.file.fd, MARK_BYTES, 0) != active.mirrored
                 or active.encoder.read_after_end() != ZEROS  # rules 2 and 17
             ):
                 self._catch_up()
@@ -415,7 +415,7 @@ class SharedWriter:
             wait_for_lock(self._directory)
             active.flags &= ~OWNED
             active.tail_file.leave()
-            tail = decode_tail(active.tail_file.read())
+            tail = decode_high_water_mark(active.tail_file.read())
             if not has_shared_writer(self._fs, self.path) and not (tail and tail.flags & FAILED):
                 self._catch_up()
                 active.encoder.sync()

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from ..._core.engine.high_water import TAIL, TAIL_BYTES
+from ..._core.engine.high_water import MARK_BYTES, TAIL
 from ..._disk import probe
 from ..._disk.files import CREATE, READ_WRITE, File, FileSystem
 
@@ -46,7 +46,7 @@ class TailFile:
         self._fs.unlock(self.file.fd)
 
     def read(self) -> bytes:
-        return self._fs.pread(self.file.fd, TAIL_BYTES, 0)
+        return self._fs.pread(self.file.fd, MARK_BYTES, 0)
 
     def close(self, *, unlock: bool = True) -> None:
         """Leave. A forked child closes without unlocking."""

@@ -10,7 +10,7 @@ from itertools import pairwise
 from pathlib import Path
 
 from ..._core.engine.directory import SegmentName, list_segments, segment_size
-from ..._core.engine.high_water import NOTHING, TAIL, read_tail
+from ..._core.engine.high_water import NOTHING, TAIL, read_high_water_mark
 from ..._core.engine.kinds import value_before
 from ..._core.engine.removal import remove_before
 from ..._core.segment.batch import read_header
@@ -26,7 +26,7 @@ SEGMENT_SPAN = 1 / 8
 
 def trim(fs: FileSystem, path: Path, before: int, max_segments: int = 1 << 62) -> list[str]:
     """Remove the segments with only values before an index, and return their names. Hold the ``retention_lock``."""
-    tail, oldest = read_tail(path / TAIL, fs) or NOTHING, None
+    tail, oldest = read_high_water_mark(path / TAIL, fs) or NOTHING, None
     for name in list_segments(fs, path)[: max_segments + 1]:
         if name > tail[:2] or value_before(fs, path, name) >= before:  # rule 14 of shared_writer
             break

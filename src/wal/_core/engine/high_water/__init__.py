@@ -1,48 +1,47 @@
 # SPDX-License-Identifier: Apache-2.0
 """The files ``live`` and ``tail``, which record how far a log was written."""
 
-from .files import add_witness, forget_witness, is_passed
+from .files import add_backup_mark, is_passed, remove_high_water_mark
 from .format import (
     FAILED,
     FULL,
     LIVE,
+    MARK_BYTES,
     NEEDED,
     NEEDED_SHIFT,
     NOTHING,
     OPEN,
     OWNED,
     TAIL,
-    TAIL_BYTES,
     UNSYNCED,
-    Tail,
-    TailWriter,
-    decode_tail,
+    HighWaterMark,
+    HighWaterWriter,
+    decode_high_water_mark,
     is_from_this_boot,
     publish_failure,
-    read_tail,
+    read_high_water_mark,
 )
-from .live import LiveNumbers, is_original, read_live, read_live_mark
+from .live import LiveFileWriter, is_original, read_live, read_live_mark
 from .tail import PublishedEnd, has_shared_writer, is_latest, published
 
 __all__ = [
     "FAILED",
     "FULL",
     "LIVE",
+    "MARK_BYTES",
     "NEEDED",
     "NEEDED_SHIFT",
     "NOTHING",
     "OPEN",
     "OWNED",
     "TAIL",
-    "TAIL_BYTES",
     "UNSYNCED",
-    "LiveNumbers",
+    "HighWaterMark",
+    "HighWaterWriter",
+    "LiveFileWriter",
     "PublishedEnd",
-    "Tail",
-    "TailWriter",
-    "add_witness",
-    "decode_tail",
-    "forget_witness",
+    "add_backup_mark",
+    "decode_high_water_mark",
     "has_shared_writer",
     "is_from_this_boot",
     "is_latest",
@@ -50,7 +49,8 @@ __all__ = [
     "is_passed",
     "publish_failure",
     "published",
+    "read_high_water_mark",
     "read_live",
     "read_live_mark",
-    "read_tail",
+    "remove_high_water_mark",
 ]

@@ -10,31 +10,31 @@ from ...._disk.files import CREATE, READ, File, FileSystem, sync_directory
 from ...segment.batch import LOG, QUEUE, STATE_MACHINE
 from ..directory import ATTEMPTS, SegmentName, list_segments
 from ..kinds import read_metadata
-from .format import LIVE, TAIL, read_tail
+from .format import LIVE, TAIL, read_high_water_mark
 
 
-def add_witness(fs: FileSystem, path: Path) -> None:
+def add_backup_mark(fs: FileSystem, path: Path) -> None:
     """
-    Give a backup a witness that only names its last segment. To all but ``is_passed``, that is no witness at all.
+    Give a backup a mark that only names its last segment. To all but ``is_passed``, that is no mark at all.
 
-    If the backup is put over other files, it replaces their witness.
+    If the backup is put over other files, it replaces their mark.
     """
     metadata = read_metadata(fs, path)
     if metadata not in (None, LOG, QUEUE):  # in the last two, leftovers are an error anyway
-        witness = path / (TAIL if metadata == STATE_MACHINE else LIVE)
-        with suppress(FileExistsError), File(fs, witness, CREATE) as file:
+        mark = path / (TAIL if metadata == STATE_MACHINE else LIVE)
+        with suppress(FileExistsError), File(fs, mark, CREATE) as file:
             file.write(str(list_segments(fs, path)[-1]).encode(), 0)
 
 
-def is_passed(fs: FileSystem, witness: Path, name: SegmentName) -> bool:
-    """Return whether a witness, which may be from ``add_witness``, names a later segment than this one."""
-    with suppress(FileNotFoundError, PermissionError, IsADirectoryError, ValueError), File(fs, witness, READ) as file:
-        tail = read_tail(witness, fs)
+def is_passed(fs: FileSystem, mark: Path, name: SegmentName) -> bool:
+    """Return whether a mark, which may be from ``add_backup_mark``, names a later segment than this one."""
+    with suppress(FileNotFoundError, PermissionError, IsADirectoryError, ValueError), File(fs, mark, READ) as file:
+        tail = read_high_water_mark(mark, fs)
         return (tail[:2] if tail else SegmentName.parse(file.read(0, len(str(name))).decode())) > name
     return False
 
 
-def forget_witness(fs: FileSystem, path: Path) -> None:
+def remove_high_water_mark(fs: FileSystem, path: Path) -> None:
     """
     Durably remove the record of how long a log was. This must precede making it shorter, or starting a new one.
 

@@ -46,11 +46,11 @@ _MAGIC = b"waltail1"
 _FIELDS, _COUNT, _CHECK = Struct(f"<8s11Q{8 * LATENCIES}s"), Struct("<Q"), Struct("<IQQ")
 _END_AT, _WRITER_AT, _LATENCIES_AT, _CHECK_AT = 8, 64, 96, _FIELDS.size
 _pack_end, _pack_writer, _pack_check = Struct("<7Q").pack_into, Struct("<4Q").pack_into, _CHECK.pack_into
-TAIL_BYTES = _FIELDS.size + _CHECK.size
-_OLD_TAIL_BYTES = _FIELDS.size + 4
+MARK_BYTES = _FIELDS.size + _CHECK.size
+_SHORT_MARK_BYTES = _FIELDS.size + 4
 
 
-class Tail(NamedTuple):
+class HighWaterMark(NamedTuple):
     """
     Where a log ends.
 
@@ -90,16 +90,16 @@ class Tail(NamedTuple):
         return self.flags >> NEEDED_SHIFT
 
 
-NOTHING = Tail(0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, bytes(8 * LATENCIES), 0)
+NOTHING = HighWaterMark(0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, bytes(8 * LATENCIES), 0)
 
 
-class TailWriter:
+class HighWaterWriter:
     """
     Publishes one tail after another. That is part of each commit, so it encodes them in place.
 
     Attributes:
         file: Where to write, or ``None``.
-        segment, entry, flags: The fields that ``commit`` takes no argument for.
+        segment, entry, flags: The fields that ``publish`` takes no argument for.
         synced_end: That field, for a tail that is ``UNSYNCED`` or ``FAILED``. Any other tail sets it to its end.
         data: What was published last.
         latencies: A view of that field in ``data``.
@@ -117,7 +117,7 @@ class TailWriter:
         self.latencies = self._fields[_LATENCIES_AT:]
         self._process, self._boot = os.getpid(), processes.boot_id()
 
-    def commit(
+    def publish(
         self, end: int, value: int, sync_s: float | None, time_ns: int = 0, crc: int = 0, zeros_end: int = 0
     ) -> None:
         """Publish the end of the log. ``sync_s`` is 0 for a commit without a sync, and ``None`` if there was none."""
@@ -146,39 +146,39 @@ class TailWriter:
 
 def publish_failure(file: File, last: bytes | None, flags: int = 0) -> None:
     """Publish that the log has stopped at the tail ``last``. The disk may have failed, so errors are ignored."""
-    tail = decode_tail(last or b"") or NOTHING
-    writer = TailWriter(file, tail.latencies)
+    tail = decode_high_water_mark(last or b"") or NOTHING
+    writer = HighWaterWriter(file, tail.latencies)
     writer.segment, writer.entry, writer.flags = tail[:2], tail.entry, flags | FAILED | tail.flags & NEEDED
     writer.synced_end = tail.synced_end
     with suppress(OSError):
-        writer.commit(tail.end, tail.value, None, tail.time_ns, tail.crc, tail.zeros_end)
+        writer.publish(tail.end, tail.value, None, tail.time_ns, tail.crc, tail.zeros_end)
 
 
-def decode_tail(data: bytes) -> Tail | None:
+def decode_high_water_mark(data: bytes) -> HighWaterMark | None:
     """Parse a tail file. Return ``None`` if it is empty or torn."""
-    if len(data) < _OLD_TAIL_BYTES:
+    if len(data) < _SHORT_MARK_BYTES:
         return None
     magic, *fields = _FIELDS.unpack_from(data)
-    check, synced_end, xor = _CHECK.unpack_from(data.ljust(TAIL_BYTES, b"\0"), _CHECK_AT)
+    check, synced_end, xor = _CHECK.unpack_from(data.ljust(MARK_BYTES, b"\0"), _CHECK_AT)
     if magic != _MAGIC or check != crc32(data[:_CHECK_AT]):
         return None
     if check ^ synced_end == xor:
-        return Tail._make((*fields, synced_end))
-    old = Tail._make((*fields, 0))
+        return HighWaterMark._make((*fields, synced_end))
+    old = HighWaterMark._make((*fields, 0))
     return old if old.flags & (UNSYNCED | FAILED) else old._replace(synced_end=old.end)
 
 
-def is_from_this_boot(tail: Tail) -> bool:
+def is_from_this_boot(tail: HighWaterMark) -> bool:
     """Return whether a tail was certainly published since the last boot."""
     return tail.boot == processes.boot_id() != 0
 
 
-def read_tail(path: Path, fs: FileSystem = OPERATING_SYSTEM) -> Tail | None:
+def read_high_water_mark(path: Path, fs: FileSystem = OPERATING_SYSTEM) -> HighWaterMark | None:
     """Return what a file says, whenever that was published, or ``None``."""
     try:
         with File(fs, path, READ) as file:
             for _ in range(3):  # a write may be under way
-                if tail := decode_tail(file.read(0, TAIL_BYTES)):
+                if tail := decode_high_water_mark(file.read(0, MARK_BYTES)):
                     return tail
     except (FileNotFoundError, IsADirectoryError):
         pass

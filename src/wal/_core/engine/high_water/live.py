@@ -21,22 +21,22 @@ from .format import (
     NOTHING,
     OPEN,
     OWNED,
-    Tail,
-    TailWriter,
-    decode_tail,
+    HighWaterMark,
+    HighWaterWriter,
+    decode_high_water_mark,
     is_from_this_boot,
     publish_failure,
-    read_tail,
+    read_high_water_mark,
 )
 
 
-def read_live(path: Path) -> Tail | None:
+def read_live(path: Path) -> HighWaterMark | None:
     """Return the statistics of a ``WAL``, unless a power cut may have left them stale."""
-    tail = read_tail(path / LIVE)
+    tail = read_high_water_mark(path / LIVE)
     return tail if tail and (is_from_this_boot(tail) or has_exclusive_writer(OPERATING_SYSTEM, path)) else None
 
 
-def is_original(path: Path, live: Tail) -> bool:
+def is_original(path: Path, live: HighWaterMark) -> bool:
     """Return whether ``live`` is the very file that its writer had open, and not a copy."""
     with suppress(FileNotFoundError):
         return live.entry == _inode(path)
@@ -47,7 +47,7 @@ def _inode(path: Path) -> int:
     return status(path / LIVE).st_ino % 2**64
 
 
-class LiveNumbers(TailWriter):
+class LiveFileWriter(HighWaterWriter):
     """Keeps the file up to date. One thread at a time may call it."""
 
     is_optional = True
@@ -57,11 +57,11 @@ class LiveNumbers(TailWriter):
         self.segment, self.flags, old = segment, OWNED | OPEN, NOTHING
         if fs is OPERATING_SYSTEM:
             with suppress(OSError):
-                old = read_tail(path / LIVE) or NOTHING
+                old = read_high_water_mark(path / LIVE) or NOTHING
                 self.file = File(fs, path / LIVE, os.O_CREAT | READ_WRITE)
                 self.entry = _inode(path)
         self.latencies[:] = old.latencies
-        self.commit(end, index, None, old.time_ns)
+        self.publish(end, index, None, old.time_ns)
 
     def fail(self) -> None:
         """Publish that the log has stopped."""
@@ -70,9 +70,9 @@ class LiveNumbers(TailWriter):
 
     def publish_closed(self) -> None:
         """Publish that the segment has got its footer."""
-        if last := decode_tail(bytes(self.data)):
+        if last := decode_high_water_mark(bytes(self.data)):
             self.flags &= ~OPEN
-            self.commit(last.end, last.value, None, last.time_ns)
+            self.publish(last.end, last.value, None, last.time_ns)
 
     def close(self) -> None:
         """Close the file. A second call does nothing."""
@@ -81,9 +81,9 @@ class LiveNumbers(TailWriter):
             file.close()
 
 
-def read_live_mark(fs: FileSystem, path: Path) -> Tail | None:
+def read_live_mark(fs: FileSystem, path: Path) -> HighWaterMark | None:
     try:
-        live = read_tail(path / LIVE) if fs is OPERATING_SYSTEM else None
+        live = read_high_water_mark(path / LIVE) if fs is OPERATING_SYSTEM else None
     except OSError as error:  # the log works without it
         if is_from_handler(error):
             raise

@@ -12,7 +12,7 @@ from ...._disk import probe, processes
 from ...._disk.files import OPERATING_SYSTEM, READ, File, FileSystem
 from ...segment.decoder import Decoder, Position
 from ..directory import SegmentName, list_segments
-from .format import FAILED, TAIL, UNSYNCED, Tail, is_from_this_boot, read_tail
+from .format import FAILED, TAIL, UNSYNCED, HighWaterMark, is_from_this_boot, read_high_water_mark
 
 
 class PublishedEnd:
@@ -25,7 +25,7 @@ class PublishedEnd:
 
     def __init__(self, fs: FileSystem, path: Path) -> None:
         self._fs, self._path = fs, path
-        self.tail: Tail | None = None
+        self.tail: HighWaterMark | None = None
         self.applies = False
 
     def refresh(self) -> tuple[int, int] | None:
@@ -33,17 +33,17 @@ class PublishedEnd:
         fs, path = self._fs, self._path
         while True:
             is_live = has_shared_writer(fs, path)  # first: a writer takes this lock after it has published
-            self.tail = tail = read_tail(path / TAIL, fs)
+            self.tail = tail = read_high_water_mark(path / TAIL, fs)
             self.applies = tail is not None and (is_live or _is_current(fs, path, tail))
             if tail is None or self.applies:
                 return tail and (tail.sequence, tail.end)
             if not tail.flags & UNSYNCED:
                 _sync_last_segment(fs, path)
-            if tail == read_tail(path / TAIL, fs):  # otherwise a writer has opened the log meanwhile
+            if tail == read_high_water_mark(path / TAIL, fs):  # otherwise a writer has opened the log meanwhile
                 return None
 
 
-def published(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> Tail | None:
+def published(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> HighWaterMark | None:
     """Return the end up to which a log may be read, or ``None`` if every complete save in it may be."""
     end = PublishedEnd(fs, path)
     return end.tail if end.refresh() else None
@@ -56,7 +56,7 @@ def has_shared_writer(fs: FileSystem, path: Path) -> bool:
         return False
 
 
-def _is_current(fs: FileSystem, path: Path, tail: Tail) -> bool:
+def _is_current(fs: FileSystem, path: Path, tail: HighWaterMark) -> bool:
     """Return whether nothing was acknowledged after the tail of a log that has no writer."""
     name, around = SegmentName(tail.sequence, tail.first_entry), _read_around(fs, path, tail)
     is_at_end = around[8:] == bytes(8)
@@ -65,12 +65,12 @@ def _is_current(fs: FileSystem, path: Path, tail: Tail) -> bool:
     return is_at_end and any(around) and not tail.flags & UNSYNCED
 
 
-def is_latest(fs: FileSystem, path: Path, tail: Tail) -> bool:
+def is_latest(fs: FileSystem, path: Path, tail: HighWaterMark) -> bool:
     """Return whether a tail is not outdated. Unlike in ``published``, it may be ahead of what is durable."""
     return _read_around(fs, path, tail)[8:] == bytes(8) or has_shared_writer(fs, path) or _is_current(fs, path, tail)
 
 
-def _read_around(fs: FileSystem, path: Path, tail: Tail) -> bytes:
+def _read_around(fs: FileSystem, path: Path, tail: HighWaterMark) -> bytes:
     with suppress(FileNotFoundError), File(fs, path / str(SegmentName(*tail[:2])), READ) as file:
         return file.read(max(tail.end - 8, 0), 16)
     return b""
