@@ -154,7 +154,7 @@ def test_no_save_is_acknowledged_before_its_own_sync(path: Path, effort: Effort)
                 index = numbered.save()
                 assert fs.synced > 0
                 assert log.last_index >= index
-                assert log._backend._readable_end[1] <= os.path.getsize(segments(path)[-1])
+                assert log._backend._writer.readable_end[1] <= os.path.getsize(segments(path)[-1])
 
         run_together(*[save] * 8)
         acknowledged = len(numbered.acknowledged)

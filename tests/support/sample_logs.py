@@ -12,7 +12,7 @@ from support import frames
 from support.logs import SMALL, segments
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, RecordType, SnapshotMarker
-from wal._core.local import LocalBackend
+from wal._core.segment_writer import SegmentWriter
 
 ENTRY, METADATA, SNAPSHOT, STATE = RecordType.ENTRY, RecordType.METADATA, RecordType.SNAPSHOT, RecordType.STATE
 
@@ -31,7 +31,7 @@ def create(path: Path, **options: Any) -> wal.WAL[Any]:
 
 def markers_anywhere():
     """Within this context, a snapshot does not start a segment, as in a log of version 0.2."""
-    return patch.object(LocalBackend, "_ends_segment", lambda *_: False)
+    return patch.object(SegmentWriter, "_ends_segment", lambda *_: False)
 
 
 def numbered(first: int, last: int, data: bytes = b"") -> list[Entry]:

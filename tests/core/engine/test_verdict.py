@@ -414,7 +414,7 @@ def test_a_new_log_removes_the_live_file_of_an_earlier_one_first(memory, monkeyp
     for segment in segments(memory):
         segment.unlink()
     with monkeypatch.context() as patch:
-        patch.setattr("wal._core.local.LiveFileWriter", lambda *_: 1 / 0)  # as if the process had died there
+        patch.setattr("wal._core.segment_writer.LiveFileWriter", lambda *_: 1 / 0)  # as if the process had died there
         with pytest.raises(ZeroDivisionError):
             wal.WAL.create(memory, registry=REGISTRY)
     assert WAL.open(memory) == 0
