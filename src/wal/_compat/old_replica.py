@@ -186,7 +186,7 @@ class OldReplica:
         """
         end, newest, extent = self.look()
         first = self._first_needed(extent, includes)
-        merged = self._merged.cursor_at(first.number)
+        merged = self._merged.cursor_at(first.number, extent)
         total = extent.written_bytes - first.bytes_before + newest.written_bytes - newest.trimmed_bytes
         name, size, meter = "", 0, ByteProgress(progress, total)
         parts: list[bytes] = []

@@ -172,8 +172,8 @@ class RemoteRows:
         marker = Marker.of(extent)
         with suppress(CorruptionError):  # the scan reports it, after the rows that precede it
             if first > marker.next_entry and (number := self._seek_entry(first, marker.start or extent.start, extent)):
-                return self._values.cursor_at(number)
-        return marker.cursor(self._values)
+                return self._values.cursor_at(number, extent)
+        return marker.cursor(self._values, extent)
 
     def _seek_entry(self, first: int, number: int, extent: Extent) -> int | None:
         """
@@ -213,7 +213,7 @@ class RemoteRows:
         if self.has_values or isinstance(found := self._values.find(first), Extent):
             return self._values.cursor(first)
         # Each record of a storage is one value. Its offset is known only if the whole object is read.
-        return self._values.cursor_at(max(found.number, Marker.of(extent).start))
+        return self._values.cursor_at(max(found.number, Marker.of(extent).start), extent)
 
     def _rows(self, cursor: StoredCursor) -> Iterator[Row]:
         return self._value_rows(cursor) if self.has_values else self._records(cursor)

@@ -3,11 +3,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from queue import Empty
-from typing import Any, Protocol
+from typing import Any, Protocol, TypeVar
 
 from ..._core.segment.batch import unpack
 from ..._disk.clock import monotonic
@@ -29,6 +30,8 @@ created and trimmed meanwhile, only a list shows that there are others. So it as
 FEW = 3
 """It also asks for a list after it has found this many objects one by one."""
 
+_T = TypeVar("_T")
+
 
 class _Values(Protocol):
     """What a cursor needs of ``StoredValues``."""
@@ -38,12 +41,19 @@ class _Values(Protocol):
     awaited: int
 
     def look(self) -> Extent: ...
-    def find(self, index: int) -> LogObject | Extent: ...
+    def extent(self) -> Extent: ...
+    def find(self, index: int, known: Extent) -> LogObject | Extent: ...
 
 
 class StoredCursor(ValueCursor):
     """
     A place in a log in a store.
+
+    A listing omits the objects that are trimmed while it runs, so its end need not be the end of the log. A cursor
+    therefore remembers the last index that the log had when reading began, and raises instead of ending before it.
+
+    Args:
+        known_index: That index, for a cursor that ``add`` starts at an object. Any other cursor finds it out itself.
 
     Attributes:
         time_ns: When the values that were read last were appended, in nanoseconds since 1970.
@@ -52,18 +62,35 @@ class StoredCursor(ValueCursor):
         recheck_s: After this time, ``read`` again, even if ``wait`` has seen no change.
     """
 
-    def __init__(self, values: _Values, next_index: int) -> None:
+    def __init__(self, values: _Values, next_index: int, known_index: int = 0) -> None:
         super().__init__(next_index)
         self.time_ns = 0
         self.next_number = 0
         self.note: Any = None
         self._values = values
         self._last_index = 0  # of the last value before the next object
+        self._known_index = known_index
         self._objects: Iterator[LogObject] | None = None
         self._left = 0  # how many objects to ask for one by one
         self._list_at = 0.0
         self._woken: SimpleQueue[None] = SimpleQueue()  # unlike an Event, a signal handler can use it
         self.recheck_s = max(LIST_S, values.poll_s)
+
+    def read(self, max_count: int = 1000) -> list[tuple[int, bytes]]:
+        return self.poll(partial(super().read, max_count))
+
+    def poll(self, read: Callable[[], _T]) -> _T:
+        """
+        Call a function that reads from this cursor, and return its result.
+
+        If it finds nothing but the end of a listing from an earlier call, call it again: the log may have grown since.
+        """
+        was_listing = self._objects is not None
+        found = read()
+        if not found and was_listing and self._objects is None:
+            self.expire_listing()
+            return read()
+        return found
 
     def _read_save(self) -> bool:
         try:
@@ -102,7 +129,9 @@ class StoredCursor(ValueCursor):
     def _next_object(self) -> LogObject | None:
         """Return the next object, or ``None`` if there is none yet."""
         if not self.next_number:
-            found = self._values.find(self.next_index)
+            extent = self._values.extent()
+            self._known_index = extent.last_index
+            found = self._values.find(self.next_index, extent)
             if isinstance(found, LogObject):
                 return found
             self.next_number, self._last_index = found.number + 1, found.last_index
@@ -115,6 +144,7 @@ class StoredCursor(ValueCursor):
                 self._list_at = monotonic() + LIST_S
             following = next(self._objects, None)
         if following is None:
+            self._check_end()
             self._objects = None
             self._left = FEW
             self._values.awaited = max(self._values.awaited, self.next_number)
@@ -124,6 +154,11 @@ class StoredCursor(ValueCursor):
                 # A late request has created a fence where an object was trimmed.
                 raise self._values.objects.missing(self.next_number - 1)
         return following
+
+    def _check_end(self) -> None:
+        """Raise if the log is known to continue, although no further object was found."""
+        if self._last_index < self._known_index:
+            raise self._values.objects.missing(self.next_number)
 
     def wait(self, timeout_s: float) -> bool:
         """Return whether to read again before the timeout. This asks for one object, which is cheaper than a list."""

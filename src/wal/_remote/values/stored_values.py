@@ -82,9 +82,9 @@ class StoredValues:
     def cursor(self, next_index: int) -> StoredCursor:
         return StoredCursor(self, next_index)
 
-    def cursor_at(self, number: int) -> StoredCursor:
-        """Return a cursor that starts at an object. See ``read`` for the errors."""
-        cursor = StoredCursor(self, 1)
+    def cursor_at(self, number: int, extent: Extent) -> StoredCursor:
+        """Return a cursor that starts at an object, and reaches at least the end of an extent. See ``read``."""
+        cursor = StoredCursor(self, 1, extent.last_index)
         cursor.add(self.read(number))
         return cursor
 
@@ -138,7 +138,8 @@ class StoredValues:
         if index > extent.last_index:
             return extent
         found = self.search(extent, lambda at: -1 if at.last_index < index else int(at.index_before >= index))
-        if found is None:
+        # If the object was trimmed and a late fence has got its number, the search ends at that fence or after it.
+        if found is None or found.fence or Extent.of(found).index_before >= index:
             raise CorruptionError(self.objects.path, 0, f"no object has value {index}")
         return found
 

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 from ..._core.records import RecordRegistry
@@ -25,7 +26,7 @@ def find_start(values: StoredValues, index: int | None) -> tuple[StoredCursor, i
     if index < newest.first_entry:
         raise CompactedError(index, f"entry {index} was truncated; the first one is {newest.first_entry}")
     earlier = (marker for marker in find_markers(values, extent) if index > marker.last_entry)
-    return next(earlier, Marker(start=newest.first_object)).cursor(values), index, extent.number
+    return next(earlier, Marker(start=newest.first_object)).cursor(values, extent), index, extent.number
 
 
 class RemoteFollower(BaseFollower):
@@ -58,7 +59,9 @@ class RemoteFollower(BaseFollower):
                 self._start()
             records += self._unread
             self._unread = []
-            while not records and (cursor := self._cursor) and (found := self._read_object(cursor)) is not None:
+            while not records and (cursor := self._cursor):
+                if (found := cursor.poll(partial(self._read_object, cursor))) is None:
+                    break
                 records += found
         except CompactedError as error:
             reason = "the next entries were deleted; start again with read_all()"

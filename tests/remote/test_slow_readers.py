@@ -1,0 +1,75 @@
+"""A reader yields everything that was acknowledged before its call, or raises, however slowly it reads."""
+
+import pytest
+
+import wal
+from wal.stores import MemoryStore, ObjectStore
+
+
+@pytest.fixture(params=["memory", "bucket", "directory"])
+def store(request, tmp_path):
+    if request.param == "bucket":
+        pytest.importorskip("obstore")
+        return ObjectStore("memory:///")
+    return MemoryStore() if request.param == "memory" else (tmp_path / "store").as_uri()
+
+
+def fill(log, count=30):
+    for _ in range(count):
+        log.append(b"value")
+
+
+def fill_storage(storage, count=30):
+    for _ in range(count):
+        storage.save_entry([wal.Entry(wal.NEXT)])
+
+
+@pytest.mark.parametrize("read", [lambda log: log.read(), lambda log: log.follow(timeout_s=0)], ids=["read", "follow"])
+def test_a_trim_that_overtakes_a_reader_raises(store, read):
+    with wal.open(store) as owner, wal.open(store, "r") as reader:
+        fill(owner)
+        values = read(reader)
+        assert [next(values)[0], next(values)[0]] == [1, 2]
+        owner.trim(owner.append(b"newer"))
+        with pytest.raises(wal.CompactedError):
+            list(values)
+
+
+def test_a_trim_that_overtakes_a_consumer_raises(store):
+    with wal.open(store) as owner, wal.consumer(store, "shipper") as consumer:
+        fill(owner)
+        with pytest.raises(wal.CompactedError):
+            while consumer.poll(1, timeout_s=0):
+                consumer.commit()
+                if consumer.position == 2:
+                    owner.trim(owner.append(b"newer"))
+
+
+def test_a_release_that_overtakes_a_follower_raises(store):
+    with wal.open_storage(store, retention=wal.Retention(1))[0] as owner, wal.open_reader(store) as reader:
+        fill_storage(owner, 1)
+        owner.save_snap(wal.SnapshotData(1, b"state"))
+        fill_storage(owner)
+        with reader.follow() as follower, pytest.raises(wal.CompactedError):
+            owner.save_snap(snapshot := wal.SnapshotData(31, b"state"))
+            owner.release(snapshot)
+            while follower.poll():
+                pass
+
+
+def test_a_consumer_gets_what_was_appended_since_its_last_poll(store):
+    with wal.open(store) as owner, wal.consumer(store, "shipper") as consumer:
+        fill(owner, 3)
+        for index in range(1, 11):
+            assert consumer.poll(1, timeout_s=0) == [(index, b"value")]
+            consumer.commit()
+            fill(owner, 1)
+
+
+def test_a_follower_gets_what_was_saved_since_its_last_poll(store):
+    with wal.open_storage(store)[0] as owner, wal.open_reader(store) as reader:
+        fill_storage(owner, 3)
+        with reader.follow() as follower:
+            for index in range(1, 11):
+                assert [record.value.index for record in follower.poll()] == [index]
+                fill_storage(owner, 1)
