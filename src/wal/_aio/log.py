@@ -20,7 +20,7 @@ from .._values.open import open as open_blocking
 from .._values.retention import Keep
 from .async_reader import LogReader
 from .awaitable import Opening
-from .batcher import Append, Batcher, append_group
+from .grouping import Append, Grouper, append_group
 from .worker import Worker
 
 V = TypeVar("V")
@@ -38,7 +38,7 @@ class Log(LogReader[V]):
 
     def __init__(self, worker: Worker, log: blocking.Log[V]) -> None:
         super().__init__(log, worker)
-        self._batcher = Batcher(worker, partial(append_group, log))
+        self._grouper = Grouper(worker, partial(append_group, log))
         self._encode = log._encoder.encode
 
     def append(self, value: V, *, expected_index: int | None = None) -> Coroutine[Any, Any, int]:
@@ -49,12 +49,12 @@ class Log(LogReader[V]):
         and the errors, which are raised by ``await``.
         """
         if expected_index is not None:
-            return self._batcher.save(partial(self._encode_conditional, expected_index), value)
-        return self._batcher.save(self._encode, value)
+            return self._grouper.save(partial(self._encode_conditional, expected_index), value)
+        return self._grouper.save(self._encode, value)
 
     def extend(self, values: Iterable[V], *, expected_index: int | None = None) -> Coroutine[Any, Any, range]:
         """Append values atomically. See ``append`` and ``wal.Log.extend``."""
-        return self._batcher.save(partial(self._encode_all, expected_index), values)
+        return self._grouper.save(partial(self._encode_all, expected_index), values)
 
     def _encode_conditional(self, expected_index: int, value: V) -> Append:
         data = self._encode(value)
@@ -77,7 +77,7 @@ class Log(LogReader[V]):
         """
         if (capacity := self.log._capacity) is not None:
             capacity.may_wait = False
-        self._batcher.flush()
+        self._grouper.flush()
         await super().close()
 
 

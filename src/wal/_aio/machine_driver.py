@@ -25,7 +25,7 @@ from .._errors import WALFailedError
 from .._machine.core import Answer, Core
 from .._machine.events import Page
 from .._machine.snapshots import Capture
-from .batcher import Batcher, wait_for
+from .grouping import Grouper, wait_for
 from .turns import Start, Turns
 from .worker import Worker, WorkerThread, result_of
 
@@ -43,7 +43,7 @@ class Driver:
         self._calls = calls
         self._snapshot_worker = snapshot_worker
         self._in_background = in_background  # whether a thread may call the user's code while transactions run
-        self._answers = Batcher(writer, self._complete)
+        self._answers = Grouper(writer, self._complete)
         self._turns = Turns()
         self._reloading: Job[None] | None = None  # the last reload
         self._reload_error: BaseException | None = None  # why it has failed, until another one succeeds

@@ -29,8 +29,8 @@ from .._remote.store import Store
 from .._times import Duration, timeout
 from .._values.log import Pending
 from .awaitable import Openable
-from .batcher import Append, Batcher, append_group
 from .dispatcher import AsyncDispatcher, TaskPool
+from .grouping import Append, Grouper, append_group
 from .worker import Worker, refuse_in_loop
 
 V = TypeVar("V")
@@ -71,7 +71,7 @@ class Queue(Openable, Generic[V]):
         self._new_queue: Callable[[], Any] = partial(
             SyncQueue, path, codec, attempts=attempts, retry_delay_s=retry_delay_s, observer=observer, fs=fs
         )
-        self._opened: tuple[SyncQueue[V], Worker, Batcher[Append]] | None = None
+        self._opened: tuple[SyncQueue[V], Worker, Grouper[Append]] | None = None
         self._dispatcher: AsyncDispatcher | None = None
         self._users: Counter[asyncio.Task[Any] | None] = Counter()  # in how many calls of ``take`` and ``run`` they are
         self._pools: set[TaskPool] = set()  # one for each call of ``run``
@@ -82,10 +82,10 @@ class Queue(Openable, Generic[V]):
         if self._opened is None:
             worker = Worker(self._path)
             queue = await worker.open(self._new_queue, SyncQueue.close)
-            self._opened = queue, worker, Batcher(worker, partial(append_group, queue._log))
+            self._opened = queue, worker, Grouper(worker, partial(append_group, queue._log))
         return self
 
-    def _get(self) -> tuple[SyncQueue[V], Worker, Batcher[Append]]:
+    def _get(self) -> tuple[SyncQueue[V], Worker, Grouper[Append]]:
         if self._opened is None:
             raise RuntimeError(f"{self._path} is not open yet: use `async with wal.aio.Queue(...) as queue`")
         return self._opened

@@ -22,8 +22,8 @@ from .._readers.reader import WALReader
 from .._storage.remote.follower import RemoteFollower
 from .._storage.remote.remote_reader import RemoteReader
 from .awaitable import Closable, Opening
-from .batcher import Batcher
 from .follower import AsyncFollower
+from .grouping import Grouper
 from .ordering import OrderedWrites
 from .waiting import Waiting
 from .worker import Worker, running_loop
@@ -72,7 +72,7 @@ class AsyncWAL(Closable, Generic[EntryT, StateT]):
         self.log = log
         self._worker = worker
         self._writes = OrderedWrites(log)
-        self._saves = Batcher(worker, self._writes.complete)
+        self._saves = Grouper(worker, self._writes.complete)
 
     @staticmethod
     def create(

@@ -25,7 +25,7 @@ _T = TypeVar("_T")
 _Item = TypeVar("_Item")
 
 
-class Batcher(Generic[_Item]):
+class Grouper(Generic[_Item]):
     """
     Passes the saves of all tasks to a worker, in call order.
 
@@ -54,7 +54,7 @@ class Batcher(Generic[_Item]):
     def refuse(self, error: Exception) -> asyncio.Future[Any]:
         """Return the future of an item that could not be queued."""
         future: asyncio.Future[Any] = asyncio.Future(loop=self._loop)
-        _fail(future, error)
+        fail(future, error)
         return future
 
     def check(self) -> None:
@@ -96,12 +96,13 @@ class Batcher(Generic[_Item]):
             if future.done():
                 continue  # its task was cancelled
             if isinstance(result, BaseException):
-                _fail(future, result)
+                fail(future, result)
             else:
                 future.set_result(result)
 
 
-def _fail(future: asyncio.Future[Any], error: BaseException) -> None:
+def fail(future: asyncio.Future[Any], error: BaseException) -> None:
+    """Make a future raise an error."""
     if isinstance(error, StopIteration):  # a future cannot carry it
         error, error.__cause__ = RuntimeError("a codec, a transaction or apply raised StopIteration"), error
     future.set_exception(error)
