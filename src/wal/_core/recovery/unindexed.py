@@ -17,7 +17,7 @@ from ..._calls import raise_interrupt
 from ..._disk.files import FileSystem
 from ..engine.directory import list_segments
 from ..segment.decoder import Position
-from ..state import LogState
+from ..state import EMPTY_LOG, LogState
 
 RANGE_BYTES = 1 << 19
 MAX_RANGES = 1 << 14
@@ -40,7 +40,7 @@ class UnindexedRanges:
     def __init__(self) -> None:
         self.due = 0  # the offset from which the next point is wanted
         self._found: list[UnindexedRange] = []
-        self._last = -1, Position(0, 0), LogState()
+        self._last = -1, Position(0, 0), EMPTY_LOG
 
     def note_end(self, sequence: int, end: Position, after: LogState) -> None:
         """Note where the completed saves end, and the state after them."""
