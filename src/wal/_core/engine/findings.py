@@ -1,35 +1,27 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-Whether a log is whole. A *finding* is a ``CorruptionError``, and ``FATAL_FOR`` says whom each kind stops.
+Judging whether a log is whole.
 
-Segments cannot show that their end is gone: a file that was cut short looks like a torn write, or like a shorter log.
-That takes a *high-water mark*: the file ``tail`` of a shared log, or ``live`` of a ``WAL``.
-It is written after each sync, so
-any version of it that a power cut leaves is a lower bound. If the log ends before its mark does, the first row that
-applies counts:
+A *finding* is something that is wrong with a log. It is a ``CorruptionError`` that is returned instead of raised,
+because not every finding stops every caller: recovery truncates a torn write, for example. ``FATAL_FOR`` decides.
 
-==========================================================================================  ==================
-the segment is damaged (see ``_core.segment.ending``)                                            that damage
-the mark names this segment, and what is missing is not known to have been synced        torn, or whole
-the writer has stopped, as it does if it finds its segment cut or replaced                  saves are lost
-``live``: the file stops inside the very last record                                        torn: see below
-part of a save follows                                                                      saves are lost
-``tail``: the log was closed there, or it is from this boot                                 saves are lost
-``tail``: it names this segment, which stops at its last save, so it was cut short          saves are lost
-``live``: the segment stops at its last save, so it was cut short or had a successor        saves are lost
-``live``: the file is not a copy, and no footer follows or this segment was left open       saves are lost
-anything else: the mark may be from another log, or was copied later than the segments   whole
-==========================================================================================  ==================
+The end
+    ``segment.ending`` tells a torn write from damage by the bytes of the segment. If there is no damage, ``judge_end``
+    also compares the end with the high-water mark (see ``high_water``), which reveals saves that have vanished.
 
-The manual of 0.1 imitated a crash by taking a few bytes off the last record, and programs that do so must keep working.
+The start
+    A log whose oldest segments were deleted looks as if it had been trimmed. So a queue publishes the first index that
+    it needs (rule 18 of ``_values.local.shared_writer``), and ``judge_start`` checks that this index is still there.
 
-Nor can segments show that their start is gone: that looks like a trim. For a queue, the tail is the mark of that too
-(rule 18 of ``_values.local.shared_writer``). An outdated one may predate a trim, so it does not count.
+Mixed copies
+    Copying a log over another copy of it leaves segments from two times in one directory. A segment loses its trailing
+    zeros and its footer when the next one is started, so one that has both them and a successor was the last segment of
+    the older copy. The high-water mark comes from the copy that was made last, and tells two cases apart:
 
-A copy that is put over another one leaves files of two times. A segment loses its zeros and its footer when it gets a
-successor, so one that still has them is from the earlier time. The mark is from the copy that came last. If it names
-a later segment, the old ones are *leftovers* that the log has purged since, as in a directory for daily backups.
-Otherwise a backup was put over its log, and to open that at its newest state would ignore the backup.
+    * It names a later segment. The newer log was copied over the older one, as in a directory for daily backups. Old
+      segments that the log had purged meanwhile are *leftovers*, and are ignored.
+    * It does not. A backup was copied over its own log. That is an error, because opening the log would silently return
+      its newest state, and not that of the backup.
 """
 
 from __future__ import annotations
@@ -40,7 +32,6 @@ from enum import Flag, auto
 from itertools import pairwise
 from pathlib import Path
 
-from ..._disk import processes
 from ..._disk.files import READ, File, FileSystem
 from ..._errors import CorruptionError, SnapshotNotFoundError, TornWriteError, WALError, WALNotFoundError
 from ..segment.batch import STATE_MACHINE
@@ -52,16 +43,18 @@ from .high_water import (
     FAILED,
     LIVE,
     NOTHING,
-    OPEN,
     TAIL,
     HighWaterMark,
+    Shortfall,
+    Verdict,
+    find_mark,
+    find_mark_beyond,
     is_latest,
-    is_original,
     is_passed,
     read_high_water_mark,
     read_live_mark,
 )
-from .kinds import is_shared, read_head, value_before
+from .kinds import read_head, value_before
 
 _ACCEPT = "To accept the loss, call wal.repair(path, force=True)"
 
@@ -129,58 +122,32 @@ def judge_end(file: File, segment: Decoder, *, is_last: bool, is_current: bool =
     """
     found = classify(segment, file.path, is_last=is_last)
     is_damaged = found and not isinstance(found, TornWriteError)
-    mark = _find_mark(file, segment.end.offset) if is_last and not is_damaged else None
-    if not found and not mark:
+    beyond = find_mark_beyond(file, segment.end.offset) if is_last and not is_damaged else None
+    if not found and not beyond:
         return None
     # Look again, now that the mark was read: a writer may have completed or truncated a save, or added one.
     again = Decoder(file.read, file.size(), segment.end, segment.missing_head)
     if next(iter(again), None):
         return None
     found = found if found and classify(again, file.path, is_last=True) else None
-    if mark and list_segments(file.fs, file.path.parent)[-1:] == [SegmentName.parse(file.path.name)]:
-        return _find_loss(file.path, again, *mark, is_torn=bool(found), is_current=is_current) or found
+    if not beyond or list_segments(file.fs, file.path.parent)[-1:] != [SegmentName.parse(file.path.name)]:
+        return found  # the mark may be in a segment that a writer has just started
+    mark, judge = beyond
+    verdict = judge(Shortfall(mark, file.path, again, is_torn=bool(found), is_current=is_current))
+    if verdict is Verdict.CUT_RECORD:
+        return CutRecordError(file.path, again.end.offset, "the file was cut short inside this acknowledged save")
+    if verdict is Verdict.LOST:
+        reason = (
+            f"the rest of the log is damaged or missing, and was acknowledged: the log had reached index {mark.value}"
+            f" in {mark.segment}. To keep it, put back the segments that were deleted or changed. {_ACCEPT}"
+        )
+        return LostSavesError(file.path, again.end.offset, reason)
     return found
-
-
-def _find_mark(last: File, end: int) -> tuple[str, HighWaterMark] | None:
-    """Return the name and the content of the mark, if it says that the log was longer."""
-    fs, path, sequence = last.fs, last.path.parent, SegmentName.parse(last.path.name).sequence
-    for name, tail in (TAIL, read_high_water_mark(path / TAIL, fs)), (LIVE, read_live_mark(fs, path)):
-        if tail and (sequence, end) < (tail.sequence, tail.end) and is_shared(path, fs=fs) == (name == TAIL):
-            return name, tail
-    return None
-
-
-def _find_loss(
-    last: Path, segment: Decoder, name: str, tail: HighWaterMark, *, is_torn: bool, is_current: bool
-) -> CorruptionError | None:
-    """Apply the table at the top to a log that ends before its mark."""
-    newest, end, stop = SegmentName(tail.sequence, tail.first_entry), segment.end.offset, segment.stop.offset
-    is_named, stops_at_save = last.name == str(newest), segment.size < end + ALIGNMENT
-    if is_named and not is_current and end >= tail.synced_end:
-        return None
-    if tail.flags & FAILED and tail.synced_end:
-        is_lost = True
-    elif name == TAIL:
-        was_closed_there, is_recent = tail.zeros_end == tail.end, tail.boot == processes.boot_id()
-        is_lost = is_current or was_closed_there or is_recent or (is_named and stops_at_save)
-    else:
-        record_end = stop + 8 + int.from_bytes(segment.read(stop, 4), "little")
-        stops_in_last_record = is_named and segment.size < tail.end and 0 <= tail.end - record_end < ALIGNMENT
-        if is_torn and stops_in_last_record and not is_current:
-            return CutRecordError(last, end, "the file was cut short inside this acknowledged save")
-        was_left_open = is_named and bool(tail.flags & OPEN)
-        is_lost = stops_at_save or (is_original(last.parent, tail) and (was_left_open or not was_closed(segment)))
-    reason = (
-        f"the rest of the log is damaged or missing, and was acknowledged: the log had reached index {tail.value} in"
-        f" {newest}. To keep it, put back the segments that were deleted or changed. {_ACCEPT}"
-    )
-    return LostSavesError(last, end, reason) if is_torn or is_lost else None
 
 
 def find_closed_end(fs: FileSystem, path: Path, names: list[SegmentName]) -> HighWaterMark | None:
     """Return the mark if the footer of the last segment confirms it. Then nothing is torn or lost."""
-    tail = read_high_water_mark(path / TAIL, fs) or read_live_mark(fs, path)
+    tail = find_mark(fs, path)
     if not tail or tail.flags & FAILED or names[-1:] != [tail[:2]]:
         return None
     with File(fs, path / str(names[-1]), READ) as file:
@@ -190,7 +157,7 @@ def find_closed_end(fs: FileSystem, path: Path, names: list[SegmentName]) -> Hig
 def judge_start(fs: FileSystem, path: Path, names: list[SegmentName]) -> LostSavesError | None:
     """Return a finding if the segments that were just listed lack the oldest ones of a queue, or all of any log."""
     if not names:
-        tail = read_high_water_mark(path / TAIL, fs) or read_live_mark(fs, path)
+        tail = find_mark(fs, path)
         if tail and (tail.value or any(tail.latencies)) and not exists(path, fs=fs):
             reason = f"all segments are missing. To keep the log, put them back. {_ACCEPT}"
             return LostSavesError(path / str(SegmentName(*tail[:2])), 0, reason)

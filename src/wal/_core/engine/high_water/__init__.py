@@ -1,7 +1,24 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The files ``live`` and ``tail``, which record how far a log was written."""
+"""
+The *high-water mark* of a log: how far it was written and synced, recorded outside its segments.
 
-from .files import add_backup_mark, is_passed, remove_high_water_mark
+Segments cannot show that their end is gone: a file that was cut short looks like a torn write, or like a shorter log.
+So after each commit, a writer *publishes* the end of the log in a small file. That happens after the sync, so whichever
+version of the file a power cut leaves, the log was at least that long. A missing or outdated mark is never an error.
+
+===========  ===========================================================================================
+``format``   The fields of a mark, and how they are written and read. Both files use this format.
+``live``     The file ``live`` of a ``WAL``, which has a single writer.
+``tail``     The file ``tail`` of a shared log: one from ``wal.open``, a queue, or a machine with a codec.
+``verdict``  What it can mean that a log ends before its mark: whole, cut record, or lost.
+``files``    Chooses between the two files.
+===========  ===========================================================================================
+
+``live.judge`` and ``tail.judge`` each give one verdict, which ``findings`` turns into an error. Code outside this
+package imports only from this module.
+"""
+
+from .files import add_backup_mark, find_mark, find_mark_beyond, is_passed, remove_high_water_mark
 from .format import (
     FAILED,
     FULL,
@@ -10,7 +27,6 @@ from .format import (
     NEEDED,
     NEEDED_SHIFT,
     NOTHING,
-    OPEN,
     OWNED,
     TAIL,
     UNSYNCED,
@@ -21,8 +37,9 @@ from .format import (
     publish_failure,
     read_high_water_mark,
 )
-from .live import LiveFileWriter, is_original, read_live, read_live_mark
+from .live import LiveFileWriter, read_live, read_live_mark
 from .tail import PublishedEnd, has_shared_writer, is_latest, published
+from .verdict import Shortfall, Verdict
 
 __all__ = [
     "FAILED",
@@ -32,7 +49,6 @@ __all__ = [
     "NEEDED",
     "NEEDED_SHIFT",
     "NOTHING",
-    "OPEN",
     "OWNED",
     "TAIL",
     "UNSYNCED",
@@ -40,12 +56,15 @@ __all__ = [
     "HighWaterWriter",
     "LiveFileWriter",
     "PublishedEnd",
+    "Shortfall",
+    "Verdict",
     "add_backup_mark",
     "decode_high_water_mark",
+    "find_mark",
+    "find_mark_beyond",
     "has_shared_writer",
     "is_from_this_boot",
     "is_latest",
-    "is_original",
     "is_passed",
     "publish_failure",
     "published",

@@ -1,16 +1,41 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The files ``live`` and ``tail`` in a backup, and their removal."""
+"""Finding, adding and removing the high-water mark of a log, whether it is in ``live`` or in ``tail``."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
 from ...._disk.files import CREATE, READ, File, FileSystem, sync_directory
 from ...segment.batch import LOG, QUEUE, STATE_MACHINE
 from ..directory import ATTEMPTS, SegmentName, list_segments
-from ..kinds import read_metadata
-from .format import LIVE, TAIL, read_high_water_mark
+from ..kinds import is_shared, read_metadata
+from . import live, tail
+from .format import LIVE, TAIL, HighWaterMark, read_high_water_mark
+from .verdict import Shortfall, Verdict
+
+Judge = Callable[[Shortfall], Verdict]
+
+
+def find_mark(fs: FileSystem, path: Path) -> HighWaterMark | None:
+    """Return the high-water mark of a directory, without checking which kind of log it holds."""
+    return read_high_water_mark(path / TAIL, fs) or live.read_live_mark(fs, path)
+
+
+def find_mark_beyond(last: File, end: int) -> tuple[HighWaterMark, Judge] | None:
+    """
+    Return the high-water mark if it lies beyond this offset in the last segment, and the function that judges that.
+
+    A file that belongs to the other kind of log is ignored, since an earlier log in this directory has left it.
+    """
+    fs, path, sequence = last.fs, last.path.parent, SegmentName.parse(last.path.name).sequence
+    in_tail, in_live = read_high_water_mark(path / TAIL, fs), live.read_live_mark(fs, path)
+    if in_tail and (sequence, end) < (in_tail.sequence, in_tail.end) and is_shared(path, fs=fs):
+        return in_tail, tail.judge
+    if in_live and (sequence, end) < (in_live.sequence, in_live.end) and not is_shared(path, fs=fs):
+        return in_live, live.judge
+    return None
 
 
 def add_backup_mark(fs: FileSystem, path: Path) -> None:

@@ -21,6 +21,7 @@ from zlib import crc32
 
 from ...._disk import processes
 from ...._disk.files import OPERATING_SYSTEM, READ, File, FileSystem, is_from_handler
+from ..directory import SegmentName
 
 TAIL = "tail"
 LIVE = "live"
@@ -83,6 +84,10 @@ class HighWaterMark(NamedTuple):
     boot: int
     latencies: bytes
     synced_end: int
+
+    @property
+    def segment(self) -> SegmentName:
+        return SegmentName(self.sequence, self.first_entry)
 
     @property
     def first_needed(self) -> int:

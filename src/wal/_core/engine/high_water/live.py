@@ -1,10 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-The file ``live``: the statistics of a ``WAL`` for ``wal ls`` and ``wal top``, in the format of ``tail``.
+The file ``live``: the high-water mark of a ``WAL``, and its statistics for ``wal ls`` and ``wal top``.
 
-Its ``crc`` is 0, and its ``entry`` is the inode number of the file itself, or up to 0.2 the same as ``value``. It also
-shows whether the log has lost its end: see ``findings``. The log works without it, so errors are ignored, and a
-simulated disk does not get one.
+The log works without this file, so errors in writing it are ignored, and a simulated disk does not get one.
+
+Two fields differ from those in ``tail``. ``crc`` is 0, and ``entry`` is the inode number of the file ``live`` itself,
+which tells the original from a copy. (In the oldest format, ``entry`` equals ``value``.)
 """
 
 from __future__ import annotations
@@ -15,6 +16,8 @@ from pathlib import Path
 
 from ...._disk.files import OPERATING_SYSTEM, READ_WRITE, File, FileSystem, is_from_handler
 from ...._disk.system import status
+from ...segment.ending import was_closed
+from ...segment.format import ALIGNMENT
 from ..directory import has_exclusive_writer
 from .format import (
     LIVE,
@@ -28,23 +31,13 @@ from .format import (
     publish_failure,
     read_high_water_mark,
 )
+from .verdict import Shortfall, Verdict
 
 
 def read_live(path: Path) -> HighWaterMark | None:
     """Return the statistics of a ``WAL``, unless a power cut may have left them stale."""
     tail = read_high_water_mark(path / LIVE)
     return tail if tail and (is_from_this_boot(tail) or has_exclusive_writer(OPERATING_SYSTEM, path)) else None
-
-
-def is_original(path: Path, live: HighWaterMark) -> bool:
-    """Return whether ``live`` is the very file that its writer had open, and not a copy."""
-    with suppress(FileNotFoundError):
-        return live.entry == _inode(path)
-    return False
-
-
-def _inode(path: Path) -> int:
-    return status(path / LIVE).st_ino % 2**64
 
 
 class LiveFileWriter(HighWaterWriter):
@@ -91,3 +84,44 @@ def read_live_mark(fs: FileSystem, path: Path) -> HighWaterMark | None:
     if live and live.entry == live.value and any(live.latencies[:8]) and not is_from_this_boot(live):
         return live._replace(synced_end=0)  # 0.1 counted commits without a sync, but set no flag
     return live
+
+
+def judge(found: Shortfall) -> Verdict:
+    """Decide whether a ``WAL`` that ends before its high-water mark has lost saves."""
+    mark = found.mark
+    if found.may_be_from_power_cut:
+        return Verdict.WHOLE
+    if found.has_writer_stopped:
+        return Verdict.LOST
+    if found.is_torn:
+        # A cut inside the last record counts as a torn write although the record was acknowledged, because
+        # applications' crash tests cut files this way.
+        return Verdict.CUT_RECORD if _ends_inside_last_record(found) and not found.is_current else Verdict.LOST
+    if found.lacks_zeros:
+        return Verdict.LOST  # the file was cut at the end of a save, or the next segment was deleted
+    # The segments look complete, so ``live`` may be the odd one out. A backup may have copied it after the segments.
+    if not _is_original(found.path.parent, mark):
+        return Verdict.WHOLE
+    # Or it is left from another log, and this one was closed properly and then put into its directory. But if the
+    # writer never closed this segment, a footer in it is from an older copy that has replaced the segment.
+    was_left_open = found.is_in_same_segment and mark.flags & OPEN
+    return Verdict.WHOLE if not was_left_open and was_closed(found.segment) else Verdict.LOST
+
+
+def _ends_inside_last_record(found: Shortfall) -> bool:
+    """Return whether the file ends inside the record that, by its length, would end at the mark."""
+    segment, end = found.segment, found.mark.end
+    start = segment.stop.offset
+    record_end = start + 8 + int.from_bytes(segment.read(start, 4), "little")
+    return found.is_in_same_segment and segment.size < end and 0 <= end - record_end < ALIGNMENT
+
+
+def _is_original(path: Path, mark: HighWaterMark) -> bool:
+    """Return whether ``live`` is the very file that its writer had open, and not a copy."""
+    with suppress(FileNotFoundError):
+        return mark.entry == _inode(path)
+    return False
+
+
+def _inode(path: Path) -> int:
+    return status(path / LIVE).st_ino % 2**64

@@ -13,6 +13,7 @@ from ...._disk.files import OPERATING_SYSTEM, READ, File, FileSystem
 from ...segment.decoder import Decoder, Position
 from ..directory import SegmentName, list_segments
 from .format import FAILED, TAIL, UNSYNCED, HighWaterMark, is_from_this_boot, read_high_water_mark
+from .verdict import Shortfall, Verdict
 
 
 class PublishedEnd:
@@ -97,3 +98,21 @@ def _sync_last_segment(fs: FileSystem, path: Path) -> None:
         except OSError as error:  # read-only volumes refuse, and have nothing to sync
             if error.errno in (None, errno.EIO):
                 raise
+
+
+def judge(found: Shortfall) -> Verdict:
+    """Decide whether a shared log that ends before its high-water mark has lost saves."""
+    mark = found.mark
+    if found.may_be_from_power_cut:
+        return Verdict.WHOLE
+    if found.has_writer_stopped:
+        return Verdict.LOST
+    if found.is_torn:
+        return Verdict.LOST  # the save that looks torn was acknowledged
+    if found.is_current or mark.boot == processes.boot_id():
+        return Verdict.LOST  # the mark is recent. Without boot ids, both are 0, and every mark counts as recent
+    if mark.zeros_end == mark.end:
+        return Verdict.LOST  # the log had reached the mark when its last writer closed it
+    if found.is_in_same_segment and found.lacks_zeros:
+        return Verdict.LOST  # the file was cut at the end of a save
+    return Verdict.WHOLE  # ``tail`` may be from another log, or a backup may have copied it after the segments
