@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-The only link from the library to ``_compat``, which adapts the API of commit 1920e17.
+The only link from the library to ``_compat``, which has the adapters for deprecated names and old formats.
 
-The tables here recognize a deprecated use. The adapter is then imported by name, so other programs never load it.
-The packages above the core decorate their classes and functions with ``legacy``. The core knows no deprecated name, so
-importing this module decorates those of the core.
+The tables here recognize a deprecated use. The adapter is then imported by name, so other programs never load it. The
+packages above the core decorate their classes and functions with ``legacy``. The core must not depend on deprecated
+names, so its classes and functions are decorated at the end of this module instead.
 """
 
 from __future__ import annotations
@@ -42,7 +42,11 @@ class LegacyFormatError(StoreRefusedError):
 
 
 class _Call(NamedTuple):
-    """Selects the calls that go to ``adapter(function, *args, **kwargs)``."""
+    """
+    Which calls of a function are deprecated: those that pass one of ``keywords``, or for which ``matches`` is true.
+
+    They are redirected to ``adapter(function, *args, **kwargs)``.
+    """
 
     adapter: str
     keywords: tuple[str, ...] = ()
@@ -221,7 +225,7 @@ def legacy_name(module: str, name: str) -> Any:
 
 
 def run_legacy_command(arguments: Sequence[str]) -> int | None:
-    """Run a command line that the current parser rejected. Return the exit code, or ``None`` if it is just wrong."""
+    """Run a command line that the parser rejected, if it has a deprecated form. Return the exit code, or ``None``."""
     command, *rest = arguments or [""]
     has_flag = any(word.partition("=")[0] in _FLAGS.get(command, "").split() for word in rest)
     names_archive = command == "restore" and any(
@@ -234,7 +238,7 @@ def run_legacy_command(arguments: Sequence[str]) -> int | None:
 
 
 def old_replicas() -> Any:
-    """Return the module for replicas that versions 0.1 and 0.2 wrote."""
+    """Return the module that reads replicas in the old format."""
     return _adapters("old_replica")
 
 

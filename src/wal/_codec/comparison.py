@@ -34,7 +34,8 @@ def strict_comparison() -> Iterator[None]:
     """
     Count the loss of a model's undeclared underscore attribute as a difference, instead of warning about it.
 
-    That is for states, where ``apply`` has set the attribute. It also reaches a ``wal.JSON`` inside another codec.
+    This is for the state of a state machine, where such an attribute was set by ``apply`` and is part of the state. It
+    is a context variable, so that it also applies to a ``wal.JSON`` that another codec calls.
     """
     token = _is_strict.set(True)
     try:
@@ -63,7 +64,7 @@ def fields_of(cls: type) -> _Fields | None:
 
 
 def extra_slots(cls: type) -> list[str]:
-    """Return the slots of a class that are not fields. Those of an attrs class hold its cached properties."""
+    """Return the slots of a class that are not fields, except in attrs classes, where they hold cached properties."""
     known = {*(field_names(cls) or ()), *_BOOKKEEPING}
     bases = (base for base in cls.__mro__ if "__attrs_attrs__" not in vars(base))
     slots = (name for base in bases for name, each in vars(base).items() if ismemberdescriptor(each))
@@ -79,8 +80,9 @@ def find_difference(value: Any, back: Any) -> Difference | None:
     """
     Compare a decoded value with the original: in all fields, at any depth, and with their types.
 
-    An ``int`` may become a ``float``, which is common in Python programs, and a frozen clock's date a real one.
-    A generic model without type arguments may get them.
+    Three changes of type are accepted: from an ``int`` to an equal ``float``, as is common in a field annotated
+    ``float``; from a date of freezegun to a real one; and from a generic pydantic model to the same with type
+    arguments.
     """
     kind: type = type(back)
     if kind in SIMPLE and type(value) is kind and value == back:
@@ -97,7 +99,7 @@ def find_difference(value: Any, back: Any) -> Difference | None:
     if isinstance(back, (list, tuple, deque, dict)):
         if setting := _lost_setting(value, back):
             return Difference(f".{setting}", getattr(value, setting), getattr(back, setting))
-        # The order of a dict comes back, too.
+        # The keys of a dict must also keep their order.
         if len(value) != len(back) or (isinstance(back, dict) and _compare_items([*value], [*back])):
             return Difference("", value, back)
         items = ([*value.values()], [*back.values()]) if isinstance(back, dict) else (value, back)
@@ -107,8 +109,9 @@ def find_difference(value: Any, back: Any) -> Difference | None:
         originals = {each: each for each in value}
         is_same = value == back and not _compare_items([originals[each] for each in back], [*back])
     elif isinstance(back, (datetime, time)):
-        # In the hour that a change of clocks repeats, datetimes of different time zones are never equal.
-        # Without a time zone, only `fold` says which hour it is. A `time` loses a zone that changes its clocks.
+        # When daylight saving time ends, an hour occurs twice. In that hour, datetimes with different ``tzinfo`` never
+        # compare equal, so their text is compared too. Without a time zone, only ``fold`` tells the two hours apart. A
+        # ``time`` whose zone has daylight saving time is decoded without a zone, which counts as a difference.
         is_same_hour = back.tzinfo or (not value.tzinfo and value.fold == back.fold)
         is_equal = value == back and value.utcoffset() == back.utcoffset()
         is_same = (is_equal or value.isoformat() == back.isoformat()) and is_same_hour
@@ -143,7 +146,7 @@ def _compare_items(values: Sequence[Any], back: Sequence[Any]) -> tuple[int, Dif
 
 
 def _compare_attributes(value: Any, back: Any, fields: _Fields) -> Difference | None:
-    """Compare what is not a field. It comes back only if the class computes it again."""
+    """Compare the attributes that are not fields. They match only if the class computes them again."""
     if not fields.known.issuperset(attributes := getattr(value, "__dict__", ())):
         others = sorted({*attributes} - fields.known)
         lost = [name for name in others if not same(getattr(value, name), getattr(back, name, LOST))]
@@ -154,7 +157,7 @@ def _compare_attributes(value: Any, back: Any, fields: _Fields) -> Difference | 
         if lost:
             message = f" is stored without {', '.join(lost)}. To keep an attribute that is not a field, copy it to one"
             warn_once(type(value), "private", message)
-    # Earlier versions have accepted these two losses, so programs may rely on that.
+    # For compatibility, the next two losses cause only a warning.
     for name in fields.slots:
         if not same(getattr(value, name, None), getattr(back, name, None)):
             warn_once(type(value), name, f".{name} is not a field, so it is not stored. Give it an annotation")

@@ -1,17 +1,21 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-Snapshot files.
+Snapshot files, which hold the data of snapshots.
 
-A file is named ``<index>.snap``, with 16 hexadecimal digits, and holds two protobuf messages, one in the other::
+The other part of a snapshot is its marker, a record in the log. The file is made durable first, and the marker is saved
+afterwards. A crash in between leaves a file without a marker, which recovery ignores.
+
+A file is named ``<index>.snap``, with 16 hexadecimal digits, and holds two nested protobuf messages::
 
     file      08 CRC-32C of the payload    12 length  payload
     payload   08 index    12 length  data    1a length  metadata
 
-Go programs write the same. A file is written and synced under a temporary name, and then renamed. So it is complete
-or not there. Whatever else can be wrong with it is damage, which the CRC shows.
+Go programs use the same format. A file is written and synced under a temporary name, and then renamed, so a crash never
+leaves an incomplete one. Any defect is therefore damage, which the CRC reveals.
 
-The head, up to the length of the data, consists of varints, so its size is known only at the end. A writer leaves the
-room that it expects to need, and moves the data if it was wrong: for one large snapshot in 16, whose CRC is short.
+The *header*, everything before the data, consists of varints, so its size is known only after the data is written. A
+writer reserves the space that it expects to need, and moves the data if that was wrong. This happens to one large
+snapshot in 16, whose CRC is shorter, and to a stream whose size is far from ``_STREAM_BYTES``.
 """
 
 from __future__ import annotations
@@ -51,7 +55,7 @@ from .snapshot_streams import PartReader, PartWriter
 CHUNK_BYTES = 1 << 18
 
 _STREAM_BYTES = 1 << 30
-"""The size that a stream is expected to have. Any from 256 MiB to 32 GiB needs the same head."""
+"""The size assumed for a snapshot that is streamed. All sizes from 256 MiB to 32 GiB need an equally long header."""
 
 _SYNC_BYTES = 32 << 20
 """A large snapshot is synced at this interval. One sync of gigabytes would stall every save on the same disk."""
@@ -74,8 +78,9 @@ class SnapshotData(_Unloaded):
     A snapshot of the application's state.
 
     Attributes:
-        index: The index of the last entry that it covers.
-        data: The state, in the application's own format. After ``open_storage(lazy=True)``, it is read on first use.
+        index: The index of the last entry that the snapshot covers.
+        data: The serialized state, in the application's own format. With ``open_storage(lazy=True)``, it is read on
+            first use.
         metadata: Additional bytes, such as the cluster membership.
     """
 
@@ -85,12 +90,15 @@ class SnapshotData(_Unloaded):
 
     def open(self) -> BinaryIO:
         """
-        Return ``data`` as a seekable binary file. After ``open_storage(lazy=True)``, it takes bounded memory.
+        Return ``data`` as a seekable binary file.
+
+        With ``open_storage(lazy=True)``, the file reads the snapshot in parts, so it needs only bounded memory. In a
+        directory, such a snapshot stays readable even after ``release``: it keeps a file descriptor and its disk space
+        until you read ``data`` or drop this object.
 
         Raises:
-            SnapshotNotFoundError: The data was never read, and ``release`` has deleted it from its store. In a
-                directory it stays readable, and keeps a file descriptor and its disk space, until you read ``data`` or
-                drop this object.
+            SnapshotNotFoundError: The snapshot is in a remote storage, and ``release`` deleted it before ``data`` was
+                read.
         """
         open = getattr(self, "_open", None)
         return BufferedReader(open()) if open else BytesIO(self.data)
@@ -140,7 +148,8 @@ class Snapshotter:
     """
     The snapshot files in a directory. Other files are ignored.
 
-    Only one process may save and remove snapshots at a time; ``FileStorage`` enforces this. Any number may read them.
+    Only one process may save and remove snapshots at a time; ``FileStorage`` enforces this. Any number of processes may
+    read them.
 
     Attributes:
         path: The directory.
@@ -175,14 +184,15 @@ class Snapshotter:
         fs, path, started = self._fs, self._file(index), time.perf_counter()
         temporary, process = path.with_name(f"{path.name}.tmp"), os.getpid()
         make_directories(fs, self.path)
-        sync_parent(fs, self.path)  # the process that created the directory may have been killed before
+        sync_parent(fs, self.path)  # the process that created the directory may have been killed before it synced
         with suppress(FileNotFoundError):
             fs.unlink(temporary)
-        # Once a storage is closed, its next owner may write another file under the temporary name.
+        # If the storage is closed and reopened during the block, the new owner may remove this file and create another
+        # with the same temporary name. So ``is_at`` checks the name before this file is renamed or deleted.
         with File(fs, temporary, CREATE) as file:
             try:
                 try:
-                    fs.lock(file.fd)
+                    fs.lock(file.fd)  # tells ``_remove_abandoned_files`` that the file is in use
                 except OSError as error:  # saving also works on a file system without locks
                     raise_interrupt(error)
                 with _encode(file, index, bytes(metadata), _STREAM_BYTES if size is None else size) as writer:
@@ -194,7 +204,7 @@ class Snapshotter:
                     raise WALClosedError(f"{temporary} was removed, as when the storage is closed and opened again")
                 fs.rename(temporary, path)
             except BaseException:
-                with suppress(OSError):  # a forked child leaves the block too, while its parent is still writing
+                with suppress(OSError):  # a forked child that leaves the block must not delete its parent's file
                     if os.getpid() == process and fs.is_at(file.fd, temporary):
                         fs.unlink(temporary)
                 raise
@@ -208,11 +218,11 @@ class Snapshotter:
         Return the newest intact snapshot, or ``None`` if there are no snapshots.
 
         Args:
-            indexes: Consider only these.
+            indexes: Consider only the snapshots with these indexes.
 
         Raises:
             CorruptionError: There are snapshots, but none is intact. The error describes the newest.
-            OSError: A file cannot be read. It is not treated as damaged.
+            OSError: A file cannot be read. Unlike a damaged snapshot, it is not skipped.
         """
         self.skipped = ()
         for index in self.indexes():
@@ -220,7 +230,7 @@ class Snapshotter:
                 try:
                     return self.read(index)
                 except FileNotFoundError:
-                    continue  # it has just been removed
+                    continue  # it was removed after the listing
                 except CorruptionError as error:
                     log_damage(error)
                     self.skipped += (error,)
@@ -239,7 +249,7 @@ class Snapshotter:
             data, metadata, open_data = check_snapshot(file, index)
             if lazy and len(data) > CHUNK_BYTES:
                 snapshot = unloaded_snapshot(index, open_data, _read(file, metadata))
-                reading.pop_all()  # the open file outlasts a ``release``, and closes when nothing refers to it
+                reading.pop_all()  # keep the file open, even after a ``release``, until nothing refers to it
                 return snapshot
             return SnapshotData(index, _read(file, data), _read(file, metadata))
 
@@ -280,7 +290,11 @@ class Snapshotter:
                     self._fs.unlink(self.path / match[0])
 
     def _remove_abandoned_files(self) -> None:
-        """Like ``remove_temporary_files``, while others may be saving. They lock a file before they write to it."""
+        """
+        Like ``remove_temporary_files``, but safe while other processes are saving snapshots.
+
+        A writer locks its file before it writes to it. So a file is abandoned if it is neither empty nor locked.
+        """
         for name in (match[0] for match in self._list() if match[2]):
             try:
                 with File(self._fs, self.path / name, READ_WRITE) as file:
@@ -303,13 +317,13 @@ class Snapshotter:
 
 @contextmanager
 def _encode(file: File, index: int, metadata: bytes, expected_bytes: int) -> Iterator[PartWriter]:
-    """Write a snapshot whose data comes from the block."""
+    """Yield a writer for the data of a snapshot. After the ``with`` block, add the header and the metadata."""
     end = data_field(len(metadata)) + metadata
 
     def payload_start(size: int) -> bytes:
         return b"\x08" + varint(index) + (b"\x12" + varint(size) if size else b"")
 
-    def head(size: int, crc: int) -> bytes:
+    def header(size: int, crc: int) -> bytes:
         start = payload_start(size)
         return (b"\x08" + varint(crc) if crc else b"") + b"\x12" + varint(len(start) + size + len(end)) + start
 
@@ -318,17 +332,18 @@ def _encode(file: File, index: int, metadata: bytes, expected_bytes: int) -> Ite
         if offset and not offset % _SYNC_BYTES:
             file.sync()
 
-    room = len(head(expected_bytes, _ONES))
+    room = len(header(expected_bytes, _ONES))
     with PartWriter(write, CHUNK_BYTES) as writer:
         yield writer
     size, last = writer.tell(), writer.finish(end)
     chunks = range(0, writer.stored, CHUNK_BYTES)
 
-    # A CRC is linear: that of A + B is that of B, plus what remains of that of A after as many zeros as B has bytes.
+    # The writer's CRC lacks the start of the payload, which contains the size. To add it without rereading the data,
+    # use that CRCs are linear: that of A + B is that of B, XOR that of A extended by as many zeros as B has bytes.
     crc, zeros = extend(0, payload_start(size)) ^ _ONES, bytes(CHUNK_BYTES if chunks else 0)
     for _ in chunks:
         crc = extend(crc, zeros)
-    first = head(size, extend(crc ^ _ONES ^ writer.crc, last))
+    first = header(size, extend(crc ^ _ONES ^ writer.crc, last))
     if chunks and len(first) != room:
         old, room = room, len(first)
         for offset in chunks if room < old else reversed(chunks):
@@ -350,7 +365,7 @@ def check_snapshot(file: File, index: int) -> tuple[range, range, Callable[[], P
     """Verify a file in chunks. Return the offsets of its data and its metadata, and a function that opens the data."""
 
     def number(at: int, tag: int) -> tuple[int, int]:
-        """Return the number of the field at this place, and where it ends. A field that is 0 is left out."""
+        """Return the varint of the field at this offset, and where it ends. If the field is absent, its value is 0."""
         if at > size:
             raise ValueError("the previous field extends past the end of the file")
         field = file.read(at, 11)
@@ -386,6 +401,6 @@ def check_snapshot(file: File, index: int) -> tuple[range, range, Callable[[], P
 
 
 def log_damage(error: CorruptionError) -> None:
-    """Report a snapshot that is passed over."""
+    """Log that a damaged snapshot is skipped."""
     extra = attributes("damaged_snapshot", error.path, offset=error.offset)
     logger.error("%s. The snapshot is ignored; save a new snapshot", error, extra=extra)

@@ -2,11 +2,13 @@
 """
 Reading entries by index.
 
-The first lookup scans the log to build its index (see ``recovery.index``), unless recovery has done that. Later ones
-scan only what was written since, and a writer skips most of that (see ``recovery.unindexed``).
+The first lookup scans the log to build its index (see ``recovery.index``), unless recovery already built it. Later
+lookups scan only what was written since, and in the writing process they skip most of that (see
+``recovery.unindexed``).
 
-A single entry is read by itself. If its span is asked for repeatedly, all of that is verified and cached (see
-``recent``), but only while the writer's lock keeps the segment from being purged.
+A lookup of one entry reads and verifies only that entry's frame. If lookups keep hitting the same span of the index,
+the whole span is verified and cached (see ``recent``). Only segments that the writer has locked are cached, because any
+other can be purged without notice.
 """
 
 from __future__ import annotations
@@ -45,13 +47,13 @@ _Piece = tuple[EntryRun, int, int]
 
 class Writer(NamedTuple):
     """
-    What a log's writer knows about it.
+    What the writer of a log tells the lookups in its process.
 
     Attributes:
-        limit: Returns where its completed saves end.
+        limit: Returns where its completed saves end. Lookups read no further.
         version: Returns the sequence number of its oldest locked segment and its ``LogState.generation``, or ``None``
-            once it is closed. While that stays the same, the entries in the locked segments do.
-        unindexed: What it has appended.
+            once it is closed. Cached entries are valid for as long as this value stays the same.
+        unindexed: The ranges that it has only appended to.
     """
 
     limit: Limit
@@ -60,7 +62,14 @@ class Writer(NamedTuple):
 
 
 class EntryReader(Generic[EntryT]):
-    """Reads the entries after ``start`` by index, continuing from a finished ``replay`` if any. Thread-safe."""
+    """
+    Reads entries by index. Thread-safe.
+
+    Args:
+        start: Skip the segments that are needed only for entries up to this index.
+        writer: The log's writer, if it is in this process.
+        replay: A finished scan of the log, whose index is reused.
+    """
 
     def __init__(
         self,
@@ -79,7 +88,7 @@ class EntryReader(Generic[EntryT]):
         self._recent = RecentEntries()
         self._lock = RLock()  # reentrant, since a signal handler may ask for an entry, too
         self._replay = replay
-        call_in_child(self, EntryReader._reset)  # another thread may have been reading
+        call_in_child(self, EntryReader._reset)  # at a fork, another thread may hold the lock or be scanning
 
     def _reset(self) -> None:
         self._lock, self._replay = RLock(), None
@@ -117,7 +126,8 @@ class EntryReader(Generic[EntryT]):
 
     def entries(self, lo: int, hi: int, max_size: int | None = None) -> list[EntryT]:
         recent = self._recent
-        version = self._writer.version() if self._writer else None  # before the index, which must not be older
+        # Get the version before using the index. Otherwise, replaced entries could be cached under the new version.
+        version = self._writer.version() if self._writer else None
         if hi == lo + 1 and recent.version == version and (record := recent.records.get(lo)):
             try:
                 if (entry := self._registry.entry_codec.unmarshal(record)).index == lo:
@@ -129,7 +139,7 @@ class EntryReader(Generic[EntryT]):
             return limited(chain.from_iterable(parts), max_size)
 
     def page(self, lo: int, hi: int) -> list[EntryT]:
-        """Like ``entries``, but stop after about ``PAGE_BYTES`` of the log, which takes no ``size()`` calls."""
+        """Like ``entries``, but stop after about ``PAGE_BYTES`` on disk, without calling each entry's ``size``."""
         found: list[EntryT] = []
         size = 0
         with self._lock:
@@ -155,7 +165,12 @@ class EntryReader(Generic[EntryT]):
         return replay.index
 
     def _read(self, index: EntryIndex, lo: int, hi: int, version: tuple[int, int] | None) -> Iterable[list[EntryT]]:
-        """Return entries in parts, the cheapest way. If a shortcut fails, the decoder finds out why."""
+        """
+        Return a range of entries, as consecutive lists.
+
+        Try the cache first, then reading a single frame, and finally decoding whole spans. Only the last way reports
+        errors: if one of the others fails, it is used to find out why.
+        """
         codec, remember = self._registry.entry_codec, False
         if 0 < hi - lo <= _FEW_ENTRIES:
             if self._recent.version != version or self._recent.index_version is not index.version:
@@ -178,6 +193,7 @@ class EntryReader(Generic[EntryT]):
         return None
 
     def _find(self, index: EntryIndex, lo: int, hi: int, remember: bool = False) -> Iterator[_Piece]:
+        """Read the spans with a range of entries, and yield the pieces of that range. ``remember`` caches the spans."""
         at = lo
         while at < hi:
             span = index.find(at)
@@ -193,7 +209,7 @@ class EntryReader(Generic[EntryT]):
             if span.is_consecutive:
                 _fill_in_indexes(runs, span.first_index)
             if remember and self._replay:
-                with suppress(RecordDecodeError):  # it may concern only entries that were not asked for
+                with suppress(RecordDecodeError):  # the error may concern only entries that were not asked for
                     self._replay.check_certain(first := max(span.first_index, index.first_index))
                     for run, start, stop in _select(runs, span, first, span.next_index):
                         self._recent.add(start, run.marshalled(start, stop))
@@ -209,7 +225,8 @@ class EntryReader(Generic[EntryT]):
                 if not read_into(block, file.read, size, min(span.end - at, chunk_bytes)):
                     raise CorruptionError(span.path, at, "this record was damaged after the log was indexed")
                 if block.offsets[-1] >= min(span.end, block.offsets[0] + chunk_bytes):
-                    parts = split_block(block, span.path, self._registry.entry_codec, lambda: 0)  # it has no gap
+                    # The indexes in a span never jump forward, so the newest snapshot does not matter here.
+                    parts = split_block(block, span.path, self._registry.entry_codec, lambda: 0)
                     yield from (part for part in parts if isinstance(part, EntryRun))
                     block = Block.at(block.position(-1))
 
@@ -234,7 +251,8 @@ class EntryReader(Generic[EntryT]):
             raise CorruptionError(replay.reader.path, replay.position[1], "this save was damaged after it was written")
         if known is None and not written:
             replay.reader.check_end()
-        if replay.reader.name != segment:  # nobody reports a purge, so look for one whenever the index grows
+        # Segments can be purged without notice, so check for that whenever the scan enters a new segment.
+        if replay.reader.name != segment:
             replay.reader.forget_earlier_segments()
             self._forget_purged(replay.index)
         self._replay = replay
@@ -242,7 +260,11 @@ class EntryReader(Generic[EntryT]):
 
 
 def _fill_in_indexes(runs: list[EntryRun], first: int) -> None:
-    """Number the unplaced runs of a consecutive span. The scan has seen their neighbors, and knows what is certain."""
+    """
+    Number the runs with unknown indexes, in a span whose indexes are consecutive.
+
+    The scan had more context than this one span, and ``Replay.check_certain`` has already rejected uncertain entries.
+    """
     for run in runs:
         if run.unknown_index_error:
             run.assume_first_index(first)

@@ -70,7 +70,8 @@ class LazyEntries(Uncopyable, Sequence[EntryT]):
             lo = max(hi - count, first)
             page = self._page(lo, hi)
             count = len(page)
-            if count == hi - lo:  # otherwise, it stopped short of the entries that are due: retry with fewer
+            # A short page lacks the highest entries, which must come first. In that case, retry with a smaller range.
+            if count == hi - lo:
                 yield from reversed(page)
                 hi, count = lo, min(2 * count, PAGE_ENTRIES)
 

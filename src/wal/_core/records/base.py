@@ -16,8 +16,9 @@ class Record(ABC):
     Implement ``marshal`` and ``unmarshal`` so that ``cls.unmarshal(record.marshal())`` equals the record, or inherit
     both from ``JSONRecord``.
 
-    ``save`` checks your two methods against each other. The check lets tuples come back as lists. It skips the
-    attributes that ``==`` ignores, and the private attributes of a class that does not define ``==``.
+    ``save`` checks that ``unmarshal`` restores what ``marshal`` wrote. The check accepts a tuple that is read back as a
+    list. It skips the attributes that ``==`` ignores, and the private attributes of a class that does not define
+    ``==``.
     """
 
     __slots__ = ()
@@ -38,7 +39,7 @@ class Record(ABC):
 
     if not TYPE_CHECKING:
         marshal, unmarshal = unless_field(marshal), unless_field(unmarshal)
-        # A dataclass would find even these, on the metaclass.
+        # Allow fields with these names too. A dataclass would take the metaclass's methods for their defaults.
         register = fallback(classmethod(ABCMeta.register))
         mro = fallback(classmethod(ABCMeta.mro))
 
@@ -67,7 +68,7 @@ class HardState(Record):
 
     Attributes:
         committed: The index of the last committed entry; 0 unless the class defines it as a field or a property. Once a
-            state has been saved, only committed entries can be covered by a snapshot.
+            hard state has been saved, a valid snapshot can cover only committed entries.
     """
 
     __slots__ = ()
@@ -77,7 +78,7 @@ class HardState(Record):
     @unless_field
     @classmethod
     def empty(cls) -> Self:
-        """Return the state of a new log. Override this unless every field has a default."""
+        """Return the hard state of a new log. Override this unless every field has a default."""
         return cls()
 
 

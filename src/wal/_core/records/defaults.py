@@ -83,7 +83,7 @@ class CommitState(HardState):
 
     @classmethod
     def unmarshal(cls, data: bytes) -> Self:
-        """Deserialize a state."""
+        """Deserialize a hard state."""
         return cls(*decode_message(data, b"\x08"))
 
 
@@ -103,8 +103,8 @@ class SnapshotMarker(Snapshot):
         return cls(*decode_message(data, b"\x08"))
 
 
-# Classes are generic in the first pair, so that ``WAL[Put]`` accepts a log with any state. Functions that open a log
-# use the second pair, whose defaults apply when there is no registry.
+# Classes are generic in ``EntryT`` and ``StateT``, so that ``WAL[Put]`` accepts a log with any hard state. Functions
+# that open a log use the ``New`` variables, whose defaults apply when there is no registry.
 EntryT = TypeVar("EntryT", bound=LogEntry, default=Entry)
 StateT = TypeVar("StateT", bound=HardState, default=HardState, covariant=True)
 NewEntryT = TypeVar("NewEntryT", bound=LogEntry, default=Entry)

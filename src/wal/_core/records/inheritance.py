@@ -2,8 +2,9 @@
 """
 Let the fields of a record have any name, even that of an inherited method such as ``size`` or ``empty``.
 
-Dataclasses and pydantic take an inherited attribute for the field's default, so the base classes hide theirs with
-``unless_field``. The field in turn hides the method, so the log looks methods up with ``find_method``.
+If a subclass declares the field ``size: int``, dataclasses and pydantic would take the inherited method for its default
+value. So the base classes hide their methods from such a subclass with ``unless_field``. The field in turn hides the
+method on instances, so the log looks methods up with ``find_method``.
 """
 
 from __future__ import annotations
@@ -28,7 +29,8 @@ class _UnlessField:
         return self.attribute.__get__(instance, owner) if hasattr(self.attribute, "__get__") else self.attribute
 
     def _is_field(self, owner: type) -> bool:
-        # While pydantic builds a model, it also asks the base classes, and warns about each name that they have.
+        # While pydantic builds a model, it also looks up each field on the base classes, and warns if one has that
+        # name. So the fields of a subclass that is still being built count too.
         subclasses: list[type] = type.__subclasses__(owner)
         models = filter(_is_unfinished_model, subclasses)
         return any(cls is not self._base and self._name in _annotations(cls) for cls in (*owner.__mro__, *models))

@@ -33,7 +33,7 @@ class RecordJSON(JSON[Any]):
         return new
 
     def _decode_foreign(self, data: bytes) -> Any:
-        """Read a default hard state or marker as if it were JSON with one field."""
+        """Read a stored ``CommitState`` or ``SnapshotMarker``, which is protobuf, as if it were JSON with one field."""
         cls: Any = self._classes[0]
         default, key = (CommitState, "committed") if issubclass(cls, HardState) else (SnapshotMarker, "index")
         old = None
@@ -55,7 +55,7 @@ class RecordJSON(JSON[Any]):
 
 
 class ClassJSON(RecordJSON):
-    """The codec of one class's own methods. It knows no registry, so an upgrade may return any record."""
+    """The codec for ``JSONRecord.unmarshal``. It has no registry, so an upgrade may return a record of any class."""
 
     def _is_listed(self, cls: type) -> bool:
         return issubclass(cls, Record)

@@ -37,7 +37,8 @@ class JSONRecord(_Base):
     that derives from both ``msgspec.StructMeta`` and ``abc.ABCMeta``, which needs msgspec 0.20.
 
     The class name is stored with each record, so you can add entry classes later:
-    ``RecordRegistry(entry=Put | Delete)``. See ``JSON`` for the supported values, and ``stored_as`` for changes.
+    ``RecordRegistry(entry=Put | Delete)``. See ``JSON`` for the supported values, and ``stored_as`` for renaming or
+    changing a class.
     """
 
     __slots__ = ()

@@ -30,7 +30,11 @@ _BASES: dict[int, type[Any]] = {
     RecordType.SNAPSHOT: Snapshot,
 }
 INITIAL = b"\n"
-"""Follows a JSON hard state that was the empty one when it was saved. A later version may have other defaults."""
+"""
+Appended to a JSON hard state while the log has had no hard state but the empty one.
+
+Comparing with ``empty()`` cannot tell that later, because the application may have changed the defaults of its class.
+"""
 
 SAVE_ADVICE = "the hard state comes first, and the entries in a list, as in save(state, [entry]) or save(None, [entry])"
 
@@ -41,15 +45,16 @@ _JSON_RECORD = re.compile(rb'\{"([^"]+)":[{\[]')
 
 class RecordCodec:
     """
-    Serializes the records of one type. Use it rather than their methods, which a field can hide.
+    Serializes the records of one type. Use it instead of a record's methods, which a field of the same name can hide.
 
     Attributes:
         declared: What was registered: a class, or a union of entry classes.
         classes: The same as a tuple.
         name: The same as text.
-        key: The attribute that the log itself relies on.
+        key: The attribute that the log itself reads: ``index`` or ``committed``.
         noun: What messages call a record of this type.
-        checks_round_trip: Whether ``marshal`` itself rejects a record that would be read back changed.
+        checks_round_trip: Whether ``marshal`` itself rejects a record that would be read back changed. That is true
+            exactly for ``JSONRecord`` classes that override neither ``marshal`` nor ``unmarshal``.
     """
 
     def __init__(self, base: type, declared: Any) -> None:
@@ -70,7 +75,11 @@ class RecordCodec:
             )
 
     def check_fields(self) -> None:
-        """Reject unusable JSON classes. A class decorator runs too early for this: annotations may not resolve yet."""
+        """
+        Reject unusable JSON classes.
+
+        This is not part of ``__init__``, which may run in a class decorator, before the annotations can be resolved.
+        """
         if self.checks_round_trip:
             json_codec(*self.classes)
             for cls in self.classes:
@@ -111,7 +120,7 @@ class RecordCodec:
         method: Callable[[bytes], Any] = find_method(self.classes[0], "unmarshal")
         if _lacks_classmethod(method):
             return _refuse_undecorated
-        if self._base is not LogEntry:  # a reader that ignores these may have a stub for the method
+        if self._base is not LogEntry:  # a program that only reads entries may have a stub that returns ``None``
             return method
 
         def unmarshal(data: bytes) -> Any:
@@ -122,7 +131,7 @@ class RecordCodec:
         return unmarshal
 
     def unmarshal_many(self, datas: Sequence[bytes]) -> list[Any]:
-        """Deserialize a run of records. Raise what ``unmarshal`` raises for the first one that it rejects."""
+        """Deserialize several records. Raise what ``unmarshal`` raises for the first one that it rejects."""
         if self.checks_round_trip:
             return json_codec(*self.classes).decode_many(datas)
         return [*map(self.unmarshal, datas)]
@@ -142,11 +151,11 @@ class RecordCodec:
         return f"{reason}. Pass the registry that the log was written with, as registry="
 
     def is_initial(self, data: bytes | None) -> bool:
-        """Return whether a log with this hard state has only ever had the empty one, which limits no snapshot."""
+        """Return whether the log has only ever had the empty hard state. Snapshots then need not be committed."""
         return data is None or (self.checks_round_trip and data.endswith(INITIAL))
 
     def empty(self) -> Any:
-        """Return the state or the marker of a new log."""
+        """Return the hard state or the marker of a new log."""
         try:
             return (find_method(self.classes[0], "empty") or self.classes[0])()
         except (TypeError, ValueError) as error:
@@ -160,8 +169,8 @@ class RecordRegistry(Generic[EntryT, StateT, MarkerT]):
 
     A writer copies the registry when it opens the log, so later registrations do not affect it.
 
-    Type checkers infer the types of entries, states and markers from it. To infer a union of entry classes, a type
-    checker must support ``TypeForm``. mypy 2.4 and basedpyright 1.40 are tested.
+    Type checkers infer the types of entries, hard states and markers from the registry. To infer a union of entry
+    classes, a type checker must support ``TypeForm``. mypy 2.4 and basedpyright 1.40 are tested.
 
     Args:
         entry: A subclass of ``LogEntry``, or a union of ``JSONRecord`` entries such as ``Put | Delete``.
@@ -199,7 +208,7 @@ class RecordRegistry(Generic[EntryT, StateT, MarkerT]):
 
     def __setstate__(self, state: dict[str, Any]) -> None:
         for name, value in state.items():
-            setattr(self, name, value)  # pickles of version 0.1 hold the classes, which go through the properties
+            setattr(self, name, value)  # for compatibility with pickles that hold classes instead of codecs
 
     @property
     def entry(self) -> type[EntryT]:
@@ -272,7 +281,8 @@ class RecordRegistry(Generic[EntryT, StateT, MarkerT]):
 
 
 def _marshal(record: Any) -> Any:
-    if record is None:  # ``check`` has rejected the caller's, so it is what a record was read back as
+    # ``check`` rejects a ``None`` from the caller, so this one was returned by ``unmarshal`` in the round-trip check.
+    if record is None:
         raise TypeError(_NO_RETURN)
     return record.marshal()
 
@@ -296,7 +306,7 @@ def has_committed(state: object) -> bool:
 
 
 def missing_key(cls: type, key: str) -> str:
-    """Return the advice for a class without ``index`` or ``committed``. The Go module has getters instead."""
+    """Return the advice for a class without ``index`` or ``committed``. A port from Go may have getters instead."""
     advice = f"{cls.__name__} needs a field or a property named {key}"
     return f"{advice}. The log does not call get_{key}()" if hasattr(cls, f"get_{key}") else advice
 

@@ -1,1 +1,1 @@
-"""From segments to the entries that count, and their index. Start with ``opening``."""
+"""Recovery: reading the segments of a log to find its valid entries, and to index them. Start with ``opening``."""

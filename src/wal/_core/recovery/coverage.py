@@ -1,10 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-At which snapshots a log can be opened. Recovery, ``release`` and the tools all ask here.
+Decides at which snapshots a log can be opened. Recovery, ``release`` and the tools all use these rules:
 
 1. The log must have every entry after the snapshot, or recovery would return a state with a gap.
-2. Truncation never invalidates the newest snapshot: the application has dropped the entries after it on purpose. It
-   does invalidate an older one, whose state lacks entries that the newest one has.
+2. Truncation never invalidates the newest snapshot, because the application dropped the entries after it on purpose. An
+   older snapshot becomes invalid if truncation drops the entry that follows it, because its state lacks entries that
+   the newest one includes.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from typing import NamedTuple
 
 class Coverage(NamedTuple):
     """
-    What a log has left of its past.
+    Which of its old entries a log still has.
 
     Attributes:
         complete_after: No entry after this index was purged, or skipped by a restart.

@@ -1,12 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-The head of a ``WAL`` segment: what a reader that starts there must know about the segments before it::
+The heads of segments, and the choice of the segment at which reading starts.
+
+The *head* is the first save of a segment. It repeats what a reader that starts there must know about the earlier
+segments, which may have been purged::
 
     CRC  METADATA  [STATE]  [SNAPSHOT]  [TRUNCATE]  [BATCH]
 
-A truncated log repeats its bounds in every head, and a packed log has an empty ``BATCH`` there. Neither record type
-ever appears in a segment whose head lacks it. So a reader that does not know them rejects the head, instead of taking
-such a record for a torn write and removing it.
+The last two record types are extensions of etcd's format. A truncated log repeats its bounds in every head, and a
+packed log has an empty ``BATCH`` there. Neither type ever appears in a segment whose head lacks it. So a reader that
+does not know these types rejects the head, instead of taking such a record for a torn write and removing it.
 """
 
 from __future__ import annotations
@@ -31,21 +34,25 @@ from .runs import unmarshal_record
 
 
 def extensions(state: LogState, *, packed: bool) -> list[Payload]:
-    """Return the records of a head that etcd's format lacks."""
+    """Return the ``TRUNCATE`` and ``BATCH`` records that a new head needs. With either, save marks are required."""
     records = [state.truncation_record()] if state.first_entry else []
     return [*records, (RecordType.BATCH, b"")] if packed else records
 
 
 def read_first_entry(fs: FileSystem, path: Path, newest: SegmentName) -> int:
-    """Return ``LogState.first_entry``."""
+    """Return the first index that truncation has left, or 0 if the log has no ``TRUNCATE`` record."""
     found = read_truncation(fs, path, newest)
     return found[0].first_index if found else 0
 
 
 def read_truncation(fs: FileSystem, path: Path, newest: SegmentName) -> tuple[Truncation, bytes] | None:
-    """Return the last truncation and marker. This reads the newest segment, or only its head if there is none."""
+    """
+    Return the bounds of the last truncation, and the bytes of the last snapshot marker.
+
+    This reads only the newest segment. If its head has no ``TRUNCATE`` record, the result is ``None``.
+    """
     found = None
-    with suppress(CorruptionError, FileNotFoundError, ValueError):  # replay reports these when it gets there
+    with suppress(CorruptionError, FileNotFoundError, ValueError):  # the replay reports these when it gets there
         if read_head(fs, path, newest).truncation:
             for block in SaveReader(fs, path, [newest]).blocks():
                 if (number := block.types.rfind(RecordType.TRUNCATE)) >= 0:
@@ -56,7 +63,7 @@ def read_truncation(fs: FileSystem, path: Path, newest: SegmentName) -> tuple[Tr
 
 
 def starts_empty(fs: FileSystem, path: Path, name: SegmentName) -> bool:
-    """Return whether the head of a segment says that truncation had left no entry."""
+    """Return whether the head of a segment has a truncation that leaves no entry."""
     with suppress(CorruptionError, ValueError):
         first, last = decode_truncation(read_head(fs, path, name).truncation or b"")[0]
         return first > last
@@ -72,7 +79,7 @@ def holds_no_entries(fs: FileSystem, path: Path, index: int) -> bool:
                 return False
             if any(type == RecordType.BATCH and data for type, data in zip(block.types, block.data, strict=True)):
                 return False
-        return reader.judge_end() is None  # damage may hide some
+        return reader.judge_end() is None  # there may be entries beyond a damaged record
     except (CorruptionError, SnapshotNotFoundError, OSError) as error:
         if is_from_handler(error):
             raise
@@ -80,7 +87,7 @@ def holds_no_entries(fs: FileSystem, path: Path, index: int) -> bool:
 
 
 def segments_with(fs: FileSystem, path: Path, index: int | None) -> list[SegmentName]:
-    """Like ``segments_after``, but return all segments if the log starts later."""
+    """Return the segments with the entries after ``index``, or all segments if some of those entries were purged."""
     try:
         return segments_after(fs, path, index)
     except SnapshotNotFoundError:
@@ -88,7 +95,12 @@ def segments_with(fs: FileSystem, path: Path, index: int | None) -> list[Segment
 
 
 def segments_from(fs: FileSystem, path: Path, start: int | None) -> list[SegmentName]:
-    """Like ``segments_after``, except that covered entries, and those dropped by truncation, may be missing."""
+    """
+    Return the segments that recovery from the snapshot with index ``start`` must read. ``None`` stands for all.
+
+    Unlike ``segments_after``, this accepts that segments are missing if they held only entries that the snapshot
+    covers, or that truncation dropped.
+    """
     try:
         return segments_after(fs, path, start)
     except (SnapshotNotFoundError, CorruptionError) as error:
@@ -111,11 +123,16 @@ def start_reading(
     registry: RecordRegistry[Any] | None,
     names: list[SegmentName] | None = None,
 ) -> tuple[SaveReader, ReplayState]:
-    """Return a reader and the rules for a pass from a snapshot on, or over all. ``names`` selects the segments."""
+    """
+    Return a reader and an initial state, for replaying a log from the snapshot with index ``start``.
+
+    With ``start=None``, the replay starts as early as possible. ``names`` overrides the choice of segments.
+    """
     classes, names = resolve_registry(registry), names or segments_from(fs, path, start)
     named = min(name.first_index for name in names)
     for position, name in enumerate(names):
-        # If the log ended at the snapshot, and its marker starts a segment, no earlier segment is needed.
+        # Saving a snapshot of all entries usually starts a segment, with the marker as the first save after the head.
+        # If this snapshot has such a segment, skip the earlier ones.
         is_next = start and position and name.first_index == start + 1
         if is_next and _opening_marker(SaveReader(fs, path, names[position:]), classes.snapshot_codec) == start:
             names = names[position:]

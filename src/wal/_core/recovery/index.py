@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-Where the entries of a ``WAL`` are on disk.
+The in-memory index of a ``WAL``: where its entries are on disk.
 
-Each checkpoint stands for a *span*: the frames that start within ``CHECKPOINT_BYTES`` of it. To find an entry, decode
-its span::
+The index is sparse. It has a *checkpoint*, an entry's index and offset, about every ``CHECKPOINT_BYTES``. The frames
+that start within that distance of a checkpoint are its *span*. To find an entry, decode its span::
 
     checkpoints                  1                     130                     255
     segment     [CRC][METADATA] | [1][2] ... [129]    | [130][131] ... [254]  | [255] ...
@@ -11,7 +11,8 @@ its span::
 An entry that replaces others removes their checkpoints. Within a span, the last entry with an index wins. So the number
 of checkpoints depends on the size of the log, and not on the number of entries or replacements.
 
-A writer's index starts with one long span for each of its ``stretches``, which is divided when it is first read.
+A range that the writer only appended to (see ``unindexed``) is added as one long span, without being read. It is
+divided into ordinary spans when one of its entries is first looked up.
 """
 
 from __future__ import annotations
@@ -28,7 +29,15 @@ from .runs import EntryRun
 
 
 class Span(NamedTuple):
-    """The frames that start from ``start`` up to offset ``end``. Entries from ``next_index`` on are elsewhere."""
+    """
+    The frames of a segment that start between the position ``start`` and the offset ``end``.
+
+    Attributes:
+        first_index: The first entry to look for in this span.
+        next_index: The entries from this one on are in later spans. Any that this span has were replaced or dropped.
+        is_consecutive: Whether the indexes of its entries grow by one, without a replacement or a gap.
+        is_unindexed: Whether it is a long span that ``EntryIndex.divide`` has yet to split.
+    """
 
     path: Path
     sequence: int
@@ -43,9 +52,9 @@ class Span(NamedTuple):
 @dataclass(slots=True)
 class _Segment:
     path: Path
-    end: int = 0  # of its last entry
+    end: int = 0  # the offset after its last entry
     irregular: set[int] = field(default_factory=set)  # the offsets of the spans whose indexes are not consecutive
-    unindexed: dict[int, int] = field(default_factory=dict)  # the start and end of those that are still undivided
+    unindexed: dict[int, int] = field(default_factory=dict)  # the end offset of each long span, by its start
 
 
 class EntryIndex:
@@ -53,8 +62,9 @@ class EntryIndex:
 
     def __init__(self, last_index: int) -> None:
         self.last_index = last_index
-        self.version = object()  # becomes another one whenever entries are replaced or dropped
-        self._floor = self._last_stop = 0
+        self.version = object()  # replaced by a new object whenever entries are replaced or dropped
+        self._floor = 0  # the first index that truncation has left; the first span may also hold dropped entries
+        self._last_stop = 0  # the index after the entries that were added last, even if they were dropped since
         self._checkpoints = SegmentIndex()
         self._segments: dict[int, _Segment] = {}
 
@@ -66,7 +76,7 @@ class EntryIndex:
     def add(self, run: EntryRun, sequence: int) -> None:
         """Add the next run of the log, which is in the segment with this sequence number."""
         checkpoints, offsets, numbers = self._checkpoints, run.block.offsets, run.numbers
-        if run.first > self.last_index + 1:  # a snapshot covers the gap, and so everything before it
+        if run.first > self.last_index + 1:  # a gap: a snapshot covers it, and thus all earlier entries
             self.truncate(run.first, run.first - 1)
         elif run.first <= self.last_index:
             self.version = object()
@@ -92,7 +102,7 @@ class EntryIndex:
         self.last_index, self._last_stop = last, last + 1
 
     def divide(self, span: Span, runs: Iterable[EntryRun]) -> None:
-        """Replace the span of a stretch with ordinary ones, given its runs."""
+        """Replace the long span of an unindexed range with ordinary spans, given the runs in it."""
         finer = EntryIndex(span.first_index - 1)
         for run in runs:
             finer.add(run, span.sequence)

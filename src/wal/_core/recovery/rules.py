@@ -1,16 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-What the records of a log mean, in the order in which they were written.
+The rules of replay: what the records of a log mean when they are applied in the order in which they were written.
 
 * Every segment starts with the same metadata.
 * The last hard state wins.
-* An entry with index i replaces all earlier entries from i on. It follows the previous entry or a snapshot.
+* An entry with index i replaces all earlier entries from i on. It must not leave a gap after the last entry, unless a
+  snapshot covers that gap.
 * Reading from a snapshot returns the entries after it. The log must contain its marker.
-* A snapshot from another node restarts the log: nothing before it counts (see ``restart``).
+* A snapshot from another node restarts the log: all entries written before it are dropped (see ``restart``).
 * A truncation drops the entries outside its bounds. The newest snapshot remains valid, but an older one only if no
-  entry after it was dropped.
+  entry after it was dropped from the start of the log (see ``coverage``).
 
-The rules do no I/O and hold no entries. ``Replay`` and ``RecordStream`` read a log, and pass each record to them.
+``ReplayState`` applies these rules. It does no I/O and holds no entries: ``Replay`` and ``RecordStream`` read a log,
+and pass each record to it.
 """
 
 from __future__ import annotations
@@ -30,7 +32,15 @@ from .runs import unmarshal_record
 
 
 class Effect(NamedTuple):
-    """A record's value, if readers have a use for it; the entries that it leaves; and the marker that it adds."""
+    """
+    The result of applying a record other than an entry.
+
+    Attributes:
+        value: What readers report for the record: the metadata, a snapshot marker or a truncation. ``None`` for other
+            records, and for a truncation that only repeats the current bounds.
+        kept: For a truncation or a restart, the range of entries that remain. The caller drops the others.
+        marker: The snapshot marker that the record adds to the log, if any.
+    """
 
     value: Any = None
     kept: Truncation | None = None
@@ -39,9 +49,21 @@ class Effect(NamedTuple):
 
 class ReplayState:
     """
-    The state of a log after the records so far, for a pass from the snapshot ``start``, or from as early as possible.
+    What is known about a log after the records that were applied so far.
 
-    According to their names, its segments have every entry after ``complete_after``.
+    Args:
+        start: The index of the snapshot to read from, or ``None`` to read from as early as possible.
+        first_segment: The segment at which reading starts.
+        complete_after: The names of the segments show that they have every entry after this index.
+
+    Attributes:
+        state_data: The last hard state, marshalled.
+        first_entry: The first index that truncation has left, or 0.
+        last_entry: The index of the last entry. Like ``last_snapshot``, it starts just before the first segment.
+        last_snapshot: The index of the newest snapshot.
+        newest_marker: The index and the bytes of the newest marker. The index is -1 if there is none.
+        snapshot_span: The range from the lowest to the highest index of a marker since the last restart. Unlike
+            ``last_snapshot``, it still includes an uncommitted marker that a storage has ignored.
     """
 
     def __init__(
@@ -54,18 +76,16 @@ class ReplayState:
         self.first_entry = 0
         self.last_entry = self.last_snapshot = max(first_segment.first_index - 1, 0)
         self.newest_marker = -1, b""
-        self.snapshot_span = range(
-            0
-        )  # spans the markers since the last restart, also those that a storage has passed over
-        self._state_at = Path(), 0
+        self.snapshot_span = range(0)
+        self._state_at = Path(), 0  # the file and offset of the last hard state, for errors
         self._complete_after = complete_after
         self._missing = 0  # the last entry that the log lacks because a snapshot covers it
-        self._has_start = False
-        self._oldest_snapshot: int | None = None
-        self._is_in_head = True
+        self._has_start = False  # whether the marker of ``start`` was seen
+        self._oldest_snapshot: int | None = None  # the oldest snapshot after which no entry is missing
+        self._is_in_head = True  # no entry or truncation has followed the metadata of this segment yet
 
     def add_entries(self, first: int, last: int, path: Path, offset: int) -> None:
-        """Apply entries with consecutive indexes."""
+        """Apply the entries from ``first`` to ``last``. Raise ``CorruptionError`` if they cannot follow the others."""
         if first != self.last_entry + 1 or last >> 64:
             if not 0 < first <= max(self.last_index, self.start or 0) + 1 or first < self.first_entry or last >> 64:
                 reason = f"entry {first} follows index {self.last_index}: the entries between are missing"
@@ -75,7 +95,7 @@ class ReplayState:
         self.last_entry, self._is_in_head = last, False
 
     def apply(self, type: int, data: bytes, segment: SegmentName, path: Path, offset: int) -> Effect:
-        """Apply a record other than an entry. A hard state needs its class only when ``hard_state`` is asked for."""
+        """Apply a record other than an entry. A hard state is not unmarshalled until ``hard_state`` is read."""
         if type == RecordType.SNAPSHOT:
             return self._apply_snapshot(data, segment, path, offset)
         if type == RecordType.TRUNCATE:
@@ -105,7 +125,8 @@ class ReplayState:
         truncation, marker_data = truncation_at(data, path, offset)
         first, last = truncation
         if self.last_entry < last <= self.last_snapshot:
-            # The writer opened at a snapshot, and took its index for the last entry. Use the real one.
+            # A writer that opened the log at a snapshot did not read the earlier segments, and assumed that their
+            # entries reach up to the snapshot. They end sooner, so use the real last entry.
             last = max(self.last_entry, first - 1)
         if first <= last > self.last_entry:
             reason = f"the log was truncated after entry {last}, but the entries after {self.last_entry} are missing"
@@ -113,7 +134,8 @@ class ReplayState:
         marker = unmarshal_record(self.registry.snapshot_codec, marker_data, path, offset)
         is_repeated = truncation == (self.first_entry, self.last_entry)  # every head repeats the bounds
         self.first_entry, self.last_entry, self.last_snapshot, self._is_in_head = first, last, marker.index, False
-        self.newest_marker = marker.index, marker_data  # a lower one, if a storage passed over an uncommitted marker
+        # This index is lower than before if the writer was a storage that ignored an uncommitted marker.
+        self.newest_marker = marker.index, marker_data
         if is_new := not self.snapshot_span.start <= marker.index < self.snapshot_span.stop:
             self._add_marker(marker.index, marker_data)
         return Effect(None if is_repeated else truncation, Truncation(first, last), marker if is_new else None)

@@ -1,13 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-Runs: entries with consecutive indexes, as found in a block of frames.
+A *run* is a sequence of entries with consecutive indexes, within one block of frames from the decoder.
 
-Recovery and lookups work on runs, in both formats. A run knows its indexes without decoding its entries, so they become
-objects only if a caller asks for them.
+Recovery and lookups work on runs, in etcd's format and in the packed one. A run knows its indexes without holding its
+entries as objects, so those are built only if a caller asks for them.
 
-An ``ENTRY`` record has its index only in the application's bytes. If the registered class refuses those, the index is
-still known if the record is a ``JSONRecord``, follows a known entry in the same save, or lies between two known entries
-that leave no other choice. Otherwise the run is *unplaced*: it may have replaced any earlier entry.
+A ``BATCH`` record states its indexes, but the index of an ``ENTRY`` record is somewhere in the application's bytes. If
+the registered class cannot unmarshal those, the index is still known in three cases:
+
+* The entry is a ``JSONRecord``, whose ``index`` field can be read without its class.
+* It follows an entry with a known index in the same save.
+* It lies between two entries whose indexes leave only one possibility.
+
+Otherwise, its run has an ``unknown_index_error``, and may have replaced any earlier entry. See ``replay``.
 """
 
 from __future__ import annotations
@@ -30,6 +35,8 @@ from ..segment.format import RecordType
 
 _ENTRY, _STATE, _BATCH = RecordType.ENTRY, RecordType.STATE, RecordType.BATCH
 
+# Splits the record types of a block into sections: ``ENTRY`` records and the hard states among and after them, the same
+# for ``BATCH`` records, or any other single record.
 _SECTIONS = re.compile(b"%c[%c%c]*|%c[%c%c]*|." % (_ENTRY, _ENTRY, _STATE, _BATCH, _BATCH, _STATE), re.DOTALL)
 
 
@@ -39,11 +46,11 @@ class EntryRun:
     Entries with consecutive indexes.
 
     Attributes:
-        numbers: The numbers of their frames in ``block``.
+        numbers: The numbers of their frames in ``block``, counting from 0.
         starts: The index of the first entry in each of these frames.
         stop: The index after the last entry.
-        unknown_index_error: Why the indexes are unknown, if they are. They then count from 0, until
-            ``assume_first_index`` is called.
+        unknown_index_error: If the indexes are unknown, the error from unmarshalling the first entry. The indexes then
+            count from 0, until ``assume_first_index`` is called.
     """
 
     path: Path
@@ -58,7 +65,7 @@ class EntryRun:
         return self.starts[0]
 
     def assume_first_index(self, first: int) -> None:
-        """Number the entries of an unplaced run."""
+        """Number the entries from ``first`` on, in a run whose indexes are unknown."""
         self.stop = first + len(self.numbers)
         self.starts = range(first, self.stop)
 
@@ -67,7 +74,7 @@ class EntryRun:
         return self.block.offsets[self.numbers[bisect_right(self.starts, index) - 1]]
 
     def marshalled(self, lo: int, hi: int) -> list[bytes]:
-        """Return some entries as ``marshal`` returned them."""
+        """Return the entries from ``lo`` up to, but not including, ``hi``, as ``marshal`` returned them."""
         values, plain = self._values(lo, hi)
         return encode_plain(lo, values) if plain else values
 
@@ -77,7 +84,9 @@ class EntryRun:
         return list(map(Entry, range(lo, hi), data)) if data else self.unmarshal(codec, lo, hi)
 
     def plain_data(self, codec: RecordCodec, lo: int, hi: int) -> list[bytes] | None:
-        """Return the ``data`` of some entries if they are plain, or ``None`` if they need ``unmarshal``."""
+        """
+        Return the ``data`` of some plain entries (see ``segment.entries``), or ``None`` if they need ``unmarshal``.
+        """
         if codec.classes[0] is not Entry:
             return None
         values, plain = self._values(lo, hi)
@@ -88,7 +97,7 @@ class EntryRun:
         records = self.marshalled(lo, hi)
         if entries := unmarshal_run(codec, records, lo):
             return entries
-        entries = []  # one by one, to tell which one is wrong
+        entries = []  # try again one by one, to report which entry is wrong
         for index, record in enumerate(records, lo):
             entry = unmarshal_record(codec, record, self.path, self.offset(index), index)
             if entry.index != index:
@@ -97,7 +106,7 @@ class EntryRun:
         return entries
 
     def _values(self, lo: int, hi: int) -> tuple[list[bytes], bool]:
-        """Return the bytes of some entries, and whether they are the data of plain entries rather than records."""
+        """Return the bytes of some entries, and whether each is only the ``data`` of a plain entry."""
         start, stop = bisect_right(self.starts, lo) - 1, bisect_left(self.starts, hi)
         data, numbers = self.block.data, self.numbers[start:stop]
         frames = data[numbers.start : numbers.stop] if isinstance(numbers, range) else [data[at] for at in numbers]
@@ -117,9 +126,13 @@ def unmarshal_run(codec: RecordCodec, records: list[bytes], first: int) -> list[
 def split_block(
     block: Block, path: Path, codec: RecordCodec, last_snapshot: Callable[[], int]
 ) -> Iterator[EntryRun | int]:
-    """Yield the runs in a block, and the numbers of its other frames. Superseded hard states may be skipped."""
+    """
+    Yield the runs in a block, and the numbers of its other frames.
+
+    Of the hard states among consecutive entry records, only the last one is yielded, after those entries.
+    """
     types, stop = block.types, 0
-    for section in _SECTIONS.findall(types):  # each ``finditer`` leaves a string in CPython's method cache
+    for section in _SECTIONS.findall(types):  # each call of ``finditer`` would leave a string in CPython's method cache
         start, stop = stop, stop + len(section)
         if types[start] not in (_ENTRY, _BATCH):
             yield start
@@ -139,20 +152,24 @@ def split_block(
 def _entry_runs(
     block: Block, numbers: Sequence[int], path: Path, codec: RecordCodec, last_snapshot: int
 ) -> Iterator[EntryRun]:
-    # Indexes skip ahead only to the end of a snapshot. Past it, they either grow by one or go back. So if the last one
-    # is where counting puts it, all of them are.
+    # An index can jump forward only over entries that a snapshot covers. Above the newest snapshot, each index is at
+    # most one more than the previous one. So if two indexes are as far apart as their records, all indexes between them
+    # are consecutive, and those records need not be unmarshalled.
     def are_consecutive(first: object, last: object, distance: int) -> bool:
         return isinstance(first, int) and first > last_snapshot and last == first + distance
 
     def read(number: int) -> int | Exception:
         return read_index(codec, block.data[number])
 
+    # Usually, all the records are one run.
     first, count = read(numbers[0]), len(numbers)
     if isinstance(first, int) and (count == 1 or are_consecutive(first, read(numbers[-1]), count - 1)):
         yield EntryRun(path, block, numbers, range(first, first + count), first + count)
         return
 
-    # Entries form a run if they have the same ``shift``: their index minus their position.
+    # Otherwise, read every index. Neighbors belong to one run if they have the same ``shift``: their index minus their
+    # position in ``numbers``. The next two loops infer unknown shifts, first from the known entries on both sides, and
+    # then from the previous entry of the same save.
     indexes = list(map(read, numbers))
     shifts = [index - at if isinstance(index, int) else None for at, index in enumerate(indexes)]
     for before, after in pairwise(at for at, shift in enumerate(shifts) if shift is not None):
@@ -174,11 +191,11 @@ def _entry_runs(
 
 
 def read_index(codec: RecordCodec, data: bytes) -> int | Exception:
-    """Return the index of a marshalled entry, or, if only its class could tell, what ``unmarshal`` has raised."""
+    """Return the index of a marshalled entry. If that cannot be found, return the error from ``unmarshal``."""
     try:
         index: int = codec.unmarshal(data).index
     except Exception as error:
-        if codec.checks_round_trip:  # in another format, a field named "index" could mean anything
+        if codec.checks_round_trip:  # only for a ``JSONRecord``: in other formats, "index" could mean anything
             import json
 
             with suppress(ValueError, LookupError, TypeError, AttributeError, RecursionError):
@@ -235,19 +252,20 @@ class EntryList:
     """
     Collects the entries of a replay as objects. Those up to the index ``after`` are not decoded.
 
-    Plain entries are built at the end, all at once. Allocating them triggers full garbage collections, which are much
-    cheaper while the objects are still empty.
+    Plain entries (see ``segment.entries``) are built at the end, all at once. Allocating them triggers full garbage
+    collections, which are much cheaper while the objects have no attributes yet.
 
-    A run that cannot be decoded stands in for each of its entries, since a later record may drop them.
+    If a run cannot be decoded, the list holds the run itself instead of each of its entries. A later record may still
+    replace or drop them, so the error is raised only by the method ``after``.
     """
 
     def __init__(self, *, after: int = 0) -> None:
         self._skipped = after
-        self._first = 0
+        self._first = 0  # the index of ``_entries[0]``
         self._entries: list[Any] = []
-        self._unbuilt: list[tuple[bytes, ...]] = []  # the data of plain entries that follow those
+        self._unbuilt: list[tuple[bytes, ...]] = []  # the data of the plain entries that follow ``_entries``
         self._unbuilt_stop = 0
-        self._refusing: RecordCodec | None = None  # the codec, if it has refused a run
+        self._refusing: RecordCodec | None = None  # the codec, if it failed to decode a run
 
     def add(self, run: EntryRun, codec: RecordCodec) -> None:
         """Add a run, which replaces all entries from its first index on."""
@@ -289,7 +307,7 @@ class EntryList:
         Drop the entries up to an index, and return the rest.
 
         Raises:
-            RecordDecodeError: One of the rest cannot be decoded. The list now ends before its run.
+            RecordDecodeError: A remaining entry cannot be decoded. The list then ends before the run of that entry.
         """
         self.truncate(index + 1)
         if codec := self._refusing:

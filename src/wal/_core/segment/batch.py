@@ -1,11 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-A batch: many values in one entry of the log.
+A batch of a value log: many values in one ``ENTRY`` record. For the ``BATCH`` records of a ``WAL``, see ``entries``.
 
-``wal.open`` saves whatever one group commit holds as one entry. Its index counts batches. Values are counted inside::
+``wal.open`` saves the values of one group commit as one entry. The index of that entry counts batches, and the values
+have indexes of their own. The entry's data is::
 
-    index of the first value     8 bytes, little endian, like all of them
-    time                         8 bytes, in nanoseconds since 1970
+    index of the first value     8 bytes, little endian
+    time                         8 bytes, little endian, in nanoseconds since 1970
     the values                   see ``values``
 """
 
@@ -21,10 +22,10 @@ from .protobuf import data_field, read_varint, varint
 from .values import LENGTH_BYTES, count_values, pack_lengths, split_values, unpack_value, unpack_values
 
 LOG, QUEUE, STATE_MACHINE = b"wal.Log/1", b"wal.Queue/1", b"wal.StateMachine/1"
-"""The metadata of logs of batches."""
+"""The metadata that identifies each kind of value log."""
 
 MAKERS = {LOG: "wal.open", QUEUE: "wal.Queue", STATE_MACHINE: "wal.StateMachine"}
-"""Who makes them. Only the same one may append, since the others would not know its values."""
+"""The call that creates each kind. Only that call may append to it, since each kind has its own format of values."""
 
 _VALUES_ENTRY_TYPE = 66
 """The type of an entry that holds a batch."""
@@ -70,7 +71,7 @@ def _after_low_digit(high: int) -> bytes:
 
 
 def unpack(data: bytes) -> Batch:
-    """Return the batch in an entry that ``pack`` has made."""
+    """Return the batch in an entry that ``pack`` made."""
     at = _find_head(data)
     first, time_ns = _HEAD.unpack_from(data, at)
     return Batch(read_varint(data, 1)[0], first, time_ns, unpack_values(data, at + _HEAD.size))
@@ -96,7 +97,8 @@ def unpack_run(batches: list[bytes]) -> list[bytes]:
     """Return the values of consecutive batches."""
     values: list[bytes] = []
     at = read_varint(batches[0], 1)[1]
-    if at == read_varint(batches[-1], 1)[1]:  # then the length of a short batch tells where its values start
+    # If all entry indexes take equally many bytes, the length of a short batch tells where its values start.
+    if at == read_varint(batches[-1], 1)[1]:
         at += len(_TYPE) + 2
         short, medium, start = at + 0x7F, at + 1 + 0x3FFF, at + _UNIFORM_HEAD.size
         are_single = read_header(batches[-1])[0] - read_header(batches[0])[0] == len(batches) - 1
@@ -108,7 +110,9 @@ def unpack_run(batches: list[bytes]) -> list[bytes]:
 
 
 def is_batch(data: bytes) -> bool:
-    """Return whether ``unpack`` can read this entry, which may also be one of a program that uses ``WAL``."""
+    """
+    Return whether ``unpack`` can read this entry. It may be any entry, also one that a program saved to a ``WAL``.
+    """
     try:
         return data.startswith(_TYPE, read_varint(data, 1)[1]) and count_values(data, _find_head(data) + _HEAD.size) > 0
     except (IndexError, ValueError):
@@ -116,5 +120,5 @@ def is_batch(data: bytes) -> bool:
 
 
 def split(values: Sequence[bytes], size: int) -> Iterable[Sequence[bytes]]:
-    """Divide values, which have ``size`` bytes, into runs that fit in a batch."""
+    """Divide values, whose total size is ``size``, into lists that each fit in a batch."""
     return [values] if size + LENGTH_BYTES * len(values) <= MAX_BATCH_BYTES else split_values(values, MAX_BATCH_BYTES)

@@ -2,8 +2,9 @@
 """
 CRCs as varints of five digits, many at a time.
 
-Converting each CRC in Python would cost more than computing it. So a run of CRCs is treated as a table of four byte
-columns, and ``bytes.translate`` shifts a whole column at once. Each digit takes its bits from at most two columns::
+A *digit* is one byte of a varint, and holds seven bits of the number. Converting each CRC to digits in Python would
+cost more than computing it. So a list of CRCs is treated as a table with four columns of bytes, and ``bytes.translate``
+shifts a whole column at once. Each digit takes its bits from at most two columns::
 
     byte of the CRC     0         1         2         3
     digit of each bit   10000000  22111111  33322222  44443333

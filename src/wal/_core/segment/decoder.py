@@ -2,7 +2,9 @@
 """
 The decoder: turns the bytes of a segment into frames, and frames into complete saves.
 
-Decoding stops at the first offset without an intact frame. ``ending`` decides what that means.
+A frame is *intact* if it is well formed and continues the CRC chain. A save is *complete* once an intact frame has a
+save mark that ends it. Decoding stops at the first offset without an intact frame, and ``ending`` decides what that
+means.
 """
 
 from __future__ import annotations
@@ -34,11 +36,11 @@ Read = Callable[[int, int], bytes]
 
 HEAD = (RecordType.CRC, RecordType.METADATA)
 FIRST_HEAD = (*HEAD, RecordType.SNAPSHOT)
-"""The records with which each segment starts, and the first one of a log."""
+"""Every segment must start with the records in ``HEAD``, and a log's first segment with those in ``FIRST_HEAD``."""
 
 
 class Frame(NamedTuple):
-    """A record and its offsets in the segment. ``crc`` is the one on disk: that of all data up to this record."""
+    """A record and its offsets in the segment. ``crc`` is the stored CRC of all data up to and including the record."""
 
     type: RecordType
     data: bytes
@@ -49,7 +51,11 @@ class Frame(NamedTuple):
 
 
 class Position(NamedTuple):
-    """An offset between two frames, and the CRC of all data before it. ``None``: trust the first frame's CRC."""
+    """
+    An offset between two frames, and the CRC of all data before it.
+
+    If ``crc`` is ``None``, it is unknown, and a reader that starts here trusts the CRC stored in the first frame.
+    """
 
     offset: int
     crc: int | None
@@ -179,7 +185,7 @@ def _decode_chunk(chunk: bytes, block: Block) -> int:
     crcs = list(accumulate(data, extend, initial=crc))[1:]
     if encode_crcs(crcs) == b"".join(digits):
         return block.extend(types, data, marks, lengths, crcs)
-    intact = []  # there is damage, or a frame only seemed to fit its layout
+    intact = []  # there is damage, or a cached layout did not fit its frame: parse the frames one by one
     for frame in _parse_frames(chunk):
         if (crc := extend(crc, frame.data)) != frame.crc:
             break
@@ -227,11 +233,11 @@ def _parse_frames(chunk: bytes) -> Iterator[Frame]:
 
 def find_frames(read: Read, size: int, at: int) -> Iterator[Frame]:
     """
-    Yield the frames from offset ``at`` on, also after damage. Only the start of their data may be there.
+    Yield the frames from offset ``at`` on, also beyond damage. Their CRCs are not verified, and their data is partial.
 
-    A frame whose start is intact says where the next one starts. Its data is skipped: it may contain anything, even
-    frames. Where the start of a frame is lost, whatever looks like a frame after it is yielded, even inside of another
-    one.
+    A frame whose start is intact says where the next one starts. Its data is skipped, because it may contain anything,
+    even bytes that look like frames. Once the start of a frame is lost, whatever looks like a frame after it is
+    yielded, even if it lies inside the data of another.
     """
     while frame := parse_frame(read(at, FRAME_START_BYTES), 0, at):
         if frame.end > size:
@@ -255,8 +261,7 @@ class Decoder:
     """
     Reads the complete saves of a segment. Iterating yields each as a list of frames; ``blocks`` yields many at once.
 
-    Iterate again to get the saves that were written since. If the file was reopened, set
-    ``read`` and ``size`` first.
+    Iterate again to get the saves that were written since. If the file was reopened, set ``read`` and ``size`` first.
 
     Args:
         read: Reads the file.
@@ -267,10 +272,10 @@ class Decoder:
     Attributes:
         end: Where the last complete save ends. Another reader can resume there.
         stop: Where the last intact frame ends. If this is not ``end``, the last save is incomplete.
-        last_sync: Where the last save starts that was written after a sync: everything before it is on disk. ``None``
-            if no save says so.
+        last_sync: The start of the last save whose save mark has ``synced_before``, so everything before it is durable.
+            ``None`` if there is no such save.
         has_save_marks: Whether the last complete save has save marks.
-        missing_head: What was not found yet of ``head``.
+        missing_head: The types in ``head`` that have not been read yet.
     """
 
     def __init__(self, read: Read, size: int, start: Position = START, head: Sequence[RecordType] = ()) -> None:

@@ -1,5 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The encoder: turns saves into frames and appends them to a segment."""
+"""
+The encoder: turns saves into frames and appends them to a segment.
+
+Each frame extends the CRC chain and gets a save mark (see ``format``). ``Encoder.write`` only hands the frames to the
+operating system. They are durable once ``Encoder.sync`` has returned.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +28,7 @@ from .values import split_values
 ZEROS_AHEAD = 64 << 10
 MAX_ZEROS_AHEAD = 512 << 10
 """
-Saves are followed by zeros, and the next ones overwrite them.
+A write that extends the file appends zeros after its saves, and the next saves overwrite them.
 
 A sync takes longer if the file has grown, because the file system must store its new length, too. This way, most saves
 find the file long enough. More zeros at once would leave large pages in the cache, which make each later sync slower.
@@ -33,10 +38,10 @@ PIECE_BYTES = 1 << 20
 """A larger save is framed and written in pieces of about this size, so that its frames are never all in memory."""
 
 LAST_BYTES = 2 * ALIGNMENT
-"""How much of its last save an encoder remembers. No frame is shorter."""
+"""How much of its last save an encoder remembers, to check that the save is still there. No frame is shorter."""
 
 _MIN_BULK_RECORDS = 12
-"""A shorter run is faster frame by frame."""
+"""A ``RecordGroup`` with fewer records is encoded faster frame by frame."""
 
 _pack_digits, _pack_four_digits = Struct(f"{DIGITS}B").pack, Struct("4B").pack
 
@@ -106,7 +111,8 @@ def _encode_group(
     values = [b""] * (2 * count)
     values[::2], values[1::2] = map(BytesIO(digits).read, repeat(DIGITS, count)), records
 
-    # The exceptions are the frames with a short CRC, and the two that can have a flag.
+    # Some frames need another template: the first and the last, whose save marks can differ, and those whose CRC has
+    # fewer than five digits.
     for number in 0, last, *map(re.Match.start, re.finditer(b"\0", digits[DIGITS - 1 :: DIGITS])):
         values[2 * number] = exact = _short_varint(crcs[number])
         templates[number] = template(
@@ -116,7 +122,7 @@ def _encode_group(
 
 
 def _short_varint(crc: int) -> bytes:
-    """Return ``varint(crc)``, without a loop for the usual short one. Protobuf omits a field that is 0."""
+    """Return ``varint(crc)``, or nothing for 0, which protobuf omits. The case of four digits avoids a loop."""
     if 1 << 21 <= crc < 1 << 28:
         return _pack_four_digits(crc & 127 | 128, crc >> 7 & 127 | 128, crc >> 14 & 127 | 128, crc >> 21)
     return varint(crc) if crc else b""
@@ -157,8 +163,8 @@ class Encoder:
         has_save_marks: Whether to write save marks.
 
     Attributes:
-        synced: Whether everything before ``offset`` is durable. Set it after you have synced the file yourself.
-        zeros_end: Up to where the file has been filled with zeros.
+        synced: Whether everything before ``offset`` is durable. A caller that syncs the file itself must set it.
+        zeros_end: The offset up to which the file has been filled with zeros.
         last_bytes: The ``LAST_BYTES`` before ``offset``, or nothing if they are unknown.
     """
 
@@ -174,7 +180,7 @@ class Encoder:
     def write(
         self, saves: Iterable[Sequence[Payload | RecordGroup]], max_zeros: int = MAX_ZEROS_AHEAD, whole: bool = True
     ) -> None:
-        """Append saves. They are durable after the next ``sync``. ``max_zeros`` may follow them."""
+        """Append saves, followed by up to ``max_zeros`` zeros. They are durable after the next ``sync``."""
         data, self.crc = encode(saves, self.crc, synced=self.synced, has_save_marks=self._has_save_marks, whole=whole)
         if not data:
             return
@@ -182,7 +188,7 @@ class Encoder:
         end = self.offset + len(data)
         if end > self.zeros_end:
             zeros = zeros_after(len(data), max_zeros)
-            data = data.ljust(len(data) + zeros, b"\0")  # this also overwrites the footer
+            data = data.ljust(len(data) + zeros, b"\0")  # this also overwrites the footer of an earlier close
             self.zeros_end = end + zeros
         file = self.file
         if (written := file.fs.pwrite(file.fd, data, self.offset)) < len(data):
@@ -219,7 +225,7 @@ class Encoder:
             self.synced = True
 
     def write_footer(self) -> None:
-        """Record on disk that the log was closed after a sync of all its saves."""
+        """Record on disk that the log was closed with all its saves synced. See ``ending`` for the footer."""
         if self._has_save_marks:
             self.file.write(*footer(self.offset, self.crc))
             self.file.sync()

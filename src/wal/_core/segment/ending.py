@@ -2,33 +2,37 @@
 """
 How a segment ends: cleanly, with a torn write, or with damage.
 
-After a crash, the end of a log may be half a save, which nobody relies on: truncate it. The same damage to a save that
-was synced means that acknowledged data was lost: report it. Reading stops at the first offset without an intact frame,
-the *stop*. ``classify`` tells what that means. The first row that applies counts:
+After a crash, a log may end with an incomplete save. Its sync never finished, so recovery truncates it. The same
+defect in a save that was synced means that acknowledged data was lost, which must be reported.
+
+Decoding ends at the first offset without an intact frame, the *stop*. ``classify`` looks at what is there and after it.
+The first row that applies decides:
 
 ======================================================================  =======
-What is at the stop, or after it                                        The end
+What is found                                                           The end
 ======================================================================  =======
 the segment's head is incomplete                                        corrupt
-the log was closed with its end somewhere else (see below)              corrupt
-only zeros, and no save is incomplete                                   clean
-later segments: this one was synced before they were created            corrupt
-a record that is intact except for one flipped bit                      corrupt
-a later record that says "synced before": the stop had been on disk     corrupt
-in a log without save marks: a later record, or no lost sector          corrupt
+a footer (see below) shows that saves are missing or different          corrupt
+only zeros follow the stop, and no save is incomplete                   clean
+a later segment exists: this one was synced before that was created     corrupt
+the frame at the stop is intact except for one flipped bit              corrupt
+a later frame has ``synced_before``: the frame at the stop was synced   corrupt
+without save marks: a later frame exists                                corrupt
+without save marks: no sector of the frame at the stop is zero or gone  corrupt
 anything else                                                           torn
 ======================================================================  =======
 
-So a save that was acknowledged is never truncated if the first record of any later group of saves is intact. What looks
-like a crash, but may be damage, is the end of the last group in a log that was not closed. Repair keeps a copy of it.
+So an acknowledged save is never truncated if the first record of any later group commit is intact. One case cannot be
+decided from the segment alone: in a log that was not closed, damage to the last group commit can look like a torn
+write. Repair therefore keeps a copy of what it removes.
 
 The footer
-    A writer that closes the log has synced everything, and records this after the end::
+    A writer that closes the log has synced everything, and records this after the last save::
 
         "wal ends"   end: 8 bytes   CRC: 4 bytes   CRC-32C of these 20 bytes: 4 bytes
 
-    The footer is at the first multiple of 4096 that leaves 8 zeros after the end. So one lost page takes the last
-    records or the footer, not both, and readers written in Go stop at the zeros. Later saves overwrite it.
+    The footer is at the first multiple of 4096 that leaves 8 zeros after the last save. So one lost page destroys the
+    last records or the footer, but not both, and readers written in Go stop at the zeros. Later saves overwrite it.
 """
 
 from __future__ import annotations
@@ -83,7 +87,7 @@ def classify(segment: Decoder, path: Path, *, is_last: bool) -> CorruptionError 
     Return what is wrong with the end of a segment, or ``None``.
 
     Args:
-        segment: Its reader, which has read all of it.
+        segment: Its decoder, which has read all of it.
         path: The segment's path, for the error.
         is_last: Whether it is the last segment of the log.
     """
@@ -118,7 +122,7 @@ def classify(segment: Decoder, path: Path, *, is_last: bool) -> CorruptionError 
 
 
 def was_closed(segment: Decoder) -> bool:
-    """Return whether the log was closed where a reader starts. Then nothing follows but the footer."""
+    """Return whether the log was closed at the position where a decoder starts, so that only the footer follows."""
     only_zeros, closed = (False, None) if next(iter(segment), None) else _read_rest(segment)
     return only_zeros and closed is not None and segment.end in (closed, Position(closed.offset, None))
 
@@ -142,7 +146,7 @@ def _has_flipped_bit(segment: Decoder) -> bool:
     """
     Return whether the frame at the stop is intact, except for one bit of its type or its save mark.
 
-    The CRC does not cover these. A crash can lose more of them, but not a single bit.
+    The CRC does not cover these fields. A crash can lose several of their bits, but never just one, so this is damage.
     """
     at, crc = segment.stop
     start = segment.read(at, FRAME_START_BYTES)

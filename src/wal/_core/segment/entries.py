@@ -22,7 +22,7 @@ from .protobuf import VARINT_DIGITS, data_field, varint
 from .values import LENGTH_BYTES, count_values, pack_lengths, split_values, unpack_value, unpack_values
 
 BATCH_BYTES = 192 << 10
-"""A larger save is split, because looking up one entry reads and verifies its whole batch."""
+"""A larger save is split into several batches, because looking up one entry reads and verifies its whole batch."""
 
 _BATCH = RecordType.BATCH.value
 BATCH_HEADER = Struct("<QQ")
@@ -55,7 +55,7 @@ def encode_plain(first: int, values: Sequence[bytes]) -> list[bytes]:
 
 
 def decode_plain(first: int, records: list[bytes]) -> list[bytes] | None:
-    """Invert ``encode_plain`` for values below 16 KiB. ``None`` means that the records need a general parser."""
+    """Invert ``encode_plain`` for values below 16 KiB. Return ``None`` if the records need ``unmarshal``."""
     start = 3 + len(varint(first))  # where data of up to 127 bytes starts
     longest, later = start + 127, start + 1
     values = [data[start:] if len(data) <= longest else data[later:] for data in records]
@@ -84,7 +84,7 @@ def batch_bounds(batches: Iterable[bytes]) -> Iterator[tuple[int, int]]:
     """Yield the first index in each ``BATCH`` record, and its number of entries. Raise ``ValueError`` if malformed."""
     for data in batches:
         if not data:
-            yield 0, 0  # the record in a segment's head that marks the log as packed
+            yield 0, 0  # the record in a segment's head which says that the log is packed
             continue
         size = len(data) - _VALUES_AT
         first, encoding, count, length = _unpack_head(data) if size >= 0 else (0, 0, 0, 0)
@@ -107,7 +107,11 @@ def decode_batch(data: bytes) -> tuple[int, list[bytes], bool]:
 
 
 def join_batches(batches: list[bytes]) -> tuple[list[bytes], bool]:
-    """Return the values of well-formed batches, and whether they are the data of plain entries rather than records."""
+    """
+    Return the values of well-formed batches, and whether all of them are the data of plain entries.
+
+    If only some are, those are marshalled, so that every value is a whole record.
+    """
     all_plain = all(data[8] for data in batches)
     values: list[bytes] = []
     for data in batches:

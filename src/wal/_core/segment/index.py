@@ -45,12 +45,12 @@ class SegmentIndex:
         indexes.append(index)
 
     def refine(self, finer: SegmentIndex) -> None:
-        """Replace the checkpoint that covers the first of some others with all of them."""
+        """Replace one checkpoint with the checkpoints of ``finer``, which divide the entries that it covers."""
         number = bisect_right(self._indexes, finer._indexes[0]) - 1
         columns = [
             old[:number] + new + old[number + 1 :] for old, new in zip(self._columns, finer._columns, strict=True)
         ]
-        self._columns, self._indexes = columns, columns[0]  # at once, in case of an interrupt
+        self._columns, self._indexes = columns, columns[0]  # in one step, so Ctrl-C cannot leave them inconsistent
 
     def find(self, index: int) -> tuple[Checkpoint, int | None]:
         """Return the checkpoint that covers an entry, and the first index of the next checkpoint, if there is one."""

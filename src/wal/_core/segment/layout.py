@@ -2,7 +2,7 @@
 """
 Cached frame layouts, with which the encoder and the decoder handle a frame in one C call.
 
-Frames that agree in type, save mark, and the lengths of their CRC and data differ only in those two values::
+Frames with the same type, save mark, length of CRC and length of data differ only in their CRC and their data::
 
     prefix: 11 bytes | CRC: usually 5 bytes | field: the tag and length of the data | data | padding
 """
@@ -25,11 +25,13 @@ _FIXED_BYTES = 8  # the type and the CRC, with their tags
 _Unpack = Callable[[bytes, int], tuple[Any, ...]]
 Layout = tuple[_Unpack, bytes, int, SaveMark, int, tuple[_Unpack, bytes]]
 """
-``unpack``, the expected ``field``, the type, the mark, and the length of a frame; then the first two for a short CRC.
+How to decode the frames with one prefix: ``(unpack, field, type, save mark, length of the frame, short)``.
 
-``unpack(chunk, at)`` returns ``crc_digits, field, data``, and the next frame's prefix. A prefix does not reveal whether
-the CRC takes five bytes, so the caller must verify the first two. One CRC in sixteen takes four, which leaves one more
-byte for the data. Its ``unpack`` returns three digits, the fourth as a number, ``field``, and ``data``.
+``unpack(chunk, at)`` assumes a CRC of five bytes, and returns the CRC's digits, the field, the data, and the next
+frame's prefix. A prefix does not reveal the length of the CRC, so the caller must verify the digits and the field.
+
+One CRC in sixteen takes four bytes, and the data of such a frame is one byte longer. ``short`` is the ``unpack`` and
+the ``field`` for that case. This ``unpack`` returns three digits, the fourth as a number, the field, and the data.
 """
 
 

@@ -3,8 +3,8 @@
 Reading one entry or value without decoding the frames around it.
 
 The frames that start between ``start`` and ``end`` must hold consecutive indexes, from ``first`` on. Only the frame
-with the wanted one is verified, against the CRC in the frame before it. ``None`` means that the index is not there or
-that something is wrong, which takes the decoder to explain.
+with the wanted index is verified, using the CRC stored in the frame before it. The result is ``None`` if the index is
+not there or something is wrong. The caller then uses the decoder, which can report the cause.
 """
 
 from __future__ import annotations
@@ -30,8 +30,8 @@ def read_entry(read: Read, start: Position, end: int, first: int, index: int) ->
     with suppress(error, IndexError, ValueError):
         if chunk[9] != _BATCH:
             return _verify(read, start, chunk, *_find_entry(chunk, index - first))
-        place = _find_batch(chunk, end - start.offset, _BATCH, first, index)
-        return batch_record(_verify(read, start, chunk, *place), index)
+        offsets = _find_batch(chunk, end - start.offset, _BATCH, first, index)
+        return batch_record(_verify(read, start, chunk, *offsets), index)
     return None
 
 
@@ -39,15 +39,15 @@ def read_value(read: Read, start: Position, end: int, first: int, index: int) ->
     """Return a value of ``wal.open``."""
     chunk = read(start.offset, end - start.offset + _HEADER_BYTES)
     with suppress(error, IndexError, ValueError):
-        place = _find_batch(chunk, end - start.offset, _ENTRY, first, index)
-        return unpack_one(_verify(read, start, chunk, *place), index)
+        offsets = _find_batch(chunk, end - start.offset, _ENTRY, first, index)
+        return unpack_one(_verify(read, start, chunk, *offsets), index)
     return None
 
 
 def _verify(read: Read, start: Position, chunk: bytes, previous: int, at: int) -> bytes:
-    """Return the data of the frame at ``chunk[at:]``, or raise ``ValueError``."""
+    """Return the data of the frame at offset ``at``, which follows the one at ``previous``, or raise ``ValueError``."""
     frame, before = parse_frame(chunk, at), parse_frame(chunk, previous) if at else start
-    # Its size may be damaged, so make sure that a long frame exists before allocating memory for it.
+    # The frame's size may be damaged, so check that the file is that long before allocating memory for a long frame.
     if frame and frame.end > len(chunk) and (frame.end < LONGEST_CHUNK or read(start.offset + frame.end - 1, 1)):
         frame = parse_frame(read(start.offset + at, frame.end - at), 0)
     if not (frame and before and extend(before.crc or 0, frame.data) == frame.crc):
@@ -56,31 +56,33 @@ def _verify(read: Read, start: Position, chunk: bytes, previous: int, at: int) -
 
 
 def _find_entry(chunk: bytes, skipped: int) -> tuple[int, int]:
-    """Return where the frame before an entry starts, and its own, given the number of entries before it."""
+    """Skip ``skipped`` entries. Return the offset of the frame before the next entry, and that of the entry itself."""
     previous = at = 0
     while (skipped := skipped - (chunk[at + 9] == _ENTRY)) >= 0:
         previous = at
-        at += chunk[at] + (chunk[at + 1] << 8) + 15 & -8  # a frame that ends within the span is shorter than 64 KiB
+        # Add the 8 bytes before the record, and round up to a multiple of 8. Two bytes of the size suffice, because a
+        # frame that ends within a span of the index is shorter than 64 KiB.
+        at += chunk[at] + (chunk[at + 1] << 8) + 15 & -8
     return previous, at
 
 
 def _find_batch(chunk: bytes, end: int, type: int, first: int, index: int) -> tuple[int, int]:
-    """The same for the batch that holds an index, in a record of this type."""
+    """Like ``_find_entry``, for the batch that holds an index. Batches are in the records of this ``type``."""
 
-    def first_index(place: tuple[int, int]) -> int:
-        frame = parse_frame(chunk[place[1] : place[1] + _HEADER_BYTES], 0)
+    def first_index(offsets: tuple[int, int]) -> int:
+        frame = parse_frame(chunk[offsets[1] : offsets[1] + _HEADER_BYTES], 0)
         data = frame.data if frame else b""
         return int.from_bytes(data[:8], "little") if type == _BATCH else read_header(data)[0]
 
-    places = []
+    batches = []
     previous = at = 0
     while at < end and first <= index:  # each batch has at least one index
         size, found = _size_and_type(chunk, at)
         if found == type:
-            places.append((previous, at))
+            batches.append((previous, at))
             first += 1
         previous = at
         at += size + 15 & -8
-    if first_index(places[-1]) <= index:
-        return places[-1]
-    return places[bisect_right(places, index, 1, len(places) - 1, key=first_index) - 1]
+    if first_index(batches[-1]) <= index:
+        return batches[-1]
+    return batches[bisect_right(batches, index, 1, len(batches) - 1, key=first_index) - 1]

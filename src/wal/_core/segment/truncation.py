@@ -4,7 +4,7 @@ The data of a ``TRUNCATE`` record::
 
     first index     8 bytes, little endian
     last index      8 bytes
-    the newest snapshot marker, which must outlive the segments that the truncation frees
+    marker          the newest snapshot marker, repeated here because the truncation may free its segment
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ def decode_truncation(data: bytes) -> tuple[Truncation, bytes]:
 
 
 def truncation_at(data: bytes, path: Path, offset: int) -> tuple[Truncation, bytes]:
-    """Like ``decode_truncation``, but report a malformed record as damage at this place."""
+    """Like ``decode_truncation``, but report a malformed record as damage at this offset."""
     try:
         return decode_truncation(data)
     except ValueError as error:
