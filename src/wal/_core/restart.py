@@ -2,15 +2,15 @@
 """
 A snapshot from another node restarts the log.
 
-A node that has fallen too far behind gets a snapshot instead of entries. The snapshot covers entries that were never
-committed here, so whatever the log has is out of date: no entry before the snapshot counts, not even one with a greater
-index. Two decisions make this work, one for writing and one for reading:
+A Raft node that has fallen too far behind gets a snapshot from its leader instead of entries. That snapshot covers
+entries that were never committed here, so all entries saved before it are out of date, even those with a greater index.
+To *restart* the log is to drop them all, and continue after the snapshot.
 
-* ``WAL.save_snap`` gets such a snapshot together with the state that commits what it covers. That is how the log knows.
-  Both are written to the head of a new segment, which appears atomically. So a crash leaves the old log or the
-  new one.
-* That segment is named after the index of the snapshot itself, and not after the next index, as others are. That is how
-  a reader knows. The first segment of a log is the same case: it is named after snapshot 0, which covers nothing.
+* The writer recognizes a restart because ``WAL.save_snap`` gets a hard state, and a snapshot that covers more than the
+  log had committed. It writes both to the head of a new segment, which appears atomically. So a crash leaves either the
+  old log or the new one.
+* A reader recognizes it by the name of that segment, which has the index of the snapshot itself. Other segments are
+  named after the next index. The first segment of a log follows the same rule: its snapshot, 0, covers nothing.
 
 ::
 
@@ -31,5 +31,9 @@ def must_restart(snapshot: int, committed: int, *, has_state: bool) -> bool:
 
 
 def has_restarted(segment: SegmentName, snapshot: int, committed: Callable[[], int], *, is_in_head: bool) -> bool:
-    """Return whether a marker in this segment has restarted the log. ``committed`` is lazy: it needs a class."""
+    """
+    Return whether a marker in this segment restarted the log.
+
+    ``committed`` is a function because it decodes the hard state, which is rarely necessary and may fail.
+    """
     return 0 < snapshot == segment.first_index and is_in_head and snapshot <= committed()

@@ -64,7 +64,7 @@ class PartWriter(io.BufferedIOBase):
     def _append(self, data: memoryview) -> None:
         if os.getpid() != self._process:  # the parent would complete the snapshot without this data
             raise WALClosedError("this snapshot belongs to the parent of this process, and only that can write it")
-        if self._failure is not None:  # the application has caught it, but the snapshot lacks some of that write
+        if self._failure is not None:  # the application caught a failed write, so the data has a hole
             raise self._failure
         try:
             while len(data) > (room := self._part_bytes - len(self._part)):
@@ -133,5 +133,5 @@ class PartReader(io.RawIOBase):
         return buffer.getvalue()
 
     def close(self) -> None:
-        self._cached, self._read_part = (-1, b""), bytes  # lets go of the file
+        self._cached, self._read_part = (-1, b""), bytes  # drop the function that keeps the file open
         super().close()

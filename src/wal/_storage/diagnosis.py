@@ -40,7 +40,9 @@ def inspect(
     """
     segments, snapshots = _find(fs, local_path(path))
     report, indexes = inspect_segments(fs, segments, progress), snapshots.indexes()
-    if indexes or not report.segments or SegmentName.parse(report.segments[0].path.name).sequence:  # else all is there
+    if (
+        indexes or not report.segments or SegmentName.parse(report.segments[0].path.name).sequence
+    ):  # otherwise the log is whole
         report.snapshot_damage = _find_damaged(snapshots, indexes)
         if not report.snapshot_damage and (lost := LogStart.read(segments, fs).find_loss(snapshots, indexes)):
             report.snapshot_damage = [lost]

@@ -5,14 +5,14 @@ Inspecting a log in any state: without a lock, without record classes, and past 
 ``salvage`` yields the records that can be trusted. ``inspect_segments`` counts them.
 
 What can be trusted after damage
-    The CRC of a record covers the data of all records before it, so where bytes are lost, that chain is lost, too. But
-    each record repeats the chain so far. If the record after a record A has the CRC that continues A's, then it is
-    intact, and reading resumes there, if a save starts there. A itself is left out: its data may be wrong. In the next
-    segment, the first record has the chain.
+    The CRC of a record covers the data of all records before it, so lost bytes break the chain of CRCs. But every
+    record stores the chain's value so far. So after damage, look for two adjacent records A and B such that B's CRC
+    continues A's. B is then intact, and reading resumes there if B starts a save. A itself is left out, since its data
+    may be wrong. The next segment needs no search, because its first record has the chain's value.
 
-    Two things look like that and are not: pieces of a log that were stored as data, where the damage hides the start of
-    that data; and old records of the same log, if the damage is that a disk wrote them to the wrong place. So what is
-    salvaged was written once, but perhaps not there.
+    Two things pass that test although they do not belong there: a piece of another log that an entry holds as data, if
+    the damage hides the start of that entry; and old records of the same log that the disk wrote to the wrong offset.
+    So a salvaged record was once written, but perhaps not at that position.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ from .._locations import local_path
 from .progress import Progress, SegmentProgress
 
 _MAX_READS = 16
-"""A search reads no more than this many times the length of the segment, whatever bytes are there."""
+"""The search for intact records reads at most this many times the length of the segment, whatever the bytes are."""
 
 
 @legacy
@@ -136,7 +136,7 @@ class LogReport:
 
 
 def list_findings(report: LogReport) -> list[CorruptionError]:
-    """Return all that a report has found, whether it is fatal or not."""
+    """Return all findings of a report, fatal or not."""
     findings = *(segment.damage for segment in report.segments), report.tail, *report.snapshot_damage
     return [finding for finding in findings if finding]
 
@@ -171,7 +171,9 @@ def inspect_segments(fs: FileSystem, directory: Path, progress: Progress | None)
                     segment.damage = segment.damage or metadata_differs(found.path, found.offset, found.data)
                 report.metadata = found.data
     meter.finish()
-    report.segments = [segment for segment in segments.values() if segment.size or segment.damage]  # others were purged
+    report.segments = [
+        segment for segment in segments.values() if segment.size or segment.damage
+    ]  # the rest were purged
     return report
 
 
@@ -214,8 +216,10 @@ def salvage_segments(
     fs: FileSystem, directory: Path, names: list[SegmentName]
 ) -> Iterator[RawRecord | CorruptionError]:
     """Like ``salvage`` for some of the segments, but leave the batches of a packed log as they are."""
-    if judge_start(fs, directory, names) and list_segments(fs, directory)[:1] == names[:1]:  # they may be a part
-        yield from filter(None, [judge_start(fs, directory, names)])  # which holds only if it follows the listing
+    # Report a lost start only if ``names`` begins where the log does. Judge again after the listing, since a writer may
+    # have trimmed the log in between.
+    if judge_start(fs, directory, names) and list_segments(fs, directory)[:1] == names[:1]:
+        yield from filter(None, [judge_start(fs, directory, names)])
     crc = None if names[0].sequence else 0
     for before, name in pairwise([None, *names]):
         assert name
@@ -275,14 +279,14 @@ def _to_record(frame: Frame, path: Path) -> RawRecord | CorruptionError:
 
 def _find_save(segment: Decoder, left: int) -> tuple[Position | None, int]:
     """
-    Find the place after damage where reading can resume.
+    Find the position after damage where reading can resume.
 
     Args:
         segment: Its reader, which has stopped at the damage.
-        left: How many bytes of data may be read. Bytes that look like very long frames would take forever.
+        left: How many bytes may still be read. Without a limit, bytes that look like long frames would take forever.
 
     Returns:
-        The place, or ``None`` if there is none, and how much may still be read.
+        The position, or ``None`` if there is none, and how much may still be read.
     """
     for before in find_frames(segment.read, segment.size, segment.stop.offset):
         frame = read_frame(segment.read, segment.size, before.end) if left > 0 else None

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-Check that a log has a snapshot for what it has removed. Without one, it does not open, and neither does its backup.
+Check that a log whose first entries are gone has a snapshot of them. Otherwise neither the log nor its backup opens.
 
 The check needs no record classes. It cannot tell a storage that has lost every snapshot file from a ``WAL`` whose
 application keeps them elsewhere, so both pass if the log has a marker.
@@ -37,10 +37,11 @@ class LogStart:
 
     Attributes:
         complete_after, first_entry: As in ``Coverage``.
-        newest: The index of the newest snapshot of a truncated log, or ``None`` if that takes its marker class.
+        newest: The index of the newest snapshot of a truncated log, or ``None`` if only the marker's class can tell.
         metadata: The metadata of the log.
         path, fs: Where the segments of a local ``WAL`` are. ``check`` searches them for a marker.
-        removed: The last entry before the first segment, unless that restarts the log. A snapshot of it suffices.
+        removed: The last entry before the first segment, or 0 if that segment restarts the log. A snapshot at this very
+            index is sufficient.
     """
 
     complete_after: int = 0
@@ -89,7 +90,7 @@ class LogStart:
 
     def _truncate(self, truncation: Truncation, data: bytes) -> None:
         self.first_entry, self.newest = truncation.first_index, None
-        with suppress(ValueError):  # one number and nothing else: any other marker would take its class, or a guess
+        with suppress(ValueError):  # only the default marker can be decoded without the application's class
             marker = SnapshotMarker.unmarshal(data)
             if marker.marshal() == data and marker.index <= truncation.last_index:
                 self.newest = marker.index
@@ -106,15 +107,16 @@ class LogStart:
 
     @property
     def needed(self) -> int:
-        """The oldest snapshot that would do, or 0 unless the log is known not to open without any."""
+        """The index of the oldest snapshot at which the log opens, or 0 if it is not known to need one."""
         return min(index for index in (0, self.newest or 0, self.index) if self._opens_at(index, 0))
 
     def is_in_doubt(self, indexes: Iterable[int]) -> bool:
-        """Return whether it takes the marker class to know that none newer than these snapshots is needed."""
+        """Return whether the log may need a newer snapshot than these, which only the marker's class could tell."""
         return self.newest is None and max(indexes, default=0) < self.first_entry - 1
 
     def _opens_at(self, index: int, newest_file: int) -> bool:
-        # Heads alone, as in a replica, miss the last truncation, which may have removed segments.
+        # Of a replica, only the segment heads are known. They lack the last truncation, which may explain why segments
+        # are missing, so those do not count against a truncated log.
         complete_after = self.complete_after if self.path or not self.is_truncated else 0
         if 0 < index == self.removed:
             complete_after = min(complete_after, index)

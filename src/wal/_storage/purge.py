@@ -72,7 +72,7 @@ def _make_durable(fs: FileSystem, reader: SaveReader) -> None:
         try:
             fs.lock(last.fd)
         except BlockingIOError:
-            last.sync()  # there is a writer, which would have stopped if an earlier sync had failed
+            last.sync()  # this sync can be trusted: after a failed one, the writer would have stopped
         else:
             try:
                 rewrite_unsynced(last, reader.segment)

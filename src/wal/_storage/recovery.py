@@ -33,7 +33,8 @@ def recover(
     """
     Return what a storage holds, and the scan that it comes from. Lazy entries are left to the caller.
 
-    Lock the log first to get its newest snapshot. Beside a writer, the result can start from an older one.
+    Each snapshot file is tried in turn, newest first, and finally the log without any. A caller that holds the log's
+    lock gets the newest usable snapshot. One that runs in parallel with a writer may get an older one.
     """
     tried: set[int] = set()
     skipped: list[CorruptionError] = []
@@ -50,7 +51,8 @@ def recover(
         markers = {marker.index: marker for marker in replay.valid_snapshots()}
         snapshot: SnapshotData | None = None
         if start is None:
-            if 0 in markers and not (skipped and 0 in snapshotter.indexes()):  # no entries make up for snapshot 0
+            # The whole log needs no snapshot, unless a damaged one at index 0 held the state before the first entry.
+            if 0 in markers and not (skipped and 0 in snapshotter.indexes()):
                 break
             if set(snapshotter.indexes()) - tried:
                 continue  # a writer has just saved a snapshot, and released the entries that it covers

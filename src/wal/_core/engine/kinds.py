@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-What the head of a segment says, and so which kind of log a directory holds.
+Reading the head of a segment, which is its first save, and telling from it which kind of log a directory holds.
 
-The metadata in each segment's head decides. ``wal.open``, ``Queue`` and ``StateMachine`` write the reserved values in
-``MAKERS``; their logs are *shared* between processes. Any other metadata belongs to a ``WAL``.
+The metadata in the head decides. ``wal.open``, ``Queue`` and a ``StateMachine`` without ``registry=`` write the
+reserved values in ``MAKERS``; their logs are *shared* between processes. Any other metadata belongs to a ``WAL``.
 """
 
 from __future__ import annotations
@@ -52,7 +52,8 @@ class Head(NamedTuple):
         if tuple(frame.type for frame in frames[:2]) != HEAD:
             return None
         data = {frame.type: frame.data for frame in frames[: _count_head(frames)]}
-        marker = None if frames[0].mark is UNMARKED else data.get(RecordType.SNAPSHOT)  # it may be a later save
+        # Without save marks, a marker here cannot be told from the first save after the head.
+        marker = None if frames[0].mark is UNMARKED else data.get(RecordType.SNAPSHOT)
         return cls(frames[1].data, data.get(RecordType.STATE), marker, data.get(RecordType.TRUNCATE))
 
     @property
@@ -115,7 +116,7 @@ def check_appendable(fs: FileSystem, path: Path, wanted: bytes) -> bytes:
         return wanted
     if wanted == STATE_MACHINE and found not in MAKERS:  # a machine with registry= leaves no metadata of its own
         raise WALExistsError(path, f"this log holds entries, and not values. {REGISTRY_ADVICE}")
-    if found != wanted and (found, wanted) != (LOG, STATE_MACHINE):  # any log of events can get a state
+    if found != wanted and (found, wanted) != (LOG, STATE_MACHINE):  # a machine may adopt a log of wal.open
         raise wrong_kind(path, found)
     return found
 

@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-The one shortcut of ``marshal``: a list of JSON entries, whose lines of text the codec makes in bulk.
+The only fast path of ``marshal``: a list of ``JSONRecord`` entries is encoded in bulk, as one line of JSON each.
 
-Entries with ``NEXT`` are numbered while they are encoded if possible, since copying a record costs more than encoding
-it. The result is what numbered copies would give: the classes are exact (see ``exactness``), so none of their code sees
-the index, and that check admits ``NEXT`` in the field ``index`` and nowhere else.
+Copying a record costs more than encoding it, so where possible, entries with ``NEXT`` get their index from the encoder
+instead of being copied. That gives the same bytes as numbered copies on two conditions, which ``_codec.exactness``
+checks: encoding runs no code of the class that could see the index, and no field but ``index`` holds ``NEXT``.
 """
 
 from __future__ import annotations
@@ -24,10 +24,10 @@ from ..state import MAX_INDEX
 from .numbering import NEXT, numbered
 
 PART_ENTRIES = 256
-"""The lines are made in parts, whose memory the next part can reuse."""
+"""Encode this many entries at a time, so that the next part can reuse the memory."""
 
 LINES_BATCH_BYTES = 32 << 10
-"""Batches are small, because looking up one entry reads and verifies its batch."""
+"""The size of a batch in a packed log. It is small, because looking up one entry reads and verifies its whole batch."""
 
 MarshalledEntries = tuple[Records, int, range]
 """The records of some entries, their size, and their indexes."""
@@ -35,11 +35,16 @@ MarshalledEntries = tuple[Records, int, range]
 _ENTRY = RecordType.ENTRY.value
 
 
-class Lines:
-    """Marshals lists of entries. Where it returns ``None``, the loop takes over, and words any error."""
+class BulkJSONMarshaller:
+    """
+    Marshals lists of JSON entries.
+
+    For a list that it cannot handle, including any invalid one, it returns ``None``. ``Marshaller`` then marshals the
+    entries one by one, and raises the error.
+    """
 
     def __init__(self, classes: tuple[type, ...], max_bytes: int, max_total: int) -> None:
-        from ..._codec.exactness import exactness_check  # like the codec, on first use
+        from ..._codec.exactness import exactness_check  # imported late, so that logs without JSON never load it
         from ..._codec.serializers import encoder
         from ..._codec.shapes import Shape
 
@@ -95,7 +100,7 @@ class Lines:
             self._checks[cls](entries if len(distinct) == 1 else [each for each in entries if type(each) is cls])
             for cls in distinct
         ):
-            next_index = partial(next, iter(range(first, first + len(entries))))  # msgspec asks it for each NEXT
+            next_index = partial(next, iter(range(first, first + len(entries))))  # msgspec calls it for each NEXT
             bodies = dump_run(import_msgspec().json.Encoder(enc_hook=next_index).encode, entries)
             return [*map(bytes.join, bodies, map(self._ends.__getitem__, classes))]
         return self._codec._encode_bulk([*numbered(entries, first)])

@@ -2,7 +2,8 @@
 """
 Turning the application's records into bytes, and rejecting those that a log cannot store or read back.
 
-This runs the application's code, and keeps no state. Whether a save fits the log is checked later, in ``transitions``.
+This runs the application's code, and knows nothing of the log's contents. Whether a save may follow the previous one is
+checked later, in ``transitions`` and ``replacement``.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from ..records.registry import has_committed, missing_key, resolve_registry
 from ..segment.entries import batch_records, encode_batches, encode_one_plain, encode_plain
 from ..segment.format import Payload, Records, RecordType
 from ..state import MAX_INDEX
-from .lines import Lines, MarshalledEntries
+from .lines import BulkJSONMarshaller, MarshalledEntries
 from .numbering import NEXT, copy_with, is_next, mixed_indexes, numbered, warn_if_leaked
 from .round_trip import check_round_trip
 
@@ -42,10 +43,10 @@ class Marshalled:
 
     Attributes:
         records: The records of its entries.
-        size: The number of bytes that it counts for.
+        size: Its size in bytes, for the limits of a save and of a group.
         indexes: The indexes of its entries.
-        state_data: Its hard state, if it has one. The state transition decides whether that must be written.
-        committed: The index that this state commits, if known. It spares decoding the state.
+        state_data: Its hard state, if it has one. ``Transitions`` decides whether to write it.
+        committed: The index that this hard state commits, if known, so that a check need not decode the state.
     """
 
     records: Records
@@ -72,9 +73,9 @@ class Marshaller:
         self.max_record_bytes = settings.max_record_bytes
         self.packed = False
         self._has_default_entries = registry.entry is Entry
-        self._lines = None
+        self._bulk = None
         if registry.entry_codec.checks_round_trip:
-            self._lines = Lines(registry.entry_codec.classes, self.max_record_bytes, MAX_SAVE_BYTES)
+            self._bulk = BulkJSONMarshaller(registry.entry_codec.classes, self.max_record_bytes, MAX_SAVE_BYTES)
         empty = registry.state_codec.empty()
         self.empty_state = registry.state_codec.marshal(empty)
         if hasattr(type(empty), "get_committed") and not has_committed(empty):
@@ -86,8 +87,8 @@ class Marshaller:
         """Marshal a save whose entries have explicit indexes."""
         entries = _limited(entries)
         in_bulk = None
-        if self._lines is not None and type(entries) is list and len(entries) > 1:
-            in_bulk = self._lines.marshal_explicit(entries, self.packed)
+        if self._bulk is not None and type(entries) is list and len(entries) > 1:
+            in_bulk = self._bulk.marshal_explicit(entries, self.packed)
         records, size, indexes = in_bulk or self._marshal_entries(entries)
         if state is None:
             return Marshalled(records, size, indexes, None, None)
@@ -98,8 +99,8 @@ class Marshaller:
         """Marshal a save whose entries have ``NEXT``, for a log that ends at this index."""
         entries = _limited(entries)
         in_bulk = None
-        if self._lines is not None and type(entries) is list and len(entries) > 1:
-            in_bulk = self._lines.marshal_next(entries, last_index + 1, self.packed)
+        if self._bulk is not None and type(entries) is list and len(entries) > 1:
+            in_bulk = self._bulk.marshal_next(entries, last_index + 1, self.packed)
         records, size, indexes = in_bulk or self._marshal_entries(numbered(entries, last_index + 1))
         state_data = committed = None
         if state is not None:
@@ -108,7 +109,12 @@ class Marshaller:
         return Marshalled(records, size, indexes, state_data, committed)
 
     def _marshal_entries(self, entries: Iterable[Any]) -> MarshalledEntries:
-        """Marshal entries one by one. While all are plain (see ``segment.entries``), only their data is collected."""
+        """
+        Marshal entries one by one, and check that their indexes are consecutive.
+
+        A *plain* entry is a default ``Entry`` of type 0 (see ``segment.entries``). As long as all entries are plain,
+        only their data is collected, and their indexes are added at the end, in bulk.
+        """
         codec = self.registry.entry_codec
         are_plain, max_plain = self._has_default_entries, self.max_record_bytes - _MAX_PLAIN_OVERHEAD
         values: list[bytes] = []
@@ -126,7 +132,7 @@ class Marshaller:
                 data = self._marshal_record(entry, codec)
             elif cls is Entry and entry.type == 0 and type(entry.data) is bytes and len(entry.data) <= max_plain:
                 data = entry.data
-            else:  # the first entry that is not plain, so those before it need their full form, too
+            else:  # this is the first entry that is not plain, so marshal the earlier ones in full, too
                 are_plain = False
                 values = encode_plain(index - len(values), values)
                 size = sum(map(len, values))
@@ -156,7 +162,7 @@ class Marshaller:
         return records, size, range(first, last + 1)
 
     def _marshal_state_at(self, state: HardState, last_index: int) -> tuple[bytes, int]:
-        """Return the state of a save after which the log ends at this index, and the index that it commits."""
+        """Marshal a hard state in which ``NEXT`` stands for this index. Also return the index that it commits."""
         if is_next(state, "committed"):
             state = copy_with(state, "committed", last_index)
         codec = self.registry.state_codec
@@ -165,7 +171,7 @@ class Marshaller:
         return self._marshal_record(state, codec), getattr(state, "committed", 0)
 
     def save_overhead(self, state_data: bytes | None) -> int:
-        """Return how much of the size of a save with this state is not that of its entries. A store counts some."""
+        """Return how many bytes of a save's ``size`` do not belong to its entries. Only a store counts such bytes."""
         return 0
 
     def check_size(self, size: int, count: int) -> None:
@@ -176,7 +182,7 @@ class Marshaller:
             raise _too_many_entries()
 
     def unmarshal_entries(self, save: Marshalled) -> list[Any]:
-        """Return the entries of a save as recovery will."""
+        """Decode the entries of a save, with the result that recovery would give."""
         unmarshal = self.registry.entry_codec.unmarshal
         entries: list[Any] = []
         for type, data in save.records:
@@ -227,7 +233,7 @@ class Marshaller:
 
 
 def _limited(entries: Iterable[Any]) -> Iterable[Any]:
-    """Reject a list that is too long. Cut an iterator short, at the first entry that makes its save too long."""
+    """Reject a list that is too long. Stop an iterator one entry past the limit, where the caller will reject it."""
     if type(entries) is not list:
         return islice(entries, MAX_SAVE_ENTRIES + 1)
     if len(entries) > MAX_SAVE_ENTRIES:

@@ -14,13 +14,17 @@ from ..._errors import RecordTypeError
 from ..records import RecordCodec
 
 _Pairs = list[tuple[str, Any, Any]]
-"""For each part of a value: the step to it, the part, and what has come back in its place."""
+"""For each item or attribute of a value: its accessor, such as ``.name``, the original, and the decoded copy."""
 
 _BUILT_IN = (str, bytes, int, float, dict, list, tuple, set, frozenset)
 
 
 def check_round_trip(record: Any, data: bytes, codec: RecordCodec) -> None:
-    """Raise ``RecordTypeError`` unless ``data`` decodes to the record. Warn if only its bytes come back whole."""
+    """
+    Raise ``RecordTypeError`` unless ``data`` decodes to the record.
+
+    If the decoded copy differs from the record but marshals to the same bytes, only warn.
+    """
     try:
         decoded = codec.unmarshal(data)
     except Exception as error:
@@ -35,10 +39,10 @@ def check_round_trip(record: Any, data: bytes, codec: RecordCodec) -> None:
 
 
 def _judge_difference(record: Any, decoded: Any, data: bytes, codec: RecordCodec) -> None:
-    """Decide about a record that ``==`` has not shown to come back unchanged."""
+    """Raise, warn or accept, for a record that is not plainly equal to its decoded copy."""
     try:
         is_equal = _is_equal(record, decoded)
-        # If the bytes differ each time, as with encryption, only ``==`` could have shown a difference.
+        # Accept a record that cannot be compared at all: it has no ``==``, and its bytes differ on every call.
         is_accepted = is_equal or codec.marshal(decoded) == data or (is_equal is None and codec.marshal(record) != data)
         loss = None if is_accepted else _find_loss(record, decoded, {})
         if (before := getattr(record, codec.key, 0)) != (after := getattr(decoded, codec.key, 0)):
@@ -52,10 +56,11 @@ def _judge_difference(record: Any, decoded: Any, data: bytes, codec: RecordCodec
             f"{type(record).__name__} will be read back as {type(decoded).__name__}. Register the subclass, use a union"
             f" of JSONRecord classes, or make {codec.name}.unmarshal return the right class"
         )
-    elif not is_equal:  # earlier versions have accepted such a loss, so programs may rely on that
+    elif not is_equal:  # for compatibility, this loss is not an error
         with suppress(Exception):
             loss = _find_loss(record, decoded, {})
-        if loss and (is_equal is False or "._" not in loss.path):  # only ``==`` can tell private data from a cache
+        # Without ``==``, ignore a difference in a private attribute, which may be just a cache.
+        if loss and (is_equal is False or "._" not in loss.path):
             warn_once(
                 type(record), "loss", f" is not stored whole: {loss.explain(record)}. Check marshal and unmarshal"
             )
@@ -76,7 +81,11 @@ def _is_equal(record: Any, decoded: Any) -> bool | None:
 
 
 def _find_loss(value: Any, back: Any, seen: dict[int, Any]) -> Difference | None:
-    """Look for evidence of a loss. Other bytes are none, since equal sets and pickles can be serialized differently."""
+    """
+    Return the first difference between a value and its decoded copy.
+
+    Comparing their bytes would not do, since equal sets and pickles can be serialized differently.
+    """
     if id(value) in seen or _is_unchanged(value, back):
         return None
     pairs = _pair_items(value, back)
@@ -113,7 +122,7 @@ def _pair_items(value: Any, back: Any) -> _Pairs | None:
 
 
 def _has_same_members(value: Set[Any], back: Set[Any], seen: dict[int, Any]) -> bool:
-    """Members that ``==`` does not match have no order to pair them by, so each is tried against all the others."""
+    """Compare two sets. A member without an equal in the other set is compared with every unmatched member there."""
     if len(value) != len(back):
         return False
     for item in value - back:  # noqa: SIM110  # a generator would take one more frame for each level of nesting
@@ -123,7 +132,7 @@ def _has_same_members(value: Set[Any], back: Set[Any], seen: dict[int, Any]) -> 
 
 
 def _pair_attributes(value: Any, back: Any) -> _Pairs | None:
-    """Pair the attributes of two objects of one class, public ones first, or return ``None`` if it shows none."""
+    """Pair the attributes of two objects of one class, public ones first, or return ``None`` if they have none."""
     if (mine := _attributes(value)) is None:
         return None
     theirs = _attributes(back) or {}
@@ -132,7 +141,7 @@ def _pair_attributes(value: Any, back: Any) -> _Pairs | None:
 
 
 def _find_loss_in_c_object(value: Any, back: Any, seen: dict[int, Any]) -> Difference | None:
-    """Compare what pickle would rebuild them from, as for an array."""
+    """Compare two objects without Python attributes, such as arrays, by what pickle would store of them."""
     with suppress(TypeError):
         if _find_loss(value.__reduce_ex__(4)[1:3], back.__reduce_ex__(4)[1:3], seen):
             return Difference("", value, back)

@@ -19,7 +19,7 @@ from ..._remote.objects import LogObject
 from ..._remote.values import StoredValues
 
 SINGLE_READS = 8
-"""A lookup fetches this many objects individually. After that it pays for a listing, and the store prefetches."""
+"""A lookup fetches this many objects individually. For more, it lists them, so that the store can prefetch."""
 
 
 class RemoteEntries:

@@ -40,7 +40,7 @@ class RemoteFollower(BaseFollower):
         self._cursor: StoredCursor | None = None
         self._skip_to = 0  # the first entry to yield
         self._history_end = 0  # the last object that was written before following began
-        self._last_entry = 0  # of the records that were read
+        self._last_entry = 0  # the last entry among the records read so far
         self._unread: list[LogRecord] = []
 
     def _start(self) -> None:
@@ -78,7 +78,7 @@ class RemoteFollower(BaseFollower):
         return bool(self._unread)
 
     def _read_object(self, cursor: StoredCursor) -> list[LogRecord] | None:
-        """Return what is wanted of the next object, if there is one. Add a truncation if a snapshot drops entries."""
+        """Return the records to yield from the next object, if any. Add a truncation if a snapshot drops entries."""
         records = list(read_records(cursor, self._registry))
         if not records:
             return None
@@ -90,7 +90,12 @@ class RemoteFollower(BaseFollower):
         return [record for record in records if self._is_wanted(record, is_news=is_news)]
 
     def _is_wanted(self, record: LogRecord, *, is_news: bool) -> bool:
-        """Apply a record. The caller may have the entries before the start, so it must learn when they are dropped."""
+        """
+        Advance past a record, and return whether to yield it.
+
+        Entries before the requested index are skipped. But the caller may already have them, so a new truncation or
+        replacement of those entries is yielded.
+        """
         if is_news and self._last_entry + 1 >= self._skip_to:
             self._skip_to = 0
         if record.type is RecordType.ENTRY:
@@ -107,6 +112,6 @@ class RemoteFollower(BaseFollower):
 
     def close(self) -> None:
         self._is_closed = True
-        cursor, self._cursor = self._cursor, None  # a thread that is reading holds the last reference
+        cursor, self._cursor = self._cursor, None  # a thread that is reading keeps it alive until it is done
         if cursor:
             cursor.wake()

@@ -8,10 +8,11 @@ A snapshot is one object, or several if it is large. Their numbers come from its
     index << 16 | 1      the first part
     index << 16 | 2      the second part, and so on
 
-The one with the end is created last. So a snapshot is complete or not there.
+The object with the end is created last, so a snapshot is either complete or absent.
 
-The store does not keep a replaced owner from saving a snapshot. A storage numbers its snapshots, and its log says which
-ones count. A ``wal.StateMachine`` on values confirms that it is still the owner.
+Fences protect only the log, so an owner that was replaced can still store a snapshot. A storage therefore passes a
+serial number as the "index" here, and its log says which numbers count. A ``wal.StateMachine`` without ``registry=``
+passes the real index, and confirms that it is still the owner.
 """
 
 from __future__ import annotations
@@ -55,7 +56,7 @@ class StoredSnapshots(Snapshotter):
         self.skipped = ()
         self._requests = RepeatedRequests(store.series("snapshots"), store.timeout_s)
         self._log = log
-        self._intact: set[int] = set()  # those that this object has written or read
+        self._intact: set[int] = set()  # the snapshots that this instance has written or verified
 
     def _file(self, index: int) -> Path:
         return self.path / str(index << PART_BITS)
@@ -89,8 +90,8 @@ class StoredSnapshots(Snapshotter):
         See ``Snapshotter``.
 
         Raises:
-            FencedError: Another process has taken over the log. So what was found may be newer than the log that this
-                one knows, and what is missing may have been replaced.
+            FencedError: Another process has taken over the log. The snapshot that was found may then be ahead of this
+                process's view of the log, and a missing one may have been released.
         """
         try:
             found = super().load(indexes)
@@ -141,7 +142,7 @@ class StoredSnapshots(Snapshotter):
             return unloaded_snapshot(index, partial(open, range(size)), file.readall())
 
     def is_intact(self, index: int) -> bool:
-        """See ``Snapshotter``. What this object has written or read counts as intact."""
+        """See ``Snapshotter``. A snapshot that this instance has written or verified is not read again."""
         if index not in self._intact:
             with suppress(CorruptionError, FileNotFoundError):
                 self._read(index, lazy=True)
@@ -165,7 +166,7 @@ class StoredSnapshots(Snapshotter):
         return max(self._requests.numbers(), default=0) >> PART_BITS
 
     def remove(self, index: int) -> None:
-        """Delete a snapshot, or what there is of it."""
+        """Delete a snapshot, complete or not."""
         self._requests.delete([n for n in self._requests.numbers(index << PART_BITS) if n >> PART_BITS == index])
 
     def remove_before(self, index: int) -> None:
