@@ -1,6 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-Appends saves to the newest segment, and rotates segments.
+Appending saves to the newest segment of a ``WAL``, and starting new segments.
+
+``GroupCommit`` decides when to write, and passes saves that are already validated and marshalled. ``_write`` then:
+
+1. checks that the segment was not cut, moved or replaced;
+2. *rotates* if necessary: it seals the segment, and starts the next one (see ``engine.creation``);
+3. writes the saves, and syncs;
+4. publishes the new end to lookups, and to other processes in the file ``live`` (see ``engine.high_water``).
+
+The log rotates when its segment is full, before the marker of a snapshot, and for a restart or some truncations.
 
 If a write or a sync fails, memory and disk may disagree. The log then stops, and never retries the sync. The
 exception is a segment that is started only to erase entries: if that cannot be written, the log continues without it.
@@ -32,11 +41,17 @@ from .segment.format import Payload, RecordGroup, Records, RecordType, flatten
 from .state import MAX_INDEX, LogState
 
 _NO_INDEXES = range(0)
-"""Writing assigns none: a save has its indexes once it has its place."""
+"""What ``write_one`` reports as assigned. In a ``WAL``, entries get their indexes before they are written."""
 
 
 class SegmentWriter:
-    """Writes for ``LocalBackend``. One thread at a time may call it."""
+    """
+    Writes the segments of a ``LocalBackend``. One thread at a time may call it.
+
+    Attributes:
+        readable_end: The sequence number of the newest segment, and the offset at which its completed saves end.
+        unindexed: Which entries were appended where, so that lookups need not scan for them.
+    """
 
     def __init__(self, opened: Opened) -> None:
         self.path = opened.directory.path
@@ -44,11 +59,12 @@ class SegmentWriter:
         self.settings = settings = opened.marshaller.settings
         self.sync = settings.sync
         self.packed = opened.marshaller.packed
-        self._state = opened.state
+        self._state = opened.state  # after the last write
         self._directory = opened.directory
         self._encoder = opened.encoder
         self._full_at = fit_segment_bytes(settings.fs, self.path, opened.full_at)
-        # Under a file-size limit, a segment is full at half of it. The rest must hold one more write, and its zeros.
+        # If the process has a file-size limit, a segment is full at half of it. The other half must hold one more write
+        # and the zeros after it, so both are limited, and a larger write starts a new segment.
         self._large_write = max_file_bytes(settings.fs) // 8
         self._max_zeros = min(max(self._large_write, 2 * PAGE_BYTES), MAX_ZEROS_AHEAD)
         segment, _ = self._directory.newest
@@ -58,9 +74,11 @@ class SegmentWriter:
         self._live = LiveFileWriter(settings.fs, self.path, segment, self._encoder.offset, opened.state.last_index)
 
     def write_one(self, records: Records, size: int, after: LogState, sync: bool) -> tuple[range, Report]:
+        """Write a save that has skipped the queue."""
         return _NO_INDEXES, self._write([records] if records else [], size, after, sync)
 
     def write_group(self, group: list[PendingSave]) -> Report:
+        """Write queued saves with one write and at most one sync."""
         saves, size, sync = [], 0, False
         for save in group:
             if save.records:
@@ -70,7 +88,7 @@ class SegmentWriter:
         return self._write(saves, size, group[-1].state, sync)
 
     def _write(self, saves: list[Records], size: int, after: LogState, sync: bool) -> Report:
-        """Write saves that lead to the state ``after``, and sync. Return what to call when they are done."""
+        """Write and sync saves that lead to the state ``after``. Return the call that notifies the observer, if any."""
         sync = sync or self.sync
         if not saves and (self._encoder.synced or not sync):
             self._state = after
@@ -81,10 +99,10 @@ class SegmentWriter:
         try:
             self._directory.check_newest(self._encoder)
             rotation, unwritten = None, saves
-            if after.generation != before.generation:
+            if after.generation != before.generation:  # entries are replaced or dropped
                 rotation = self._rotate_with(saves[0][-1], before, after)
             if rotation is not None:
-                unwritten = []  # the head of the new segment has the save
+                unwritten = []  # the save was written as part of the new segment's head
             elif saves:
                 is_full = self._encoder.offset >= self._full_at or size > self._large_write
                 if is_full or (after.last_snapshot > before.last_snapshot and self._ends_segment(before, after)):
@@ -119,26 +137,34 @@ class SegmentWriter:
 
     def _ends_segment(self, before: LogState, after: LogState) -> bool:
         """
-        Return whether a new snapshot covers only entries that the log has. Its marker then starts a segment.
+        Return whether the marker of a new snapshot starts a segment. It does if the log has reached its index.
 
-        The name of that segment records where the covered entries end, so that recovery can skip them, and ``release``
-        can free them without waiting for a segment to fill up.
+        The covered entries then all lie in earlier segments. Recovery can skip those if the snapshot covers them
+        entirely, and ``release`` can free them without waiting for a segment to fill up.
         """
         return self.settings.save_marks and after.last_snapshot <= before.last_entry
 
     def _rotate_to_next_index(self, before: LogState) -> Rotation | None:
+        """Start an ordinary segment, unless the indexes are exhausted and there is none to name it after."""
         return self._rotate(before.last_index + 1, before) if before.last_index <= MAX_INDEX else None
 
     def _rotate_with(self, record: Payload | RecordGroup, before: LogState, after: LogState) -> Rotation | None:
-        """If a record that drops entries belongs in the head of a new segment, write it there. Its save is alone."""
+        """
+        Start a segment whose head holds this restart or truncation, or return ``None`` if the record can be appended.
+
+        A restart or a truncation is never grouped with other saves.
+        """
         type, _ = record
-        if type == RecordType.SNAPSHOT:  # it restarts the log
+        if type == RecordType.SNAPSHOT:  # a marker that drops entries restarts the log (see ``restart``)
             rotation = self._rotate(after.restarted_at, after, (type, after.marker))
             self._directory.unlock_before(after.restarted_at)
             return rotation
         if type == RecordType.TRUNCATE:
-            is_first = not before.first_entry  # the head of its segment must have such a record, too (see ``head``)
-            # An empty log needs no earlier segment. They can be removed once a name says so, as after a restart.
+            # A TRUNCATE record may appear only in a segment whose head has one (see ``recovery.head``), so the first
+            # truncation of a log starts a segment.
+            is_first = not before.first_entry
+            # An emptied log needs none of its earlier segments. Removal goes by the names, so it needs a segment that
+            # is named after ``last_index`` or a lower index, as after a restart.
             if after.is_emptied and (is_first or self._directory.newest[0].first_index > after.last_index):
                 return self._rotate(after.last_index, after)
             if is_first:
@@ -146,7 +172,12 @@ class SegmentWriter:
         return None
 
     def start_empty_segment(self, state: LogState, *, defer_seal: bool) -> Rotation:
-        """Start a segment that makes all earlier ones unnecessary. Raise ``Rejected`` if the log can go on without."""
+        """
+        Start a segment for an emptied log, which makes all earlier segments unnecessary.
+
+        Raises:
+            Rejected: The segment could not be written, and nothing is left of it. The log can continue.
+        """
         newest, _ = self._directory.newest
         try:
             rotation = self._rotate(state.last_index, state, defer_seal=defer_seal)
@@ -160,13 +191,15 @@ class SegmentWriter:
 
     def _rotate(self, first_index: int, state: LogState, *markers: Payload, defer_seal: bool = False) -> Rotation:
         """
-        Make the newest segment durable, and start one whose head records this state.
+        Seal the newest segment, and start one with ``first_index`` in its name, and ``state`` in its head.
 
-        Sealing frees the zeros after the last save. On a full disk, that may make room for the new segment, but leaves
-        none for more saves in the old one. ``defer_seal`` keeps them until the new segment is written.
+        Sealing frees the zeros after the last save. On a full disk, that may make room for the new segment. But if it
+        does not, the old segment has no room for more saves either. ``defer_seal`` keeps the zeros until the new one is
+        written.
         """
         started, old = time.perf_counter(), self._encoder
-        check_not_moved(self.path, old.file)  # no repair accepts a loss in a segment that has a successor
+        # If the old segment was replaced, stop now. Once it has a successor, ``repair`` cannot get past the loss.
+        check_not_moved(self.path, old.file)
         warn_of_replicas(self.settings.fs, self.path, old.file.path.name, is_kept=False)
         if not defer_seal:
             seal(old)
@@ -186,10 +219,11 @@ class SegmentWriter:
         self._full_at = fit_segment_bytes(self.settings.fs, self.path, self.settings.segment_bytes)
         self.readable_end = name.sequence, self._encoder.offset
         self._note_end(state)
-        self._live.segment, self._live.synced_end = name, self._encoder.offset  # the next commit publishes them
+        self._live.segment, self._live.synced_end = name, self._encoder.offset  # for the next ``publish``
         return Rotation(self._encoder.file.path, old.offset, time.perf_counter() - started)
 
     def _note_end(self, state: LogState) -> None:
+        """Report the current end of the log, and the state there, to ``unindexed``."""
         self.unindexed.note_end(self.readable_end[0], Position(self._encoder.offset, self._encoder.crc), state)
 
     def _report(self, rotation: Rotation | None, commit: Commit) -> None:
@@ -202,16 +236,23 @@ class SegmentWriter:
             notify(self.settings.observer.rotated, rotation)
 
     def report_failure(self, error: BaseException) -> None:
+        """Tell other processes, the logger and the observer that the log has stopped."""
         self._live.fail()
         report_failure(self.path, self.settings.observer, error)
 
     def write_reset(self, after: LogState) -> Report:
-        """Record that the log is empty, such that no segment that it still needs has an entry."""
+        """
+        Write a reset that erases: start an empty segment, so that every segment with an entry can be deleted.
+
+        Raises:
+            Rejected: The new segment could not be written. The log is unchanged.
+        """
         before = self._state
         is_repeat = before.is_emptied and before.first_entry == after.first_entry
         try:
             self._directory.check_newest(self._encoder)
-            # A new segment on each repeat would always leave one that a replicator has yet to finish.
+            # Callers repeat a reset until a replicator has caught up. If each repeat started a segment, there would
+            # always be one that the replicator has yet to finish.
             if is_repeat and holds_no_entries(self.settings.fs, self.path, after.last_index):
                 self._encoder.sync()
                 report = None
@@ -227,18 +268,21 @@ class SegmentWriter:
             raise
 
     def write_footer(self) -> None:
+        """Record that the log was closed here, so that later damage is not mistaken for a torn write."""
         file = self._encoder.file
-        if file.size() < self._encoder.offset:  # a footer would make the loss look like damage
+        if file.size() < self._encoder.offset:  # the file was cut. A footer would make that loss look like damage
             self.report_failure(shrunk_error(file, self._encoder.offset))
             return
         try:
             self._encoder.write_footer()
-            if self._live.file and file.fs.is_at(file.fd, file.path):  # otherwise a footer at its path is not this one
+            # If the segment was replaced, ``live`` must not vouch for a footer in the replacement.
+            if self._live.file and file.fs.is_at(file.fd, file.path):
                 self._live.publish_closed()
         except OSError as error:  # at worst, damage to the last saves will be taken for a torn write
             log_warning("no_footer", self.path, "closed, but the footer could not be written: %s", error)
 
     def close(self) -> None:
+        """Close the file ``live``. The segments belong to the ``LogDirectory``."""
         self._live.close()
 
 

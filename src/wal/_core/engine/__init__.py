@@ -1,1 +1,1 @@
-"""A directory of segments: group commit, locks, rotation, findings and repair."""
+"""A directory of segments: group commit, locks, creating and removing segments, judging a log, and repair."""

@@ -2,7 +2,11 @@
 """
 Creating a segment: write its head under a temporary name, sync it, and rename it.
 
-So a segment that has its name always has a complete head.
+The *head* is the first save of a segment, with what a reader needs in order to start there (see ``recovery.head``).
+Thanks to the rename, a segment that has its name always has a complete head.
+
+The previous segment is *sealed* before the rename: truncated to its last save, and synced. So only the last segment of
+a log can end in a torn write.
 """
 
 from __future__ import annotations
@@ -41,7 +45,7 @@ def write_head(
         metadata: The metadata of the log.
         records: What else belongs in the head.
         has_save_marks: Whether to write save marks.
-        zeros: How many zeros follow.
+        zeros: How many zero bytes to write after the head.
     """
     save = [(RecordType.CRC.value, b""), (RecordType.METADATA.value, metadata), *records]
     head, crc = encode([save], crc, synced=True, has_save_marks=has_save_marks)
@@ -73,10 +77,10 @@ def _sync(file: File) -> None:
     try:
         file.fs.fsync(file.fd)
     except OSError as error:
-        error.is_from_sync = True  # type: ignore[attr-defined]  # callers still get the error of the system
+        error.is_from_sync = True  # type: ignore[attr-defined]  # a subclass would change what callers get
         raise
 
 
 def is_from_sync(error: OSError) -> bool:
-    """Return whether creating a segment has failed in a sync. After that, nobody knows what is on the disk."""
+    """Return whether creating a segment failed in a sync. Nobody knows then what is on disk, so the log must stop."""
     return hasattr(error, "is_from_sync")

@@ -4,18 +4,19 @@ The directory of a log: its segments and its locks.
 
 A segment is named ``<sequence>-<first index>.wal``, both as 16 hexadecimal digits. The sequence number grows by one.
 The first index is the log's last index when the segment was started, plus one, so the segment with an entry is found
-by name. There are two exceptions: the first segment is 0-0, and if a snapshot from another node starts the log again,
-its segment has the index of that snapshot (see ``restart``). Files with other names are not segments.
+by name. A segment that begins an empty log is named after the last index itself: the first segment (0-0), one that a
+snapshot from another node starts (see ``restart``), and one that a truncation starts when it leaves no entries. Files
+with other names are not segments.
 
 Locks
-    A writer locks the directory, and then some segments: the newest ones, and the oldest one that is still needed. So
-    it has a few files open, however long the log is. The first lock keeps out other writers of this library. The locks
-    of segments are for everyone else:
+    A writer locks the directory, which keeps out other writers of this library. It also locks the newest segments and
+    the oldest one that is still needed, but not those in between, so that a long log needs few open files. The locks on
+    segments are for everyone else:
 
-    * Programs written in Go lock each segment from a snapshot to the newest one, so one lock keeps them out. It must
-      not be the newest one alone, because they may have listed the directory before that segment was started.
+    * A Go program locks each segment from a snapshot to the newest one, so one lock keeps it out. Locking only the
+      newest segment is not enough, because the program may have listed the directory before that one was started.
     * A purge removes the oldest segments first, and stops at a locked one.
-    * NFS grants every lock on a directory. There, only the locks of segments tell two writers apart.
+    * NFS grants every lock on a directory. There, only the locks on segments keep a second writer out.
 """
 
 from __future__ import annotations
@@ -45,7 +46,9 @@ from ..segment.format import Payload
 from .creation import create_temporary, install, seal, write_head
 
 CONSUMERS = "consumers"
+"""The subdirectory with the position of each consumer."""
 ATTEMPTS = "attempts"
+"""The file in which a queue counts the attempts at its jobs."""
 
 NEWEST_LOCKED = 16
 """How many of the newest segments are locked."""
@@ -89,7 +92,7 @@ def segment_size(fs: FileSystem, path: Path, name: SegmentName) -> int:
 
 
 def list_unfinished(fs: FileSystem, path: Path) -> list[str]:
-    """Return the names of files that are to become segments. If nobody writes them now, a writer has died there."""
+    """Return the temporary files of new segments. Unless a writer is running, they are left from a crash."""
     return [name for name in fs.listdir(path) if (match := _NAME.fullmatch(name)) and match[3]]
 
 
@@ -97,8 +100,8 @@ def first_needed(names: Sequence[SegmentName], index: int) -> int | None:
     """
     Return the list position of the first segment that is needed to read everything after entry ``index``.
 
-    A segment that was started when the log ended at this entry or before has all of them, with the segments after it.
-    Of those, return the last one. (The indexes in the names can also descend, since entries can be replaced.)
+    That is the last segment whose name has an index of at most ``index``: all later entries are in it or after it.
+    Entries can be replaced, so the indexes in the names may also descend, and bisection would not work.
 
     Returns:
         The position, or ``None`` if the log starts later.
@@ -122,7 +125,7 @@ def check_not_moved(path: Path, file: File) -> None:
     """
     Raise ``WALFailedError`` unless an open file or directory is still at its path.
 
-    See rule 15 of ``_values.local.shared_writer``.
+    Otherwise a writer would go on saving to files that nobody can open, for example after a restore has replaced them.
     """
     if not file.fs.is_at(file.fd, file.path):
         reason = (
@@ -178,7 +181,7 @@ class LogDirectory:
     # ---------------------------------------------------------------------------------------------- segments
 
     def open_segments(self, names: Sequence[SegmentName]) -> None:
-        """Lock the needed segments of an existing log, up to the newest one, in place of any that are locked."""
+        """Release all segment locks, and lock the first and the newest of these segments, the last of the log."""
         while self.segments:
             _unlock_and_close(self.segments.pop()[1], self.fs.unlock)
         for name in [*names[:1], *names[1:][-NEWEST_LOCKED:]]:
@@ -207,10 +210,11 @@ class LogDirectory:
         """
         Durably create and lock a segment, and return its encoder. See ``write_head`` for the arguments.
 
-        The previous segment must be sealed, or be passed as ``unsealed``. That is sealed once the new one is written.
+        The previous segment must already be sealed, unless its encoder is passed as ``unsealed``. In that case, it is
+        sealed after the new segment is written, and before that gets its name.
 
         Raises:
-            WALExistsError: It would be the first segment, and there is another one.
+            WALExistsError: This is the first segment of a new log, but the directory already has a log.
         """
         if name.sequence >> 64:
             raise OSError(errno.EOVERFLOW, "the segment sequence number would overflow", str(self.path))
@@ -246,7 +250,7 @@ class LogDirectory:
 
     def check_newest(self, encoder: Encoder) -> None:
         """
-        Check that a save that the encoder of the newest segment writes next could be read back.
+        Check that the next save could be read back, which it could not if someone has cut or replaced the segment.
 
         Raises:
             CorruptionError: The segment has lost its end.
@@ -262,14 +266,14 @@ class LogDirectory:
         """Remove segments that a crashed writer has not completed."""
         for name in list_unfinished(self.fs, self.path):
             with suppress(IsADirectoryError):
-                file = self._open_locked(name)  # or it belongs to another process
+                file = self._open_locked(name)  # raises if another process is still writing it
                 try:
                     self.fs.unlink(file.path)
                 finally:
                     _unlock_and_close(file, self.fs.unlock)
 
     def lock_oldest(self) -> None:
-        """Keep a purge away from the segments before those that were opened, too."""
+        """Also lock the oldest segment, so that a purge cannot remove those that recovery has skipped."""
         with suppress(WALNotFoundError):
             if (oldest := list_segments(self.fs, self.path)[0]) < self.segments[0][0]:
                 self.segments.insert(0, (oldest, self._open_locked(oldest)))
@@ -283,7 +287,7 @@ class LogDirectory:
         while self.segments[0][0] < oldest:
             _unlock_and_close(self.segments.pop(0)[1], self.fs.unlock)
 
-    # --------------------------------------------------------------------------------------------- the whole
+    # ----------------------------------------------------------------------------------------- the directory
 
     @property
     def newest(self) -> tuple[SegmentName, File]:

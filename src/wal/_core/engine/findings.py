@@ -50,7 +50,7 @@ from .high_water import (
     find_mark,
     find_mark_beyond,
     is_latest,
-    is_passed,
+    names_later_segment,
     read_high_water_mark,
     read_live_mark,
 )
@@ -68,7 +68,7 @@ class LostJobsError(LostSavesError):
 
 
 class CutRecordError(TornWriteError):
-    """The file of a ``WAL`` stops inside its last record, which was acknowledged."""
+    """A ``WAL``'s segment ends inside its last record, which was acknowledged. See ``high_water.live.judge``."""
 
 
 class LostSnapshotError(CorruptionError):
@@ -80,7 +80,7 @@ class DamagedSnapshotError(CorruptionError):
 
 
 class ReadPurpose(Flag):
-    """What a log is read for. ``OPEN`` is recovery, and any reader; ``FORCE`` is ``repair(force=True)``."""
+    """What a log is read for. ``OPEN`` is recovery or any reader, and ``FORCE`` is ``repair(force=True)``."""
 
     OPEN = auto()
     COPY = auto()
@@ -92,13 +92,14 @@ class ReadPurpose(Flag):
 FATAL_FOR: dict[type[CorruptionError], ReadPurpose] = {
     TornWriteError: ReadPurpose(0),  # readers and copies stop before it, and writers truncate it
     CutRecordError: ReadPurpose.COPY,
-    CorruptionError: ~ReadPurpose.FORCE,  # which changes only the last segment
+    CorruptionError: ~ReadPurpose.FORCE,  # a forced repair accepts damage, but only in the last segment
     LostSavesError: ~ReadPurpose.FORCE,
     LostJobsError: ~ReadPurpose.FORCE,
     # Recovery has the record classes and the caller's snapshot, so it asks ``Coverage`` itself.
     LostSnapshotError: ~ReadPurpose.OPEN,
     DamagedSnapshotError: ReadPurpose.VERIFY,
 }
+"""The purposes for which each kind of finding is raised."""
 
 
 def is_fatal(finding: CorruptionError, purpose: ReadPurpose) -> bool:
@@ -118,20 +119,21 @@ def judge_end(file: File, segment: Decoder, *, is_last: bool, is_current: bool =
     Args:
         segment: The decoder of the file, which has read all of it.
         is_last: Whether it is the last segment of the log.
-        is_current: Readers rely on the tail (see ``published``), so the log must reach it, durable or not.
+        is_current: Whether the high-water mark is known to be up to date, as when readers stop at it (see
+            ``published``). The log must then reach it, even with saves that were never synced.
     """
     found = classify(segment, file.path, is_last=is_last)
     is_damaged = found and not isinstance(found, TornWriteError)
     beyond = find_mark_beyond(file, segment.end.offset) if is_last and not is_damaged else None
     if not found and not beyond:
         return None
-    # Look again, now that the mark was read: a writer may have completed or truncated a save, or added one.
+    # Read the end again, after the mark: meanwhile, a writer may have completed, truncated or added a save.
     again = Decoder(file.read, file.size(), segment.end, segment.missing_head)
     if next(iter(again), None):
         return None
     found = found if found and classify(again, file.path, is_last=True) else None
     if not beyond or list_segments(file.fs, file.path.parent)[-1:] != [SegmentName.parse(file.path.name)]:
-        return found  # the mark may be in a segment that a writer has just started
+        return found  # if a writer has just started another segment, the mark may be in that one
     mark, judge = beyond
     verdict = judge(Shortfall(mark, file.path, again, is_torn=bool(found), is_current=is_current))
     if verdict is Verdict.CUT_RECORD:
@@ -146,28 +148,35 @@ def judge_end(file: File, segment: Decoder, *, is_last: bool, is_current: bool =
 
 
 def find_closed_end(fs: FileSystem, path: Path, names: list[SegmentName]) -> HighWaterMark | None:
-    """Return the mark if the footer of the last segment confirms it. Then nothing is torn or lost."""
-    tail = find_mark(fs, path)
-    if not tail or tail.flags & FAILED or names[-1:] != [tail[:2]]:
+    """
+    Return the high-water mark if the footer of the last segment confirms it, or ``None``.
+
+    The log was then closed at the mark, so its end is neither torn nor lost, and the segment need not be scanned.
+    """
+    mark = find_mark(fs, path)
+    if not mark or mark.flags & FAILED or names[-1:] != [mark.segment]:
         return None
     with File(fs, path / str(names[-1]), READ) as file:
-        return tail if was_closed(Decoder(file.read, file.size(), Position(tail.end, tail.crc or None))) else None
+        return mark if was_closed(Decoder(file.read, file.size(), Position(mark.end, mark.crc or None))) else None
 
 
 def judge_start(fs: FileSystem, path: Path, names: list[SegmentName]) -> LostSavesError | None:
-    """Return a finding if the segments that were just listed lack the oldest ones of a queue, or all of any log."""
+    """
+    Return a finding if a log has lost all its segments, or a queue has lost the oldest ones that it needs.
+
+    ``names`` must be a fresh listing of the segments.
+    """
     if not names:
-        tail = find_mark(fs, path)
-        if tail and (tail.value or any(tail.latencies)) and not exists(path, fs=fs):
+        mark = find_mark(fs, path)
+        if mark and (mark.value or any(mark.latencies)) and not exists(path, fs=fs):
             reason = f"all segments are missing. To keep the log, put them back. {_ACCEPT}"
-            return LostSavesError(path / str(SegmentName(*tail[:2])), 0, reason)
-    elif names[0].sequence and (tail := read_high_water_mark(path / TAIL, fs)) and (needed := tail.first_needed):
-        with suppress(WALError, FileNotFoundError):  # whatever reads that segment reports it
+            return LostSavesError(path / str(mark.segment), 0, reason)
+    elif names[0].sequence and (mark := read_high_water_mark(path / TAIL, fs)) and (needed := mark.first_needed):
+        with suppress(WALError, FileNotFoundError):  # the caller reports these when it reads the segment
             last = value_before(fs, path, names[0])
-            is_lost = needed <= last and is_latest(fs, path, tail)
-            if (
-                is_lost and (read_high_water_mark(path / TAIL, fs) or NOTHING).first_needed == needed
-            ):  # or a writer has just come
+            is_lost = needed <= last and is_latest(fs, path, mark)  # an outdated mark may predate a trim
+            # Read the mark again, since a writer may have just opened the queue and corrected it.
+            if is_lost and (read_high_water_mark(path / TAIL, fs) or NOTHING).first_needed == needed:
                 reason = (
                     f"the segments before this one are missing, with the jobs among records {needed} to {last}."
                     f" To keep them, put those segments back. {_ACCEPT}"
@@ -189,12 +198,19 @@ def judge_gap(path: Path, before: SegmentName, after: SegmentName) -> Corruption
 
 
 def _judge_skipped(fs: FileSystem, path: Path, names: list[SegmentName]) -> CorruptionError | None:
-    """Return a finding if the segments that recovery may skip show a backup over its log. This reads no records."""
+    """
+    Return a finding if a backup was copied over its log (see "Mixed copies" above). This reads no records.
+
+    ``names`` are segments that have a successor. Recovery from a snapshot may skip them, so it would not notice that
+    one of them was the last segment of the backup.
+    """
     live = read_live_mark(fs, path) if names else None
     for name in names:
         with suppress(FileNotFoundError), File(fs, path / str(name), READ) as file:
-            is_open = live and live[:2] == name and file.read(live.end, ALIGNMENT) == bytes(ALIGNMENT)
-            if is_open or (ends_with_footer(file.read, file.size()) and not is_passed(fs, path / LIVE, name)):
+            # The backup is of a running log if its mark is here with zeros after it, and of a closed one if there is a
+            # footer.
+            is_open = live and live.segment == name and file.read(live.end, ALIGNMENT) == bytes(ALIGNMENT)
+            if is_open or (ends_with_footer(file.read, file.size()) and not names_later_segment(fs, path / LIVE, name)):
                 reason = (
                     "the log ended in this segment, but later ones exist. If a backup was copied over the log, put it"
                     " in an empty directory instead"
@@ -205,23 +221,24 @@ def _judge_skipped(fs: FileSystem, path: Path, names: list[SegmentName]) -> Corr
 
 def _without_leftovers(fs: FileSystem, path: Path, names: list[SegmentName]) -> list[SegmentName]:
     """
-    Drop the segments before the last gap if they are leftovers.
+    Omit the segments before the last gap if they are leftovers (see "Mixed copies" above).
 
-    That takes a state machine or a truncated log, whose recovery checks that it needs none of them. A storage is read
-    from its snapshot on, and never sees the gap.
+    This applies only to a state machine or a truncated log, because their recovery checks that it has everything it
+    needs. A storage is read from its snapshot on, and never sees the gap.
     """
     gaps = [position for position in range(1, len(names)) if judge_gap(path, names[position - 1], names[position])]
     if gaps:
         with suppress(CorruptionError, FileNotFoundError):
             head, before = read_head(fs, path, names[-1]), names[gaps[-1] - 1]
-            knows_start, mark = head.metadata == STATE_MACHINE or head.truncation, TAIL if head.is_shared else LIVE
-            if knows_start and is_passed(fs, path / mark, before) and _was_last(fs, path, before):
+            knows_start = head.metadata == STATE_MACHINE or head.truncation
+            mark_file = path / (TAIL if head.is_shared else LIVE)
+            if knows_start and names_later_segment(fs, mark_file, before) and _was_last(fs, path, before):
                 return names[gaps[-1] :]
     return names
 
 
 def _was_last(fs: FileSystem, path: Path, name: SegmentName) -> bool:
-    """Return whether a segment is intact, and still has its zeros or its footer."""
+    """Return whether a segment is intact, and still has the zeros or the footer of a last segment."""
     with File(fs, path / str(name), READ) as file:
         segment = Decoder(file.read, file.size(), Position(0, None))
         for _ in segment.blocks():
@@ -231,7 +248,9 @@ def _was_last(fs: FileSystem, path: Path, name: SegmentName) -> bool:
 
 def segments_after(fs: FileSystem, path: Path, start: int | SegmentName | None) -> list[SegmentName]:
     """
-    Return the segments that hold everything after an entry, or those from a segment on. ``None`` stands for all.
+    Return the segments to read, in order and without a gap.
+
+    ``start`` is the index of an entry, to read everything after it; the name of the first segment; or ``None`` for all.
 
     Raises:
         WALNotFoundError: There is no log, or the segment was purged.
@@ -260,6 +279,6 @@ def segments_after(fs: FileSystem, path: Path, start: int | SegmentName | None) 
         gap = next(filter(None, (judge_gap(path, *pair) for pair in pairwise(names))), None)
         if not gap:
             return names
-        if names == last:  # otherwise, the directory has changed while it was listed
+        if names == last:  # a listing can miss files while the directory changes, so trust only a repeated one
             raise gap
         last = names

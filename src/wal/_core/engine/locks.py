@@ -23,13 +23,13 @@ from .directory import CONSUMERS, has_exclusive_writer, lock_holder, locking_pro
 from .high_water import OWNED, TAIL, has_shared_writer, read_high_water_mark
 
 LOCK_TIMEOUT_S = 30.0
-"""How long to wait for another process before giving up. It has the lock for one commit, so it must be stopped."""
+"""How long to wait for the lock. A writer holds it for one commit, so one that takes this long is probably stuck."""
 LOCK_WARNING_S = 10.0
 """How often to log who has the lock."""
 OWNER_CHECK_S = 1.0
-"""How often to look whether another process owns the log. At first, it may be about to close it."""
+"""How often to check whether the lock's holder keeps it until it closes. It gets this long to close first."""
 LOCK_POLL_S = 0.001
-"""How often to try to lock a log, after the first moments. This is the same for all who wait, so each gets its turn."""
+"""How often to retry the lock after the first 10 ms. There is no backoff, so that a long wait is no disadvantage."""
 OWNER_POLL_S = 0.02
 """The pause between two attempts to take over a log."""
 
@@ -52,7 +52,7 @@ def wait_for_lock(directory: File, timeout_s: float = LOCK_TIMEOUT_S) -> None:
     Lock a directory, and wait for other processes if necessary.
 
     Raises:
-        WALLockedError: A process has kept the lock for ``timeout_s`` seconds, or it owns the log.
+        WALLockedError: The lock was not free within ``timeout_s`` seconds, or its holder keeps it until it closes.
     """
     fs, fd, start = directory.fs, directory.fd, 0.0
     warning: threading.Thread | None = None
@@ -73,16 +73,16 @@ def wait_for_lock(directory: File, timeout_s: float = LOCK_TIMEOUT_S) -> None:
             extra = attributes("waits_for_lock", directory.path, seconds=now - start)
             message = "%s: still waiting after %.0f seconds for the lock held by %s"
             arguments = message, directory.path, now - start, locking_process(directory.path)
-            # In a thread, since a logging handler may wait for this one: see ``log_afterwards``.
+            # Log from another thread, since a logging handler may be waiting for this one (see ``log_afterwards``).
             warning = threading.Thread(target=logger.warning, args=arguments, kwargs={"extra": extra}, daemon=True)
-            with suppress(RuntimeError):  # there are too many threads, or the program ends
+            with suppress(RuntimeError):  # there are too many threads, or the program is exiting
                 warning.start()
-        # The system could wake us when the lock is free, but then we could not look at anything else meanwhile.
+        # A blocking lock would not need polling, but would allow neither the timeout nor the checks above.
         time.sleep(0.0001 if now < start + 0.01 else LOCK_POLL_S)
 
 
 def wait_for_owner(open_log: Callable[[], _T], timeout_s: float | None) -> _T:
-    """Repeat an opening while it raises ``WALLockedError``, for this long, or until ``wal.aio`` cancels it."""
+    """Retry ``open_log`` while it raises ``WALLockedError``, until the timeout or until ``wal.aio`` cancels it."""
     start = monotonic()
     while True:
         try:
@@ -95,8 +95,9 @@ def wait_for_owner(open_log: Callable[[], _T], timeout_s: float | None) -> _T:
 
 
 def _is_owned(directory: File) -> bool:
-    tail = read_high_water_mark(directory.path / TAIL, directory.fs)
-    return tail is not None and bool(tail.flags & OWNED) and has_shared_writer(directory.fs, directory.path)
+    """Return whether a running writer keeps the lock until it closes the log, so that waiting is pointless."""
+    mark = read_high_water_mark(directory.path / TAIL, directory.fs)
+    return mark is not None and bool(mark.flags & OWNED) and has_shared_writer(directory.fs, directory.path)
 
 
 @contextmanager

@@ -1,11 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-Removing the segments that are not needed any more, oldest first.
+Removing the segments that are no longer needed.
 
-It works next to a live writer: a segment that is locked is in use, and removing ends there. So whatever is left after a
-crash is a log without a gap.
+Segments are removed oldest first, and each removal is synced, so a crash never leaves a gap. This is safe next to a
+running writer: removal stops at the first segment that is locked, or that a replica still needs (see ``replicas``).
 
-``remove_before`` frees space, and only logs what it must leave. ``erase_before`` gets rid of data, and raises.
+``remove_before`` frees space, so it only logs a segment that must stay. ``erase_before`` promises that the data is
+gone, so it raises.
 """
 
 from __future__ import annotations
@@ -75,9 +76,9 @@ def _remove_segment(fs: FileSystem, path: Path, lock: Callable[[int], None]) -> 
 
 def erase_before(directory: LogDirectory, index: int, removed: list[str]) -> None:
     """
-    Durably remove the segments that are not needed after entry ``index``, and all that repairs have kept.
+    Durably remove the segments that are not needed to read entries after ``index``, and all ``.broken`` files.
 
-    The names of the segments are added to ``removed``, also if this raises.
+    The names of the segments are added to ``removed``, even if this raises.
 
     Raises:
         Rejected: A file must stay. The error is a ``WALLockedError``.
@@ -90,7 +91,7 @@ def erase_before(directory: LogDirectory, index: int, removed: list[str]) -> Non
     for backup in backups:
         with _deleting(path / backup), _unless_gone(fs, path / backup):
             fs.unlink(path / backup)
-    directory.sync()  # also for what others have deleted before the listing
+    directory.sync()  # this also makes durable what another process had deleted before the listing
     for name in map(str, names[: first_needed(names, index) or 0]):
         for file, copied in copies.items():
             if name >= copied.segment:
@@ -112,7 +113,11 @@ def erase_before(directory: LogDirectory, index: int, removed: list[str]) -> Non
 
 @contextmanager
 def _unless_gone(fs: FileSystem, path: Path) -> Iterator[None]:
-    """Ignore that a purge was faster. The error alone is no proof, and skipping a segment would leave a gap."""
+    """
+    Ignore a ``FileNotFoundError`` if a concurrent purge has removed the file.
+
+    The listing must confirm that the file is gone, because skipping a segment that still exists would leave a gap.
+    """
     try:
         yield
     except FileNotFoundError:
@@ -122,7 +127,7 @@ def _unless_gone(fs: FileSystem, path: Path) -> Iterator[None]:
 
 @contextmanager
 def _deleting(path: Path) -> Iterator[None]:
-    """Turn an error of the system into one that names the file, and does not stop the log."""
+    """Turn an ``OSError`` into a ``Rejected`` that names the file, so that the log does not stop."""
     try:
         yield
     except OSError as error:
@@ -143,7 +148,7 @@ def _must_stay(path: Path, why: str) -> Rejected:
 
 
 def not_reset(path: Path, error: OSError) -> OSError:
-    """Explain an error that has prevented the new segment which erasing needs."""
+    """Return the error for a reset with ``erase=True`` that could not write its new segment."""
     reason = f"{error.strerror}: {path} was not reset, because erasing needs a new segment"
     if error.errno in (errno.ENOSPC, errno.EDQUOT):
         reason += ". Free some space, and repeat the call. A reset without erase=True may free enough"

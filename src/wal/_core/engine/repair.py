@@ -26,7 +26,7 @@ from .saves import SaveReader, retry_if_purged
 COPY_BYTES = 1 << 20
 NOTHING_TO_REPAIR = "nothing to repair"
 
-_BACKUP = re.compile(r"[0-9a-f]{16}-[0-9a-f]{16}\.wal(\..+)?\.broken")  # etcd's have no offset
+_BACKUP = re.compile(r"[0-9a-f]{16}-[0-9a-f]{16}\.wal(\..+)?\.broken")  # etcd omits the offset
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,12 +51,12 @@ class RepairReport:
 
 
 def repair_end(fs: FileSystem, directory: Path, purpose: ReadPurpose, *, dry_run: bool) -> RepairReport:
-    """Truncate a log at what is wrong with its end, unless that is fatal for this purpose. See ``wal.repair``."""
+    """Truncate the torn or damaged end of a log, unless the finding is fatal for this purpose. See ``wal.repair``."""
     if dry_run:
         return retry_if_purged(lambda: _repair(fs, directory, purpose, None))
     lock = LogDirectory(fs, directory)
     try:
-        if has_shared_writer(fs, directory):  # it locks the directory only to append
+        if has_shared_writer(fs, directory):  # such a writer locks the directory only during a commit
             raise WALLockedError(directory, "the log is open for appending. Close it there first")
         return _repair(fs, directory, purpose, lock)
     finally:
@@ -64,7 +64,7 @@ def repair_end(fs: FileSystem, directory: Path, purpose: ReadPurpose, *, dry_run
 
 
 def _repair(fs: FileSystem, directory: Path, purpose: ReadPurpose, lock: LogDirectory | None) -> RepairReport:
-    """``lock`` is ``None`` for a dry run."""
+    """Judge the start of a log, and then repair its end. ``lock`` is ``None`` for a dry run."""
     names = list_segments(fs, directory, missing_ok=True)
     if not (lost := judge_start(fs, directory, names)):
         return _repair_last(SaveReader(fs, directory, segments_after(fs, directory, None)), purpose, lock)
@@ -80,7 +80,8 @@ def _repair(fs: FileSystem, directory: Path, purpose: ReadPurpose, lock: LogDire
 
 
 def _repair_last(reader: SaveReader, purpose: ReadPurpose, lock: LogDirectory | None) -> RepairReport:
-    if lock:  # only the last one is written to. But etcd unlocks a new segment for a moment, and never the one before
+    if lock:
+        # Only the last segment is changed. Lock the one before too, since etcd unlocks a new segment for a moment.
         lock.open_segments(reader.names[-2:])
     for _ in reader.blocks():
         pass
@@ -90,6 +91,7 @@ def _repair_last(reader: SaveReader, purpose: ReadPurpose, lock: LogDirectory | 
     if finding is None:
         return RepairReport(path, offset, 0, None, NOTHING_TO_REPAIR)
     with File(reader.fs, path, READ) as file:
+        # With a damaged head, the whole segment would be removed. Even ``force`` refuses that if frames follow.
         raise_fatal([finding], purpose if offset or _ends_at(file, segment.stop.offset) else ReadPurpose.REPAIR)
         if lock is None:
             return RepairReport(path, offset, _used_bytes(file, offset) - offset, None, finding.reason)
@@ -97,7 +99,11 @@ def _repair_last(reader: SaveReader, purpose: ReadPurpose, lock: LogDirectory | 
 
 
 def _ends_at(file: File, offset: int) -> bool:
-    """Return whether at most part of a frame follows. A whole one may be a newer release's, or can be salvaged."""
+    """
+    Return whether at most part of a frame follows this offset.
+
+    A whole frame must not be discarded: a newer release may have written it, or ``salvage`` may be able to recover it.
+    """
     length, size = int.from_bytes(file.read(offset, 7), "little"), file.size()
     if offset + 8 + length <= size and _used_bytes(file, offset) > offset:
         return False
@@ -108,11 +114,12 @@ def truncate_torn_write(file: File, offset: int, finding: CorruptionError, *, mu
     """
     Truncate a segment to its last complete save, which ends at ``offset``. Remove it if not even its head is left.
 
-    Unless ``must_copy``, do so even if the disk has no room for a copy. Otherwise a log that has filled its disk could
-    not be opened to remove old values.
+    The removed bytes are first copied to a ``.broken`` file. With ``must_copy=False``, that is skipped if the disk has
+    no room, because a log that has filled its disk must still open, so that old values can be removed.
     """
-    fs, end, reason = file.fs, _used_bytes(file, offset), without_advice(finding.reason)  # too late to follow it
-    if type(finding) is not TornWriteError:
+    fs, end = file.fs, _used_bytes(file, offset)
+    reason = without_advice(finding.reason)  # after the repair, it is too late to follow the advice
+    if type(finding) is not TornWriteError:  # acknowledged saves are given up, so the mark would report a loss again
         remove_high_water_mark(fs, file.path.parent)
     backup = None
     try:

@@ -1,5 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
-"""How far a log was copied to each of its replicas."""
+"""
+How far a log was copied to each of its replicas.
+
+A replicator (see ``wal.Replicator``) records its progress in a file in the log's directory, one for each store, and
+locks that file while it runs. ``removal`` deletes no segment that one of these files still needs, whether or not the
+replicator is running. So a forgotten replica fills the disk, and the log warns about replicas that are behind.
+
+Such a file holds, separated by spaces:
+
+1. the name of the first segment that was not copied completely;
+2. the four numbers of ``Copied``, and that name again as a check. They are missing if they are unknown;
+3. the name of the store.
+"""
 
 from __future__ import annotations
 
@@ -11,14 +23,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ..._disk.clock import monotonic
-from ..._disk.files import (
-    CREATE,
-    OPERATING_SYSTEM,
-    READ,
-    READ_WRITE,
-    File,
-    FileSystem,
-)
+from ..._disk.files import CREATE, OPERATING_SYSTEM, READ, READ_WRITE, File, FileSystem
 from ..._disk.probe import is_held
 from ..._disk.system import status
 from ..._logger import log_warning
@@ -26,16 +31,10 @@ from .directory import SegmentName
 from .high_water import LIVE, TAIL, read_high_water_mark
 
 COPIED = "copied-"
-"""
-How the files start that keep segments. There is one for each place to which the log is copied.
-
-It has, with spaces between them: the name of the first segment that was not copied completely; the fields of
-``Copied`` and that name again, unless they are unknown; and the name of the store. A replicator locks it while it runs.
-"""
-
+"""The prefix of the names of these files."""
 
 OVERDUE_S = 60.0
-"""A replica is reported when it has been behind for this long, and for three intervals if its replicator is running."""
+"""A replica is overdue once it has been behind for this long. A running replicator gets at least three intervals."""
 
 
 _CONTENT = re.compile(r"([0-9a-f]{16}-[0-9a-f]{16}\.wal)?(?: (\d{20}) (\d{20}) (\d{20}) (\d{20}) (\S+))? ?(.*)", re.S)
@@ -49,9 +48,9 @@ class Copied(NamedTuple):
     How far a log was copied to a store.
 
     Attributes:
-        segment: The first segment that was not copied completely. It is empty, which keeps all, if that is unknown.
-        store: What tells the store apart from others.
-        size: How much of that segment was copied, or ``None`` if this and the rest is unknown.
+        segment: The first segment that was not copied completely. If that is unknown, ``""``, which keeps all.
+        store: The name that identifies the store.
+        size: How many bytes of that segment were copied. If ``None``, the following fields are estimates.
         last_index: The last index that was copied.
         time: When the store last had everything, in seconds since 1970.
         interval_s: The pause between the replicator's uploads.
@@ -67,9 +66,9 @@ class Copied(NamedTuple):
     def lag(self, directory: Path) -> tuple[int, float]:
         """Return by how many values and seconds the store is behind the log."""
         if (end := read_high_water_mark(directory / TAIL)) and end.value <= self.last_index:
-            return 0, 0.0  # a log of values may start a segment just because it is opened
+            return 0, 0.0  # compare values, not offsets: opening a shared log may start a segment without adding any
         end, size = end or read_high_water_mark(directory / LIVE), math.inf if self.size is None else self.size
-        if not end or (str(SegmentName(*end[:2])), end.end) <= (self.segment, size):
+        if not end or (str(end.segment), end.end) <= (self.segment, size):
             return 0, 0.0
         return max(end.value - self.last_index, 0), max(time.time() - self.time, 0.001)
 
@@ -80,9 +79,9 @@ class Copied(NamedTuple):
 
 def keep_uncopied(fs: FileSystem, path: Path, copied: Copied, *, replace: bool = True) -> bool:
     """
-    Record a position in a ``file_of_copy``, which keeps its segment and all later ones (see ``wal.Replicator``).
+    Write a replica's progress to its ``file_of_copy``, which keeps ``copied.segment`` and all later segments.
 
-    Return whether the file is new; otherwise ``replace`` applies.
+    An existing file is overwritten only with ``replace``. Return whether the file was created.
     """
     numbers = copied.size or 0, copied.last_index, copied.time * 1000, copied.interval_s * 1000
     fields = " ".join(f"{max(int(number), 0):020}" for number in numbers)  # fixed width, as it is overwritten in place
@@ -97,14 +96,14 @@ def keep_uncopied(fs: FileSystem, path: Path, copied: Copied, *, replace: bool =
 
 
 def file_of_copy(directory: Path, store: str) -> Path:
-    """Return the file that keeps segments for a store."""
+    """Return the path of the file that records how far the log was copied to this store."""
     from hashlib import sha256  # loads OpenSSL, which a log without replicas never needs
 
     return directory / f"{COPIED}{sha256(store.encode()).hexdigest()[:16]}"
 
 
 def read_copies(fs: FileSystem, directory: Path) -> dict[Path, Copied]:
-    """Return how far the log was copied to each store, by the file that says so."""
+    """Return how far the log was copied to each store, keyed by the file that records it."""
     copies = {}
     for path in sorted(directory / found for found in fs.listdir(directory) if found.startswith(COPIED)):
         with suppress(FileNotFoundError), File(fs, path, READ) as file:
@@ -115,7 +114,7 @@ def read_copies(fs: FileSystem, directory: Path) -> dict[Path, Copied]:
             if size and name == again:
                 time_s = min(int(time_ms) / 1000, modified)
                 copies[path] = Copied(name, store, int(size), int(index), time_s, int(interval_ms) / 1000)
-            else:  # the file is from an earlier version, or it is damaged
+            else:  # the numbers are missing or damaged. If the two names differ, keep from the earlier one on
                 name = min(name, again or name)
                 last = max(SegmentName.parse(name).first_index - 1, 0) if name and not again else 0
                 copies[path] = Copied(name, store, None, last, modified)
@@ -129,9 +128,10 @@ def first_uncopied(fs: FileSystem, directory: Path) -> tuple[str, str] | None:
 
 def warn_of_replicas(fs: FileSystem, directory: Path, segment: str, *, is_kept: bool) -> None:
     """
-    Warn of overdue replicas that lack a part of a segment, at most once a minute each.
+    Warn about each overdue replica that lacks part of a segment, at most once a minute.
 
-    If the segment ``is_kept`` only for them, warn also of those without a replicator.
+    ``is_kept`` says that only replicas prevent the segment's removal. Then a replica whose replicator is not running is
+    reported even before it is overdue.
     """
     if fs is not OPERATING_SYSTEM:
         return  # a simulated disk has no times
@@ -139,7 +139,7 @@ def warn_of_replicas(fs: FileSystem, directory: Path, segment: str, *, is_kept: 
         for path, copied in read_copies(fs, directory).items():
             is_behind = copied.segment <= segment if is_kept or copied.size is not None else copied.segment < segment
             if is_behind and monotonic() >= _next_warning.get(path, 0.0):
-                is_running = is_held(fs, path, retries=False)  # a mistake only postpones a warning
+                is_running = is_held(fs, path, retries=False)  # a wrong answer only postpones a warning
                 if copied.is_overdue(is_running=is_running) or (is_kept and not is_running):
                     _next_warning[path] = monotonic() + OVERDUE_S
                     message = "replica %s is behind, and the log deletes nothing that it lacks. %s"

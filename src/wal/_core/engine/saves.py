@@ -5,8 +5,8 @@ Reading the segments of a log as one resumable sequence of saves.
 Everything that reads a log builds on ``SaveReader``: replay, followers, entries by index, and repair. It knows nothing
 of what the records mean.
 
-A reader takes no lock. So it may find half a save, or a segment that is gone, next to a live writer. Three rules keep
-it right:
+A reader takes no lock. So while a writer is running, it may find half a save, or a segment that has just been removed.
+Three rules keep it correct:
 
 * A segment is truncated to its last save and synced before the next one is started. So a segment that has a successor
   never changes again, and whatever is wrong with it is damage.
@@ -48,7 +48,7 @@ class SaveReader:
 
     Attributes:
         path: The segment that was read last.
-        segment: Its reader, which knows where the last complete save ends.
+        segment: Its decoder, which knows where the last complete save ends.
     """
 
     def __init__(
@@ -102,7 +102,7 @@ class SaveReader:
             if not self.is_last:
                 self._enter(self._current + 1, Position(0, segment.end.crc))
             elif segment.end.offset < segment.size or was_listed:
-                return  # there is room, so no other segment was started
+                return  # the segment is not sealed, so it has no successor yet
             else:
                 self._find_new_segments()
                 was_listed = True  # only once, or a fast writer could keep a reader busy forever
@@ -135,16 +135,17 @@ class SaveReader:
         self.names[self._current :] = segments_after(self.fs, self.directory, self.name)
 
     def forget_earlier_segments(self) -> None:
-        """Drop the names of the segments that were read. A reader that lives long would otherwise collect them."""
+        """Drop the names of the segments that were read, so that a long-lived reader does not accumulate them."""
         if self._current:
             self.names, self._current = self.names[self._current :], 0
 
     def leave_removed_segment(self) -> bool:
         """
-        Move on if the current segment was removed after all of it had been read, which the CRC chain shows.
+        Continue in the next segment if the current one was removed after it was read completely. Return whether it was.
 
-        A final truncation need not have been read, since the next head repeats it. Opening an emptied log removes such
-        a segment.
+        The proof is that the CRC chain continues in the next segment. The reader may also have missed one final
+        ``TRUNCATE`` record, since the next head repeats it. That happens when a writer empties the log, and reopening
+        it removes the segment.
         """
         names, end = list_segments(self.fs, self.directory), self.segment.end
         if not end.offset or not names or names[0].sequence != self.name.sequence + 1:
@@ -174,12 +175,12 @@ class SaveReader:
 
 
 def retry_if_purged(read: Callable[[], _T]) -> _T:
-    """Read a log again if a segment was purged meanwhile."""
+    """Call ``read`` again if a segment was purged meanwhile. Raise if the same file is missing twice in a row."""
     purged = ""
     while True:
         try:
             return read()
-        except FileNotFoundError as error:  # also a WALNotFoundError
+        except FileNotFoundError as error:  # this includes WALNotFoundError
             path = str(error.path if isinstance(error, WALNotFoundError) else error.filename)
             if path == purged:
                 raise

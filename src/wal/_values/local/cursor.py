@@ -184,7 +184,7 @@ class Cursor(ValueCursor):
             self._check_end(reader)
             self._blocks = None
             return False
-        if not self._limit.applies and read_high_water_mark(self.path / TAIL, self._fs) != self._limit.tail:
+        if not self._limit.applies and read_high_water_mark(self.path / TAIL, self._fs) != self._limit.mark:
             self._blocks = self._reader = None  # a writer has opened the log, so this may not be durable yet
         else:
             self._add_values(reader.name, block)
@@ -232,7 +232,7 @@ class Cursor(ValueCursor):
 
     def _check_end(self, reader: SaveReader) -> None:
         """Raise ``CorruptionError`` if something is missing at the end of what was read."""
-        tail, end = self._limit.tail, reader.segment.end.offset
+        tail, end = self._limit.mark, reader.segment.end.offset
         if not (tail and self._limit.applies and (reader.name.sequence, end) >= (tail.sequence, tail.end)):
             reader.check_end(is_current=self._limit.applies)
 

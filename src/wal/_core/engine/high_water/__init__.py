@@ -18,7 +18,7 @@ version of the file a power cut leaves, the log was at least that long. A missin
 package imports only from this module.
 """
 
-from .files import add_backup_mark, find_mark, find_mark_beyond, is_passed, remove_high_water_mark
+from .files import add_backup_mark, find_mark, find_mark_beyond, names_later_segment, remove_high_water_mark
 from .format import (
     FAILED,
     FULL,
@@ -65,7 +65,7 @@ __all__ = [
     "has_shared_writer",
     "is_from_this_boot",
     "is_latest",
-    "is_passed",
+    "names_later_segment",
     "publish_failure",
     "published",
     "read_high_water_mark",

@@ -40,30 +40,31 @@ def find_mark_beyond(last: File, end: int) -> tuple[HighWaterMark, Judge] | None
 
 def add_backup_mark(fs: FileSystem, path: Path) -> None:
     """
-    Give a backup a mark that only names its last segment. To all but ``is_passed``, that is no mark at all.
+    Give a backup a ``live`` or ``tail`` file that holds only the name of its last segment.
 
-    If the backup is put over other files, it replaces their mark.
+    Such a file never reports a loss, since only ``names_later_segment`` can parse it. If the backup is copied over an
+    older one, the file replaces the older mark, and lets ``findings`` recognize the segments that are left over.
     """
     metadata = read_metadata(fs, path)
-    if metadata not in (None, LOG, QUEUE):  # in the last two, leftovers are an error anyway
-        mark = path / (TAIL if metadata == STATE_MACHINE else LIVE)
-        with suppress(FileExistsError), File(fs, mark, CREATE) as file:
+    if metadata not in (None, LOG, QUEUE):  # value logs and queues reject leftover segments in any case
+        target = path / (TAIL if metadata == STATE_MACHINE else LIVE)
+        with suppress(FileExistsError), File(fs, target, CREATE) as file:
             file.write(str(list_segments(fs, path)[-1]).encode(), 0)
 
 
-def is_passed(fs: FileSystem, mark: Path, name: SegmentName) -> bool:
-    """Return whether a mark, which may be from ``add_backup_mark``, names a later segment than this one."""
-    with suppress(FileNotFoundError, PermissionError, IsADirectoryError, ValueError), File(fs, mark, READ) as file:
-        tail = read_high_water_mark(mark, fs)
-        return (tail[:2] if tail else SegmentName.parse(file.read(0, len(str(name))).decode())) > name
+def names_later_segment(fs: FileSystem, path: Path, name: SegmentName) -> bool:
+    """Return whether the mark at this path, which may be from ``add_backup_mark``, is in a later segment."""
+    with suppress(FileNotFoundError, PermissionError, IsADirectoryError, ValueError), File(fs, path, READ) as file:
+        mark = read_high_water_mark(path, fs)
+        return (mark.segment if mark else SegmentName.parse(file.read(0, len(str(name))).decode())) > name
     return False
 
 
 def remove_high_water_mark(fs: FileSystem, path: Path) -> None:
     """
-    Durably remove the record of how long a log was. This must precede making it shorter, or starting a new one.
+    Durably remove the mark of a log. Do this before shortening the log or creating a new one, or it reports a loss.
 
-    A queue's count of attempts goes too, since new jobs will get the indexes of the lost ones.
+    A queue's count of attempts is removed too, since new jobs will get the indexes of the lost ones.
     """
     if names := sorted({TAIL, LIVE, ATTEMPTS}.intersection(fs.listdir(path))):
         for name in names:

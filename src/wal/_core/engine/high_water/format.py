@@ -1,12 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-The file ``tail``: where a shared log ends, as its writers have last published it.
+The format of the files ``live`` and ``tail``. Each holds one high-water mark, which is overwritten in place::
 
-Each writer reads it before a commit and writes it after. Followers read it to see what is durable. No commit syncs it,
-and nothing is lost with it: the log itself says where it ends.
+    "waltail1"   the fields up to ``latencies``   their CRC-32   ``synced_end``   the CRC XOR ``synced_end``
 
-Releases up to 0.6 read and write the file only as far as its CRC. ``synced_end`` follows that, and then the XOR of the
-two. So it does not count once such a release has published another tail.
+For compatibility, ``synced_end`` follows the CRC. An older writer overwrites the file only as far as the CRC, and
+leaves an outdated ``synced_end`` behind. The XOR then no longer matches, so that value is ignored.
 """
 
 from __future__ import annotations
@@ -25,50 +24,50 @@ from ..directory import SegmentName
 
 TAIL = "tail"
 LIVE = "live"
-"""The same for a log that has one writer: see ``live``."""
 
 FAILED = 1
 """A write or a sync has failed. Nobody appends until somebody opens the log."""
 UNSYNCED = 2
-"""A writer with ``sync=False`` has left something that is not durable."""
+"""A writer with ``sync=False`` has written saves that are not yet durable."""
 OWNED = 4
 """The writer keeps the lock until it closes the log."""
 FULL = 8
 """The last append found the log at its limit. Only monitoring uses this."""
 OPEN = 16
-"""The writer of a ``WAL`` has not closed this segment, so a footer in it is from an earlier time."""
+"""The writer of a ``WAL`` has not closed the log. If the segment has a footer, an earlier writer wrote it."""
 NEEDED_SHIFT = 8
 NEEDED = -1 << NEEDED_SHIFT
-"""The other bits: the first index that a queue needs, or 0. Writers up to 0.2 clear them, as they do unknown flags."""
+"""The bits above the flags hold the first index that a queue needs, or 0. An older writer may clear them."""
 
 LATENCIES = 24
+"""The number of buckets in the histogram of sync times."""
 
 _MAGIC = b"waltail1"
 _FIELDS, _COUNT, _CHECK = Struct(f"<8s11Q{8 * LATENCIES}s"), Struct("<Q"), Struct("<IQQ")
 _END_AT, _WRITER_AT, _LATENCIES_AT, _CHECK_AT = 8, 64, 96, _FIELDS.size
 _pack_end, _pack_writer, _pack_check = Struct("<7Q").pack_into, Struct("<4Q").pack_into, _CHECK.pack_into
 MARK_BYTES = _FIELDS.size + _CHECK.size
-_SHORT_MARK_BYTES = _FIELDS.size + 4
+_SHORT_MARK_BYTES = _FIELDS.size + 4  # without ``synced_end``
 
 
 class HighWaterMark(NamedTuple):
     """
-    Where a log ends.
+    Where a log ended when a writer last published that.
 
     Attributes:
-        sequence: The number of the last segment.
-        first_entry: The other number in its name.
-        end: Where in it the last save ends.
-        crc: The CRC there.
-        entry: The index of the last entry, which is a batch.
-        value: The index of the last value.
-        zeros_end: Up to where the segment has been filled with zeros.
-        flags: ``FAILED``, ``UNSYNCED``, ``OWNED``, ``FULL``, ``OPEN``, ``NEEDED``.
-        process: Who has published this.
-        time_ns: When, in nanoseconds since 1970.
-        boot: The publisher's boot id, or 0. It is only a hint: see ``published``.
-        latencies: How many syncs took less than 1 µs, 2 µs, 4 µs, and so on: 8 bytes for each number.
-        synced_end: Up to where the segment is known to be durable, or 0.
+        sequence: The sequence number of the last segment.
+        first_entry: The first index in that segment's name.
+        end: The offset at which its last save ends.
+        crc: The segment's CRC at that offset.
+        entry: The index of the last entry record. In a shared log, each of them holds a batch of values.
+        value: The last index as users see it: that of the last value, or ``last_index`` of a ``WAL``.
+        zeros_end: The offset up to which the segment is filled with zeros.
+        flags: ``FAILED``, ``UNSYNCED``, ``OWNED``, ``FULL``, ``OPEN`` and ``NEEDED``.
+        process: The id of the process that published the mark.
+        time_ns: The time of the last commit, in nanoseconds since 1970.
+        boot: The publisher's boot id, or 0. It is only a hint, since containers on one machine may have different ones.
+        latencies: How many syncs took less than 1 µs, 2 µs, 4 µs, and so on: 8 bytes for each count.
+        synced_end: The offset up to which the segment is known to be durable, or 0.
     """
 
     sequence: int
@@ -91,7 +90,7 @@ class HighWaterMark(NamedTuple):
 
     @property
     def first_needed(self) -> int:
-        """See ``NEEDED``."""
+        """The first index that a queue needs, or 0."""
         return self.flags >> NEEDED_SHIFT
 
 
@@ -100,13 +99,13 @@ NOTHING = HighWaterMark(0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, bytes(8 * LATENCIES), 0
 
 class HighWaterWriter:
     """
-    Publishes one tail after another. That is part of each commit, so it encodes them in place.
+    Publishes high-water marks. That is part of each commit, so it reuses one buffer.
 
     Attributes:
         file: Where to write, or ``None``.
-        segment, entry, flags: The fields that ``publish`` takes no argument for.
-        synced_end: That field, for a tail that is ``UNSYNCED`` or ``FAILED``. Any other tail sets it to its end.
-        data: What was published last.
+        segment, entry, flags: The fields for which ``publish`` has no parameter.
+        synced_end: That field, if the mark is ``UNSYNCED`` or ``FAILED``. Otherwise ``publish`` sets it to ``end``.
+        data: The bytes that were published last.
         latencies: A view of that field in ``data``.
     """
 
@@ -125,7 +124,11 @@ class HighWaterWriter:
     def publish(
         self, end: int, value: int, sync_s: float | None, time_ns: int = 0, crc: int = 0, zeros_end: int = 0
     ) -> None:
-        """Publish the end of the log. ``sync_s`` is 0 for a commit without a sync, and ``None`` if there was none."""
+        """
+        Write a mark. See ``HighWaterMark`` for the fields. ``time_ns`` defaults to now, and ``zeros_end`` to ``end``.
+
+        ``sync_s`` is how long the commit's sync took: 0 if it was not synced, and ``None`` if there was no commit.
+        """
         file, data, flags, (sequence, first) = self.file, self.data, self.flags, self.segment
         if sync_s is not None:
             bucket = int(sync_s * 1e6).bit_length()
@@ -150,17 +153,17 @@ class HighWaterWriter:
 
 
 def publish_failure(file: File, last: bytes | None, flags: int = 0) -> None:
-    """Publish that the log has stopped at the tail ``last``. The disk may have failed, so errors are ignored."""
-    tail = decode_high_water_mark(last or b"") or NOTHING
-    writer = HighWaterWriter(file, tail.latencies)
-    writer.segment, writer.entry, writer.flags = tail[:2], tail.entry, flags | FAILED | tail.flags & NEEDED
-    writer.synced_end = tail.synced_end
+    """Publish the mark ``last`` again, with ``FAILED`` set. The disk may have failed, so errors are ignored."""
+    mark = decode_high_water_mark(last or b"") or NOTHING
+    writer = HighWaterWriter(file, mark.latencies)
+    writer.segment, writer.entry, writer.flags = mark.segment, mark.entry, flags | FAILED | mark.flags & NEEDED
+    writer.synced_end = mark.synced_end
     with suppress(OSError):
-        writer.publish(tail.end, tail.value, None, tail.time_ns, tail.crc, tail.zeros_end)
+        writer.publish(mark.end, mark.value, None, mark.time_ns, mark.crc, mark.zeros_end)
 
 
 def decode_high_water_mark(data: bytes) -> HighWaterMark | None:
-    """Parse a tail file. Return ``None`` if it is empty or torn."""
+    """Parse the content of ``live`` or ``tail``. Return ``None`` if it is empty or torn."""
     if len(data) < _SHORT_MARK_BYTES:
         return None
     magic, *fields = _FIELDS.unpack_from(data)
@@ -169,22 +172,22 @@ def decode_high_water_mark(data: bytes) -> HighWaterMark | None:
         return None
     if check ^ synced_end == xor:
         return HighWaterMark._make((*fields, synced_end))
-    old = HighWaterMark._make((*fields, 0))
+    old = HighWaterMark._make((*fields, 0))  # from a writer that does not know ``synced_end``
     return old if old.flags & (UNSYNCED | FAILED) else old._replace(synced_end=old.end)
 
 
-def is_from_this_boot(tail: HighWaterMark) -> bool:
-    """Return whether a tail was certainly published since the last boot."""
-    return tail.boot == processes.boot_id() != 0
+def is_from_this_boot(mark: HighWaterMark) -> bool:
+    """Return whether a mark was certainly published since the last boot, and so since any power cut."""
+    return mark.boot == processes.boot_id() != 0
 
 
 def read_high_water_mark(path: Path, fs: FileSystem = OPERATING_SYSTEM) -> HighWaterMark | None:
-    """Return what a file says, whenever that was published, or ``None``."""
+    """Return the mark in the file at this path, however old it is, or ``None``."""
     try:
         with File(fs, path, READ) as file:
             for _ in range(3):  # a write may be under way
-                if tail := decode_high_water_mark(file.read(0, MARK_BYTES)):
-                    return tail
+                if mark := decode_high_water_mark(file.read(0, MARK_BYTES)):
+                    return mark
     except (FileNotFoundError, IsADirectoryError):
         pass
     return None

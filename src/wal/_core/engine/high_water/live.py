@@ -35,13 +35,13 @@ from .verdict import Shortfall, Verdict
 
 
 def read_live(path: Path) -> HighWaterMark | None:
-    """Return the statistics of a ``WAL``, unless a power cut may have left them stale."""
-    tail = read_high_water_mark(path / LIVE)
-    return tail if tail and (is_from_this_boot(tail) or has_exclusive_writer(OPERATING_SYSTEM, path)) else None
+    """Return the statistics of a ``WAL`` for monitoring, or ``None`` if a power cut may have left them stale."""
+    mark = read_high_water_mark(path / LIVE)
+    return mark if mark and (is_from_this_boot(mark) or has_exclusive_writer(OPERATING_SYSTEM, path)) else None
 
 
 class LiveFileWriter(HighWaterWriter):
-    """Keeps the file up to date. One thread at a time may call it."""
+    """Keeps the file ``live`` up to date. One thread at a time may call it."""
 
     is_optional = True
 
@@ -62,7 +62,7 @@ class LiveFileWriter(HighWaterWriter):
             publish_failure(self.file, bytes(self.data), OWNED)
 
     def publish_closed(self) -> None:
-        """Publish that the segment has got its footer."""
+        """Publish that the log was closed, and its segment has a footer."""
         if last := decode_high_water_mark(bytes(self.data)):
             self.flags &= ~OPEN
             self.publish(last.end, last.value, None, last.time_ns)
@@ -75,14 +75,17 @@ class LiveFileWriter(HighWaterWriter):
 
 
 def read_live_mark(fs: FileSystem, path: Path) -> HighWaterMark | None:
+    """Return the mark in ``live`` for judging a log, or ``None`` if it cannot be read."""
     try:
         live = read_high_water_mark(path / LIVE) if fs is OPERATING_SYSTEM else None
     except OSError as error:  # the log works without it
         if is_from_handler(error):
             raise
         return None
+    # The oldest format has no flag ``UNSYNCED``. Its unsynced commits show only as syncs that took less than 1 µs, and
+    # a reboot may have lost them.
     if live and live.entry == live.value and any(live.latencies[:8]) and not is_from_this_boot(live):
-        return live._replace(synced_end=0)  # 0.1 counted commits without a sync, but set no flag
+        return live._replace(synced_end=0)
     return live
 
 
@@ -99,11 +102,10 @@ def judge(found: Shortfall) -> Verdict:
         return Verdict.CUT_RECORD if _ends_inside_last_record(found) and not found.is_current else Verdict.LOST
     if found.lacks_zeros:
         return Verdict.LOST  # the file was cut at the end of a save, or the next segment was deleted
-    # The segments look complete, so ``live`` may be the odd one out. A backup may have copied it after the segments.
     if not _is_original(found.path.parent, mark):
-        return Verdict.WHOLE
-    # Or it is left from another log, and this one was closed properly and then put into its directory. But if the
-    # writer never closed this segment, a footer in it is from an older copy that has replaced the segment.
+        return Verdict.WHOLE  # a backup of a running log may have copied ``live`` later than the segments
+    # A log that ends in a footer is whole, and ``live`` is left from another log in this directory. The exception is a
+    # segment that the mark's writer never closed: its footer shows that an older copy has replaced it.
     was_left_open = found.is_in_same_segment and mark.flags & OPEN
     return Verdict.WHOLE if not was_left_open and was_closed(found.segment) else Verdict.LOST
 

@@ -1,5 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The file ``tail`` of a shared log: how far readers may read."""
+"""
+The file ``tail``: the high-water mark of a shared log.
+
+Each writer reads it before a commit, to find the end of the log, and writes it afterwards. Readers stop at it, so that
+they see only what is durable. While a writer has the log open, it holds a shared lock on this file.
+
+Commits do not sync the file, and no data is lost with it, since the segments themselves show where the log ends.
+"""
 
 from __future__ import annotations
 
@@ -20,60 +27,69 @@ class PublishedEnd:
     """
     The ``limit`` of a reader that returns only what is durable (rule 9 of ``_values.local.shared_writer``).
 
-    A power cut or a copy can leave any earlier tail behind. So the tail applies only while a writer is alive, or if the
-    segments agree with it. Otherwise every complete save may be read, and ``refresh`` makes them durable.
+    A power cut or a copy can leave an outdated mark behind, and stopping there would hide acknowledged saves. So the
+    mark applies only while a writer is alive, or if the segments agree with it. Otherwise every complete save may be
+    read, and ``refresh`` makes those saves durable first.
+
+    Attributes:
+        mark: What the file held at the last ``refresh``.
+        applies: Whether readers must stop there.
     """
 
     def __init__(self, fs: FileSystem, path: Path) -> None:
         self._fs, self._path = fs, path
-        self.tail: HighWaterMark | None = None
+        self.mark: HighWaterMark | None = None
         self.applies = False
 
     def refresh(self) -> tuple[int, int] | None:
-        """Read the tail file again. Return the segment and the offset at which to stop, if there are any."""
+        """Read the file again. Return the sequence number and the offset at which to stop, or ``None``."""
         fs, path = self._fs, self._path
         while True:
-            is_live = has_shared_writer(fs, path)  # first: a writer takes this lock after it has published
-            self.tail = tail = read_high_water_mark(path / TAIL, fs)
-            self.applies = tail is not None and (is_live or _is_current(fs, path, tail))
-            if tail is None or self.applies:
-                return tail and (tail.sequence, tail.end)
-            if not tail.flags & UNSYNCED:
+            # Test the lock before reading the file: a writer takes the lock only once it has corrected the mark.
+            is_live = has_shared_writer(fs, path)
+            self.mark = mark = read_high_water_mark(path / TAIL, fs)
+            self.applies = mark is not None and (is_live or _is_current(fs, path, mark))
+            if mark is None or self.applies:
+                return mark and (mark.sequence, mark.end)
+            if not mark.flags & UNSYNCED:
                 _sync_last_segment(fs, path)
-            if tail == read_high_water_mark(path / TAIL, fs):  # otherwise a writer has opened the log meanwhile
+            if mark == read_high_water_mark(path / TAIL, fs):  # otherwise a writer has opened the log meanwhile
                 return None
 
 
 def published(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> HighWaterMark | None:
-    """Return the end up to which a log may be read, or ``None`` if every complete save in it may be."""
+    """Return the mark up to which a shared log may be read, or ``None`` if every complete save may be read."""
     end = PublishedEnd(fs, path)
-    return end.tail if end.refresh() else None
+    return end.mark if end.refresh() else None
 
 
 def has_shared_writer(fs: FileSystem, path: Path) -> bool:
+    """Return whether any process has a shared log open for appending."""
     try:
         return probe.is_locked(fs, path / TAIL)
     except FileNotFoundError:
         return False
 
 
-def _is_current(fs: FileSystem, path: Path, tail: HighWaterMark) -> bool:
-    """Return whether nothing was acknowledged after the tail of a log that has no writer."""
-    name, around = SegmentName(tail.sequence, tail.first_entry), _read_around(fs, path, tail)
+def _is_current(fs: FileSystem, path: Path, mark: HighWaterMark) -> bool:
+    """For a log that has no writer, return whether the mark is still the end of what was acknowledged."""
+    around = _read_around(fs, path, mark)
     is_at_end = around[8:] == bytes(8)
-    if is_from_this_boot(tail) or (tail.flags & FAILED and tail.boot == processes.boot_id()):
-        return is_at_end or not _was_continued(fs, path, name, Position(tail.end, tail.crc))
-    return is_at_end and any(around) and not tail.flags & UNSYNCED
+    if is_from_this_boot(mark) or (mark.flags & FAILED and mark.boot == processes.boot_id()):
+        return is_at_end or not _was_continued(fs, path, mark.segment, Position(mark.end, mark.crc))
+    # There may have been a power cut, so the mark must be synced, with data before it and zeros after it.
+    return is_at_end and any(around) and not mark.flags & UNSYNCED
 
 
-def is_latest(fs: FileSystem, path: Path, tail: HighWaterMark) -> bool:
-    """Return whether a tail is not outdated. Unlike in ``published``, it may be ahead of what is durable."""
-    return _read_around(fs, path, tail)[8:] == bytes(8) or has_shared_writer(fs, path) or _is_current(fs, path, tail)
+def is_latest(fs: FileSystem, path: Path, mark: HighWaterMark) -> bool:
+    """Return whether a mark is not outdated. Unlike for ``published``, it may be ahead of what is durable."""
+    return _read_around(fs, path, mark)[8:] == bytes(8) or has_shared_writer(fs, path) or _is_current(fs, path, mark)
 
 
-def _read_around(fs: FileSystem, path: Path, tail: HighWaterMark) -> bytes:
-    with suppress(FileNotFoundError), File(fs, path / str(SegmentName(*tail[:2])), READ) as file:
-        return file.read(max(tail.end - 8, 0), 16)
+def _read_around(fs: FileSystem, path: Path, mark: HighWaterMark) -> bytes:
+    """Return the 8 bytes before the mark and the 8 after it, as far as its segment has them."""
+    with suppress(FileNotFoundError), File(fs, path / str(mark.segment), READ) as file:
+        return file.read(max(mark.end - 8, 0), 16)
     return b""
 
 
@@ -82,7 +98,7 @@ def _was_continued(fs: FileSystem, path: Path, name: SegmentName, end: Position)
     names = [later for later in list_segments(fs, path) if later >= name]
     if names[:1] != [name]:
         return bool(names)
-    saves = len(names) - 1  # the head of each later segment is one
+    saves = len(names) - 1  # the head of each later segment counts as a save
     for each, start in zip(names, (end, Position(0, None)), strict=False):
         with suppress(FileNotFoundError), File(fs, path / str(each), READ) as file:
             saves += len(list(islice(Decoder(file.read, file.size(), start), each != name, 2)))
