@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import dataclasses
+import sys
 from collections import deque
 from collections.abc import Iterator
 from functools import lru_cache
@@ -44,6 +45,18 @@ def field_names(cls: type[Any]) -> list[str] | None:
     if hasattr(cls, "__attrs_attrs__"):
         return [field.name for field in cls.__attrs_attrs__]
     return [field.name for field in dataclasses.fields(cls)] if dataclasses.is_dataclass(cls) else None
+
+
+def own_annotations(cls: type) -> dict[str, Any]:
+    """Return a class's own annotations, without resolving forward references."""
+    names: dict[str, Any]
+    if sys.version_info >= (3, 14):
+        import annotationlib
+
+        names = annotationlib.get_annotations(cls, format=annotationlib.Format.FORWARDREF)
+    else:
+        names = vars(cls).get("__annotations__", {})
+    return names
 
 
 def parts(value: Any) -> Iterator[tuple[str, Any]]:

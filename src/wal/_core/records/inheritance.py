@@ -9,9 +9,10 @@ method on instances, so the log looks methods up with ``find_method``.
 
 from __future__ import annotations
 
-import sys
 from types import FunctionType
 from typing import Any, ClassVar
+
+from ..._codec.classes import own_annotations
 
 
 class _UnlessField:
@@ -33,7 +34,7 @@ class _UnlessField:
         # name. So the fields of a subclass that is still being built count too.
         subclasses: list[type] = type.__subclasses__(owner)
         models = filter(_is_unfinished_model, subclasses)
-        return any(cls is not self._base and self._name in _annotations(cls) for cls in (*owner.__mro__, *models))
+        return any(cls is not self._base and self._name in own_annotations(cls) for cls in (*owner.__mro__, *models))
 
 
 class _Fallback(_UnlessField):
@@ -72,20 +73,8 @@ def find_method(cls: type, name: str) -> Any:
 def keep_property(cls: type, name: str) -> None:
     """Stop pydantic from turning a property into a field because a base class annotates its name."""
     if _is_unfinished_model(cls) and isinstance(vars(cls).get(name), property):
-        cls.__annotations__ = {**_annotations(cls), name: ClassVar[int]}
+        cls.__annotations__ = {**own_annotations(cls), name: ClassVar[int]}
 
 
 def _is_unfinished_model(cls: type) -> bool:
     return "model_config" in vars(cls) and not vars(cls).keys() & {"__pydantic_fields__", "model_fields"}
-
-
-def _annotations(cls: type) -> dict[str, Any]:
-    """Return a class's own annotations, without resolving forward references."""
-    names: dict[str, Any]
-    if sys.version_info >= (3, 14):
-        import annotationlib
-
-        names = annotationlib.get_annotations(cls, format=annotationlib.Format.FORWARDREF)
-    else:
-        names = vars(cls).get("__annotations__", {})
-    return names
