@@ -91,15 +91,19 @@ def keep_uncopied(fs: FileSystem, path: Path, copied: Copied, *, replace: bool =
         file, is_new = File(fs, path, CREATE), True
     with file:
         if is_new or replace:
-            file.write(f"{copied.segment} {fields} {copied.segment} {copied.store}".encode(), 0)
+            file.write(_encode(f"{copied.segment} {fields} {copied.segment} {copied.store}"), 0)
     return is_new
+
+
+def _encode(text: str) -> bytes:
+    return text.encode(errors="backslashreplace")  # the name of a store's directory need not be UTF-8
 
 
 def file_of_copy(directory: Path, store: str) -> Path:
     """Return the path of the file that records how far the log was copied to this store."""
     from hashlib import sha256  # loads OpenSSL, which a log without replicas never needs
 
-    return directory / f"{COPIED}{sha256(store.encode()).hexdigest()[:16]}"
+    return directory / f"{COPIED}{sha256(_encode(store)).hexdigest()[:16]}"
 
 
 def read_copies(fs: FileSystem, directory: Path) -> dict[Path, Copied]:
