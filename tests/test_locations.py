@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 import wal
+from support.commands import run
 from wal._locations import local_path, parse_url
 
 OPENERS = {
@@ -85,6 +86,65 @@ def test_both_logs_open_in_a_directory_that_has_both(path, home):
 )
 def test_spellings_of_a_url_are_equivalent(text, canonical):
     assert parse_url(text) == parse_url(canonical)
+
+
+ANY_BYTES = pytest.mark.linux("has file names that are not UTF-8")
+
+
+@ANY_BYTES
+@pytest.mark.parametrize("prefix", ["file://", "FILE://localhost"])
+def test_urls_that_differ_in_a_byte_name_different_logs(tmp_path, prefix):
+    names = {"caf%E9": b"caf\xe9", "caf%e8": b"caf\xe8", "caf%C3%A9": b"caf\xc3\xa9", "caf%25E9": b"caf%E9"}
+    for escaped, name in names.items():
+        with wal.open(f"{prefix}{tmp_path}/{escaped}/log") as log:
+            log.append(name)
+    assert {*os.listdir(b".")} == {*names.values()}
+    for name in names.values():
+        with wal.open((tmp_path / os.fsdecode(name) / "log").as_uri()) as log:
+            assert list(log) == [(1, name)]
+
+
+@ANY_BYTES
+@pytest.mark.parametrize("kind", OPENERS)
+def test_a_url_that_is_not_utf8_can_be_verified_and_hold_a_replica(tmp_path, kind):
+    directory = tmp_path / os.fsdecode(b"caf\xe9")
+    OPENERS[kind](url := (directory / "log").as_uri()).close()
+    assert run("verify", url)[0] == 0
+    OPENERS[kind]("local").close()
+    for _ in range(2):
+        wal.Replicator("local", replica := (directory / "replica").as_uri()).close()
+    assert len(list(Path("local").glob("copied-*"))) == 1
+    assert run("ls", "local")[0] == 0
+    wal.restore(replica, "restored")
+    assert wal.exists("restored")
+    with pytest.raises(ValueError, match=re.escape(url) + "$"):
+        parse_url("file://./caf%E9/log")
+
+
+def test_a_log_under_the_name_with_a_replacement_character_still_opens(tmp_path):
+    former, url = (tmp_path / "caf\ufffd" / "log").as_uri(), f"{tmp_path.as_uri()}/caf%E9/log"
+    with wal.open(former) as log:
+        log.append(b"kept")
+    with pytest.warns(RuntimeWarning, match=re.escape(former)), wal.open(url) as log:
+        assert list(log) == [(1, b"kept")]
+    assert os.listdir() == ["caf\ufffd"]
+
+
+@ANY_BYTES
+def test_the_exact_name_wins_if_both_directories_have_a_log(tmp_path):
+    exact, former = tmp_path / os.fsdecode(b"caf\xe9"), tmp_path / "caf\ufffd"
+    for directory in exact, former:
+        with wal.open(directory.as_uri()) as log:
+            log.append(os.fsencode(directory))
+    with wal.open(exact.as_uri()) as log:
+        assert list(log) == [(1, os.fsencode(exact))]
+
+
+@pytest.mark.parametrize("start", ["etcd://127.0.0.1:1/", "postgresql://127.0.0.1:1/app?log="])
+def test_a_server_keeps_the_name_of_a_log_that_is_not_utf8_and_warns(start):
+    lossy, exact = parse_url(f"{start}caf%E9"), parse_url(f"{start}caf%EF%BF%BD")
+    assert (lossy.name, exact.name, exact.warning) == ("caf\ufffd", "caf\ufffd", "")
+    assert "share one log" in lossy.warning
 
 
 @pytest.mark.parametrize("hosts", ["127.0.0.1:1,[::1]:2", "[::1]:1,localhost:2,[::1]:3"])

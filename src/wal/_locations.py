@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import os
 import re
+import sys
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -41,6 +42,7 @@ class URL(NamedTuple):
         path: The path, still percent-encoded.
         name: The decoded name of the log; for ``file``, its directory.
         options: The remaining query parameters.
+        warning: Why another URL may name the same log, or an empty string.
     """
 
     scheme: str
@@ -48,6 +50,7 @@ class URL(NamedTuple):
     path: str
     name: str
     options: dict[str, str]
+    warning: str = ""
 
 
 def is_url(location: object) -> bool:
@@ -126,11 +129,22 @@ def _parse_url(text: str) -> URL:
             f"{scheme}:// accepts neither a user nor options. Pass a store from wal.stores. In a name, write %3F for ?"
         )
     elif scheme == "file":
-        authority, name = "", _file_url_path(hosts, path)
+        return _parse_file_url(hosts, path)
     elif not (name := unquote(path).strip("/")) or not hosts:
         where = "HOST:PORT" if scheme == "etcd" else "BUCKET"
         raise ValueError(f"it must name the log: {scheme}://{hosts or where}/NAME")
-    return URL(scheme, authority, path, name, options)
+    warning = ""
+    # The client of a bucket refuses such a name itself.
+    if scheme in ("etcd", "postgresql") and "\ufffd" in name and _has_invalid_escapes(text):
+        warning = (
+            f"this {scheme} URL has escapes that are not UTF-8, so its log is named {name!a}. URLs that differ only in"
+            " those bytes share one log. Encode names as UTF-8. To keep this log, write %EF%BF%BD for each \\ufffd"
+        )
+    return URL(scheme, authority, path, name, options, warning)
+
+
+def _has_invalid_escapes(text: str) -> bool:
+    return unquote(text) != unquote(text, errors="surrogateescape")
 
 
 def _check_hosts(hosts: str) -> None:
@@ -140,14 +154,34 @@ def _check_hosts(hosts: str) -> None:
             raise ValueError("write each host as HOST:PORT or [IPV6]:PORT, with a port up to 65535")
 
 
-def _file_url_path(host: str, path: str) -> str:
+def _parse_file_url(host: str, path: str) -> URL:
     if host.lower() not in ("", "localhost"):
         is_path = host.startswith((".", "~")) or os.path.splitdrive(host)[0]
-        meant = local_path(unquote(host + path)).as_uri() if is_path else f"file:///{host}{path}"
+        meant = local_path(_unquote_path(host + path)).as_uri() if is_path else f"file:///{host}{path}"
         raise ValueError(f"a file URL has three slashes and an absolute path: {meant}")
     if not path:
         raise ValueError("it must name a directory: file:///DIRECTORY")
-    name = unquote(path)
+    # For compatibility, look for a log under the name that results if the escapes are decoded as UTF-8 text.
+    name, former = _unquote_path(path), unquote(path)
+    name, former = _without_slash_before_drive(name), _without_slash_before_drive(former)
+    if name == former or _has_objects(Path(name)) or not _has_objects(Path(former)):
+        return URL("file", "", path, name, {})
+    warning = (
+        f"a file URL names the directory {name!a}, but its log is in {former!a}, where other URLs may share it. Close"
+        f" the log and move it to the first directory, or open it as {local_path(former).as_uri()}"
+    )
+    return URL("file", "", path, former, {}, warning)
+
+
+def _unquote_path(path: str) -> str:
+    """The reverse of ``Path.as_uri``: the escapes are the bytes of a file name, which need not be UTF-8."""
+    try:
+        return unquote(path, sys.getfilesystemencoding(), sys.getfilesystemencodeerrors())
+    except UnicodeDecodeError:  # on Windows, where a file name is text
+        return unquote(path, errors="surrogateescape")
+
+
+def _without_slash_before_drive(name: str) -> str:
     return name[1:] if os.path.splitdrive(name[1:])[0] else name  # file:///C:/logs
 
 
@@ -171,7 +205,7 @@ def check_not_a_local_log(directory: Path) -> None:
 
 
 def _has_objects(directory: Path) -> bool:
-    with suppress(OSError):
+    with suppress(OSError, ValueError):  # ValueError: the file system cannot have this name
         status(directory / "log" / f"{1:020}")  # the first object is never deleted
         return True
     return False
