@@ -5,7 +5,7 @@ import pytest
 import wal
 from support.erasing import SECRET, erase, fill, holders
 from support.replicas import replicator
-from wal._backup.replica_writer import ReplicaWriter
+from wal._backup.replica_writer import CHAIN_BYTES, ReplicaWriter
 from wal._disk.files import OPERATING_SYSTEM
 from wal.stores import MemoryStore
 
@@ -72,6 +72,33 @@ def test_erased_data_leaves_the_replica_when_its_points_expire(memory, clock, ki
     wal.restore(store, memory / "restored")
     with (wal.WAL.open if kind == "records" else wal.open)(memory / "restored") as log:
         assert (log.first_index, log.last_index) == (4, 3 if is_idle else 6)
+
+
+@pytest.mark.parametrize("idle_rounds", [0, 1, 3])
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_idle_rounds_do_not_delay_the_expiry_of_a_snapshot(memory, clock, idle_rounds, is_restarted):
+    store, keep_s = MemoryStore(), 100_000
+    with wal.open(memory) as log:
+        writer = ReplicaWriter(OPERATING_SYSTEM, memory, store, keep_s)
+        wal.Snapshotter(memory).save(wal.SnapshotData(log.append(b"first"), SECRET))
+        writer.copy()
+        next(memory.glob("*.snap")).unlink()
+        clock.now += keep_s / 50
+        writer.copy()
+        removed = clock.now
+        log.append(b"second")
+        writer._chain_bytes = CHAIN_BYTES  # once there is a later base, idle rounds look for expired points
+        clock.now += keep_s / 50
+        writer.copy()
+        if is_restarted:
+            writer = ReplicaWriter(OPERATING_SYSTEM, memory, store, keep_s)
+        for age, is_kept in (0.5, True), (0.995, True), (1.01, False):
+            clock.now = removed + age * keep_s
+            for _ in range(idle_rounds):
+                writer.copy()
+            log.append(b"later")
+            writer.copy()
+            assert is_in(store) == is_kept
 
 
 def test_a_replica_of_0_6_gets_rid_of_what_was_erased_before(memory, clock):

@@ -57,6 +57,7 @@ class Expiry:
         self._keep_s, self._spawn, self._closing = keep_s, spawn, closing
         self._allowed = SLICE  # how many objects the next slice may have
         self._searched = 0.0  # the cutoff of the last search
+        self._found: Point | None = None  # its result, until a new point has recorded it
         self._own: dict[Point, Manifest] = {}
         self._running: Future[int] | None = None
         self._oldest = 0  # the point to delete up to; this and the next two are what is left to do
@@ -67,13 +68,20 @@ class Expiry:
             self._oldest = points.newest.oldest
 
     def oldest_to_keep(self) -> Point | None:
-        """Return the newest point that is older than ``keep_s``, give or take 1% of that time, or ``None``."""
+        """
+        Return the newest point that is older than ``keep_s``, or ``None``.
+
+        It is searched for at most once in 1% of that time. An idle round may ask and then add no point, so calls in
+        between get the same answer. Otherwise the few uploads of a quiet log would hardly ever expire anything.
+        """
         if self._keep_s is None or not self._points.newest.number:
             return None
         cutoff = stored_cutoff(self._capture.fs, self._capture.path, self._keep_s)
-        if abs(cutoff - self._searched) < self._keep_s / 100:
-            return None
-        self._searched = cutoff
+        if abs(cutoff - self._searched) >= self._keep_s / 100:
+            self._searched, self._found = cutoff, self._search(cutoff)
+        return self._found if self._found and self._found.time <= cutoff else None  # the clock may have been set back
+
+    def _search(self, cutoff: float) -> Point | None:
         if expired := [point for point in self._own if point.time <= cutoff]:
             return expired[-1]
         if not any(point.number == self._points.newest.oldest for point in self._own):
@@ -84,7 +92,8 @@ class Expiry:
     def note(self, manifest: Manifest, oldest: Point | None) -> None:
         """Note that the newest point has these files, and keeps what follows ``oldest``."""
         point, (blobs, receipts) = self._points.newest, self._uploads.settle(manifest)
-        self._oldest = oldest.number if oldest else self._oldest
+        if oldest:
+            self._oldest, self._found = oldest.number, None
         self._blobs |= blobs
         self._receipts |= receipts
         if self._keep_s is not None:
