@@ -6,7 +6,8 @@ from __future__ import annotations
 from asyncio import CancelledError
 from collections.abc import AsyncIterator, Sequence
 from contextlib import ExitStack, asynccontextmanager
-from functools import partial
+from functools import partial, update_wrapper
+from types import MethodType
 from typing import Any, BinaryIO, Literal, Unpack, overload
 
 from .._core.options import Options
@@ -25,21 +26,21 @@ class AsyncStorage(AsyncWAL[EntryT, StateT]):
     """
     A storage whose methods do not block the event loop. ``wal.aio.open_storage`` returns one.
 
-    As in ``FileStorage`` and ``RemoteStorage``, it is recovered from its newest snapshot, and ``release`` deletes what
-    precedes one.
+    Like ``FileStorage`` and ``RemoteStorage``, it is recovered from its newest snapshot, and ``release`` deletes older
+    snapshots and entries.
     """
 
     log: BaseStorage[EntryT, StateT]
 
     async def release(self, snapshot: Snapshot | SnapshotData) -> None:
-        """Delete what precedes a snapshot. See ``FileStorage.release``. Saves continue meanwhile."""
+        """Delete the data that a snapshot makes unnecessary, while saves continue. See ``FileStorage.release``."""
         self._worker.check()
         self._saves.flush()
         await self._worker.start_beside(self.log.release, snapshot)
 
     @property
     def first_index(self) -> int:
-        """See ``WAL.first_index``. It may scan all that a snapshot covers, so get it with ``asyncio.to_thread``."""
+        """See ``WAL.first_index``. It may scan the entries that a snapshot covers, so use ``asyncio.to_thread``."""
         refuse_in_loop("storage.first_index")
         return self.log.first_index
 
@@ -50,7 +51,7 @@ class AsyncStorage(AsyncWAL[EntryT, StateT]):
         """
         Save a snapshot of any size, with ``async with``. See ``FileStorage.write_snapshot``.
 
-        It has a thread of its own, so saves continue meanwhile.
+        The snapshot is written in a separate thread, so saves continue meanwhile.
         """
         await self._call(int)  # the snapshot may depend on earlier calls that the worker has yet to make
         worker, block = Worker(self.log.path), ExitStack()
@@ -82,7 +83,8 @@ class AsyncSnapshotFile:
         self.file: BinaryIO = file
         self._worker = worker
         self._started = 0
-        self._calls = vars(self)["write"] = _CountedCalls(self.write)
+        self._calls = _CountedCalls(type(self).write)
+        vars(self)["write"] = MethodType(update_wrapper(self._calls, self._calls.func), self)
 
     async def write(self, data: bytes | bytearray | memoryview) -> int:
         """Append data, and return its length. If the call is never awaited, the block raises ``RuntimeError``."""
@@ -91,7 +93,11 @@ class AsyncSnapshotFile:
 
 
 class _CountedCalls(partial[Any]):
-    """Unlike a plain wrapper, a ``partial`` passes ``iscoroutinefunction``, by which callers decide what to await."""
+    """
+    Counts the calls of a coroutine function, including those that are never awaited.
+
+    Unlike a plain wrapper, a ``partial`` passes ``iscoroutinefunction``, by which callers decide what to await.
+    """
 
     count = 0
 
@@ -99,6 +105,9 @@ class _CountedCalls(partial[Any]):
         coroutine = super().__call__(*args, **kwargs)
         self.count += 1
         return coroutine
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.func, name)  # decorators also read attributes such as ``__code__``
 
 
 def _abandon(block: ExitStack) -> None:
@@ -139,7 +148,7 @@ async def open_storage(
     Recover or create a storage in a directory or a store, and return ``(storage, recovered)``.
 
     See ``wal.open_storage`` for the arguments. With ``lazy=True``, the entries and the snapshot are read when you use
-    them: do that in ``asyncio.to_thread`` to keep the event loop responsive.
+    them, so access them in ``asyncio.to_thread`` to keep the event loop responsive.
     """
     worker = Worker(path)
     storage, recovered = await worker.open(
