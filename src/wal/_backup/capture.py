@@ -38,11 +38,15 @@ from .._core.segment.truncation import decode_truncation
 from .._core.snapshots import check_snapshot
 from .._disk.files import OPERATING_SYSTEM, READ, File, FileSystem
 from .._errors import CorruptionError
+from .._logger import log_warning
 from .._storage.layout import find_files
-from .._values.local.position import position_files
+from .._values.local.position import POSITION_BYTES, position_files
 
 MAX_OPEN = 16
 """How many of the newest segments, and of the newest snapshots, are held open so that the log can delete them."""
+
+MAX_CONSUMER_BYTES = 1 << 20
+"""The largest file among the consumers that is copied whole. These files are held in memory."""
 
 
 class End(NamedTuple):
@@ -127,12 +131,27 @@ def read_durable(
     return SaveReader(fs, path, names, start=start, limit=limit)
 
 
-def read_positions(path: Path, fs: FileSystem = OPERATING_SYSTEM) -> dict[str, bytes]:
-    """Return the content of each consumer's file, by its path in the log."""
-    positions = {}
+def read_positions(
+    path: Path, fs: FileSystem = OPERATING_SYSTEM, reported: set[Path] | None = None
+) -> dict[str, bytes]:
+    """
+    Return the content of each consumer's file, by its path in the log.
+
+    Of a file above ``MAX_CONSUMER_BYTES``, return the part that a consumer reads, so that it resumes in a backup as it
+    does here. That is logged, unless the file is in ``reported``, to which it is added.
+    """
+    positions, reported = {}, set() if reported is None else reported
     for found in position_files(path, fs=fs).values():
         with suppress(FileNotFoundError), File(fs, found, READ) as file:
-            positions[f"{CONSUMERS}/{found.name}"] = file.read(0, file.size())
+            size = file.size()
+            if size > MAX_CONSUMER_BYTES and found not in reported:
+                reported.add(found)
+                message = (
+                    "%s has %d bytes, so it is damaged or is not a consumer's file. Only its first %d bytes are copied,"
+                    " where a consumer keeps its position"
+                )
+                log_warning("oversized_consumer", path, message, found, size, POSITION_BYTES)
+            positions[f"{CONSUMERS}/{found.name}"] = file.read(0, POSITION_BYTES if size > MAX_CONSUMER_BYTES else size)
     return positions
 
 
@@ -160,6 +179,7 @@ class Capture:
         self._floor = 0
         self._held: dict[str, File] = {}
         self._damaged: dict[str, str] = {}  # the fingerprints of snapshots that need not be read again
+        self._oversized: set[Path] = set()  # a replicator reports each of these files once, not in every round
 
     @contextmanager
     def take(self, known: End | None = None) -> Iterator[Image]:
@@ -184,7 +204,7 @@ class Capture:
     def _attempt(self, stack: ExitStack) -> Image | None:
         stack.close()
         fs, self._held = self.fs, {}
-        names, positions = segments_after(fs, self.path, None), read_positions(self.path, fs)
+        names, positions = segments_after(fs, self.path, None), read_positions(self.path, fs, self._oversized)
         live = None if self.has_values else read_high_water_mark(self.path / LIVE, fs)
         snapshots = {}
         for number, name in enumerate(map(snapshot_name, self.snapshots.indexes())):

@@ -23,6 +23,9 @@ from ..owned_file import OwnedFile
 
 _SECTOR_BYTES = 4096
 
+POSITION_BYTES = _SECTOR_BYTES + BOOKMARK_BYTES
+"""The length of a position file. Whatever follows is ignored."""
+
 
 class LocalPosition:
     """The ``ConsumerPosition`` for a directory. A lock on its file claims the name."""
@@ -142,7 +145,7 @@ def _read_all(fs: FileSystem, path: Path) -> Iterator[tuple[str, list[Bookmark]]
 
 
 def _read_copies(file: File) -> list[Bookmark]:
-    return intact_copies(file.read(0, _SECTOR_BYTES + BOOKMARK_BYTES))
+    return intact_copies(file.read(0, POSITION_BYTES))
 
 
 def intact_copies(file: bytes) -> list[Bookmark]:
