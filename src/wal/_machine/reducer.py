@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from inspect import iscoroutinefunction
+from inspect import iscoroutinefunction, isroutine
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from .._calls import raise_interrupt
@@ -40,6 +40,20 @@ def _metadata(version: int) -> bytes:
 
 def _version_of(metadata: bytes) -> str:
     return metadata.removeprefix(VERSION).decode()
+
+
+def _check_order(apply: object, initial: object, state_codec: object) -> None:
+    """Raise if ``apply`` and ``initial`` were swapped."""
+    if callable(apply) or apply is None:  # a program that only reads a snapshot may pass None
+        # The state may be None or callable itself, but the default codec can never store a function.
+        is_swapped = state_codec is None and isroutine(initial) and not isroutine(apply)
+    else:
+        is_swapped = callable(initial)
+    if is_swapped:
+        raise RecordTypeError(
+            "the order of the arguments is StateMachine(path, apply, initial): first the function, then the state. Got"
+            f" {type(apply).__name__} for apply, and {type(initial).__name__} for initial"
+        )
 
 
 class WrongResultError(TypeError):
@@ -83,6 +97,7 @@ class Reducer(Generic[S]):
         version: int,
         upgrades: Mapping[int, Callable[[Any], Any]] | None,
     ) -> None:
+        _check_order(apply, initial, state_codec)
         if iscoroutinefunction(apply):
             raise TypeError(f"apply must be an ordinary function of a state and an event, not {apply!r:.80}")
         self._apply = apply
