@@ -47,6 +47,17 @@ def field_names(cls: type[Any]) -> list[str] | None:
     return [field.name for field in dataclasses.fields(cls)] if dataclasses.is_dataclass(cls) else None
 
 
+def missing_decorator(cls: type, base: type | None = None) -> str | None:
+    """Return the decorator that a class, or one of its bases, must get before its annotations become fields."""
+    if is_model(cls) or field_names(cls) is None or hasattr(cls, "__struct_fields__"):
+        return None
+    if hasattr(cls, "__attrs_attrs__"):
+        return None if "__attrs_attrs__" in vars(base or cls) else "@attrs.define"
+    if "__dataclass_fields__" in vars(base or cls):
+        return None
+    return "@pydantic.dataclasses.dataclass" if hasattr(cls, "__pydantic_validator__") else "@dataclass"
+
+
 def own_annotations(cls: type) -> dict[str, Any]:
     """Return a class's own annotations, without resolving forward references."""
     names: dict[str, Any]

@@ -19,7 +19,7 @@ from operator import attrgetter
 from typing import Any, NamedTuple
 
 from .classes import field_names, is_model, parts
-from .messages import LOST, Difference, warn_once
+from .messages import LOST, Difference, how_to_declare, warn_once
 
 SIMPLE = frozenset((str, int, float, bool, bytes, type(None)))
 """Types whose instances are the same if they are equal."""
@@ -160,7 +160,8 @@ def _compare_attributes(value: Any, back: Any, fields: _Fields) -> Difference | 
     # For compatibility, the next two losses cause only a warning.
     for name in fields.slots:
         if not same(getattr(value, name, None), getattr(back, name, None)):
-            warn_once(type(value), name, f".{name} is not a field, so it is not stored. Give it an annotation")
+            advice = how_to_declare(type(value), name)
+            warn_once(type(value), name, f".{name} is not a field, so it is not stored. {advice}")
     if fields.is_model and (names := (value.__pydantic_fields_set__ ^ back.__pydantic_fields_set__) & fields.known):
         warn_once(type(value), "unset", f" will not remember whether these fields were set: {', '.join(sorted(names))}")
     return None

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary
 
-from .classes import field_names, parts
+from .classes import field_names, missing_decorator, own_annotations, parts
 
 LOST: Any = object()
 
@@ -32,13 +32,44 @@ class Difference(NamedTuple):
         hidden = hidden_values(record)
         place = type(record).__name__ + mask(self.path, hidden) if self.path else "it"
         if self.back is LOST:
-            return f"{place} is not a field, so it would be lost. Give it an annotation"
+            path, _, name = self.path.rpartition(".")
+            return f"{place} is not a field, so it would be lost. {how_to_declare(type(_part_at(record, path)), name)}"
         if is_redefined(type(self.value), type(self.back)):
             return redefined_part(place, type(self.value), type(record))
         if not hidden:
             return f"{place} would be read back as {describe(self.back)}, not as {describe(self.value)}"
         before, after = type(self.value).__name__, type(self.back).__name__
         return f"{place} would be read back as " + (f"another {after}" if before == after else f"{after}, not {before}")
+
+
+def _part_at(value: Any, path: str) -> Any:
+    """Return the part of a value that a path leads to, or ``None`` if there is none."""
+    if not path:
+        return value
+    for step, part in parts(value):
+        if path == step or path.startswith((f"{step}.", f"{step}[")):
+            return _part_at(part, path.removeprefix(step))
+    return None
+
+
+def how_to_declare(cls: type, name: str) -> str:
+    """Return the advice that turns an attribute of a class into a field."""
+    bases = (base for base in cls.__mro__ if not base.__module__.startswith("wal."))
+    owner = next((base for base in bases if name in own_annotations(base)), None)
+    decorator = missing_decorator(cls)
+    if owner is None:
+        return "Give it an annotation" + (f", and decorate {cls.__name__} with {decorator}" if decorator else "")
+    if needed := missing_decorator(cls, owner):
+        names = [owner.__name__, cls.__name__] if decorator and owner is not cls else [owner.__name__]
+        return f"Decorate {' and '.join(names)} with {needed}"
+    how = "with attrs.field()" if hasattr(cls, "__attrs_attrs__") else "and not as a ClassVar or an InitVar"
+    return f"Declare it as a field of {cls.__name__}, {how}"
+
+
+def undecorated_attrs_class(cls: type) -> str | None:
+    """Return the advice for an undecorated subclass of an attrs class, which msgspec cannot encode."""
+    decorator = missing_decorator(cls) if hasattr(cls, "__attrs_attrs__") else None
+    return decorator and f"Decorate {cls.__name__} with {decorator}, like its base class"
 
 
 def describe(value: object) -> str:

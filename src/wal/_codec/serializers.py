@@ -14,6 +14,7 @@ from typing import Any
 
 from .classes import field_names, import_msgspec, is_model, parts
 from .comparison import SIMPLE, real_class
+from .messages import undecorated_attrs_class
 from .non_arguments import read_with_non_arguments
 
 FieldNames = Container[tuple[type, str]]
@@ -66,7 +67,8 @@ def _encode_other(value: Any) -> Any:
         return real.fromisoformat(value.isoformat())  # type: ignore[attr-defined]
     if isinstance(value, int) and value == 2**64 - 1:
         raise TypeError("wal.NEXT works only as an entry's index, and as a hard state's committed")
-    raise TypeError(f"JSON does not support {kind.__name__}. Store a str or a dataclass, or use a pydantic model")
+    advice = undecorated_attrs_class(kind) or "Store a str or a dataclass, or use a pydantic model"
+    raise TypeError(f"JSON does not support {kind.__name__}. {advice}")
 
 
 def decode_other(cls: Any, value: Any) -> Any:

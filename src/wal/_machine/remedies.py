@@ -10,7 +10,7 @@ from typing import Any
 
 from .._calls import raise_interrupt
 from .._codec.classes import field_names, import_msgspec, is_model, parts
-from .._codec.messages import LOST, Difference, describe, hidden_values, is_redefined, mask
+from .._codec.messages import LOST, Difference, describe, hidden_values, is_redefined, mask, undecorated_attrs_class
 
 
 def explain_change(state: Any, difference: Difference) -> str:
@@ -42,6 +42,8 @@ def explain_failure(state: Any, error: Exception, encode: Callable[[Any], bytes]
     if isinstance(error, import_msgspec().ValidationError):  # it names the field
         return f"{error}. {_how_to_declare(state)}, or pass state_codec="
     for path, part in _walk(state):
+        if (advice := undecorated_attrs_class(type(part))) and not _can_encode(part, encode):
+            return f"{error}, at {_place(state, path)}. {advice}"
         if (is_model(type(part)) or not any(parts(part))) and not _can_encode(part, encode):
             return f"{error}, at {_place(state, path)}. Store it as a dataclass or as a string, or pass state_codec="
     return f"{error}. Store only dataclasses and plain data, without cycles, or pass state_codec="
