@@ -64,7 +64,7 @@ def add_context(error: Exception, context: str) -> None:
 
 
 class WALClosedError(UsageError):
-    """The log is closed, or was inherited through a fork that it does not support."""
+    """The log is closed, or a forked child tried to use a log that only its parent can use."""
 
 
 class RecordTypeError(UsageError, TypeError):
@@ -127,7 +127,7 @@ class CompactedError(_NotThereError):
 
 
 class UnavailableError(_NotThereError):
-    """The index is past the end of the log, or does not exist in it."""
+    """The index is past the end of the log, or the log never had such an index."""
 
 
 # ----------------------------------------------------------------------------------- something is wrong on disk

@@ -102,7 +102,7 @@ class StorageConformance(ABC):
         )
 
     def test_the_last_state_counts(self, tmp_path: Path) -> None:
-        """A state replaces the one before, even if it is lower. A save without a state keeps it."""
+        """A hard state replaces the previous one, even if it commits less. A save without one keeps it."""
         with self.opened(tmp_path / "storage") as storage:
             storage.save(CommitState(1), [Entry(1), Entry(2)])
             storage.save(CommitState(2), None)
@@ -200,7 +200,7 @@ class StorageConformance(ABC):
         assert self.kept(tmp_path / "storage") == (CommitState(5), [Entry(6), Entry(7), Entry(8)])
 
     def test_the_newest_snapshot_counts(self, tmp_path: Path) -> None:
-        """There may be several, and they may cover all entries."""
+        """There may be several snapshots, and they may cover all entries."""
         with self.opened(tmp_path / "storage") as storage:
             storage.save(CommitState(5), [Entry(index) for index in range(1, 6)])
             for index in (1, 3, 5):
@@ -209,7 +209,7 @@ class StorageConformance(ABC):
         assert self.kept(tmp_path / "storage") == (CommitState(5), [])
 
     def test_a_snapshot_does_not_bring_back_replaced_entries(self, tmp_path: Path) -> None:
-        """That includes replaced entries after its index."""
+        """Replaced entries stay replaced, even those after the snapshot's index."""
         with self.opened(tmp_path / "storage") as storage:
             storage.save(CommitState(1), [Entry(index, b"old") for index in range(1, 6)])
             storage.save(CommitState(4), [Entry(3, b"new"), Entry(4, b"new")])
@@ -218,7 +218,7 @@ class StorageConformance(ABC):
         assert self.kept(tmp_path / "storage") == (CommitState(4), [])
 
     def test_a_snapshot_may_cover_more_than_the_entries(self, tmp_path: Path) -> None:
-        """One from another node covers entries that were never here. The log continues after it."""
+        """Another node's snapshot can cover entries that this log never had. The log continues after it."""
         with self.opened(tmp_path / "storage") as storage:
             storage.save(CommitState(2), [Entry(1), Entry(2), Entry(3)])
             storage.save_state(CommitState(10))
@@ -228,7 +228,7 @@ class StorageConformance(ABC):
         assert self.kept(tmp_path / "storage") == (CommitState(11), [Entry(11)])
 
     def test_a_snapshot_from_another_node_replaces_all_entries(self, tmp_path: Path) -> None:
-        """Old entries after it do not come back."""
+        """Old entries after the snapshot are not recovered."""
         with self.opened(tmp_path / "storage") as storage, warnings.catch_warnings():
             warnings.filterwarnings("ignore", "a snapshot that is saved with a state ")  # if the storage appends
             storage.save(CommitState(2), [Entry(index, b"old") for index in range(1, 16)])
@@ -242,7 +242,7 @@ class StorageConformance(ABC):
         assert self.kept(tmp_path / "storage") == (CommitState(11), [Entry(11, b"new")])
 
     def test_covered_entries_cannot_be_replaced(self, tmp_path: Path) -> None:
-        """They are part of the snapshot, so a new one with the same index would get lost."""
+        """Recovery starts after the snapshot, so it would lose a new entry at a covered index."""
         with self.opened(tmp_path / "storage") as storage:
             storage.save(CommitState(2), [Entry(1), Entry(2), Entry(3)])
             storage.save_snap(self.snapshot(2))
@@ -268,9 +268,10 @@ class StorageConformance(ABC):
 
     def test_there_is_one_writer(self, tmp_path: Path) -> None:
         """
-        A second writer is refused, and changes nothing. After the first one has closed the storage, it may open it.
+        A second writer is refused, and changes nothing. It may open the storage once the first has closed it.
 
-        If opening takes over, it is the first one that cannot save any more. It can close the storage without an error.
+        A storage may let the second writer take over instead. The first writer can then no longer save, but can still
+        close the storage without an error.
         """
         if self.takes_over:
             self._check_that_it_takes_over(tmp_path / "storage")

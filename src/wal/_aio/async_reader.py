@@ -24,8 +24,8 @@ class LogReader(Closable, Generic[V]):
     """
     A log opened with ``await wal.aio.open(path, "r")``. Use ``async for``, ``await log[i]`` and ``await log[a:b]``.
 
-    For a reader of a store, ``first_index``, ``last_index`` and ``len`` make requests, so they raise ``RuntimeError``
-    in the event loop. Use ``asyncio.to_thread``.
+    For a remote log, ``first_index``, ``last_index`` and ``len`` make requests, so they raise ``RuntimeError`` in the
+    event loop. Use ``asyncio.to_thread``.
 
     Attributes:
         log: The underlying ``wal.LogReader``, for use in threads.

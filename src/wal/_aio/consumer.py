@@ -61,7 +61,7 @@ class Consumer(Closable, Generic[V]):
 
     @property
     def lag(self) -> int:
-        """The number of values after ``position``. For a store, get it with ``asyncio.to_thread``."""
+        """The number of values after ``position``. For a remote log, get it with ``asyncio.to_thread``."""
         if self._consumer._source.is_polled:
             refuse_in_loop("events.lag")
         return self._consumer.lag

@@ -45,8 +45,8 @@ class Log(LogReader[V]):
         """
         Append a value. Awaiting the result returns its index once it is durable.
 
-        Values are appended in call order, whenever they are awaited. See ``wal.Log.append`` for ``expected_index``
-        and the errors, which are raised by ``await``.
+        Values are appended in the order of the calls, regardless of when they are awaited. See ``wal.Log.append`` for
+        ``expected_index`` and the errors, which are raised by ``await``.
         """
         if expected_index is not None:
             return self._grouper.save(partial(self._encode_conditional, expected_index), value)
@@ -71,7 +71,7 @@ class Log(LogReader[V]):
 
     async def close(self) -> None:
         """
-        Complete pending appends, stop all ``follow`` iterators, and close the log, even if cancelled. Idempotent.
+        Complete pending appends, stop all followers, and close the log, even if cancelled. Idempotent.
 
         Appends that are waiting for space in a full log raise ``LogFullError``.
         """

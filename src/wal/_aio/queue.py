@@ -159,7 +159,7 @@ class Queue(Openable, Generic[V]):
         Call ``handler`` with each job until the queue is closed. Jobs in progress are finished first.
 
         Cancelling this call cancels the handlers. Their jobs are redelivered without losing an attempt. See
-        ``wal.Queue.run`` for retries, standing by for another process, and the errors.
+        ``wal.Queue.run`` for retries, waiting for another process, and the errors.
 
         Args:
             handler: Processes one job: an async function, or a plain one that does not block.

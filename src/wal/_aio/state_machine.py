@@ -35,7 +35,7 @@ class StateMachine(Openable, Generic[S, E]):
     You can also open it with ``await``, and close it yourself. The arguments are those of ``wal.StateMachine``.
 
     Transactions and updates run in the event loop, in the order of the calls, so the state does not change between two
-    awaits. Replay runs in a thread, on a state of its own.
+    awaits. Replay runs in a thread, on its own copy of the state.
 
     With ``background_snapshots=False``, transactions wait while that thread replays the log to verify a snapshot, but
     not while it saves the snapshot. The default is ``True``, unless you have a codec of your own: a ``codec`` or a
@@ -91,11 +91,12 @@ class StateMachine(Openable, Generic[S, E]):
         """
         The state after the last update, without any I/O. This is the live object: do not mutate it.
 
-        It may include updates that are still being synced. To reveal only what is durable, read it in ``transact``.
-        It includes all earlier calls, so it blocks while a rollback is under way, or while calls wait for a replay.
+        It may include updates that are still being synced. To reveal only what is durable, read it in ``transact``. The
+        state reflects all earlier calls, so reading it blocks during a rollback, and while those calls wait for a
+        replay.
 
         Raises:
-            WALFailedError, FencedError: The log has stopped, so the state may have events that the log has not.
+            WALFailedError, FencedError: The log has stopped, so the state may include events that were not saved.
             WALFailedError: A rollback could not read the log. The next transaction or update tries again.
         """
         state: S = self._get().state()
@@ -107,10 +108,11 @@ class StateMachine(Openable, Generic[S, E]):
         """
         Call ``function(tx, *args, **kwargs)`` as a transaction. Awaiting the result returns that of the function.
 
-        It is an ordinary function, and runs in the event loop. Transactions run in call order, whenever they are
-        awaited. One may run after this call has returned, so leave its arguments unchanged until you have awaited it.
-        Cancelling a task ends its wait, not its transaction. See ``wal.StateMachine.transact`` for the rules and the
-        errors. Misuse raises at the call, and all other errors are raised by ``await``.
+        ``function`` is an ordinary function, and runs in the event loop. Transactions run in the order of the calls,
+        regardless of when they are awaited. The function may run after this call has returned, so leave its arguments
+        unchanged until you have awaited the result. Cancelling a task ends its wait, not its transaction. See
+        ``wal.StateMachine.transact`` for the rules and the errors. The call itself raises only for misuse, such as
+        passing a coroutine function. All other errors are raised by ``await``.
         """
         check_function(function)
         driver = self._get()
@@ -120,8 +122,8 @@ class StateMachine(Openable, Generic[S, E]):
         """
         Apply and log one event. Awaiting the result returns its index once it is durable.
 
-        Events are applied in call order, whenever they are awaited. Cancelling a task ends its wait, not its update.
-        See ``wal.StateMachine.update`` for the errors, which are raised by ``await``.
+        Events are applied in the order of the calls, regardless of when they are awaited. Cancelling a task ends its
+        wait, not its update. See ``wal.StateMachine.update`` for the errors, which are raised by ``await``.
         """
         return _result(self._get().update(event))
 
@@ -135,7 +137,8 @@ class StateMachine(Openable, Generic[S, E]):
         """
         Yield durable ``(index, event)`` pairs in order, for ``async for``. See ``wal.StateMachine.events``.
 
-        Threads read and decode them. Without ``background_snapshots``, transactions wait while a page is decoded.
+        Worker threads read and decode the events in pages. With ``background_snapshots=False``, transactions wait while
+        a page is decoded.
         """
         driver = self._get()
         pages = read_history(driver.core.events, start, stop, last)
@@ -146,12 +149,12 @@ class StateMachine(Openable, Generic[S, E]):
                     return
 
     async def verify(self, *, rebuild: bool = False) -> None:
-        """Raise unless a restart would give this state, which a thread computes. See ``wal.StateMachine.verify``."""
+        """Check, in a thread, that a restart would give the current state. See ``wal.StateMachine.verify``."""
         if warning := await self._get().verify(flag("rebuild", rebuild, default=False)):
             warn_caller(warning)
 
     async def snapshot(self) -> None:
-        """Save a snapshot now, unless this version has one of the same state. See ``wal.StateMachine.snapshot``."""
+        """Save a snapshot now, unless this version has an up-to-date one. See ``wal.StateMachine.snapshot``."""
         await self._get().snapshot()
 
     async def close(self) -> None:

@@ -26,8 +26,8 @@ class FileSystem(Protocol):
     """
     The file operations that a log performs. Pass an implementation as ``fs=`` to inject faults or simulate crashes.
 
-    Methods raise ``OSError`` like their counterparts in ``os``. Locks are advisory, belong to a descriptor, and never
-    block.
+    Methods raise ``OSError`` with an errno, like their counterparts in ``os``. Locks are advisory, belong to a
+    descriptor, and never block.
 
     Written data is durable after ``fdatasync`` or ``fsync`` of the file. A new, renamed, or removed name is durable
     after ``fsync`` of its directory.

@@ -60,10 +60,11 @@ class Queue(Uncopyable, Closing, Generic[V]):
             with queue.take(timeout_s=5) as job:
                 send(job)
 
-    Any number of threads and processes can put jobs. The first process that calls ``take`` or ``run`` is the only one
-    that can take them, with any number of threads, until it closes the queue or exits.
+    Any number of threads and processes can put jobs. Only one process can take jobs, with any number of threads: the
+    first one that calls ``take`` or ``run``, until it closes the queue or exits.
 
-    At a URL, one process both puts and takes. Opening the queue takes it over; the previous owner gets ``FencedError``.
+    In a remote queue, a single process both puts and takes jobs. Opening the queue takes it over, and the previous
+    owner gets ``FencedError``.
 
     Args:
         path: A directory, a URL, or a store from ``wal.stores``. The queue is created if it does not exist.
@@ -120,7 +121,8 @@ class Queue(Uncopyable, Closing, Generic[V]):
             Their indexes, which identify them in ``failed``, ``wal jobs`` and log messages.
 
         Raises:
-            EntryTooLargeError: A job exceeds the limit of just under 8 MB, or the jobs exceed that of a save.
+            EntryTooLargeError: A job exceeds the limit of just under 8 MB, or all jobs together exceed the limit for
+                one save.
             LogFullError: The disk is almost full. Nothing was added, and existing jobs can still be finished.
             FencedError: Another process has taken over the remote queue.
             WALFailedError: A write, a sync or ``run`` has failed. Close and reopen the queue.
@@ -160,7 +162,7 @@ class Queue(Uncopyable, Closing, Generic[V]):
         Take the next job, and acknowledge it when the ``with`` block ends normally.
 
         If the block raises or the process dies, the job is redelivered and the attempt is counted.
-        ``KeyboardInterrupt`` and ``SystemExit`` redeliver it without counting.
+        ``KeyboardInterrupt`` and ``SystemExit`` redeliver the job without counting an attempt.
 
         Args:
             timeout_s: How long to wait for a job. ``None`` waits forever.
@@ -197,8 +199,8 @@ class Queue(Uncopyable, Closing, Generic[V]):
         closes the queue immediately, and the jobs in progress are redelivered.
 
         An exception from ``handler`` is logged as a warning, and the job is retried. While another process takes the
-        jobs, this call stands by to take over. If it fails, it logs an error, and ``put`` raises ``WALFailedError``
-        from then on.
+        jobs, this call waits to take over. If ``run`` itself fails, it logs an error, and ``put`` raises
+        ``WALFailedError`` from then on.
 
         Args:
             handler: Processes one job. The threads call it concurrently.
@@ -264,7 +266,7 @@ class Queue(Uncopyable, Closing, Generic[V]):
         are then redelivered without losing an attempt.
 
         In a signal handler or inside a job, this returns immediately, and the queue closes after the last job. To wait
-        for that, call it again later or leave the ``with`` block.
+        until it is closed, call ``close`` again later or leave the ``with`` block.
         """
         self._session.close()
 

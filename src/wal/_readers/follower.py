@@ -107,9 +107,9 @@ class Follower(BaseFollower, Generic[EntryT]):
     It yields every record of every complete save exactly once, in the order of writing, across rotations, purges, and
     restarts of the writer. To mirror the log, let each entry replace all earlier ones from its index on, and drop the
     entries outside the bounds of a ``TRUNCATE`` record. ``truncate_after(i)`` usually arrives as entry i, saved again.
-    Whatever drops entries after the follower was created arrives in one of these two ways, even if they precede the
-    index at which it started. ``release`` only frees space, so it usually yields no record. If a storage also frees
-    outdated hard states, you see the snapshot's marker again and, in a directory, a ``TRUNCATE``.
+    Once the follower exists, every replacement or truncation reaches it in one of these two ways, even if the dropped
+    entries precede the index at which it started. ``release`` only frees space, so it usually yields no record. If a
+    storage also frees outdated hard states, you see the snapshot's marker again and, in a directory, a ``TRUNCATE``.
 
     **A record may arrive just before the writer has synced it.** It survives a crash of the writer's process, but a
     power failure can still remove it, and the next writer then reuses its index.

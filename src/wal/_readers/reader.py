@@ -28,9 +28,9 @@ class WALReader(Generic[EntryT, StateT]):
     """
     Reads a log without locking or changing it, even while it is being written.
 
-    ``read_all`` and ``entries`` return the current contents. Iterating, which can be repeated, yields the history
-    instead: a ``LogRecord`` for each record in the order of writing. There, an entry replaces all earlier ones from its
-    index on, and a ``TRUNCATE`` record drops those outside its bounds.
+    ``read_all`` and ``entries`` return the current contents. Iterating over the reader yields the history instead: a
+    ``LogRecord`` for each record in the order of writing. You can iterate more than once. In the history, an entry
+    replaces all earlier ones from its index on, and a ``TRUNCATE`` record drops those outside its bounds.
 
     Args:
         path: The directory of the log.
@@ -142,8 +142,8 @@ def valid_snapshots(
     """
     Return the markers of the snapshots at which the log can be opened, in the order in which they were saved.
 
-    They cover only committed entries, and the log has all entries after them. The exception is the newest snapshot,
-    which stays valid if ``truncate_before`` or ``reset`` drops entries after it.
+    Each of these snapshots covers only committed entries, and the log contains all entries after it. The exception is
+    the newest snapshot, which stays valid if ``truncate_before`` or ``reset`` drops entries after it.
 
     Raises:
         CorruptionError: The log is damaged.

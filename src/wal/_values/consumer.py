@@ -203,7 +203,7 @@ class Consumer(Uncopyable, Closing, Generic[V]):
         Durably advance past the values that the last ``poll`` returned. Until then, a crash redelivers them.
 
         Raises:
-            FencedError: Another process has opened or removed this consumer in its store.
+            FencedError: Another process has opened or removed this remote consumer.
         """
         self._call(self._commit)
 
@@ -313,7 +313,8 @@ def consumer(
     """
     Open a named reader whose position is stored with the log.
 
-    One process at a time can use a name. In a directory, a second one is refused; in a store, it fences the first.
+    One process at a time can use a name. For a local log, a second process is refused. For a remote log, the second
+    process fences the first.
 
     Args:
         path: A directory, a URL or a store, as for ``wal.open``. The writer is not affected.
@@ -328,7 +329,8 @@ def consumer(
         WALNotFoundError: There is no log, and ``missing_ok`` is false.
         WALExistsError: The location holds a queue, a ``WAL`` or a storage.
         WALLockedError: The name is in use.
-        UnavailableError: The log lacks the value that this consumer committed last, so it is not the same log.
+        UnavailableError: The log lacks the value that this consumer committed last, so it must have been replaced by
+            another log.
         StoreUnavailableError, StoreRefusedError: The store is unreachable, or refused the request.
     """
     codec = check_codec(codec)
@@ -341,7 +343,8 @@ def remove_consumer(path: Location, name: str, *, fs: FileSystem = OPERATING_SYS
 
     Raises:
         FileNotFoundError: There is no such consumer.
-        WALLockedError: It is in use. In a store, it is removed anyway, and its next commit raises ``FencedError``.
+        WALLockedError: The consumer is in use. A remote consumer is removed anyway, and its next commit raises
+            ``FencedError``.
     """
     check_name(name)
     open_source(path, fs).remove_position(name)

@@ -62,9 +62,9 @@ class LogReader(Closing, Generic[V]):
     """
     A log opened with ``wal.open(path, "r")``. It takes no lock, changes nothing, and is thread-safe.
 
-    Indexes start at 1. Iteration yields ``(index, value)`` pairs, ``log[i]`` returns one value, and ``log[a:b]`` a
-    list of values. A negative index counts from the end. As with a list, ``log[-10:]`` and a slice that extends past
-    the end return what there is; but a slice that starts at 0 or at a trimmed index raises, as ``log[i]`` does.
+    Indexes start at 1. Iteration yields ``(index, value)`` pairs, ``log[i]`` returns one value, and ``log[a:b]`` a list
+    of values. A negative index counts from the end. As with a list, ``log[-10:]`` and a slice that extends past the end
+    return the values that exist. A slice that starts at 0 or at a trimmed index raises an error, as ``log[i]`` does.
 
     Attributes:
         path: The directory of the log, or its location in a store.

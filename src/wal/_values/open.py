@@ -58,8 +58,8 @@ def open(
     the log and call this again; other processes need not close it first.
 
     Args:
-        path: A directory, a URL, or a store from ``wal.stores``. A log in a store has one writer: mode ``"a"`` fences
-            the previous one.
+        path: A directory, a URL, or a store from ``wal.stores``. A remote log has one writer: mode ``"a"`` fences the
+            previous writer.
         mode: ``"a"`` to append and read, or ``"r"`` to read without taking a lock or changing anything.
         codec: Converts values to bytes and back. By default, values are ``bytes``. Use the same one in every process.
         keep: The retention policy. By default, values are kept until ``trim``. Use the same one in every writer, and
@@ -70,12 +70,13 @@ def open(
         fs: The file system, such as a ``wal.testing.SimulatedDisk``. Directories only.
 
     Raises:
-        WALExistsError: The location holds a queue, a ``WAL`` or a storage; or a state machine, and the mode is ``"a"``.
+        WALExistsError: The location holds a queue, a ``WAL`` or a storage. In mode ``"a"``, the log of a state machine
+            is refused too.
         WALNotFoundError: There is no log, and the mode is ``"r"``.
         CorruptionError: Segments are missing, or recovery found damage other than a torn write. Opening does not verify
             the whole log; reads detect any other damage.
         WALLockedError: A ``StateMachine`` has the log open, or another process does not release its lock.
-        FencedError: Another process opened the log in its store at the same time.
+        FencedError: Another process opened the remote log at the same time.
         StoreUnavailableError, StoreRefusedError: The store is unreachable, or refused the request.
     """
     if not isinstance(mode, str):

@@ -25,9 +25,10 @@ class Keep:
         bytes: The size limit, at least 1 MB. The oldest values are removed to stay below it, though one large save can
             exceed it. With ``consumed=True``, a full log raises ``LogFullError`` instead, and a save is limited to 75%
             of this size.
-        seconds: Remove values older than this, even if a consumer still needs them. Time that the system clock skips
-            does not count. Accepts a ``timedelta``. Appending and opening remove them, at the latest when they are
-            older by an eighth of this time and a second; in a store, by a minute.
+        seconds: Remove values older than this, even if a consumer still needs them. A forward jump of the system clock
+            does not age them. Accepts a ``timedelta``. Values are removed when a writer appends or opens the log. They
+            can outlast the limit by an eighth of it plus a second, or by a minute in a remote log. This cannot be
+            combined with ``consumed=True``.
         wait_s: How long ``append`` waits for consumers before it raises ``LogFullError``; ``None`` waits forever.
     """
 
