@@ -87,6 +87,32 @@ def test_the_program_with_three_classes_recovers_from_its_snapshot_and_the_later
     assert wal.Snapshotter(tmp_path / "shop").indexes() == [8, 6]
 
 
+def test_the_shop_of_the_readme_moves_to_a_machine_and_back_as_concepts_says(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    shop = {"__name__": __name__}
+    for path, number in (ROOT / "README.md", 1), (ROOT / "docs" / "concepts.md", 0):
+        code = re.findall(r"```python\n(.*?)```", path.read_text("utf-8"), re.DOTALL)[number]
+        exec(compile(code, path, "exec", dont_inherit=True), shop)
+
+    def apply(sold, sale):
+        sold[sale.item] = sold.get(sale.item, 0) + 1
+
+    def recover():
+        storage, recovered = wal.open_storage("shop", registry=shop["registry"])
+        storage.close()
+        sold = shop["load_sold"](recovered)
+        for sale in recovered.entries:
+            apply(sold, sale)
+        return sold
+
+    assert recover() == {"tea": 2, "cake": 1}
+    with wal.StateMachine("shop", apply, {}, registry=shop["registry"]) as machine:
+        machine.update(shop["Sale"]("cake"))
+        machine.snapshot()
+        machine.update(shop["Sale"]("tea"))
+    assert recover() == {"tea": 3, "cake": 2}
+
+
 @pytest.mark.slow
 def test_the_readme_passes_strict_type_checking(tmp_path):
     pytest.importorskip("mypy")

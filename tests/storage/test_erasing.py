@@ -124,7 +124,7 @@ def test_asyncio_still_calls_a_reset_that_knows_nothing_of_erasing(path):
 
 
 def test_three_rounds_of_snapshots_remove_what_the_state_has_dropped(path):
-    """The steps of "Erasing data" in docs/limits.md."""
+    """The steps of docs/erasing.md."""
     storage, _ = wal.open_storage(path)
     with storage:
         storage.save(None, [Entry(NEXT, SECRET)])
