@@ -44,6 +44,21 @@ that lock, so it is released meanwhile. Postponing ``close`` would not do: the h
 """
 
 
+def without_client_locks(wait: Callable[..., None], *arguments: Any) -> None:
+    """Make a call that waits for other threads. Release the ``client_locks`` of this thread meanwhile."""
+    released = []
+    try:
+        for lock in client_locks:
+            with suppress(RuntimeError):  # this thread does not hold it, or no longer does
+                while True:
+                    lock.release()
+                    released.append(lock)
+        wait(*arguments)
+    finally:
+        for lock in released:
+            lock.acquire()
+
+
 def _signal_handlers() -> set[CodeType]:
     """Return the code of all signal handlers that are installed now. This takes about 0.1 ms."""
     handlers: Iterable[Any] = filter(callable, map(signal.getsignal, range(1, signal.NSIG)))
@@ -147,20 +162,11 @@ class Calls:
         if get_ident() in self._in_call:
             self._in_call[get_ident()] = close
         elif forks.current_process() == self._process and not (sys.is_finalizing() and self._is_busy()):
-            self._close_without_client_locks(close)
+            without_client_locks(self.call, close)
 
-    def _close_without_client_locks(self, close: Callable[[], None]) -> None:
-        released = []
-        try:
-            for lock in client_locks:
-                with suppress(RuntimeError):  # this thread does not hold it, or no longer does
-                    while True:
-                        lock.release()
-                        released.append(lock)
-            self.call(close)
-        finally:
-            for lock in released:
-                lock.acquire()
+    def is_in_call(self) -> bool:
+        """Return whether this thread is in the middle of a call."""
+        return get_ident() in self._in_call
 
     def _is_busy(self) -> bool:
         """Return whether another thread may hold something that ``close`` needs."""
