@@ -23,7 +23,7 @@ LAYERS = [
     "_core.engine",
     "_core",
     "_deprecation",
-    "_readers",
+    "_batching _readers",
     "_remote",
     "_storage",
     "_values",

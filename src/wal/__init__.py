@@ -15,6 +15,7 @@ The record API, for databases and Raft nodes:
     JSONRecord, RecordRegistry       serialize and register your classes
     stored_as                        rename and reshape them later
     open_storage, Storage            a log with managed snapshots
+    Batcher                          save the entries of many threads together
 
 The value API, which assigns indexes and allows several writing processes:
 
@@ -84,6 +85,7 @@ __all__ = [
     "JSON",
     "NEXT",
     "WAL",
+    "Batcher",
     "Codec",
     "Commit",
     "CommitState",
@@ -184,6 +186,7 @@ if TYPE_CHECKING:
     from . import testing as testing
     from ._backup.replicator import Replicator
     from ._backup.restore import restore
+    from ._batching.batcher import Batcher
     from ._codec.codec import Codec
     from ._codec.json import JSON
     from ._codec.stored_names import stored_as
@@ -218,6 +221,7 @@ else:
     _LAZY = {
         "_backup.replicator": ["Replicator"],
         "_backup.restore": ["restore"],
+        "_batching.batcher": ["Batcher"],
         "_codec.codec": ["Codec"],
         "_codec.json": ["JSON"],
         "_codec.stored_names": ["stored_as"],

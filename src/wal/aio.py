@@ -13,7 +13,7 @@ The asyncio API. It has the same names as ``wal``, and blocking calls are awaite
 Concurrent saves are group-committed by one thread per log. Cancelling a task ends its wait, not its save. Tasks that
 wait for new data need no thread. An object belongs to the event loop and the process that opened it.
 
-``AsyncWAL``, ``read_wal``, ``open_storage`` and ``follow`` are the counterparts of the record API, ``wal.WAL``.
+``AsyncWAL``, ``read_wal``, ``open_storage``, ``Batcher`` and ``follow`` are the counterparts of the record API.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING
 
 from ._aio.async_reader import LogReader
 from ._aio.awaitable import Opening
+from ._aio.batcher import Batcher
 from ._aio.consumer import Consumer, consumer
 from ._aio.follower import AsyncFollower
 from ._aio.log import Log, open
@@ -39,6 +40,7 @@ __all__ = [
     "AsyncSnapshotFile",
     "AsyncStorage",
     "AsyncWAL",
+    "Batcher",
     "Consumer",
     "Log",
     "LogReader",

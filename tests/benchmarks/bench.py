@@ -23,7 +23,7 @@ from pathlib import Path
 from statistics import median
 
 ROOT = Path(__file__).resolve().parents[2]
-sys.path[:0] = str(ROOT / "tests"), str(ROOT / "examples")
+sys.path.insert(0, str(ROOT / "tests"))
 
 from benchmarks import ours, peers, report  # noqa: E402
 from benchmarks.rows import HEADLINES, TABLES  # noqa: E402

@@ -5,12 +5,10 @@ from __future__ import annotations
 import asyncio
 import json
 import tracemalloc
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
 from itertools import count, repeat
-
-import batching
 
 import wal
 from benchmarks.peers import Disk
@@ -181,24 +179,22 @@ class PackedWAL(WAL):
 
 
 class BatchedWAL:
-    """A packed ``wal.WAL`` behind ``examples/batching.py``."""
+    """A packed ``wal.WAL`` behind ``wal.Batcher`` or ``wal.aio.Batcher``."""
 
     def __init__(self, path):
-        self._log = wal.WAL.create(path, registry=registry(Put), packed=True)
+        self._path = path
 
     def save_in_threads(self, threads):
-        with self._log, closing(batching.Batcher(self._log)) as batcher:
+        with wal.WAL.create(self._path, registry=registry(Put), packed=True) as log, wal.Batcher(log) as batcher:
             return steady_rate_of_threads(partial(batcher.save, put(wal.NEXT)), threads, 12_800)
 
     def save_in_tasks(self, tasks):
         async def measure():
-            batcher = batching.AsyncBatcher(self._log)
-            rate = await steady_rate_of_tasks(partial(batcher.save, put(wal.NEXT)), tasks, 25_600)
-            await batcher.close()
-            return rate
+            opening = wal.aio.AsyncWAL.create(self._path, registry=registry(Put), packed=True)
+            async with opening as log, wal.aio.Batcher(log) as batcher:
+                return await steady_rate_of_tasks(partial(batcher.save, put(wal.NEXT)), tasks, 25_600)
 
-        with self._log:
-            return asyncio.run(measure())
+        return asyncio.run(measure())
 
 
 class Log(Subject):

@@ -44,7 +44,7 @@ def test_grouped_sqlite_has_committed_every_save_that_it_counts(memory, monkeypa
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("method", "saves"), [("save_in_threads", 12_800), ("save_in_tasks", 8 + 25_600)])
-def test_the_batching_example_has_saved_every_entry_that_it_counts(memory, monkeypatch, method, saves):
+def test_the_batcher_has_saved_every_entry_that_it_counts(memory, monkeypatch, method, saves):
     monkeypatch.setitem(timing.SAVES, 1, (0, 0))
     getattr(ours.BatchedWAL(memory / "log"), method)(8)
 

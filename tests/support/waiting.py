@@ -9,11 +9,11 @@ from collections.abc import Callable
 from support.logs import HANG
 
 
-def wait_until(condition: Callable[..., object], *arguments: object) -> None:
+def wait_until(condition: Callable[..., object], *arguments: object, pause_s: float = 0.01) -> None:
     deadline = time.monotonic() + HANG
     while not condition(*arguments):
         assert time.monotonic() < deadline, "it does not happen"
-        time.sleep(0.01)
+        time.sleep(pause_s)
 
 
 async def until(condition: Callable[[], object]) -> None:

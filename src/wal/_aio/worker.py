@@ -99,7 +99,7 @@ class Worker(Uncopyable):
 
     def __init__(self, path: Location) -> None:
         self._name = path if isinstance(path, (str, os.PathLike)) else getattr(path, "name", "the log")
-        self._loop = asyncio.get_running_loop()
+        self.loop = asyncio.get_running_loop()
         self._release: Callable[[], object] = lambda: None
         self._closing: Job[object] | None = None
         self._beside: list[WorkerThread] = []
@@ -163,12 +163,18 @@ class Worker(Uncopyable):
             raise WALClosedError(f"{self._name} is closed")
         if os.getpid() != self._process:  # the thread does not exist here, so the call would never finish
             raise WALClosedError(f"{self._name} was opened by the parent of this process. Open it in the child")
-        check_loop(self._loop, self._name)
+        check_loop(self.loop, self._name)
+
+    def check_thread(self) -> None:
+        """Like ``check``, but also raise if the exit of the program has stopped the thread."""
+        self.check()
+        if self._thread not in WorkerThread._running:
+            raise WALClosedError(f"{self._name} cannot be used any more, because the program is exiting")
 
     @property
     def is_alive(self) -> bool:
         """Whether this is open, and tasks of its event loop can still run. In a forked child, they cannot."""
-        return not self.is_closed and self._process == os.getpid() and not self._loop.is_closed()
+        return not self.is_closed and self._process == os.getpid() and not self.loop.is_closed()
 
     async def close(self) -> None:
         """

@@ -1,0 +1,221 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+``wal.aio.Batcher``: saves the entries of many tasks in few calls of their log.
+
+A batch is encoded and submitted in the event loop, and written by the log's worker. The batcher has no thread, and no
+task, which a shutdown could cancel. One callback, ``_advance``, does all its work.
+
+A signal handler can raise anywhere in a callback, and the event loop may continue afterwards. So ``_advance`` is safe
+to repeat after any interruption, and a timer repeats it for as long as anything waits.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from asyncio import get_running_loop
+from collections.abc import Coroutine
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Generic
+
+from .._batching.entries import check_entry, submit_in_parts
+from .._batching.errors import closed_error, nested_call_error
+from .._calls import find_interrupt
+from .._core.records import EntryT
+from .._disk.forks import current_process
+from .._errors import WALClosedError
+from .awaitable import Closable
+from .grouping import fail
+from .ordering import Write
+from .wal import AsyncWAL
+
+REPEAT_S = 0.1
+"""The interval of the timer."""
+
+
+@dataclass(slots=True)
+class _Batch:
+    """
+    The entries that are being saved.
+
+    Attributes:
+        entries: Each entry, by the future that its caller awaits.
+        is_posted: Whether the worker has the batch, and will set ``results``.
+        results: The index of each entry, or its error.
+    """
+
+    entries: dict[asyncio.Future[int], Any]
+    is_posted: bool = False
+    results: list[int | BaseException] | None = None
+
+
+class Batcher(Closable, Generic[EntryT]):
+    """
+    Saves the entries of many tasks in batches, which is faster than one ``AsyncWAL.save`` for each.
+
+    The entries that arrive during one save form the next. A batcher belongs to the event loop of its log, and closes
+    itself as an asynchronous context manager::
+
+        async with wal.aio.Batcher(log) as batcher:
+            index = await batcher.save(wal.Entry(wal.NEXT, b"one"))  # in any task
+
+    Args:
+        log: An ``AsyncWAL`` or an ``AsyncStorage``. You can still call it directly, but such calls have no order
+            relative to the entries that wait in the batcher.
+
+    Raises:
+        TypeError: This is another kind of log.
+    """
+
+    def __init__(self, log: AsyncWAL[EntryT, Any]) -> None:
+        if not isinstance(log, AsyncWAL):
+            raise TypeError(
+                f"wal.aio.Batcher needs an AsyncWAL or an AsyncStorage, not {log!r:.80}. For a blocking log, use"
+                " wal.Batcher"
+            )
+        self._log = log
+        self._commits = log.log._commits
+        self._worker = log._worker
+        self._loop = log._worker.loop
+        self._process = current_process()
+        self._is_closed = False
+        self._waiting: dict[asyncio.Future[int], Any] = {}
+        self._batch: _Batch | None = None
+        self._closers: list[asyncio.Future[None]] = []
+        self._timer: asyncio.TimerHandle | None = None
+
+    def save(self, entry: EntryT) -> Coroutine[Any, Any, int]:
+        """
+        Append one entry. Awaiting the result starts the save, and gives the entry's index once it is durable.
+
+        Args:
+            entry: Its index must be ``wal.NEXT``. It is encoded later, so leave it unchanged until the call returns.
+                If the task is cancelled, the entry may still be saved.
+
+        Raises:
+            IndexOrderError, EntryTooLargeError, RecordTypeError: The entry is invalid, and was not saved. The other
+                entries of its batch are not affected.
+            WALClosedError: The batcher or the log is closed, or this is a forked child.
+            WALFailedError, FencedError: The log has stopped. See ``WAL.save``.
+            RuntimeError: This is another event loop, or an observer of the log. Or a signal handler has raised an
+                exception while the batch was being submitted, and the entry may or may not be saved.
+        """
+        if self._commits.is_in_call():  # an observer that waited for the result would block the worker forever
+            raise nested_call_error(self._log.log)
+        return self._save(entry)
+
+    async def _save(self, entry: Any) -> int:
+        if self._is_closed:
+            raise closed_error(self._log.log)
+        if not self._is_in_own_loop():
+            self._worker.check()
+        check_entry(entry)
+        if not self._waiting and self._batch is None:
+            self._schedule()
+        reply: asyncio.Future[int] = asyncio.Future(loop=self._loop)
+        self._waiting[reply] = entry
+        return await reply
+
+    async def close(self) -> None:
+        """
+        Complete the saves that wait, and refuse later ones. The log stays open. Idempotent.
+
+        If this is cancelled, the saves are completed anyway.
+        """
+        if self._is_in_own_loop():
+            self._is_closed = True
+            closed = self._loop.create_future()
+            self._closers.append(closed)
+            self._schedule()
+            await closed
+        elif self._worker.is_alive:
+            self._worker.check()  # raises, since this is another event loop
+        else:  # the log or its loop is closed, or this is a forked child
+            self._is_closed = True
+
+    def _is_in_own_loop(self) -> bool:
+        try:
+            return get_running_loop() is self._loop
+        except RuntimeError:  # as in a forked child
+            return False
+
+    def _schedule(self) -> None:
+        """Advance after the tasks that are ready have added their entries, and again when the timer expires."""
+        previous, self._timer = self._timer, self._loop.call_later(REPEAT_S, self._schedule)
+        if previous is not None:
+            previous.cancel()
+        self._loop.call_soon(self._advance)
+
+    def _advance(self) -> None:
+        """Take the next step, if there is one: answer a batch, start a batch, or become idle."""
+        if (batch := self._batch) is not None:
+            if batch.results is None and batch.is_posted:
+                if current_process() == self._process:
+                    return
+                # A forked child is running the event loop of its parent, and has no worker.
+                batch.results = [closed_error(self._log.log)] * len(batch.entries)
+            _answer(batch)
+            self._batch = None
+            self._schedule()
+        elif self._waiting:
+            batch = _Batch(self._waiting)
+            self._batch, self._waiting = batch, {}
+            self._submit(batch)
+        else:
+            for closed in self._closers:
+                if not closed.done():
+                    closed.set_result(None)
+            self._closers.clear()
+            if self._timer is not None:
+                self._timer.cancel()
+
+    def _submit(self, batch: _Batch) -> None:
+        try:
+            self._worker.check_thread()
+        except WALClosedError as error:
+            batch.results = [error] * len(batch.entries)
+            self._schedule()
+            return
+        parts = submit_in_parts(self._log._writes.save, [*batch.entries.values()], _is_rejection)
+        self._log._saves.flush()  # the worker must get all calls in the order in which they were submitted
+        self._worker.post(partial(self._complete, batch, parts))
+        batch.is_posted = True
+
+    def _complete(self, batch: _Batch, parts: list[tuple[int, Write | BaseException]]) -> None:
+        """Wait for the parts of a batch, in the worker."""
+        results: list[int | BaseException] = []
+        for count, part in parts:
+            outcome = part if isinstance(part, BaseException) else self._outcome(part)
+            results += [outcome] * count if isinstance(outcome, BaseException) else outcome
+        batch.results = results
+        with suppress(RuntimeError):  # the loop is closed, and its tasks are gone
+            self._loop.call_soon_threadsafe(self._advance)
+
+    def _outcome(self, write: Write) -> Any:
+        try:
+            return self._log._writes.complete([write])[0]
+        except BaseException as error:
+            return error
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} of {self._log!r}>"
+
+
+def _is_rejection(error: BaseException) -> bool:
+    """Return ``False`` for what a signal handler has raised: it may have interrupted a save that was already queued."""
+    return isinstance(error, Exception) and find_interrupt(error) is None
+
+
+def _answer(batch: _Batch) -> None:
+    results = batch.results
+    if results is None:
+        reason = "a signal handler has interrupted the batch of this entry, which may or may not be saved"
+        results = [RuntimeError(reason)] * len(batch.entries)
+    for reply, result in zip(batch.entries, results, strict=True):
+        if reply.done():
+            continue  # its task was cancelled, or this is a repetition
+        if isinstance(result, BaseException):
+            fail(reply, result)
+        else:
+            reply.set_result(result)

@@ -1,0 +1,109 @@
+# SPDX-License-Identifier: Apache-2.0
+"""``Batcher``: saves the entries of many threads in few calls of their log."""
+
+from __future__ import annotations
+
+import sys
+from threading import get_ident
+from typing import Any, Generic
+
+from .._core.records import EntryT
+from .._core.wal import WAL
+from .._disk.ownership import Closing, Uncopyable
+from .._logger import logger
+from .entries import check_entry
+from .errors import closed_error, nested_call_error
+from .writer import Writer
+
+
+class Batcher(Uncopyable, Closing, Generic[EntryT]):
+    """
+    Saves the entries of many threads in batches, which is faster than one ``WAL.save`` for each.
+
+    The entries that arrive during one save form the next. The batcher's own thread encodes them, so do not hold a lock
+    that your ``marshal`` or an observer needs while you save. A batcher closes itself as a context manager.
+
+    >>> with WAL.create("batched") as log, Batcher(log) as batcher:
+    ...     batcher.save(Entry(NEXT, b"one"))  # in any thread
+    1
+
+    Args:
+        log: A ``WAL``, or a storage from ``open_storage``. You can still call it directly, but such calls have no order
+            relative to the entries that wait in the batcher.
+
+    Raises:
+        TypeError: This is another kind of log.
+    """
+
+    def __init__(self, log: WAL[EntryT, Any]) -> None:
+        if not isinstance(log, WAL):
+            raise TypeError(
+                f"wal.Batcher needs a WAL or a storage, not {log!r:.80}. For a log of wal.aio, use wal.aio.Batcher"
+            )
+        self._log = log
+        self._writer = Writer()
+        if not sys.is_finalizing():  # up to Python 3.11, starting a thread would wait forever
+            self._writer.thread.start()
+
+    def save(self, entry: EntryT) -> int:
+        """
+        Append one entry, and return its index once it is durable.
+
+        Args:
+            entry: Its index must be ``wal.NEXT``. It is encoded later, so leave it unchanged until the call returns.
+
+        Raises:
+            IndexOrderError, EntryTooLargeError, RecordTypeError: The entry is invalid, and was not saved. The other
+                entries of its batch are not affected.
+            WALClosedError: The batcher or the log is closed, or this is a forked child.
+            WALFailedError, FencedError: The log has stopped. See ``WAL.save``.
+            RuntimeError: An observer or a signal handler has made this call in the middle of a call of the log.
+            KeyboardInterrupt: The call was interrupted. The entry may still be saved, so do not change it.
+        """
+        writer = self._writer
+        if writer.is_stopping or writer.is_gone:
+            raise closed_error(self._log)
+        if self._blocks_writer():
+            raise nested_call_error(self._log)
+        check_entry(entry)
+        result = writer.save(self._log, entry)
+        if writer.log_records:
+            self._emit_log_records()
+        if not isinstance(result, BaseException):
+            return result
+        try:
+            raise result
+        finally:
+            del result  # or the error would refer to itself, and keep a dropped batcher alive
+
+    def close(self) -> None:
+        """
+        Complete the saves that wait, refuse later ones, and end the thread. The log stays open. Idempotent.
+
+        This is safe in a signal handler, an observer or a ``__del__``. In the middle of a call of the log, it returns
+        immediately, and the saves are completed when that call is done.
+        """
+        self._writer.stop()
+        if not self._writer.is_in_other_process and not self._blocks_writer():
+            self._writer.join()
+            self._emit_log_records()
+
+    def _blocks_writer(self) -> bool:
+        """Return whether the writer may be unable to continue until the current call returns."""
+        return self._log._commits.is_in_call() or get_ident() == self._writer.thread.ident
+
+    def _emit_log_records(self) -> None:
+        while True:
+            try:
+                record = self._writer.log_records.pop(0)
+            except IndexError:
+                return
+            # As a call of the log, so that a handler cannot save: on a slow disk, each save would log another record.
+            self._log._commits.call(logger.handle, record)
+
+    def __del__(self) -> None:
+        if hasattr(self, "_writer"):
+            self._writer.stop()
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} of {self._log!r}>"

@@ -1,0 +1,163 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+The thread of a ``Batcher``, and how its callers wait for it.
+
+1. Callers and the thread share no lock. A signal handler or a ``__del__`` can raise, save or close at any point of a
+   call, and would leak such a lock or wait for it.
+2. The thread wakes one caller of a batch, which wakes the next, and so on. Woken all at once, they would compete for
+   the GIL.
+3. Every wait has a timeout, after which the caller looks for its result. So an interrupted caller, which wakes nobody,
+   only delays the others.
+4. The thread runs no logging handler, because a handler that saves holds its lock while it waits for the thread.
+   Callers pass on what the library has logged.
+5. While it is idle, the thread refers to no log, entry or error. Each may lead back to the batcher, which would then
+   never be collected.
+6. It is a daemon thread, so it neither delays the exit of the program nor ends with the main thread.
+"""
+
+from __future__ import annotations
+
+import logging
+import sys
+import threading
+from collections import deque
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from .._calls import without_client_locks
+from .._core.engine.commit import PendingSave
+from .._core.wal import WAL
+from .._disk.forks import current_process
+from .._disk.threads import SimpleQueue
+from .._logger import held
+from .entries import submit_in_parts
+from .errors import closed_error
+
+MAX_SLEEP_S = 0.1
+"""The timeout of rule 3."""
+
+MAX_JOIN_S = 1.0
+"""A thread needs locks of ``threading`` to end, which the code that a signal handler has interrupted may hold."""
+
+
+class Request:
+    """One call of ``save``. Its caller sleeps until ``waker`` is released."""
+
+    __slots__ = ("entry", "log", "result", "waker")
+
+    def __init__(self, log: WAL[Any, Any], entry: Any) -> None:
+        self.log = log
+        self.entry = entry
+        self.result: int | BaseException | None = None
+        self.waker = threading.Lock()
+        self.waker.acquire()
+
+
+class Writer:
+    """
+    Saves all entries that wait as one batch, again and again, until ``stop``.
+
+    Attributes:
+        thread: The thread, which the owner starts.
+        is_stopping: Whether ``stop`` was called.
+        log_records: What the library has logged in the thread (see rule 4).
+    """
+
+    def __init__(self) -> None:
+        self.thread = threading.Thread(target=self._run, name="wal-batcher", daemon=True)
+        self.is_stopping = False
+        self.log_records: list[logging.LogRecord] = []
+        self._process = current_process()
+        self._requests: SimpleQueue[Request | None] = SimpleQueue()
+        self._to_wake: deque[threading.Lock] = deque()
+        self._has_ended = False
+        self._end_waker = threading.Lock()
+        self._end_waker.acquire()
+
+    @property
+    def is_in_other_process(self) -> bool:
+        """Whether this is a forked child."""
+        return current_process() != self._process
+
+    @property
+    def is_gone(self) -> bool:
+        """Whether the thread will never run again: it has ended, this is a forked child, or the interpreter exits."""
+        return self._has_ended or self.is_in_other_process or sys.is_finalizing()
+
+    # ------------------------------------------------------------------------------------ in the callers' threads
+
+    def save(self, log: WAL[Any, Any], entry: Any) -> int | BaseException:
+        """Have an entry saved, and return its index or its error."""
+        request = Request(log, entry)
+        self._requests.put(request)
+        try:
+            if not request.waker.acquire(True, MAX_SLEEP_S):
+                without_client_locks(self._sleep_until, lambda: request.result is not None, request.waker)
+        finally:
+            self._wake_next()
+        if request.result is None:  # ``stop`` has overtaken this call, or a signal handler has forked
+            return closed_error(log)
+        return request.result
+
+    def stop(self) -> None:
+        """Let the thread end after the entries that wait now."""
+        self.is_stopping = True
+        if not self.is_gone:
+            self._requests.put(None)
+
+    def join(self) -> None:
+        """Wait until the thread has ended. ``Thread.join`` alone may return early after an earlier Ctrl-C in it."""
+        without_client_locks(self._sleep_until, lambda: self._has_ended, self._end_waker)
+        if self._has_ended and not sys.is_finalizing():
+            self.thread.join(MAX_JOIN_S)
+
+    def _sleep_until(self, is_done: Callable[[], bool], waker: threading.Lock) -> None:
+        while not is_done() and not self.is_gone:
+            waker.acquire(True, MAX_SLEEP_S)
+
+    def _wake_next(self) -> None:
+        try:
+            waker = self._to_wake.popleft()
+        except IndexError:
+            return
+        waker.release()
+
+    # ---------------------------------------------------------------------------------------------- in the thread
+
+    def _run(self) -> None:
+        held.records = self.log_records
+        try:
+            while self._save_next_batch():
+                pass
+        finally:
+            self._has_ended = True
+            self._end_waker.release()
+
+    def _save_next_batch(self) -> bool:
+        """Wait for requests, and answer them. Return whether to continue."""
+        items = [self._requests.get()]
+        items += [self._requests.get() for _ in range(self._requests.qsize())]
+        batch = [item for item in items if item is not None]
+        if batch:
+            results = _save(batch[0].log, [request.entry for request in batch])
+            for request, result in zip(batch, results, strict=True):
+                request.result = result
+            self._to_wake.extend([request.waker for request in batch])
+            self._wake_next()
+        return len(batch) == len(items)
+
+
+def _save(log: WAL[Any, Any], entries: list[Any]) -> list[int | BaseException]:
+    """Return the index of each entry, or its error."""
+    results: list[int | BaseException] = []
+    for count, part in submit_in_parts(log.submit, entries, lambda _: True):  # no signal handler runs in this thread
+        results += [part] if isinstance(part, BaseException) else _complete(part, count)
+    return results
+
+
+def _complete(pending: PendingSave, count: int) -> Sequence[int | BaseException]:
+    try:
+        pending.wait()
+    except BaseException as error:
+        return [error] * count
+    return pending.indexes
