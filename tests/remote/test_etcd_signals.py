@@ -10,6 +10,7 @@ import pytest
 
 import wal
 from support.logs import HANG
+from wal._calls import client_locks
 from wal.stores import EtcdStore
 
 WRITERS = {
@@ -55,3 +56,11 @@ def test_close_completes_the_save_of_another_thread_before_it_returns(etcd, monk
                     assert store.series("log").read(1)  # the interrupted thread can still make requests
     finally:
         signal.signal(signal.SIGTERM, before)
+
+
+def test_the_installed_grpcio_still_has_its_reentrant_lock():
+    """Without it, ``close`` in a signal handler can deadlock. Find out which lock grpcio takes in each call now."""
+    pytest.importorskip("grpc")
+    from grpc._observability import _plugin_lock as lock
+
+    assert lock in client_locks

@@ -11,6 +11,7 @@ https://github.com/etcd-io/etcd/blob/main/api/etcdserverpb/rpc.proto
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import partial
@@ -29,10 +30,15 @@ grpc: Any = None
 with suppress(ModuleNotFoundError):
     import grpc  # type: ignore[no-redef]
 
+# grpcio takes this lock in every call, but it only guards an optional plugin for metrics. Sending requests through a
+# worker thread is no alternative: a signal handler that interrupts the program's own call would wait for that thread.
 with suppress(ImportError):  # the name is private, so another version may lack it
     from grpc._observability import _plugin_lock
 
-    client_locks.append(_plugin_lock)  # it only guards grpcio's optional plugin for metrics
+    if isinstance(
+        _plugin_lock, type(threading.RLock())
+    ):  # any other lock could be released while another thread has it
+        client_locks.append(_plugin_lock)
 
 MAX_REQUEST_BYTES = 3 << 19
 """etcd's default of ``--max-request-bytes``."""
