@@ -5,7 +5,7 @@ import pytest
 import wal
 from support.failing_store import FailingStore
 from wal._remote import log as remote_log
-from wal._values.remote import registry
+from wal._values.remote import versions
 
 
 class Undeletable(FailingStore):
@@ -22,7 +22,7 @@ class Undeletable(FailingStore):
 @pytest.fixture(params=[wal.StoreRefusedError, wal.StoreUnavailableError])
 def store(request, monkeypatch):
     monkeypatch.setattr(remote_log, "OLD_CLAIMS", 2)
-    monkeypatch.setattr(registry, "KEPT", 2)
+    monkeypatch.setattr(versions, "KEPT", 2)
     store = Undeletable()
     store.error = request.param
     return store
@@ -56,7 +56,7 @@ def test_a_consumer_keeps_committing_and_later_deletes_what_it_could_not(store):
             log.append(b"value")
             assert consumer.poll(timeout_s=0) == [(index, b"value")]
             consumer.commit()
-    assert store.count("consumers/shipper") <= 4
+    assert store.count("consumers/shipper") <= 5  # with its fence
 
 
 def test_consumers_come_and_go(store):

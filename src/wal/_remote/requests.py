@@ -15,7 +15,7 @@ from __future__ import annotations
 import math
 import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import partial
@@ -147,7 +147,7 @@ class RepeatedRequests:
         for first in range(0, len(numbers), SLICE):
             self._repeat(partial(self.series.delete, numbers[first : first + SLICE]))
 
-    def discard_before(self, number: int, listed: Sequence[int] = ()) -> None:
+    def discard_before(self, number: int, listed: Sequence[int] = (), spared: Container[int] = ()) -> None:
         """
         Try once to delete objects that do no harm if they stay: the role may have no permission to delete.
 
@@ -156,7 +156,7 @@ class RepeatedRequests:
         try:
             if number > 1:
                 oldest = islice(listed or self.series.numbers(), SLICE)
-                self.series.delete([old for old in oldest if old < number])
+                self.series.delete([old for old in oldest if old < number and old not in spared])
         except (StoreRefusedError, StoreUnavailableError) as error:
             extra = attributes("not_removed", error=error)
             logger.warning("cannot delete obsolete bookkeeping objects: %s", error, extra=extra)

@@ -13,7 +13,8 @@ from ..._remote.store import Store
 from ..._remote.values import StoredValues, ValueWriter
 from ..._storage.remote.snapshots import StoredSnapshots
 from ..bookmark import Start
-from .registry import Registry, RemotePosition
+from .position import RemotePosition
+from .registry import Registry
 
 IDLE_CHECK_S = 9.0
 """How often a writer that waits for values checks whether it was fenced."""
