@@ -146,8 +146,8 @@ def test_an_opener_that_needs_more_than_a_second_gets_a_longer_pause_and_warns(t
 @pytest.mark.usefixtures("earlier_owner")
 @pytest.mark.parametrize("head_start_s", HEAD_STARTS_S)
 def test_a_slow_listing_does_not_make_an_opener_miss_the_pause(take_over, head_start_s):
-    """Opening lists three times. The owner starts its pause within a second of the claim."""
-    assert take_over(0.03, 0.003, head_start_s, listing_s=2) < 3 * 2 + 1.5
+    """Opening lists five times. The owner starts its pause within a second of the claim."""
+    assert take_over(0.03, 0.003, head_start_s, listing_s=2) < 5 * 2 + 1.5
 
 
 @pytest.mark.parametrize(("records", "pause_s"), [(b"", 1), (b"0", 1), (b"7", 7), (b"86400", 30), (b"soon", 1)])

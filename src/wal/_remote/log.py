@@ -11,13 +11,13 @@ Each one says what the log has, and where (see ``values``). So its last object i
 Who opens the log creates a *fence* with the first free number. The previous owner finds the number of its next object
 taken, and stops with ``FencedError``. There is no lock, no lease, and no clock.
 
-That is safe because of these rules. Break one, and acknowledged saves get lost; ``tests/remote/model.py`` shows how.
+That is safe because of these rules. Break one, and acknowledged saves get lost; ``tests/simulator`` checks them.
 
 1.  An owner creates one object at a time, and the next one only after the store has answered.
 2.  A request is repeated with exactly the same bytes. If the object exists, compare it (see ``requests``).
 3.  Fences are never deleted, nor is the last object. Otherwise an owner that slept for a while could create the object
     it was about to create, and would not notice that it was replaced.
-4.  An opener owns the log only if there is no greater number than its fence's *after* that was created.
+4.  An opener owns the log only if its fence is the last object *after* it was created. ``floors`` says how to tell.
 5.  What is missing or damaged is no damage if somebody has taken over meanwhile, and deleted what was being read.
 6.  A fence repeats what the object directly before it says of the log, and not what an earlier one has said.
 7.  Objects are deleted only after an object was created that says that the log starts later.
@@ -112,7 +112,8 @@ def open_log(store: Store, new: LogObject, check: Callable[[LogObject], object])
         fence = _create_fence(objects, last, replace(new, fence=_this_process()), check)
         if fence:
             _check_conditional_writes(objects, fence)
-            if _is_last(objects, fence):
+            if _is_last_listed(objects, fence) and not (floors := objects.floors.above(fence.number)).reached:
+                objects.floors.discard(floors.leftovers)  # they cost every reader two listings
                 return LogOwner(store, objects, fence, claim)
 
 
@@ -179,7 +180,7 @@ def _check_conditional_writes(objects: LogObjects, fence: LogObject) -> None:
     """
     if not objects.requests.create(fence.number, replace(fence, owner="nobody").encode())[0]:
         return
-    if objects.requests.numbers(fence.number + 1) and _protects_first_object(objects):
+    if objects.continues_after(fence.number) and _protects_first_object(objects):
         return
     raise StoreRefusedError(
         f"{objects.name}: this store replaces existing objects, so a log would lose data. Use a store that supports"
@@ -196,9 +197,9 @@ def _protects_first_object(objects: LogObjects) -> bool:
     return existing is not None
 
 
-def _is_last(objects: LogObjects, fence: LogObject) -> bool:
+def _is_last_listed(objects: LogObjects, fence: LogObject) -> bool:
     """
-    Return whether there is nothing after a fence.
+    Return whether a listing shows nothing after a fence.
 
     Otherwise, the fence does not stop the previous owner: it has got the number of an object that was trimmed.
 

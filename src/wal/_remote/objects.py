@@ -21,6 +21,7 @@ from .._errors import (
     WALExistsError,
     WALNotFoundError,
 )
+from .floors import Floors
 from .requests import RepeatedRequests
 from .store import ProbedSeries, Store
 
@@ -104,6 +105,7 @@ class LogObjects:
         self.path = Path(store.name.partition("://")[2] or store.name, "log")
         self.requests = RepeatedRequests(store.series("log"), store.timeout_s)
         self.claims = RepeatedRequests(store.series("claims"), store.timeout_s)
+        self.floors = Floors(store, self.requests)
         self.listing_s = 0.0
         self._is_probed = isinstance(self.requests.series, ProbedSeries)
         self._anchor: LogObject | None = None  # a recent object that is not a fence, without its records
@@ -113,21 +115,35 @@ class LogObjects:
         """
         Return the numbers of all claims, and the last object, if there is a log.
 
+        That object is not older than the one that was the last when this was called. See ``floors``.
+
         Raises:
             CorruptionError: The object is damaged, or lost.
         """
+        floor = 0  # the log is known to have reached this number
+        recent_from = 0  # the highest floor of the first listing that had any
         while True:
             # Listing all fences of a long life would take long. So each claim says where to start.
             claims = self.claims.numbers()
-            last = self.read_claim(claims[-1]).data if claims else 0
-            numbers = self.numbers(last or 1)
-            if last and not numbers:
-                raise CorruptionError(self.path / str(last), 0, WENT_BACK)
-            if not numbers:
-                self.requests.check_vacant()
+            claimed = self.read_claim(claims[-1]).data if claims else 0
+            reached = max(claimed or 0, floor)
+            numbers = self.numbers(reached or 1)
             found = self.find(numbers[-1]) if numbers else None
-            if found or not numbers:  # otherwise it was trimmed just now
+            if found and not found.fence and 0 < recent_from <= found.number:  # detail 3 of ``floors``
                 return claims, found
+            if floors := self.floors.above(numbers[-1] if numbers else reached).reached:
+                floor, recent_from = floors[0], recent_from or floors[-1]
+            elif found:
+                return claims, found
+            elif not numbers:  # otherwise the object was trimmed just now
+                if reached:
+                    raise CorruptionError(self.path / str(reached), 0, WENT_BACK)
+                self.requests.check_vacant()
+                return claims, None
+
+    def continues_after(self, number: int) -> bool:
+        """Return whether the log has a later object than this one."""
+        return bool(self.requests.numbers(number + 1) or self.floors.above(number).reached)
 
     def numbers(self, start: int) -> list[int]:
         """List the objects from a number on."""
@@ -173,8 +189,8 @@ class LogObjects:
         """
         Find the last object by exponential search from the anchor. Return ``None`` if a listing is needed.
 
-        Objects are deleted in ascending order. If the anchor still exists after the search, nothing after it has been
-        trimmed, so the first absent number is the end. A fence cannot be the anchor, because it is never deleted.
+        The first absent number is the end, unless it was trimmed. Then there is a floor above the result. The anchor
+        is gone too, since objects are deleted in ascending order. A fence is never deleted, so it cannot be the anchor.
         """
         anchor = self._anchor
         if anchor is None or monotonic() >= self._relist_at:
@@ -186,7 +202,8 @@ class LogObjects:
             if self.requests.has(number + step):
                 number += step
         last = self.find(number)
-        return last if self.requests.has(anchor.number, anchor.start) else None
+        is_last = self.requests.has(anchor.number, anchor.start) and not self.floors.above(number).reached
+        return last if is_last else None
 
     def _anchor_for(self, last: LogObject) -> LogObject | None:
         found: LogObject | None = last

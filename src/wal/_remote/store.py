@@ -43,8 +43,8 @@ class Series(Protocol):
         """
         Yield object numbers from ``start``, in order.
 
-        Objects created or deleted meanwhile may be omitted. But an empty listing must mean that there was no such
-        object at some moment, since it tells an opener that it owns the log.
+        Objects created or deleted meanwhile may be omitted. In a store that lacks the series ``"floor"``, an empty
+        listing must mean that there was no such object at some moment, since it tells an opener that it owns the log.
         """
 
     def objects(self, start: int) -> Iterator[tuple[int, bytes]]:
@@ -86,7 +86,11 @@ class Store(Protocol):
     """How long to retry a failing request, in seconds."""
 
     def series(self, name: str) -> Series:
-        """Return a series by name, such as ``"log"``, ``"claims"`` or ``"consumers/shipper"``."""
+        """
+        Return a series by name, such as ``"log"``, ``"floor"`` or ``"consumers/shipper"``.
+
+        Accept any name, since later releases may add some.
+        """
 
     def close(self) -> None:
         """Close all connections. The next request reconnects."""

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-Deleting the objects before the start of a log, in slices. Fences stay: see rule 3 of ``log``.
+Deleting the objects before the start of a log, in slices. Fences stay: see rule 3 of ``log``. A floor is created
+first: see ``floors``.
 
 Each new object of the log says how far the deletion has got. But an idle log gets none, and neither does one that is
 about to be closed. So a deletion that is unfinished, or a whole slice ahead of the last object, leaves a *bookmark*: an
@@ -29,6 +30,7 @@ class Trimming:
     def __init__(self, store: Store, objects: LogObjects, fence: LogObject) -> None:
         self._store, self._objects, self._fence = store, objects, fence
         self.done = fence.trimmed or 1
+        self._floor = 1  # the newest one that this owner has created
         self._fences: set[int] | None = None
         self._listed_fences: set[int] = set()  # which ``erase_remains`` need not read again
 
@@ -47,9 +49,16 @@ class Trimming:
             if start - self.done >= SLICE:
                 self.done = max([self.done, *(each for each in self._bookmarks().numbers() if each <= start)])
             self._fences = self._find_fences()
-        numbers = range(self.done, min(self.done + count, start))
+        if self.done >= self._floor:  # the objects below the previous floor are gone
+            self._create_floor(start)
+        has_floor = self.done < self._floor
+        numbers = range(self.done, min(self.done + count, self._floor if has_floor else start))
         self._objects.requests.delete([number for number in numbers if number not in self._fences])
         self.done = numbers.stop
+        if not has_floor:
+            self._create_floor(start)  # a full store may have room for it now
+        if self.done == self._floor:
+            self._objects.floors.discard_old(self._floor)
         if numbers and (self.done < start or self.done - (last.trimmed or 1) >= SLICE):
             self._leave_bookmark()
         return len(numbers)
@@ -67,6 +76,10 @@ class Trimming:
         )
         requests.delete([number for number in listed if number not in self._listed_fences])
         requests.sweep(self.done)  # deleting sweeps only now and then, and not up to each fence
+
+    def _create_floor(self, number: int) -> None:
+        if self._objects.floors.create(number, LogObject(number, self._fence.owner).encode()):
+            self._floor = number
 
     def _is_fence(self, number: int) -> bool:
         data = self._objects.requests.read(number)

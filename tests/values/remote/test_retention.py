@@ -227,7 +227,7 @@ def test_a_removal_takes_few_requests(monkeypatch: pytest.MonkeyPatch) -> None:
             monkeypatch.setattr(series, method, counted(getattr(series, method), asked))
         log._backend.before_submit(log._commits, 0)
         assert log.first_index == 501
-        assert asked == {"numbers": 7, "read": 19, "create": 2, "delete": 1}
+        assert asked == {"numbers": 9, "read": 19, "create": 3, "delete": 1}
 
 
 def counted(method: Callable[..., Any], asked: Counter[str]) -> Callable[..., Any]:

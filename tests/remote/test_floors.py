@@ -1,0 +1,186 @@
+"""A floor never causes an error or piles up. ``tests/simulator`` checks the races that floors prevent."""
+
+import shutil
+import sqlite3
+from contextlib import suppress
+
+import pytest
+
+import wal
+from support.failing_store import FailingStore
+from wal.stores import MemoryStore, Series
+
+
+class Watched(Series):
+    """A series that calls ``before(request)``, which may raise or use the store."""
+
+    max_bytes, poll_s = 1 << 20, 0.01
+
+    def __init__(self, series, before):
+        self._series, self._before = series, before
+
+    def create(self, number, data, after=b""):
+        self._before("create")
+        return self._series.create(number, data, after)
+
+    def read(self, number):
+        self._before("read")
+        return self._series.read(number)
+
+    def numbers(self, start=1):
+        self._before("numbers")
+        return self._series.numbers(start)
+
+    def delete(self, numbers):
+        self._before("delete")
+        self._series.delete(numbers)
+
+
+class View(MemoryStore):
+    """The objects of a store, with ``before(series, request)`` called before each request."""
+
+    timeout_s = 0.0
+
+    def __init__(self, store, before):
+        super().__init__()
+        self._store, self._before = store, before
+
+    def series(self, name):
+        return Watched(self._store.series(name), lambda request: self._before(name, request))
+
+
+def listed(store, name):
+    return list(store.series(name).numbers())
+
+
+def append_and_trim(log, count=1):
+    for _ in range(count):
+        log.trim(log.append(b"value"))
+
+
+def test_a_floor_exists_before_anything_below_it_is_deleted():
+    store, floors = MemoryStore(), []
+
+    def note_floors(*request):
+        if request == ("log", "delete"):
+            floors.append(listed(store, "floor"))
+
+    with wal.open(View(store, note_floors)) as log:
+        log.append(b"value")
+        append_and_trim(log)
+    assert floors == [[3]]
+    assert listed(store, "log") == [1, 3, 4]
+
+
+def test_ten_floors_are_kept():
+    with wal.open(store := MemoryStore()) as log:
+        append_and_trim(log, 30)
+    assert len(listed(store, "floor")) == 10
+    assert listed(store, "floor")[-1] == listed(store, "log")[1]
+
+
+def test_floors_do_not_pile_up_without_permission_to_delete():
+    store, refused = MemoryStore(), ["delete"]
+
+    def refuse(_, request):
+        if request in refused:
+            raise wal.StoreRefusedError("access denied")
+
+    with wal.open(View(store, refuse)) as log:
+        for _ in range(20):
+            with suppress(wal.StoreRefusedError):
+                append_and_trim(log)
+        assert len(listed(store, "floor")) == 1
+        refused.clear()
+        append_and_trim(log)
+    assert listed(store, "log") == [1, 40, 41, 42]
+
+
+def test_a_full_store_deletes_and_then_gets_its_floor():
+    store = MemoryStore()
+
+    def refuse_if_full(*request):
+        if request == ("floor", "create") and len(listed(store, "log")) > 5:
+            raise wal.StoreRefusedError("the store is full")
+
+    with wal.open(View(store, refuse_if_full)) as log:
+        for _ in range(9):
+            log.append(b"value")
+        append_and_trim(log)
+    assert (listed(store, "log"), listed(store, "floor")) == ([1, 11, 12], [11])
+
+
+@pytest.mark.parametrize("error", [KeyError, AssertionError, sqlite3.OperationalError, wal.StoreRefusedError])
+@pytest.mark.parametrize("fails_at", ["series", "request"])
+def test_a_store_without_the_series_keeps_working(error, fails_at):
+    def refuse(name, _):
+        if name == "floor":
+            raise error("there is no such series")
+
+    class Fixed(View):
+        def series(self, name):
+            if fails_at == "series":
+                refuse(name, "")
+            return super().series(name)
+
+    store = Fixed(MemoryStore(), refuse)
+    for last in 5, 10:
+        with wal.open(store) as log, wal.open(store, "r") as reader:
+            append_and_trim(log, 5)
+            assert list(reader) == [(last, b"value")]
+    assert listed(store, "log") == [1, 11, 19, 20, 21]  # two fences, and the last value between two trims
+
+
+def test_an_outage_of_the_floors_is_no_refusal():
+    def fail(name, _):
+        if name == "floor":
+            raise wal.StoreUnavailableError("no reply")
+
+    with pytest.raises(wal.StoreUnavailableError):
+        wal.open(View(MemoryStore(), fail))
+
+
+@pytest.mark.parametrize("saves", [0, 3], ids=["wiped", "restored"])
+def test_readers_ignore_leftovers_and_the_next_owner_deletes_them(tmp_path, saves):
+    root, backup = tmp_path / "store", tmp_path / "backup"
+    with wal.open(url := root.as_uri()) as log:
+        for _ in range(saves):
+            log.append(b"backed up")
+        shutil.copytree(root / "log", backup)
+        for _ in range(5):
+            log.append(b"later")
+        append_and_trim(log, 3)
+    shutil.rmtree(root / "log")
+    if saves:
+        backup.rename(root / "log")
+        with wal.open(url, "r") as reader:
+            assert [reader.last_index, reader.last_index, len(list(reader))] == [saves] * 3
+    else:
+        with pytest.raises(wal.WALNotFoundError):
+            wal.open(url, "r")
+    assert len(list((root / "floor").iterdir())) == 3
+    with wal.open(url) as log:
+        assert log.append(b"new") == saves + 1
+    assert not list((root / "floor").iterdir())
+
+
+def test_an_owner_that_trims_during_each_request_cannot_outrun_a_reader():
+    def keep_busy(*_):
+        assert owner.last_index < 100, "the reader has not found the end"
+        append_and_trim(owner)
+
+    with wal.open(store := MemoryStore()) as owner, wal.open(View(store, keep_busy), "r") as reader:
+        acknowledged = owner.append(b"value")
+        assert reader.last_index >= acknowledged
+
+
+def test_a_save_a_commit_and_an_idle_poll_take_one_request_each(monkeypatch):
+    monkeypatch.setattr("wal._remote.log.OWNER_CHECK_S", 3600)
+    store = FailingStore()
+    with wal.open(store) as log, wal.consumer(store, "shipper") as consumer:
+        log.append(b"value")
+        assert consumer.poll(timeout_s=0)
+        for call in consumer.commit, lambda: consumer.poll(timeout_s=0), lambda: log.append(b"value"):
+            store.requests = 0
+            call()
+            assert store.requests == 1
