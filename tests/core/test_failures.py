@@ -151,13 +151,13 @@ def test_a_close_that_fails_frees_everything(memory: Path, persistent: bool, syn
         fs.fail("any", number=number, error=errno.EIO, persistent=persistent)
         try:
             log.close()
-        except (wal.WALFailedError, OSError):
-            pass
+        except wal.WALFailedError:
+            assert not sync and "fdatasync" not in fs.trace[: number - 1]
         else:
             if len(fs.trace) < number:
                 assert number > 5
                 return
-            assert fs.trace[number - 1] in ("pwrite", "fdatasync")  # only the footer may be missing
+            assert sync or "fdatasync" in fs.trace[: number - 1]
         assert not fs.open_descriptors
         assert log.closed
         fs.trace.clear()

@@ -20,6 +20,7 @@ from __future__ import annotations
 import time
 from functools import partial
 
+from .._calls import raise_interrupt
 from .._disk.files import is_from_handler
 from .._logger import log_warning
 from .engine.commit import PendingSave, Rejected, Report
@@ -270,15 +271,16 @@ class SegmentWriter:
     def write_footer(self) -> None:
         """Record that the log was closed here, so that later damage is not mistaken for a torn write."""
         file = self._encoder.file
-        if file.size() < self._encoder.offset:  # the file was cut. A footer would make that loss look like damage
-            self.report_failure(shrunk_error(file, self._encoder.offset))
-            return
         try:
+            if file.size() < self._encoder.offset:  # the file was cut. A footer would make that loss look like damage
+                self.report_failure(shrunk_error(file, self._encoder.offset))
+                return
             self._encoder.write_footer()
             # If the segment was replaced, ``live`` must not vouch for a footer in the replacement.
             if self._live.file and file.fs.is_at(file.fd, file.path):
                 self._live.publish_closed()
         except OSError as error:  # at worst, damage to the last saves will be taken for a torn write
+            raise_interrupt(error)
             log_warning("no_footer", self.path, "closed, but the footer could not be written: %s", error)
 
     def close(self) -> None:

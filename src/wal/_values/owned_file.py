@@ -6,6 +6,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from .._core.engine.directory import locking_process
+from .._core.engine.observer import reporting_close_error
 from .._disk.files import READ_WRITE, File, FileSystem
 from .._disk.probe import acquire
 from .._errors import WALLockedError
@@ -39,6 +40,9 @@ class OwnedFile(File):
 
     def close(self) -> None:
         """Unlock and close the file. A second call does nothing."""
-        if self.fd >= 0:
-            self.fs.unlock_directory(self.fd)  # a child that is just being started may have a copy of the descriptor
-        super().close()
+        with reporting_close_error(self.path):
+            try:
+                if self.fd >= 0:  # a child that is just being started may have a copy of the descriptor
+                    self.fs.unlock_directory(self.fd)
+            finally:
+                super().close()

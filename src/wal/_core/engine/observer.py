@@ -3,11 +3,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from ..._calls import raise_interrupt
 from ..._errors import FencedError
 from ..._logger import attributes, log_error, log_warning, logger
 from .repair import RepairReport
@@ -125,6 +127,16 @@ def report_failure(path: Path | str, observer: Observer | None, error: BaseExcep
         log_error("failed", path, "the log has stopped after a failure (%r); open it again", error)
     if observer is not None:
         notify(observer.failed, error)
+
+
+@contextmanager
+def reporting_close_error(path: Path) -> Iterator[None]:
+    """Log an error in unlocking or closing files instead of raising it. No save depends on these calls."""
+    try:
+        yield
+    except OSError as error:
+        raise_interrupt(error)
+        log_warning("close_error", path, "closed, but unlocking or closing a file failed: %s", error)
 
 
 def notify(method: Callable[[Any], None], event: object) -> None:
