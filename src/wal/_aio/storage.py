@@ -53,9 +53,10 @@ class AsyncStorage(AsyncWAL[EntryT, StateT]):
 
         The snapshot is written in a separate thread, so saves continue meanwhile.
         """
+        # Before the first await, so that the log notices a hard state that another task saves from here on.
+        writing = self.log.write_snapshot(index, state=state, marker=marker, metadata=metadata)
         await self._call(int)  # the snapshot may depend on earlier calls that the worker has yet to make
         worker, block = Worker(self.log.path), ExitStack()
-        writing = self.log.write_snapshot(index, state=state, marker=marker, metadata=metadata)
         file = await worker.open(partial(block.enter_context, writing), lambda _: _abandon(block))
         try:
             async_file = AsyncSnapshotFile(worker, file)

@@ -133,9 +133,9 @@ def _has_same_members(value: Set[Any], back: Set[Any], seen: dict[int, Any]) -> 
 
 def _pair_attributes(value: Any, back: Any) -> _Pairs | None:
     """Pair the attributes of two objects of one class, public ones first, or return ``None`` if they have none."""
-    if (mine := _attributes(value)) is None:
+    if (mine := attributes_of(value)) is None:
         return None
-    theirs = _attributes(back) or {}
+    theirs = attributes_of(back) or {}
     names = (name for name in mine if not isinstance(getattr(type(value), name, None), cached_property))
     return [(f".{name}", mine[name], theirs.get(name)) for name in sorted(names, key=lambda name: name[:1] == "_")]
 
@@ -148,7 +148,7 @@ def _find_loss_in_c_object(value: Any, back: Any, seen: dict[int, Any]) -> Diffe
     return None
 
 
-def _attributes(value: Any) -> dict[str, Any] | None:
+def attributes_of(value: Any) -> dict[str, Any] | None:
     """Return what pickle would store of an object's attributes, or ``None`` if it has none."""
     if (names := field_names(value.__class__)) is not None:
         ignored = [each.name for each in getattr(value, "__dataclass_fields__", {}).values() if not each.compare]

@@ -1,0 +1,318 @@
+"""A call warns before it undoes a term or a vote: at the end of ``write_snapshot``, or with the empty hard state."""
+
+import asyncio
+import json
+import os
+import warnings
+from contextlib import contextmanager
+from dataclasses import dataclass
+
+import attrs
+import pydantic
+import pytest
+
+import wal
+import wal.aio
+import wal.etcd
+
+UNDONE, EMPTY = "is undone.*abandon the write_snapshot block", "empty hard state.*in Go, pass None"
+
+
+@dataclass
+class Ballot(wal.JSONRecord, wal.HardState):
+    term: int = 0
+    vote: int = 0
+    committed: int = 0
+
+
+@attrs.frozen
+class Frozen(wal.JSONRecord, wal.HardState):
+    term: int = 0
+    vote: int = 0
+    committed: int = 0
+
+
+class Model(wal.JSONRecord, wal.HardState, pydantic.BaseModel):
+    term: int = 0
+    vote: int = 0
+    committed: int = 0
+
+
+class Ported(wal.HardState):
+    """As in Go: no ``==``, and a getter for a field of another name."""
+
+    def __init__(self, term=0, vote=0, committed=0):
+        self.term, self.vote, self.commit = term, vote, committed
+
+    @property
+    def committed(self):
+        return self.commit
+
+    def marshal(self):
+        return json.dumps([self.term, self.vote, self.commit]).encode()
+
+    @classmethod
+    def unmarshal(cls, data):
+        return cls(*json.loads(data))
+
+
+class Wrapper(wal.HardState):
+    """Keeps its values in another object, as around a protobuf message."""
+
+    def __init__(self, term=0, vote=0, committed=0):
+        self.message = wal.etcd.HardState(term=term, vote=vote, commit=committed)
+
+    term = property(lambda self: self.message.term)
+    vote = property(lambda self: self.message.vote)
+    committed = property(lambda self: self.message.commit, lambda self, index: setattr(self.message, "commit", index))
+
+    def marshal(self):
+        return self.message.marshal()
+
+    @classmethod
+    def unmarshal(cls, data):
+        message = wal.etcd.HardState.unmarshal(data)
+        return cls(message.term, message.vote, message.commit)
+
+
+class Salted(Ported):
+    """Its bytes differ on every call, as with encryption."""
+
+    def marshal(self):
+        return os.urandom(8) + super().marshal()
+
+    @classmethod
+    def unmarshal(cls, data):
+        return super().unmarshal(data[8:])
+
+
+@dataclass
+class Mark(wal.JSONRecord, wal.Snapshot):
+    index: int = 0
+    parts: int = 0
+
+
+REGISTRY = wal.RecordRegistry(state=Ballot, snapshot=Mark)
+classes = pytest.mark.parametrize("cls", [Ballot, Frozen, Model, Ported, Wrapper, Salted])
+
+
+@pytest.fixture(params=["directory", "store"])
+def location(request, path):
+    return path if request.param == "directory" else wal.stores.MemoryStore()
+
+
+def make(cls, term, vote, committed):
+    return cls(term=term, vote=vote, committed=committed)
+
+
+def values(state):
+    return state.term, state.vote, state.committed
+
+
+@contextmanager
+def voted(location, cls=Ballot):
+    """Yield a storage that has voted for node 1 in term 4."""
+    storage, _ = wal.open_storage(location, registry=wal.RecordRegistry(state=cls, snapshot=Mark), replace=True)
+    with storage:
+        storage.save(make(cls, 4, 1, 1), [wal.Entry(1), wal.Entry(2)])
+        yield storage
+
+
+def recover(location):
+    storage, recovered = wal.open_storage(location, registry=REGISTRY)
+    storage.close()
+    return recovered
+
+
+# ------------------------------------------------------------------------------------------------ write_snapshot
+
+
+@classes
+@pytest.mark.parametrize("meanwhile", [(5, 2, 1), (4, 2, 1), (900, 1, 900)])
+def test_a_vote_during_the_block_is_undone_only_after_a_warning(location, cls, meanwhile):
+    with voted(location, cls) as storage:
+        with pytest.warns(RuntimeWarning, match=UNDONE) as caught:
+            with storage.write_snapshot(900, state=make(cls, 4, 1, 900)):
+                storage.save_state(make(cls, *meanwhile))
+        assert [warning.filename for warning in caught] == [__file__]
+        assert values(storage.state) == (4, 1, 900)
+
+
+@classes
+@pytest.mark.parametrize(
+    ("meanwhile", "final"),
+    [((4, 1, 2), (4, 1, 900)), ((5, 0, 1), (5, 0, 900)), ((4, 1, 2), (5, 0, 900)), ((4, 1, 1), (5, 0, 900))],
+)
+def test_a_heartbeat_during_the_block_gets_no_warning(location, cls, meanwhile, final):
+    with voted(location, cls) as storage:
+        with storage.write_snapshot(900, state=make(cls, *final)):
+            storage.save(make(cls, *meanwhile), [wal.Entry(3)])
+        assert values(storage.state) == final
+
+
+def test_as_an_error_the_warning_keeps_the_vote_and_leaves_no_snapshot(location):
+    with voted(location) as storage:
+        with pytest.raises(RuntimeWarning, match=UNDONE), storage.write_snapshot(900, state=Ballot(4, 1, 900)) as file:
+            file.write(b"data")
+            storage.submit(Ballot(5, 2, 1), None)
+        assert (storage.snapshotter if isinstance(storage, wal.FileStorage) else storage._snapshots).indexes() == []
+    recovered = recover(location)
+    assert (recovered.state, recovered.snapshot, len(recovered.entries)) == (Ballot(5, 2, 1), None, 2)
+
+
+def test_a_block_without_a_state_keeps_the_vote(location):
+    with voted(location) as storage, storage.write_snapshot(1):
+        storage.save_state(Ballot(5, 2, 1))
+    assert recover(location).state == Ballot(5, 2, 1)
+
+
+def test_a_warning_about_entries_does_not_hide_the_one_about_the_vote(location):
+    with voted(location) as storage, pytest.warns(RuntimeWarning) as caught:
+        storage.save(None, [wal.Entry(3)])
+        with storage.write_snapshot(2, state=Ballot(4, 1, 3)):
+            storage.save_state(Ballot(5, 2, 1))
+    assert ["undone" in str(warning.message) for warning in caught] == [False, True]
+
+
+def test_a_vote_while_save_snap_stores_its_data_gets_the_warning(path):
+    with voted(path) as storage:
+        save_snapshot = storage._save_snapshot
+
+        def vote_first(*arguments):
+            storage.save_state(Ballot(5, 2, 1))
+            save_snapshot(*arguments)
+
+        storage._save_snapshot = vote_first
+        with pytest.raises(RuntimeWarning, match=UNDONE):
+            storage.save_snap(wal.SnapshotData(900, b"data"), Ballot(4, 1, 900))
+    recovered = recover(path)
+    assert (recovered.state, recovered.snapshot) == (Ballot(5, 2, 1), None)
+
+
+@pytest.mark.parametrize("when", ["while the block is entered", "in the block"])
+def test_asyncio_warns_of_a_vote_by_another_task(location, when):
+    async def main():
+        storage, _ = await wal.aio.open_storage(location, registry=REGISTRY, replace=True)
+
+        async def vote():
+            await storage.save_state(Ballot(5, 2, 1))
+
+        async with storage:
+            await storage.save(Ballot(4, 1, 1), [wal.Entry(1)])
+            voting = asyncio.create_task(vote()) if when != "in the block" else vote()
+            with pytest.raises(RuntimeWarning, match=UNDONE):
+                async with storage.write_snapshot(900, state=Ballot(4, 1, 900)):
+                    await voting
+            if asyncio.isfuture(voting):
+                await voting
+
+    asyncio.run(main())
+    recovered = recover(location)
+    assert (recovered.state, recovered.snapshot) == (Ballot(5, 2, 1), None)
+
+
+def test_the_state_and_the_marker_are_saved_as_the_block_leaves_them(location):
+    state, marker = Ballot(4, 1, 900), Mark(900)
+    with voted(location) as storage, storage.write_snapshot(900, state=state, marker=marker):
+        storage.save_state(Ballot(5, 2, 1))
+        state.term, state.vote, marker.parts = 5, 2, 7
+    recovered = recover(location)
+    assert (recovered.state, recovered.marker) == (Ballot(5, 2, 900), Mark(900, 7))
+
+
+def test_a_block_that_changes_the_index_of_its_marker_saves_nothing(location):
+    marker = Mark(1)
+    with voted(location) as storage:
+        with pytest.raises(wal.RecordTypeError, match="snapshot's index"), storage.write_snapshot(1, marker=marker):
+            marker.index = 2
+    assert recover(location).marker is None
+
+
+# ------------------------------------------------------------------------------------------ the empty hard state
+
+SAVES = {
+    "alone": lambda log, state: log.save_state(state),
+    "explicit": lambda log, state: log.save(state, [wal.Entry(3)]),
+    "next": lambda log, state: log.save(state, [wal.Entry(wal.NEXT)]),
+    "iterator": lambda log, state: log.save(state, iter([wal.Entry(wal.NEXT)])),
+    "submit": lambda log, state: log.submit(state, [wal.Entry(wal.NEXT)]),
+}
+saves = pytest.mark.parametrize("save", SAVES.values(), ids=SAVES)
+
+
+@saves
+@pytest.mark.parametrize("cls", [Ballot, Model, Ported, Wrapper])
+def test_the_empty_state_erases_the_vote_only_after_a_warning(location, cls, save):
+    with voted(location, cls) as storage:
+        with pytest.raises(RuntimeWarning, match=EMPTY):
+            save(storage, cls())
+        storage.sync()
+        assert (values(storage.state), storage.last_index) == ((4, 1, 1), 2)
+
+        with pytest.warns(RuntimeWarning, match="erases term 4") as caught:
+            save(storage, cls())
+        storage.sync()
+        assert [warning.filename for warning in caught] == [__file__]
+        assert values(storage.state) == (0, 0, 0)
+        storage.save_state(cls())  # now there is nothing to lose
+
+
+@saves
+@pytest.mark.parametrize("is_deferred", [False, True])
+def test_asyncio_warns_of_the_empty_state(location, save, is_deferred):
+    async def main():
+        storage, _ = await wal.aio.open_storage(location, registry=REGISTRY)
+        async with storage:
+            await storage.save(Ballot(4, 1, 1), [wal.Entry(1), wal.Entry(2)])
+            before = storage.truncate_before(1) if is_deferred else asyncio.sleep(0)
+            with pytest.raises(RuntimeWarning, match=EMPTY):
+                await save(storage, Ballot())
+            await before
+            assert (storage.state, storage.last_index) == (Ballot(4, 1, 1), 2)
+
+    asyncio.run(main())
+
+
+def test_the_empty_state_warns_after_a_reopening_and_with_a_snapshot(path):
+    with wal.WAL.create(path, registry=REGISTRY) as log:
+        log.save(Ballot(4, 1, 1), [wal.Entry(1)])
+    with wal.WAL.open(path, registry=REGISTRY) as log, pytest.raises(RuntimeWarning, match=EMPTY):
+        log.save_snap(Mark(1), Ballot())
+
+
+@pytest.mark.parametrize("is_emptied", [False, True])
+def test_the_empty_state_without_a_term_warns_if_it_invalidates_the_snapshot(path, is_emptied):
+    with wal.WAL.create(path) as log:
+        log.save(wal.CommitState(2), [wal.Entry(1), wal.Entry(2)])
+        log.save_snap(wal.SnapshotMarker(2))
+        if is_emptied:
+            log.truncate_before(3)
+        with pytest.raises(RuntimeWarning, match="leaves snapshot 2 uncommitted"):
+            log.save(wal.CommitState(), [wal.Entry(3)])
+
+
+def test_a_save_that_replaces_entries_and_the_vote_gets_both_warnings(location):
+    with voted(location) as storage, warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        storage.save(Ballot(), [wal.Entry(1)])
+    assert ["empty hard state" in str(warning.message) for warning in caught] == [False, True]
+
+
+def test_a_log_that_starts_over_takes_the_empty_state_after_a_reopening(location):
+    with voted(location) as storage:
+        storage.reset(1)
+    with wal.open_storage(location, registry=REGISTRY)[0] as storage:
+        storage.save(Ballot(), [wal.Entry(wal.NEXT)])
+        assert storage.state == Ballot()
+
+
+def test_repeating_an_empty_state_that_has_a_term_gets_no_warning(path):
+    @dataclass
+    class FromOne(wal.JSONRecord, wal.HardState):
+        term: int = 1
+        committed: int = 0
+
+    with wal.WAL.create(path, registry=wal.RecordRegistry(state=FromOne)) as log:
+        for _ in range(3):
+            log.save(FromOne(), [wal.Entry(wal.NEXT)])
+        assert log.last_index == 3
