@@ -10,6 +10,7 @@ from inspect import isclass, isfunction, signature
 from types import UnionType
 from typing import TYPE_CHECKING, Any, Generic, NoReturn, TypeVar, Union, cast, get_args, get_origin, overload
 
+from ..._calls import raise_interrupt
 from ..._codec.classes import field_names
 from ..._codec.messages import redefinition
 from ..._errors import RecordTypeError
@@ -39,6 +40,11 @@ Comparing with ``empty()`` cannot tell that later, because the application may h
 SAVE_ADVICE = "the hard state comes first, and the entries in a list, as in save(state, [entry]) or save(None, [entry])"
 
 _NO_RETURN = "unmarshal has returned None. Make it return the record"
+
+_OWN_MARKERS = (
+    ". That includes the markers that the library saved with the class that was registered then, or with"
+    " wal.SnapshotMarker: one at index 0 when the log was created, and one for each SnapshotData"
+)
 
 _JSON_RECORD = re.compile(rb'\{"([^"]+)":[{\[]')
 
@@ -120,8 +126,11 @@ class RecordCodec:
         method: Callable[[bytes], Any] = find_method(self.classes[0], "unmarshal")
         if _lacks_classmethod(method):
             return _refuse_undecorated
-        if self._base is not LogEntry:  # a program that only reads entries may have a stub that returns ``None``
+        # Only entries are checked for ``None``: a program that reads nothing else may have stubs for the other types.
+        if self._base is HardState:
             return method
+        if self._base is Snapshot:
+            return partial(self._unmarshal_marker, method)
 
         def unmarshal(data: bytes) -> Any:
             if (entry := method(data)) is None:
@@ -129,6 +138,16 @@ class RecordCodec:
             return entry
 
         return unmarshal
+
+    def _unmarshal_marker(self, method: Callable[[bytes], Any], data: bytes) -> Any:
+        """A log that was created without a marker class starts with a marker of no bytes. Read that as ``empty()``."""
+        try:
+            return method(data)
+        except Exception as error:
+            raise_interrupt(error)
+            if data or (empty := self.empty()).index != 0:
+                raise
+            return empty
 
     def unmarshal_many(self, datas: Sequence[bytes]) -> list[Any]:
         """Deserialize several records. Raise what ``unmarshal`` raises for the first one that it rejects."""
@@ -145,7 +164,8 @@ class RecordCodec:
         if stored:
             reason = f"it was stored as {stored[1].decode(errors='replace')}, and {reason}"
         if not self.checks_round_trip and self.declared not in (Entry, CommitState, SnapshotMarker):
-            return f"{reason}. It must read every format that is still in the log"
+            advice = "It must read every format that is still in the log"
+            return f"{reason}. {advice}{_OWN_MARKERS if self._base is Snapshot else ''}"
         if "stored_as" in str(error):
             return str(error)
         return f"{reason}. Pass the registry that the log was written with, as registry="
