@@ -19,6 +19,7 @@ from .records import EntryT, NewEntryT, NewStateT, RecordRegistry, Snapshot, Sta
 from .recovery.opening import Opened, create_if_missing, open_log
 from .recovery.runs import EntryList
 from .save.marshal import Marshaller
+from .snapshots import Snapshotter
 from .wal import WAL
 
 
@@ -103,7 +104,7 @@ def read_wal(
     Raises:
         WALNotFoundError: There is no log.
         WALLockedError: Another writer has the log open.
-        WALExistsError: The log was created by ``wal.open``, a queue, or a state machine on values.
+        WALExistsError: The log was created by ``wal.open``, a queue, or a ``StateMachine`` without ``registry=``.
         SnapshotNotFoundError: The log lacks this snapshot, or some of the entries after it.
         RecordDecodeError: The registered classes cannot decode a record.
         CorruptionError: The log is damaged beyond a torn write. Nothing has changed.
@@ -127,11 +128,11 @@ def read_wal(
             error.reason += ". To create a log, pass create=True"
         raise
     try:
-        is_partial = snapshot is None and opened.covered >= max(opened.state.first_entry, 1)  # not just truncated
+        is_partial = snapshot is None and opened.covered >= max(opened.state.first_entry, 1)  # not merely truncated
         if is_partial and list_segments(marshaller.settings.fs, directory)[0].sequence > 0:
             warn_caller(
                 f"{directory}: the entries start after snapshot {opened.covered}, because the earlier ones were"
-                " purged. Load that snapshot and pass it to read_wal, or use open_storage, which does both"
+                f" purged. {_advice_after_purge(opened)}"
             )
         backend = LocalBackend(opened)
         log: WAL[Any, Any] = WAL(backend)
@@ -141,3 +142,14 @@ def read_wal(
     except BaseException:
         opened.directory.close()
         raise
+
+
+def _advice_after_purge(opened: Opened) -> str:
+    """Name a call that recovers the whole state. ``open_storage`` does so only if a snapshot has a file."""
+    files = Snapshotter(opened.directory.path, fs=opened.marshaller.settings.fs).indexes()
+    if any(marker.index in files for marker in opened.snapshots):
+        return "Load that snapshot and pass it to read_wal, or use open_storage, which does both"
+    return (
+        "Load the newest snapshot and pass its marker to read_wal:"
+        " read_wal(path, wal.valid_snapshots(path, registry=registry)[-1], registry=registry)"
+    )

@@ -16,6 +16,7 @@ from .._core.snapshots import SnapshotData
 from .._errors import RecordTypeError, SnapshotNotFoundError, add_context
 from .._logger import log_error, log_warning
 from .._options import integer
+from .._storage.machine_snapshots import VERSION
 from .codec import StateCodec
 from .upgrades import check_upgrades, upgrade
 
@@ -23,9 +24,6 @@ S = TypeVar("S")
 
 Start = tuple[SnapshotData | None, Iterable[tuple[int, Any]]]
 """A snapshot, or ``None`` for the initial state, and the events after it with their indexes."""
-
-VERSION = b"wal.StateMachine version "
-"""The metadata of a snapshot is this, followed by the version in decimal."""
 
 _REBUILD = "To rebuild the state from the events, pass a new version="
 
@@ -205,6 +203,11 @@ class Reducer(Generic[S]):
             advice = f"Open it with version={found}, or convert the snapshot with upgrades={{{found}: function}}"
         elif self._version or isinstance(self.state_codec, StateCodec):
             problem, advice = "was not saved by a state machine", "Pass version=0 and a state_codec= that reads it"
+            if not snapshot.data:
+                advice = (
+                    "It is only a marker, which no codec can read. Save the state as a SnapshotData with open_storage"
+                    " first, and then pass version=0 and a state_codec= that reads it"
+                )
         else:
             return (snapshot, events), []
         raise RecordTypeError(

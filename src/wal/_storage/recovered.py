@@ -27,7 +27,7 @@ class Recovered(_RecoveredItems[EntryT, StateT, EntriesT, MarkerT]):
     The contents of a storage when it was opened: a named tuple of the first six attributes.
 
     Attributes:
-        snapshot: The newest intact snapshot, or ``None``.
+        snapshot: The newest intact snapshot, or ``None``. If it was saved as a marker alone, its data is empty.
         metadata: The bytes that the storage was created with.
         state: The last hard state, or the registered class's ``empty()``.
         entries: The entries after the snapshot: a list, or a read-only sequence with ``lazy=True``.
@@ -38,11 +38,16 @@ class Recovered(_RecoveredItems[EntryT, StateT, EntriesT, MarkerT]):
 
     # With ``None`` in place of ``Any``, type checkers would reject ``marker.term`` after a test of ``snapshot``.
     marker: MarkerT | Any = None
+    _marker_data: bytes | None = None  # the marker as it is stored
 
-    def _with_marker(self, marker: object) -> Self:
-        self.marker = marker
+    def _with_marker(self, marker: object, data: bytes | None) -> Self:
+        self.marker, self._marker_data = marker, data
         return self
 
     def _replace(self, **changes: Any) -> Self:
         marker = changes.pop("marker", self.marker)
-        return super()._replace(**changes)._with_marker(marker)
+        return super()._replace(**changes)._with_marker(marker, self._marker_data)
+
+    def __repr__(self) -> str:
+        items = super().__repr__()
+        return items if self.marker is None else f"{items[:-1]}, marker={self.marker!r})"

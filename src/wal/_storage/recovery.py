@@ -71,7 +71,7 @@ def recover(
     recovered = Recovered(
         snapshot, replay.state.metadata or b"", replay.state.hard_state, found, None, snapshotter.skipped
     )
-    return recovered._with_marker(markers[start] if snapshot else None), replay
+    return recovered._with_marker(markers[start] if snapshot else None, replay.state.start_marker), replay
 
 
 def scan_log(
@@ -95,7 +95,8 @@ def read_file_storage(
 
 def _missing_snapshot(path: Path, index: int) -> SnapshotNotFoundError:
     reason = (
-        f"{path}: the log has no entries from before snapshot {index}, and that snapshot is missing. If you keep"
-        " snapshots elsewhere, open the log with read_wal"
+        f"{path}: the log has no entries from before snapshot {index}, and the file of that snapshot is missing. If"
+        " the log was written through read_wal or WAL, which save a marker without a file, pass the marker to read_wal:"
+        " read_wal(path, wal.valid_snapshots(path, registry=registry)[-1], registry=registry)"
     )
     return SnapshotNotFoundError(index, reason)

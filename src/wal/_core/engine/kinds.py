@@ -24,6 +24,11 @@ from .directory import SegmentName, list_segments
 
 REGISTRY_ADVICE = "To open it as a StateMachine, pass the classes of its entries as registry=, and no codec="
 
+_RECORDS_ADVICE = (
+    "Open it with open_storage if it has .snap files, and otherwise with WAL.open or read_wal; or with"
+    " StateMachine(registry=...)"
+)
+
 _HEAD_BYTES = 256
 
 
@@ -130,8 +135,9 @@ def wrong_kind(path: Path, found: bytes) -> WALExistsError:
             'To read it, call wal.open(path, "r"). It holds values, so a StateMachine needs codec=.'
             " To change to registry=, start a new log"
         ),
-    }.get(found, "Open it with WAL.open or read_wal, or with StateMachine(registry=...)")
-    return WALExistsError(path, f"this log was created by {MAKERS.get(found, 'WAL.create')}. {advice}")
+    }.get(found, _RECORDS_ADVICE)
+    maker = MAKERS.get(found, "WAL.create, read_wal or open_storage")
+    return WALExistsError(path, f"this log was created by {maker}. {advice}")
 
 
 def unknown_type(path: Path, offset: int, type: int) -> CorruptionError:

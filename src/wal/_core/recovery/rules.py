@@ -80,7 +80,7 @@ class ReplayState:
         self._state_at = Path(), 0  # the file and offset of the last hard state, for errors
         self._complete_after = complete_after
         self._missing = 0  # the last entry that the log lacks because a snapshot covers it
-        self._has_start = False  # whether the marker of ``start`` was seen
+        self.start_marker: bytes | None = None  # the marshalled marker of ``start``, once it was seen
         self._oldest_snapshot: int | None = None  # the oldest snapshot after which no entry is missing
         self._is_in_head = True  # no entry or truncation has followed the metadata of this segment yet
 
@@ -148,7 +148,8 @@ class ReplayState:
             min(self.snapshot_span.start, index) if self.snapshot_span else index,
             max(self.snapshot_span.stop, index + 1),
         )
-        self._has_start = self._has_start or index == self.start
+        if index == self.start:
+            self.start_marker = data
         if index >= self.coverage.complete_after and (self._oldest_snapshot is None or index < self._oldest_snapshot):
             self._oldest_snapshot = index
 
@@ -156,7 +157,7 @@ class ReplayState:
         """Return the index after which the recovered entries start, or raise ``SnapshotNotFoundError``."""
         truncated = self.first_entry - 1
         if self.start is not None:
-            if self._has_start and self.coverage.opens_at(self.start):
+            if self.start_marker is not None and self.coverage.opens_at(self.start):
                 return max(self.start, truncated)
         elif truncated >= self.coverage.complete_after:
             return truncated

@@ -57,6 +57,8 @@ class StoredValues:
             reason = f"there is a {last.kind} here, and not a {self._kinds[0]}"
             if last.kind == STORAGE and self._kinds[0] == KINDS[STATE_MACHINE]:
                 reason += f". {REGISTRY_ADVICE}"
+            elif last.kind == STORAGE:
+                reason += ". Open it with open_storage, or with StateMachine(registry=...)"
             raise WALExistsError(self.objects.path.parent, reason)
         return Extent.of(last)
 
