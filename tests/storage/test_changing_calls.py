@@ -164,7 +164,7 @@ def test_after_a_purge_with_snapshot_files_read_wal_names_open_storage(path):
 def test_a_call_for_values_names_open_storage(location, open):
     with wal.open_storage(location, registry=WITH_TALLY)[0] as storage:
         sell_with_snapshots(storage)
-    with pytest.raises(wal.WALExistsError, match="Open it with open_storage"):
+    with pytest.raises(wal.WALExistsError, match="with open_storage"):
         open(location)
 
 

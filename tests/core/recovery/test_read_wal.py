@@ -147,7 +147,7 @@ def test_entries_that_start_after_a_purge_get_a_warning_unless_the_snapshot_is_g
         log.save(None, [wal.Entry(3)])
     wal.read_wal(path, lazy=lazy).wal.close()
     assert wal.purge(path, marker)
-    with pytest.raises(RuntimeWarning, match=r"after snapshot 2.*open_storage"):  # which must unlock the log
+    with pytest.raises(RuntimeWarning, match=r"after snapshot 2.*read_wal"):  # which must unlock the log
         wal.read_wal(path, lazy=lazy)
     with pytest.warns(RuntimeWarning) as caught:
         log, _, _, entries = wal.read_wal(path, lazy=lazy)

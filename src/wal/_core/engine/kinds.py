@@ -25,8 +25,7 @@ from .directory import SegmentName, list_segments
 REGISTRY_ADVICE = "To open it as a StateMachine, pass the classes of its entries as registry=, and no codec="
 
 _RECORDS_ADVICE = (
-    "Open it with open_storage if it has .snap files, and otherwise with WAL.open or read_wal; or with"
-    " StateMachine(registry=...)"
+    "Open it with WAL.open or read_wal, with open_storage if it has .snap files, or with StateMachine(registry=...)"
 )
 
 _HEAD_BYTES = 256
