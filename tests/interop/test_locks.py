@@ -10,6 +10,7 @@ import pytest
 import wal
 from interop.gowal import LOCKED, GoError, GoWAL
 from interop.test_exchange import REGISTRY, START, open_log, read
+from wal._cli.monitoring.monitor import Monitor
 from wal.etcd import Entry, HardState, Snapshot
 
 SNAPSHOT = Snapshot(index=20, term=1)
@@ -100,3 +101,18 @@ def test_a_kill_unlocks_the_log(go: GoWAL, log_path: Path) -> None:
     log, found = open_log(log_path)
     log.close()
     assert len(found.entries) == 40
+
+
+@pytest.mark.slow
+@pytest.mark.linux("etcd uses OFD locks")
+def test_ls_shows_no_old_index_during_or_after_a_turn_of_etcd(go: GoWAL, log_path: Path) -> None:
+    def last_index() -> int | None:
+        [status] = Monitor([log_path]).measure(0, 1)
+        return status.last_index
+
+    go.open(log_path, START)
+    assert last_index() == 40
+    go.save(HardState(term=1, commit=41), entries(41, 41))
+    assert last_index() is None
+    go.close()
+    assert last_index() is None

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from ..._core.engine.directory import ATTEMPTS, CONSUMERS, SegmentName, list_segments, segment_size
 from ..._core.engine.findings import find_closed_end
-from ..._core.engine.high_water import FAILED, FULL, OWNED, HighWaterMark, published, read_live
+from ..._core.engine.high_water import FAILED, FULL, OWNED, HighWaterMark, is_outdated, published, read_live
 from ..._core.engine.kinds import read_metadata
 from ..._core.engine.locks import has_writer
 from ..._core.engine.replicas import Copied, read_copies
@@ -44,6 +44,7 @@ class _Look(NamedTuple):
     tail: HighWaterMark | None
     bytes: int
     locked_by: int
+    has_failed: bool
 
 
 class _Values(LocalValues):
@@ -74,14 +75,18 @@ class Meter:
     def look(self, locks: dict[str, int] | None = None) -> None:
         """Take a sample. ``locks`` is a current ``lock_table``."""
         self._locks = locks
-        tail = published(self.path) or read_live(self.path)
+        tail = published(self.path)
+        live = None if tail else read_live(self.path)
+        if live and not is_outdated(self.path, live):
+            tail = live
         names = list_segments(_FS, self.path)
         tail = tail or find_closed_end(_FS, self.path, names)
+        has_failed = any(mark and mark.flags & FAILED for mark in (tail, live))  # a failed save may outdate the mark
         known = self._sealed | ({SegmentName(*tail[:2]): tail.end} if tail else {})
         sizes = {name: known.get(name) or segment_size(_FS, self.path, name) for name in names}
         self._sealed = {name: sizes[name] for name in names[:-2] if not (tail and name >= tail[:2])}
         self._sizes = sizes
-        self._looks.append(_Look(time.time(), tail, sum(sizes.values()), locking_pid(self.path, locks)))
+        self._looks.append(_Look(time.time(), tail, sum(sizes.values()), locking_pid(self.path, locks), has_failed))
 
     def status(self, files: OpenFiles) -> LogStatus:
         old, new = self._looks[0], self._looks[-1]
@@ -123,7 +128,7 @@ class Meter:
             sync_s=_latency(old.tail, tail),
             syncs_s=[_latency(before.tail, after.tail) for before, after in pairwise(self._looks)],
             latencies=_counts(tail) if tail else [],
-            failed=bool(tail and tail.flags & FAILED),
+            failed=new.has_failed,
             full=bool(tail and tail.flags & FULL),
             damage=damage,
             processes=processes,

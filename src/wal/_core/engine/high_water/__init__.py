@@ -37,7 +37,7 @@ from .format import (
     publish_failure,
     read_high_water_mark,
 )
-from .live import LiveFileWriter, read_live, read_live_mark
+from .live import LiveFileWriter, is_outdated, read_live, read_live_mark
 from .tail import PublishedEnd, has_shared_writer, is_latest, published
 from .verdict import Shortfall, Verdict
 
@@ -65,6 +65,7 @@ __all__ = [
     "has_shared_writer",
     "is_from_this_boot",
     "is_latest",
+    "is_outdated",
     "names_later_segment",
     "publish_failure",
     "published",

@@ -14,11 +14,13 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
-from ...._disk.files import OPERATING_SYSTEM, READ_WRITE, File, FileSystem, is_from_handler
+from ...._disk.files import OPERATING_SYSTEM, READ, READ_WRITE, File, FileSystem, is_from_handler
+from ...._disk.probe import is_held
 from ...._disk.system import status
+from ...segment.decoder import Decoder, Position
 from ...segment.ending import was_closed
 from ...segment.format import ALIGNMENT
-from ..directory import has_exclusive_writer
+from ..directory import SegmentName, has_exclusive_writer, list_segments
 from .format import (
     LIVE,
     NOTHING,
@@ -38,6 +40,23 @@ def read_live(path: Path) -> HighWaterMark | None:
     """Return the statistics of a ``WAL`` for monitoring, or ``None`` if a power cut may have left them stale."""
     mark = read_high_water_mark(path / LIVE)
     return mark if mark and (is_from_this_boot(mark) or has_exclusive_writer(OPERATING_SYSTEM, path)) else None
+
+
+def is_outdated(path: Path, mark: HighWaterMark) -> bool:
+    """
+    Return whether the log has saves after the mark, and no writer that is about to publish them.
+
+    That happens when a Go program writes to the log, since it does not know the file ``live``, or when a writer is
+    killed between a save and its publication.
+    """
+    fs, name = OPERATING_SYSTEM, SegmentName(*mark[:2])
+    if mark.flags & OPEN and is_held(fs, path, retries=False):  # Go locks only segments, and not the directory
+        return False
+    if list_segments(fs, path)[-1:] > [name]:
+        return True
+    with suppress(FileNotFoundError), File(fs, path / str(name), READ) as file:
+        return any(Decoder(file.read, file.size(), Position(mark.end, None)))
+    return False
 
 
 class LiveFileWriter(HighWaterWriter):
