@@ -1,6 +1,7 @@
 """``wal verify --registry`` succeeds exactly if the log opens with those classes."""
 
 import json
+import tracemalloc
 from contextlib import closing
 from dataclasses import dataclass, make_dataclass
 
@@ -9,9 +10,10 @@ import pytest
 
 import wal
 from support.commands import run
-from support.logs import segments, tree
+from support.logs import SMALL, segments, tree
 from wal._cli.exits import Exit
 from wal._cli.rows import open_rows
+from wal._core.lookup.entries import EntryReader
 
 
 @dataclass
@@ -159,3 +161,63 @@ def test_a_renamed_field_is_found_between_records_that_recovery_would_check(path
             storage.save(None, [cls(index=index, **{name: 5})])
     monkeypatch.setitem(globals(), "PAID", wal.RecordRegistry(entry=define("cents")))
     assert "Pay was stored with amount" in verify(path, "PAID")[1]
+
+
+@dataclass
+class Note(wal.JSONRecord, wal.LogEntry):
+    text: str
+    index: int = wal.NEXT
+
+
+NOTES = wal.RecordRegistry(entry=Note)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_snapshot", [False, True])
+@pytest.mark.parametrize("kind", ["directory", "packed", "store"])
+def test_the_entries_are_not_held_in_memory(memory, kind, has_snapshot):
+    location = memory.as_uri() if kind == "store" else memory
+    with wal.open_storage(location, registry=NOTES, packed=kind == "packed")[0] as storage:
+        storage.save(None, [Note("first")])
+        if has_snapshot:
+            storage.save_snap(wal.SnapshotMarker(1))
+        for _ in range(150):
+            storage.save(None, [Note("x" * 20_000)] * 5)
+    tracemalloc.start()
+    try:
+        code, output = verify(location, "NOTES", "--json")
+        assert tracemalloc.get_traced_memory()[1] < 750 * 20_000 / 2
+    finally:
+        tracemalloc.stop()
+    assert (code, json.loads(output)["recovered_entries"]) == (Exit.OK, 750 + (not has_snapshot))
+
+
+def test_only_the_entries_that_truncation_has_left_are_decoded(storage):
+    storage.save(None, [Retired(1), Put(2), Put(3), Retired(4)])
+    storage.truncate_after(3)
+    assert verify(storage.location, "NEW")[0] == Exit.FOUND
+    storage.truncate_before(2)
+    assert json.loads(verify(storage.location, "NEW", "--json")[1])["recovered_entries"] == 2
+    storage.reset(10)
+    assert json.loads(verify(storage.location, "NEW", "--json")[1])["recovered_entries"] == 0
+
+
+@pytest.mark.parametrize(
+    ("change", "count"),
+    [(lambda log: log.save(None, [Note("new", 5)]), 12), (lambda log: log.truncate_before(11), 2)],
+    ids=["replaces", "deletes"],
+)
+def test_a_writer_may_change_the_log_between_the_scan_and_the_decoding(memory, monkeypatch, change, count):
+    page, changes = EntryReader.page, [change]
+
+    def change_first(*arguments):
+        while changes:
+            changes.pop()(log)
+        return page(*arguments)
+
+    with wal.WAL.create(memory, registry=NOTES, segment_bytes=SMALL, replace=True) as log:
+        for _ in range(12):
+            log.save(None, [Note("x" * SMALL)])
+        monkeypatch.setattr(EntryReader, "page", change_first)
+        code, output = verify(memory, "NOTES", "--json")
+    assert (code, json.loads(output)["recovered_entries"]) == (Exit.OK, count)

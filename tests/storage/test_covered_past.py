@@ -10,7 +10,7 @@ from support.formats import BOTH_FORMATS, ETCD_FORMAT
 from support.logs import segments, tree
 from support.storages import entries, first_indexes, grow, grown, open_storage, reopened, snapshot, snapshot_file
 from wal import CommitState, Entry, Retention, SnapshotData, SnapshotMarker
-from wal._storage.recovery import read_file_storage
+from wal._storage.recovery import count_recovered
 
 LARGE = {"segment_bytes": 64_000_000}
 
@@ -46,7 +46,7 @@ def test_damage_that_the_snapshot_covers_does_not_matter(path, lazy):
     for segment in segments(path)[:2]:
         flip_bit(segment, 8 * 1000)
     before = tree(path)
-    assert read_file_storage(path, None).entries == entries(9, 12)
+    assert count_recovered(path, None) == len(entries(9, 12))
     assert tree(path) == before
     storage, recovered = open_storage(path, lazy=lazy, **LARGE)
     with storage:

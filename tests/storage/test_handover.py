@@ -10,7 +10,7 @@ import wal
 from storage.test_purge import Interrupted
 from support.storages import entries, grow, open_storage, reopened, snapshot
 from support.unsynced import UNSYNCED
-from wal._storage.recovery import read_file_storage
+from wal._storage.recovery import count_recovered
 
 pytest.importorskip("msgspec")
 
@@ -118,7 +118,7 @@ def test_a_reader_finds_a_first_snapshot_that_replaces_the_entries_meanwhile(tmp
                 owner.release(snapshot(20))
 
             fs = Interrupted(number, compact)
-            found = read_file_storage(owner.path, None, fs)
-        assert (found.snapshot, found.entries) in [(None, entries(1, 20)), (snapshot(20), [])]
+            found = count_recovered(owner.path, None, fs)
+        assert found in (20, 0)  # all entries, or none after the snapshot
         if fs.left > 0:
             break

@@ -12,14 +12,18 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from .._core.engine.directory import list_segments
 from .._core.engine.saves import retry_if_purged
+from .._core.lookup.entries import EntryReader, Writer
+from .._core.lookup.lazy import LazyEntries
 from .._core.records import RecordRegistry
 from .._core.recovery.head import start_reading
 from .._core.recovery.replay import Replay
 from .._core.recovery.runs import EntryList
+from .._core.recovery.unindexed import UnindexedRanges
 from .._core.snapshots import SnapshotData, Snapshotter, log_damage
 from .._disk.files import OPERATING_SYSTEM, FileSystem
-from .._errors import CorruptionError, SnapshotNotFoundError
+from .._errors import CompactedError, CorruptionError, SnapshotNotFoundError
 from .layout import find_files
 from .recovered import Recovered
 
@@ -84,13 +88,35 @@ def scan_log(
     return replay
 
 
-def read_file_storage(
-    path: Path, registry: RecordRegistry[Any, Any] | None, fs: FileSystem = OPERATING_SYSTEM
-) -> Recovered[Any, Any, Any]:
-    """Return what ``open_storage`` would recover, without a lock or a write. A large snapshot is not loaded."""
+def count_recovered(path: Path, registry: RecordRegistry[Any, Any] | None, fs: FileSystem = OPERATING_SYSTEM) -> int:
+    """
+    Decode the entries that ``open_storage`` would recover, or ``read_wal`` if there is no snapshot file.
+
+    Return their number. This takes no lock, writes nothing, and holds one page of entries in memory.
+    """
     segments, snapshotter = find_files(path, fs)
     scan = partial(scan_log, fs, segments, registry)
-    return retry_if_purged(partial(recover, snapshotter, scan, lazy_entries=False, lazy_snapshot=True))[0]
+
+    def replay_log() -> Replay:
+        if snapshotter.indexes():
+            return recover(snapshotter, scan, lazy_entries=True, lazy_snapshot=True)[1]
+        return scan(None, None)
+
+    while True:
+        replay = retry_if_purged(replay_log)
+        try:
+            return _decode_entries(fs, replay, registry)
+        except CompactedError:  # start over if a writer has deleted a segment since the scan
+            if set(replay.reader.names) <= set(list_segments(fs, segments)):
+                raise
+
+
+def _decode_entries(fs: FileSystem, replay: Replay, registry: RecordRegistry[Any, Any] | None) -> int:
+    """Decode the entries of a finished scan, ignoring later saves, and return their number."""
+    indexes, end = range(replay.find_start() + 1, replay.state.last_entry + 1), replay.position
+    stopped = Writer(limit=lambda: end, version=lambda: None, unindexed=UnindexedRanges())
+    reader = EntryReader(fs, replay.reader.directory, registry=registry, writer=stopped, replay=replay)
+    return sum(1 for _ in LazyEntries(reader.entries, indexes, reader.page))
 
 
 def _missing_snapshot(path: Path, index: int) -> SnapshotNotFoundError:

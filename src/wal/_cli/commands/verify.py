@@ -23,7 +23,7 @@ from ..._disk.files import OPERATING_SYSTEM
 from ..._locations import check_not_a_store, is_url, local_path
 from ..._storage.inspection import list_findings
 from ..._storage.layout import find_files
-from ..._storage.recovery import read_file_storage
+from ..._storage.recovery import count_recovered
 from ..arguments import AsJson, LogLocations, RegistryOption
 from ..exits import ArgumentsError, Exit, for_each, report_damage
 from ..monitoring.monitor import Denied, find_logs, report_denied
@@ -124,7 +124,7 @@ def _try_recovery(location: str, registry: wal.RecordRegistry[Any]) -> dict[str,
     context.run(checks_all.set, True)
     try:
         with warnings.catch_warnings(record=True, action="always", category=RuntimeWarning) as caught:
-            count = len(context.run(_recover, location, registry))
+            count = context.run(_count_entries, location, registry)
         return {"recovered_entries": count, "warnings": [warning.message for warning in caught]}
     except wal.WALExistsError:
         raise ArgumentsError(f"--registry applies to a WAL or a storage, and {location} is neither") from None
@@ -142,15 +142,12 @@ def _try_restore(url: str, registry: wal.RecordRegistry[Any]) -> dict[str, Any]:
         return _try_recovery(str(restored), registry)
 
 
-def _recover(location: str, registry: wal.RecordRegistry[Any]) -> Any:
+def _count_entries(location: str, registry: wal.RecordRegistry[Any]) -> int:
     if is_url(location):
         with wal.open_reader(location, registry=registry) as reader:
-            return reader.read_all().entries
-    segments, snapshots = find_files(local_path(location))
-    check_not_shared(OPERATING_SYSTEM, segments)
-    if snapshots.indexes():
-        return read_file_storage(local_path(location), registry).entries
-    return wal.WALReader(segments, registry=registry).read_all().entries
+            return reader._count_recovered()
+    check_not_shared(OPERATING_SYSTEM, find_files(local_path(location))[0])
+    return count_recovered(local_path(location), registry)
 
 
 def _explain_recovery(location: object, recovery: dict[str, Any], *, as_json: bool) -> Exit:

@@ -39,11 +39,19 @@ class RemoteReader(Uncopyable, Closing, Generic[EntryT, StateT, MarkerT]):
             WALNotFoundError: There is no storage.
             CorruptionError: An object is damaged or missing.
         """
+        return self._recover(lazy=False).recovered()
+
+    def _count_recovered(self) -> int:
+        """Decode what ``read_all`` returns without keeping it in memory, and return the number of entries."""
+        recovery = self._recover(lazy=True)
+        recovery.recovered()  # decodes the hard state
+        return recovery.index.last_index - recovery.index.first_index + 1
+
+    def _recover(self, *, lazy: bool) -> Recovery:
         extent = self._values.look()
         while True:
             try:
-                recovery = Recovery(self._values, extent, self._snapshots, self._registry)
-                return recovery.recovered()
+                return Recovery(self._values, extent, self._snapshots, self._registry, lazy=lazy)
             except (CorruptionError, CompactedError):
                 before, extent = extent, self._values.look()
                 if (extent.note, extent.start) == (before.note, before.start):  # otherwise it was just released
