@@ -1,6 +1,7 @@
 """Opening, checking and shortening a log are at most linear in its segments, and hold none of their data."""
 
 import shutil
+from contextlib import suppress
 from functools import partial
 
 import pytest
@@ -58,6 +59,45 @@ def test_segments_are_removed_without_being_read(memory):
     small, large = costs(5), costs(50)
     for name in small:
         check_growth(name, small[name], large[name], scans=False)
+
+
+def reopened_at_snapshot(kind, path, count):
+    if kind == "WAL":
+        return wal.read_wal(path, wal.SnapshotMarker(count), sync=False).wal
+    return wal.open_storage(path, sync=False)[0]
+
+
+@BOTH_FORMATS
+@pytest.mark.parametrize("kind", ["WAL", "storage"])
+@pytest.mark.parametrize(
+    "firsts",
+    [
+        pytest.param(range(2, 22), id="small steps"),
+        pytest.param(range(21, 1, -1), id="refused"),
+        pytest.param(range(2, 42, 2), id="up to the snapshot", marks=pytest.mark.slow),
+        pytest.param([10] * 20, id="repeated", marks=pytest.mark.slow),
+    ],
+)
+def test_truncations_of_covered_entries_do_not_scan_the_log_each_time(memory, kind, firsts):
+    size = sum(segment.stat().st_size for segment in segments(build(memory, 40))[:-1])
+
+    def truncate():
+        for first in firsts:
+            with suppress(wal.CompactedError):
+                log.truncate_before(first)
+
+    with reopened_at_snapshot(kind, memory, 40) as log:
+        assert measure(truncate)["bytes"] <= 3 * size
+        assert log.first_index == max(firsts)
+        assert log.entry(max(firsts)).data == DATA
+
+
+@pytest.mark.parametrize("kind", ["WAL", "storage"])
+def test_a_truncation_reuses_the_scan_of_first_index(memory, kind):
+    with reopened_at_snapshot(kind, build(memory, 40), 40) as log:
+        assert log.first_index == 1
+        assert measure(lambda: log.truncate_before(2))["bytes"] < len(DATA)
+        assert log.first_index == 2
 
 
 def test_trim_reads_only_the_heads_of_segments(memory):
