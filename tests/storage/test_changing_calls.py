@@ -130,6 +130,25 @@ def test_a_machine_says_that_no_codec_can_read_a_marker(path):
         machine(path, WITH_TALLY)
 
 
+class Text:
+    encode, decode = staticmethod(str.encode), staticmethod(bytes.decode)
+
+
+def test_a_machine_warns_if_its_codec_takes_a_marker_for_an_empty_state(location):
+    with wal.open_storage(location, registry=WITH_TALLY)[0] as storage:
+        sell_with_snapshots(storage)
+    with pytest.raises(RuntimeWarning, match=r"has no data.*marker"):
+        wal.StateMachine(location, lambda text, sale: text + sale.item, "", registry=WITH_TALLY, state_codec=Text())
+
+
+def test_a_machine_loads_its_own_empty_snapshot_without_a_warning(location):
+    for _ in range(2):
+        with wal.StateMachine(location, lambda text, sale: "", "", registry=WITH_TALLY, state_codec=Text()) as empty:
+            empty.update(Sale())
+            empty.snapshot()
+            assert empty.state == ""
+
+
 # ------------------------------------------------------------------------------------------------------- advice
 
 

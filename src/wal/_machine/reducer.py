@@ -130,6 +130,11 @@ class Reducer(Generic[S]):
             state, own_snapshot = self._upgrade(snapshot, subject), 0
         else:
             state, own_snapshot = self._decode(data, subject, warns and snapshot is not None), start
+        if warns and snapshot and not data and not snapshot.metadata.startswith(VERSION):
+            warn_caller(  # a codec such as protobuf decodes no bytes as an empty state
+                f"{subject} has no data, so the machine starts from an empty state. If the state is in the snapshot's"
+                " marker, close the machine, and save the state as a SnapshotData with open_storage first"
+            )
         expected, is_complete = start + 1, True
         for index, event in events:
             if index != expected:
