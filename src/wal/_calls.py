@@ -20,7 +20,7 @@ from __future__ import annotations
 import os
 import signal
 import sys
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from contextlib import suppress
 from inspect import getargvalues
 from itertools import pairwise
@@ -164,9 +164,10 @@ class Calls:
         elif forks.current_process() == self._process and not (sys.is_finalizing() and self._is_busy()):
             without_client_locks(self.call, close)
 
-    def is_in_call(self) -> bool:
-        """Return whether this thread is in the middle of a call."""
-        return get_ident() in self._in_call
+    @property
+    def threads_in_call(self) -> Container[int]:
+        """A live view of the threads that are in the middle of a call, by their ``get_ident()``."""
+        return self._in_call
 
     def _is_busy(self) -> bool:
         """Return whether another thread may hold something that ``close`` needs."""

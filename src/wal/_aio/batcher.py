@@ -17,13 +17,15 @@ from collections.abc import Coroutine
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
+from threading import get_ident
 from typing import Any, Generic
 
 from .._batching.entries import check_entry, submit_in_parts
 from .._batching.errors import closed_error, nested_call_error
 from .._calls import find_interrupt
 from .._core.records import EntryT
-from .._disk.forks import current_process
+from .._core.save.numbering import NEXT
+from .._disk.forks import call_in_child, current_process
 from .._errors import WALClosedError
 from .awaitable import Closable
 from .grouping import fail
@@ -75,15 +77,17 @@ class Batcher(Closable, Generic[EntryT]):
                 " wal.Batcher"
             )
         self._log = log
-        self._commits = log.log._commits
+        self._threads_in_log = log.log._commits.threads_in_call
         self._worker = log._worker
         self._loop = log._worker.loop
         self._process = current_process()
+        self._thread: int | None = None  # that of the event loop
         self._is_closed = False
         self._waiting: dict[asyncio.Future[int], Any] = {}
         self._batch: _Batch | None = None
         self._closers: list[asyncio.Future[None]] = []
         self._timer: asyncio.TimerHandle | None = None
+        call_in_child(self, Batcher._refuse_saves)
 
     def save(self, entry: EntryT) -> Coroutine[Any, Any, int]:
         """
@@ -101,18 +105,21 @@ class Batcher(Closable, Generic[EntryT]):
             RuntimeError: This is another event loop, or an observer of the log. Or a signal handler has raised an
                 exception while the batch was being submitted, and the entry may or may not be saved.
         """
-        if self._commits.is_in_call():  # an observer that waited for the result would block the worker forever
+        if get_ident() in self._threads_in_log:  # an observer that waited for the result would block the worker
             raise nested_call_error(self._log.log)
         return self._save(entry)
 
     async def _save(self, entry: Any) -> int:
         if self._is_closed:
             raise closed_error(self._log.log)
-        if not self._is_in_own_loop():
+        if getattr(entry, "index", None) is not NEXT:
+            check_entry(entry)
+        # The full check makes system calls. It still holds while the loop keeps running in the same thread.
+        if not self._waiting or self._thread != get_ident() or not self._loop.is_running():
             self._worker.check()
-        check_entry(entry)
-        if not self._waiting and self._batch is None:
-            self._schedule()
+            self._thread = get_ident()
+            if self._batch is None:
+                self._schedule()
         reply: asyncio.Future[int] = asyncio.Future(loop=self._loop)
         self._waiting[reply] = entry
         return await reply
@@ -124,7 +131,7 @@ class Batcher(Closable, Generic[EntryT]):
         If this is cancelled, the saves are completed anyway.
         """
         if self._is_in_own_loop():
-            self._is_closed = True
+            self._refuse_saves()
             closed = self._loop.create_future()
             self._closers.append(closed)
             self._schedule()
@@ -132,7 +139,10 @@ class Batcher(Closable, Generic[EntryT]):
         elif self._worker.is_alive:
             self._worker.check()  # raises, since this is another event loop
         else:  # the log or its loop is closed, or this is a forked child
-            self._is_closed = True
+            self._refuse_saves()
+
+    def _refuse_saves(self) -> None:
+        self._is_closed = True
 
     def _is_in_own_loop(self) -> bool:
         try:

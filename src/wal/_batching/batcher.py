@@ -8,6 +8,7 @@ from threading import get_ident
 from typing import Any, Generic
 
 from .._core.records import EntryT
+from .._core.save.numbering import NEXT
 from .._core.wal import WAL
 from .._disk.ownership import Closing, Uncopyable
 from .._logger import logger
@@ -44,6 +45,8 @@ class Batcher(Uncopyable, Closing, Generic[EntryT]):
         self._writer = Writer()
         if not sys.is_finalizing():  # up to Python 3.11, starting a thread would wait forever
             self._writer.thread.start()
+        self._writer_ident = self._writer.thread.ident
+        self._threads_in_log = log._commits.threads_in_call
 
     def save(self, entry: EntryT) -> int:
         """
@@ -61,15 +64,16 @@ class Batcher(Uncopyable, Closing, Generic[EntryT]):
             KeyboardInterrupt: The call was interrupted. The entry may still be saved, so do not change it.
         """
         writer = self._writer
-        if writer.is_stopping or writer.is_gone:
+        if writer.is_stopping:
             raise closed_error(self._log)
         if self._blocks_writer():
             raise nested_call_error(self._log)
-        check_entry(entry)
+        if getattr(entry, "index", None) is not NEXT:
+            check_entry(entry)
         result = writer.save(self._log, entry)
         if writer.log_records:
             self._emit_log_records()
-        if not isinstance(result, BaseException):
+        if isinstance(result, int):
             return result
         try:
             raise result
@@ -90,7 +94,8 @@ class Batcher(Uncopyable, Closing, Generic[EntryT]):
 
     def _blocks_writer(self) -> bool:
         """Return whether the writer may be unable to continue until the current call returns."""
-        return self._log._commits.is_in_call() or get_ident() == self._writer.thread.ident
+        thread = get_ident()
+        return thread in self._threads_in_log or thread == self._writer_ident
 
     def _emit_log_records(self) -> None:
         while True:

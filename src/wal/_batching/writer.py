@@ -5,7 +5,8 @@ The thread of a ``Batcher``, and how its callers wait for it.
 1. Callers and the thread share no lock. A signal handler or a ``__del__`` can raise, save or close at any point of a
    call, and would leak such a lock or wait for it.
 2. The thread wakes one caller of a batch, which wakes the next, and so on. Woken all at once, they would compete for
-   the GIL.
+   the GIL. The last caller wakes the thread, so callers that save again at once are all in the next batch. This is
+   fastest if each caller sleeps again before the next one is awake, so ``save`` does as little as it can.
 3. Every wait has a timeout, after which the caller looks for its result. So an interrupted caller, which wakes nobody,
    only delays the others.
 4. The thread runs no logging handler, because a handler that saves holds its lock while it waits for the thread.
@@ -27,30 +28,24 @@ from typing import Any
 from .._calls import without_client_locks
 from .._core.engine.commit import PendingSave
 from .._core.wal import WAL
-from .._disk.forks import current_process
+from .._disk.forks import call_in_child, current_process
 from .._disk.threads import SimpleQueue
 from .._logger import held
 from .entries import submit_in_parts
 from .errors import closed_error
 
 MAX_SLEEP_S = 0.1
-"""The timeout of rule 3."""
+"""The timeout of a caller's wait (see rule 3)."""
+
+MAX_WAKING_S = 0.01
+"""How long the thread waits for the callers of a batch to wake each other, before it starts the next batch anyway."""
 
 MAX_JOIN_S = 1.0
 """A thread needs locks of ``threading`` to end, which the code that a signal handler has interrupted may hold."""
 
 
-class Request:
-    """One call of ``save``. Its caller sleeps until ``waker`` is released."""
-
-    __slots__ = ("entry", "log", "result", "waker")
-
-    def __init__(self, log: WAL[Any, Any], entry: Any) -> None:
-        self.log = log
-        self.entry = entry
-        self.result: int | BaseException | None = None
-        self.waker = threading.Lock()
-        self.waker.acquire()
+Request = tuple[WAL[Any, Any], Any, list[int | BaseException], "threading.Lock"]
+"""One call of ``save``: the log, the entry, an empty list for the result, and a lock whose release wakes the caller."""
 
 
 class Writer:
@@ -59,7 +54,7 @@ class Writer:
 
     Attributes:
         thread: The thread, which the owner starts.
-        is_stopping: Whether ``stop`` was called.
+        is_stopping: Whether ``stop`` was called, or this is a forked child.
         log_records: What the library has logged in the thread (see rule 4).
     """
 
@@ -73,6 +68,7 @@ class Writer:
         self._has_ended = False
         self._end_waker = threading.Lock()
         self._end_waker.acquire()
+        call_in_child(self, Writer._refuse_saves)
 
     @property
     def is_in_other_process(self) -> bool:
@@ -87,23 +83,26 @@ class Writer:
     # ------------------------------------------------------------------------------------ in the callers' threads
 
     def save(self, log: WAL[Any, Any], entry: Any) -> int | BaseException:
-        """Have an entry saved, and return its index or its error."""
-        request = Request(log, entry)
-        self._requests.put(request)
+        """Have an entry saved, and return its index or its error. If the thread is gone, that takes one timeout."""
+        reply: list[int | BaseException] = []
+        waker = threading.Lock()
+        waker.acquire()
+        self._requests.put((log, entry, reply, waker))
         try:
-            if not request.waker.acquire(True, MAX_SLEEP_S):
-                without_client_locks(self._sleep_until, lambda: request.result is not None, request.waker)
+            if not waker.acquire(True, MAX_SLEEP_S):
+                without_client_locks(self._sleep_until, reply.__len__, waker)
         finally:
             self._wake_next()
-        if request.result is None:  # ``stop`` has overtaken this call, or a signal handler has forked
-            return closed_error(log)
-        return request.result
+        return reply.pop() if reply else closed_error(log)
 
     def stop(self) -> None:
         """Let the thread end after the entries that wait now."""
-        self.is_stopping = True
+        self._refuse_saves()
         if not self.is_gone:
             self._requests.put(None)
+
+    def _refuse_saves(self) -> None:
+        self.is_stopping = True
 
     def join(self) -> None:
         """Wait until the thread has ended. ``Thread.join`` alone may return early after an earlier Ctrl-C in it."""
@@ -111,7 +110,7 @@ class Writer:
         if self._has_ended and not sys.is_finalizing():
             self.thread.join(MAX_JOIN_S)
 
-    def _sleep_until(self, is_done: Callable[[], bool], waker: threading.Lock) -> None:
+    def _sleep_until(self, is_done: Callable[[], object], waker: threading.Lock) -> None:
         while not is_done() and not self.is_gone:
             waker.acquire(True, MAX_SLEEP_S)
 
@@ -139,12 +138,22 @@ class Writer:
         items += [self._requests.get() for _ in range(self._requests.qsize())]
         batch = [item for item in items if item is not None]
         if batch:
-            results = _save(batch[0].log, [request.entry for request in batch])
-            for request, result in zip(batch, results, strict=True):
-                request.result = result
-            self._to_wake.extend([request.waker for request in batch])
-            self._wake_next()
+            logs, entries, replies, wakers = zip(*batch, strict=True)
+            for reply, result in zip(replies, _save(logs[0], list(entries)), strict=True):
+                reply.append(result)
+            self._wake(wakers)
         return len(batch) == len(items)
+
+    def _wake(self, wakers: Sequence[threading.Lock]) -> None:
+        """Start waking the callers of a batch, and wait until all are awake (see rule 2)."""
+        if len(wakers) == 1:
+            wakers[0].release()
+            return
+        own = threading.Lock()
+        own.acquire()
+        self._to_wake.extend([*wakers, own])
+        self._wake_next()
+        own.acquire(True, MAX_WAKING_S)
 
 
 def _save(log: WAL[Any, Any], entries: list[Any]) -> list[int | BaseException]:
