@@ -19,7 +19,7 @@ from support.directories import in_memory
 from wal.__main__ import main
 
 DATA = Path(__file__).parent / "data"
-RELEASES = ["2ee3873", "622676c", "8c986e0", "b042370", "6847e6c", "06b1b198"]
+RELEASES = ["2ee3873", "622676c", "8c986e0", "b042370", "6847e6c", "06b1b198", "f5002da1"]
 
 _FLAGS_OF_OTHER_PROGRAMS = {"$ wal dump -r", "$ wal follow -f"}  # the help mentions jq -r and tail -f
 

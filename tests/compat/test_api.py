@@ -6,13 +6,13 @@ import sys
 import pytest
 
 import wal
-from compat.released import api, breaks, signature_breaks
+from compat.released import RELEASES, api, breaks, signature_breaks
 from wal.__main__ import main
 
-API = api("2ee3873") | api("622676c") | api("8c986e0") | api("b042370") | api("6847e6c") | api("06b1b198")
+API = {name for commit in RELEASES for name in api(commit)}
 
 
-@pytest.mark.parametrize("commit", ["2ee3873", "622676c", "8c986e0", "b042370", "6847e6c", "06b1b198"])
+@pytest.mark.parametrize("commit", RELEASES)
 def test_every_name_parameter_and_flag_remains(commit):
     assert [problem for name, parameters in api(commit).items() for problem in breaks(name, parameters)] == []
 

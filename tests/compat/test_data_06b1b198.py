@@ -5,17 +5,17 @@ from pathlib import Path
 import pytest
 
 import wal
-from compat.released import working_in
+from compat.released import working_in, written_since
 from compat.test_data_8c986e0 import check_storage
 from compat.test_data_622676c import REGISTRY, Delete, Vote, url
 from compat.test_data_b042370 import REPLAYED, both_places, machine, place
 from compat.test_data_kinds import CODEC, Bank, Moved
 
 
-@pytest.fixture(autouse=True, scope="module")
-def _samples():
+@pytest.fixture(autouse=True, scope="module", params=written_since("06b1b198"))
+def _samples(request):
     """The samples are unpacked once. No two tests open the same one."""
-    with working_in("06b1b198/logs.tar.xz", "format7"):
+    with working_in(f"{request.param}/logs.tar.xz", "format7"):
         yield
 
 

@@ -13,7 +13,7 @@ import pytest
 import wal
 from compat.released import DATA, working_in
 
-COMMITS = "b042370", "6847e6c", "06b1b198"
+COMMITS = "b042370", "6847e6c", "06b1b198", "f5002da1"
 PICKLES = {commit: json.loads((DATA / commit / "pickles.json").read_bytes()) for commit in COMMITS}
 
 each_release = pytest.mark.parametrize("commit", PICKLES)
