@@ -71,6 +71,13 @@ def test_imports_point_down_the_layers():
     assert not upward, "\n".join(upward)
 
 
+def test_the_modules_of_high_water_are_imported_only_through_their_package():
+    package = "wal._core.engine.high_water"
+    for module, imported in import_graph(PACKAGE).items():
+        if not module.startswith(package):
+            assert not [other for other in imported if other.startswith(f"{package}.")], module
+
+
 def test_the_core_knows_no_deprecated_name():
     for layer in LAYERS[: RANKS["_core"] + 1]:
         for package in layer.split():

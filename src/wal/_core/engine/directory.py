@@ -181,7 +181,7 @@ class LogDirectory:
     # ---------------------------------------------------------------------------------------------- segments
 
     def open_segments(self, names: Sequence[SegmentName]) -> None:
-        """Release all segment locks, and lock the first and the newest of these segments, the last of the log."""
+        """Release all segment locks. Then lock the first of ``names`` and the newest ones, up to the end of the log."""
         while self.segments:
             _unlock_and_close(self.segments.pop()[1], self.fs.unlock)
         for name in [*names[:1], *names[1:][-NEWEST_LOCKED:]]:

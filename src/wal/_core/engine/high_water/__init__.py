@@ -4,7 +4,8 @@ The *high-water mark* of a log: how far it was written and synced, recorded outs
 
 Segments cannot show that their end is gone: a file that was cut short looks like a torn write, or like a shorter log.
 So after each commit, a writer *publishes* the end of the log in a small file. That happens after the sync, so whichever
-version of the file a power cut leaves, the log was at least that long. A missing or outdated mark is never an error.
+version of the file a power cut leaves, the log was at least that long. With ``sync=False``, that holds only for the
+mark's ``synced_end``. A missing or outdated mark is never an error.
 
 ===========  ===========================================================================================
 ``format``   The fields of a mark, and how they are written and read. Both files use this format.
