@@ -44,10 +44,14 @@ class Store:
 
 
 def write_durably(path: Path, text: str) -> None:
-    with path.open("w") as file:
+    # A flush that is repeated after an interruption writes a table that the saved manifest may already name. So never
+    # overwrite it in place.
+    temporary = path.with_suffix(".tmp")
+    with temporary.open("w") as file:
         file.write(text)
         file.flush()
         os.fsync(file.fileno())
+    temporary.replace(path)
     if os.name == "posix":  # the file's name is part of its directory
         directory = os.open(path.parent, os.O_RDONLY)
         os.fsync(directory)

@@ -7,6 +7,8 @@ import stat
 import memtable
 import pytest
 
+from support.interrupts import interrupted_after
+
 
 def contents(store):
     found = {}
@@ -58,3 +60,23 @@ def test_a_table_and_its_name_are_durable_before_the_manifest(memory, monkeypatc
         patch.setattr(store.log, "save_snap", lambda _: steps.append("manifest"))
         store.flush()
     assert steps == ["table", "name", "manifest"]
+
+
+def test_a_repeated_flush_never_damages_a_table_that_the_manifest_names(memory, monkeypatch):
+    def run_out_of_room(fd):
+        os.ftruncate(fd, 0)
+        raise OSError("the disk is full")
+
+    store = memtable.Store(memory)
+    with store.log:
+        store.put("color", "blue")
+        with interrupted_after(store.log, "save_snap"):
+            store.flush()
+        with monkeypatch.context() as patch, pytest.raises(OSError, match="full"):
+            patch.setattr(os, "fsync", run_out_of_room)
+            store.flush()
+        assert (memory / "1.table").read_text() == '{"color": "blue"}'
+        store.flush()
+    store = memtable.Store(memory)
+    with store.log:
+        assert (store.manifest.tables, contents(store)) == (("1.table",), {"color": "blue"})
