@@ -3,6 +3,10 @@ A durable journal for PySyncObj, a Raft library. After ``install()``, ``SyncObjC
 
 PySyncObj addresses entries by their position in the journal; the log stores them under their Raft index. Snapshots
 (``fullDumpFile``) remain PySyncObj's responsibility.
+
+An emptied journal may continue at a lower index, but the first index of a log never decreases. For example, a node that
+is killed while it installs a snapshot restarts with an empty journal, and adds entry 1. Such entries are stored at
+their Raft index plus ``RaftState.offset``, until the journal is emptied again.
 """
 
 import struct
@@ -38,26 +42,32 @@ class RaftState(wal.JSONRecord, wal.HardState):
     term: int = 0
     vote: str | None = None
     committed: int = 0
+    offset: int = 0
 
 
 class WALJournal(Journal):
     def __init__(self, path: str) -> None:
         registry = wal.RecordRegistry(entry=Command, state=RaftState)
         self.log, _, self.state, entries = wal.read_wal(path, registry=registry, create=True, replace=True)
-        self.items = [(entry.data, entry.index, entry.term) for entry in entries]
+        self.items = [(entry.data, entry.index - self.state.offset, entry.term) for entry in entries]
 
     def add(self, command: bytes, idx: int, term: int) -> None:
         if not self.items:  # after a snapshot from the leader, the journal continues at the snapshot's index
-            self.log.reset(idx)
-        self.log.save(self.state, [Command(idx, term, command)])
+            self.state = replace(self.state, offset=max(self.log.first_index - idx, 0))
+            self.log.reset(idx + self.state.offset)
+        self.log.save(self.state, [Command(idx + self.state.offset, term, command)])  # atomic, with a new offset
         self.items.append((command, idx, term))
 
     def deleteEntriesFrom(self, entryFrom: int) -> None:
-        self.log.truncate_after(self.log.first_index + min(entryFrom, len(self)) - 1)
+        if dropped := self.items[entryFrom:]:
+            _, first, _ = dropped[0]
+            self.log.truncate_after(first + self.state.offset - 1)
         del self.items[entryFrom:]
 
     def deleteEntriesTo(self, entryTo: int) -> None:
-        self.log.truncate_before(self.log.first_index + min(entryTo, len(self)))
+        if dropped := self.items[:entryTo]:
+            _, last, _ = dropped[-1]  # an index, unlike a position, stays valid if an interrupted call is repeated
+            self.log.truncate_before(last + self.state.offset + 1)
         del self.items[:entryTo]
 
     def clear(self) -> None:

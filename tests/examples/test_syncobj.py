@@ -8,12 +8,17 @@ import subprocess
 import sys
 import time
 from contextlib import ExitStack
+from dataclasses import make_dataclass
 from itertools import count
 from pathlib import Path
 
 import pytest
+from pysyncobj import SyncObj, SyncObjConf
 from pysyncobj.journal import MemoryJournal
-from syncobj_journal import WALJournal
+from syncobj_journal import Command, WALJournal
+
+import wal
+from support.interrupts import interrupted_after
 
 
 class Node:
@@ -104,3 +109,66 @@ def test_the_journal_matches_the_memory_journal_after_each_restart(path):
                 each.add(b"command", index, term)
             getattr(each, drop)(position)
         journal._destroy()
+
+
+def items(start, stop, term=1):
+    return [(b"\x01", index, term) for index in range(start, stop)]
+
+
+def compacted_journal(path):
+    journal = WALJournal(path)
+    journal.setCurrentTerm(3, "b")
+    for item in items(1, 11):
+        journal.add(*item)
+    journal.deleteEntriesTo(6)
+    return journal
+
+
+@pytest.mark.parametrize("snapshot_index", [3, 8, 50])
+@pytest.mark.parametrize("last_call", ["truncate_after", "reset", "save"])
+def test_a_node_starts_after_a_kill_while_it_installs_a_snapshot(memory, monkeypatch, last_call, snapshot_index):
+    def install(journal):
+        journal.clear()
+        for item in items(snapshot_index - 1, snapshot_index + 1, term=2):
+            journal.add(*item)
+
+    journal = compacted_journal(memory)
+    with interrupted_after(journal.log, last_call):
+        install(journal)
+    journal._destroy()
+
+    monkeypatch.setattr("pysyncobj.syncobj.createJournal", WALJournal)
+    for _ in range(2):
+        node = SyncObj(None, [], SyncObjConf(journalFile=str(memory), autoTick=False))  # no address, so no socket
+        assert (node._getRaftLogSize(), node._getTerm()) == (1, 3)
+        node.destroy()
+
+    install(journal := WALJournal(memory))
+    journal.add(b"\x01", snapshot_index + 1, 2)
+    journal.deleteEntriesTo(1)
+    journal._destroy()
+    journal = WALJournal(memory)
+    journal._destroy()
+    assert (journal[:], journal.getVotedForNodeId()) == (items(snapshot_index, snapshot_index + 2, term=2), "b")
+
+
+def test_a_repeated_compaction_drops_no_further_entries(memory):
+    journal = compacted_journal(memory)
+    with interrupted_after(journal.log, "truncate_before"):
+        journal.deleteEntriesTo(2)
+    journal.deleteEntriesTo(2)
+    journal._destroy()
+    journal = WALJournal(memory)
+    journal._destroy()
+    assert journal[:] == items(9, 11)
+
+
+def test_a_journal_whose_hard_state_has_no_offset_opens(memory):
+    fields = [("term", int, 0), ("vote", str | None, None), ("committed", int, 0)]
+    state = make_dataclass("RaftState", fields, bases=(wal.JSONRecord, wal.HardState))
+    with wal.WAL.create(memory, registry=wal.RecordRegistry(entry=Command, state=state)) as log:
+        log.reset(50)
+        log.save(state(3, "b", 51), [Command(index, 1, b"\x01") for index in (50, 51)])
+    journal = WALJournal(memory)
+    journal._destroy()
+    assert (journal[:], journal.getCurrentTerm(), journal.getRaftCommitIndex()) == (items(50, 52), 3, 51)
