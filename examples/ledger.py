@@ -12,6 +12,7 @@ save, as here, or Raft. Then keep these rules:
 """
 
 import json
+import logging
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -64,9 +65,13 @@ class Ledger:
             if isinstance(entry, Transfer) and self.balances.get(entry.source, 0) < entry.amount:
                 raise ValueError(f"{entry.source} has insufficient funds")
             deposited = self.deposited + (entry.amount if isinstance(entry, Deposit) else 0)
-            pending = self.storage.submit(Totals(wal.NEXT, deposited), [entry])  # if this raises, nothing has changed
-            self._apply(replace(entry, index=pending.indexes[-1]))
-            self.deposited = deposited
+            try:
+                pending = self.storage.submit(Totals(wal.NEXT, deposited), [entry])  # a rejected entry changes nothing
+                self._apply(replace(entry, index=pending.indexes[-1]))
+                self.deposited = deposited
+            except (KeyboardInterrupt, SystemExit):
+                self.storage.close()  # the log may have an entry that the balances lack: open the ledger again
+                raise
         pending.wait()  # if this raises, the balances are ahead of the log: open the ledger again
         self._snapshot_if_due()
         return pending.indexes[-1]
@@ -88,6 +93,8 @@ class Ledger:
                 self.storage.save_snap(snapshot)  # other threads keep posting meanwhile
                 self.storage.release(snapshot)
                 self._covered = snapshot.index
+        except Exception:  # the entry is durable, and a caller who saw an error would post it again
+            logging.getLogger(__name__).exception("the snapshot failed")
         finally:
             self._snapshot_lock.release()
 

@@ -102,6 +102,10 @@ class RaftStorage:
         self.state = state
 
     def _save_snapshot(self, mark: Mark, data: bytes, state: RaftState | None) -> None:
-        self.log.save_snap(wal.SnapshotData(mark.index, data), state, marker=mark)
-        self.state, self.mark, self.snapshot = self.log.state, mark, data
-        self.log.release(mark)
+        try:
+            self.log.save_snap(wal.SnapshotData(mark.index, data), state, marker=mark)
+            self.state, self.mark, self.snapshot = self.log.state, mark, data
+            self.log.release(mark)
+        except (KeyboardInterrupt, SystemExit):
+            self.close()  # the log may have a snapshot that the node has not loaded: open it again
+            raise

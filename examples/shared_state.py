@@ -1,6 +1,7 @@
 """A stock count that any number of processes read and change. Each one has a copy, which it keeps up with one log."""
 
 import json
+import logging
 import threading
 from dataclasses import dataclass
 
@@ -43,7 +44,10 @@ class Stock:
                 except wal.IndexOrderError:
                     continue  # another process was first, so check again
             if index % self._snapshot_every == 0:
-                self._save_snapshot()
+                try:
+                    self._save_snapshot()
+                except Exception:  # the change is durable, and a caller who saw an error would repeat it
+                    logging.getLogger(__name__).exception("the snapshot failed")
 
     def close(self) -> None:
         self._log.close()

@@ -13,6 +13,6 @@ with wal.consumer("events", "shipper") as events:
         try:
             httpx.post(sys.argv[1], json=[[index, value.decode()] for index, value in batch]).raise_for_status()
             events.commit()
-        except httpx.HTTPError as error:  # without a commit, poll returns the same batch again
+        except httpx.HTTPError as error:  # poll returns these values again, and the service may already have them
             print("retrying:", error)
             time.sleep(1)

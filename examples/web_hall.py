@@ -5,6 +5,7 @@ A service that sells the seats of a hall. Serve it with one worker, which owns t
     uvicorn web_hall:app
 
 A client that gets no answer can repeat its booking with the same ``Idempotency-Key`` header, and gets the same result.
+It can repeat a cancellation too, if it passes the number of the booking: ``DELETE /seats/A1?booking=7``.
 """
 
 import os
@@ -62,9 +63,11 @@ def book_seat(tx: Transaction, seat: str, guest: str, key: str | None) -> int:
     return tx.update(Book(index=wal.NEXT, seat=seat, guest=guest, key=key))
 
 
-def cancel_seat(tx: Transaction, seat: str) -> None:
+def cancel_seat(tx: Transaction, seat: str, booking: int | None) -> None:
     if seat not in tx.state.guests:
         raise HTTPException(404, "the seat is free")
+    if booking is not None and booking != tx.state.history[seat][-1]:
+        raise HTTPException(409, "the seat has another booking")
     tx.update(Cancel(index=wal.NEXT, seat=seat))
 
 
@@ -92,8 +95,8 @@ async def book(seat: str, guest: str, idempotency_key: Annotated[str | None, Hea
 
 
 @app.delete("/seats/{seat}", status_code=204)
-async def cancel(seat: str) -> None:
-    await hall.transact(cancel_seat, seat)
+async def cancel(seat: str, booking: int | None = None) -> None:
+    await hall.transact(cancel_seat, seat, booking)
 
 
 @app.get("/seats")

@@ -237,6 +237,20 @@ def test_processes_that_share_a_stock_sell_each_item_once() -> None:
         assert (stock.count("lamp"), stock.count("chair")) == (0, 1)
 
 
+def test_a_failed_snapshot_does_not_make_a_change_of_stock_look_failed(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    from shared_state import Stock
+
+    def fail(*_: object) -> None:
+        raise OSError("the disk is full")
+
+    monkeypatch.setattr(wal.Snapshotter, "save", fail)
+    with closing(Stock("stock", snapshot_every=1)) as stock:
+        stock.change("lamp", 5)
+        assert (stock.count("lamp"), "the disk is full" in caplog.text) == (5, True)
+
+
 def test_an_idle_stock_and_a_backup_continue_from_a_snapshot() -> None:
     from shared_state import Stock
 

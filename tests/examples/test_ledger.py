@@ -13,6 +13,7 @@ import pytest
 from ledger import Deposit, Ledger, Transfer
 
 import wal
+from support.interrupts import interrupted_after
 
 THREADS = 8
 
@@ -80,3 +81,27 @@ def test_the_disk_use_does_not_grow_with_the_history(memory):
                 books.post(Deposit(wal.NEXT, "ada", 1))
         sizes.append(sum(file.stat().st_size for file in memory.iterdir()))
     assert sizes[-1] < 1.2 * sizes[0]
+
+
+def test_an_interrupted_transfer_cannot_be_paid_twice(memory):
+    with closing(Ledger(memory)) as books:
+        books.post(Deposit(wal.NEXT, "ada", 5))
+        with interrupted_after(books.storage, "submit"):
+            books.post(Transfer(wal.NEXT, "ada", "bob", 5))
+        with pytest.raises(wal.WALClosedError):
+            books.post(Transfer(wal.NEXT, "ada", "bob", 5))
+    with closing(Ledger(memory)) as books:
+        assert books.balances == {"ada": 0, "bob": 5}
+
+
+def test_a_failed_snapshot_does_not_make_a_durable_entry_look_failed(memory, monkeypatch, caplog):
+    def fail(_):
+        raise OSError("the disk is full")
+
+    with closing(Ledger(memory, snapshot_every=1)) as books:
+        with monkeypatch.context() as patch:
+            patch.setattr(books.storage, "save_snap", fail)
+            assert books.post(Deposit(wal.NEXT, "ada", 5)) == 1
+        assert "the disk is full" in caplog.text
+        books.post(Deposit(wal.NEXT, "ada", 5))
+    assert wal.Snapshotter(memory).indexes() == [2]

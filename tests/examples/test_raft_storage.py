@@ -8,6 +8,8 @@ from random import Random
 import pytest
 from raft_storage import Command, Mark, RaftState, RaftStorage
 
+import wal
+from support.interrupts import interrupted_after
 from wal.testing import SimulatedDisk
 
 
@@ -157,3 +159,16 @@ def test_no_power_cut_leaves_a_raft_node_between_two_states(effort, count):
     seen = sum((live(seed, 60, 6) for seed in range(effort(quick=3, full=200, deep=3000))), Counter())
     assert set(seen) == SITUATIONS
     count(power_cuts_of_raft_nodes=seen["power cuts"])
+
+
+@pytest.mark.parametrize("last_call", ["save_snap", "release"])
+def test_a_node_does_not_continue_in_doubt_about_a_snapshot(memory, last_call):
+    with closing(RaftStorage(memory)) as storage:
+        storage.set_term(1)
+        assert storage.append(0, 0, [Command(1, 1, b"")], 1)
+        with interrupted_after(storage.log, last_call):
+            storage.install_snapshot(Mark(9, 1), b"state")
+        with pytest.raises(wal.WALClosedError):
+            storage.set_term(2)  # it could commit less than the snapshot covers
+    with closing(RaftStorage(memory)) as storage:
+        assert contents(storage) == (RaftState(1, None, 9), Mark(9, 1), b"state", [])

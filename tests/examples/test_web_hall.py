@@ -116,6 +116,15 @@ def test_a_kill_loses_no_confirmed_booking(serve):
         assert server.book("B1").json() == {"booking": len(seats) + 1}
 
 
+def test_a_repeated_cancellation_spares_the_next_guest(serve):
+    with serve() as server:
+        booking = server.book("A1").json()
+        assert server.client.delete("/seats/A1", params=booking).is_success
+        server.book("A1", guest="bob")
+        assert server.client.delete("/seats/A1", params=booking).status_code == 409
+        assert server.seats() == {"A1": "bob"}
+
+
 def test_a_second_version_and_a_rollback_keep_all_bookings(serve, tmp_path):
     expected = {}
     for number, source in enumerate([EXAMPLE, SECOND_VERSION, EXAMPLE]):
