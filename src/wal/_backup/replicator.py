@@ -57,9 +57,10 @@ class Replicator(Uncopyable, Closing):
     A replica has one writer: a new ``Replicator`` fences the previous one. Other errors, such as an outage of the
     store, are logged and retried with exponential backoff.
 
-    Until a large snapshot has arrived, new restore points use the previous snapshot and the segments since. A point has
-    to wait for the snapshot if the log cannot open without it: after a truncation, or after a snapshot from another
-    node. A local snapshot or consumer position that is damaged after its upload does not replace the replicated copy.
+    While a large snapshot is being uploaded, new restore points use the previous snapshot and the segments after it. A
+    restore point waits for the upload only if the log cannot open without the new snapshot: after a truncation, or
+    after a snapshot from another node. A local snapshot or consumer position that is damaged after its upload does not
+    replace the replicated copy.
 
     The warning ``replica_behind`` comes from a replicator that is three intervals and at least five seconds behind, and
     from the log's writer when it starts a segment or cannot delete one. ``wal ls`` reports a replica as a problem in
@@ -73,13 +74,13 @@ class Replicator(Uncopyable, Closing):
     The warning ``not_checked`` means that a backup cannot tell whether a snapshot is missing, which happens in two
     cases. A storage without any ``.snap`` file looks like a ``WAL`` whose application keeps its snapshots elsewhere, so
     its backup opens only with ``read_wal``. And if a log with a custom marker class is truncated past its newest
-    snapshot file, it takes the registry to know that no newer one was lost. The commands print a note in both cases.
+    snapshot file, only its registry can show that no newer snapshot was lost. The commands print a note in both cases.
 
     Args:
         path: The log directory.
         store: A URL, or a store from ``wal.stores``. It must be empty or hold a replica of this log.
         interval_s: The pause between uploads, in seconds or as a ``timedelta``.
-        keep_s: How far back the replica can be restored; by default, to its first upload. This must be longer than a
+        keep_s: How far back the replica can be restored; by default, to its first upload. Allow more time than a
             restore takes.
         progress: Called during each upload with the bytes done and their estimated total.
 

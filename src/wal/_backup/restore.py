@@ -44,9 +44,9 @@ def restore(
         store: The URL of the replica, or a store from ``wal.stores``.
         path: A directory that is empty or does not exist. It may be a mount point.
         to_index: Restore the log as it was when this value or entry was its last. Later overwrites and truncations of
-            a ``WAL`` are undone. If the log has skipped this index, the restore ends before that.
+            a ``WAL`` are undone. If the log has skipped this index, the restore ends before the gap.
         to_time: Restore the log as of this time: a ``datetime``, a ``date`` (its start), ISO 8601 text or a Unix
-            timestamp. Values carry the time of their append; a ``WAL`` gets the last restore point by then.
+            timestamp. Values carry the time of their append; a ``WAL`` uses the last restore point up to that time.
         registry: The record classes of a ``WAL``, with which the result is replayed before it is published.
             ``to_index`` needs them if they have a custom ``marshal``.
         progress: Called with the bytes downloaded and their estimated total.

@@ -31,10 +31,10 @@ def copy(
     Copy a log, even while it is in use.
 
     The copy holds everything that was durable when the command started, including snapshots. Consumer positions are
-    copied from a directory, but not from a URL. A new directory is checked by replaying it, for which a WAL with
-    custom record classes needs --registry.
+    copied from a directory, but not from a URL. A copy in a directory is checked by replaying it. A WAL with custom
+    record classes needs --registry for this check.
 
-    A copy at a URL can be opened there with wal.open, wal.Queue or wal.StateMachine. To move a log, stop its writers
+    A copy at a URL can be opened with wal.open, wal.Queue or wal.StateMachine. To move a log, stop its writers
     first. After an interruption, run the command again to start over.
 
     \b

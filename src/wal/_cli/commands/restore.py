@@ -54,8 +54,8 @@ def restore(
     """
     Restore a log from a replica made by wal replicate.
 
-    Every record is verified. If the command fails, it leaves no log behind. It prints the index and the time that it
-    has reached.
+    Every record is verified. If the command fails, it leaves no log behind. It prints the index and the time at
+    which the restored log ends.
 
     \b
     Examples:

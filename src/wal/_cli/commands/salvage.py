@@ -44,12 +44,12 @@ def salvage(
     The new log opens with the same call as the original, and keeps its indexes, snapshots and consumer positions. The
     original is not modified. Stop its writers and consumers first.
 
-    A log of values, a queue or a state machine keeps every intact value. A WAL or a storage cannot have gaps, so it
-    ends at the damage unless a snapshot covers the damaged entries. It then also lacks later replacements and
-    truncations, so entries that those had dropped reappear. These entries are reported as stale. Replacements that the
-    damaged save itself made cannot be detected.
+    A value log, a queue or a state machine keeps every intact value. A WAL or a storage cannot have gaps, so it ends at
+    the damage unless a snapshot covers the damaged entries. A log that ends at the damage also lacks later replacements
+    and truncations, so the entries that they dropped reappear, and are reported as stale. Replacements in the damaged
+    save itself cannot be detected.
 
-    The lost indexes are all that the new log lacks or has only in a stale version, even if a snapshot covers them.
+    An index is reported as lost if its entry is missing or stale in the new log, even if a snapshot covers it.
 
     Exits with 0 even if some data is lost, and with 1 if nothing could be saved.
 

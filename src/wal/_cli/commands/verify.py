@@ -45,14 +45,15 @@ def verify(paths: LogLocations, registry: RegistryOption = None, as_json: AsJson
 
     A torn write left by a crash is reported too, although the next writer repairs it.
 
-    A storage in a store that has lost its snapshots but no entries gets a note: a state machine can rebuild its state,
-    but open_storage fails.
+    If a remote storage has lost its snapshots but no entries, a note explains that a state machine can rebuild its
+    state, but open_storage fails.
 
-    Exits with 3 if any argument has no readable log, or if it finds a log whose files it may not read. A subdirectory
-    that it may not search is only named on standard error, so a script that must verify every log should name each one.
+    Exits with 3 if any argument has no readable log, or if it lacks permission to read a log that it finds. A
+    subdirectory that it cannot search is only listed on standard error, so a script that must verify every log should
+    name each one.
 
-    --registry also runs recovery, read-only, to check changed record classes before you deploy them. For that,
-    a replica is restored to a temporary directory.
+    --registry also runs recovery, read-only, to check changed record classes before you deploy them. A replica
+    is first restored to a temporary directory.
 
     \b
     Examples:
