@@ -25,6 +25,10 @@ S = TypeVar("S")
 Start = tuple[SnapshotData | None, Iterable[tuple[int, Any]]]
 """A snapshot, or ``None`` for the initial state, and the events after it with their indexes."""
 
+_CONVERT = (
+    "With open_storage, save an entry and then the whole state as a SnapshotData. Then pass version=0 and a"
+    " state_codec= that reads it"
+)
 _REBUILD = "To rebuild the state from the events, pass a new version="
 
 
@@ -126,15 +130,12 @@ class Reducer(Generic[S]):
         (snapshot, events), passed_over = self._choose(path, starts)
         start, data = (snapshot.index, snapshot.data) if snapshot else (0, self._initial)
         subject = f"{path}: the snapshot of the state after event {start}"
+        if warns and snapshot and not data and not snapshot.metadata.startswith(VERSION):
+            warn_caller(f"{subject} has no data, and a machine cannot load a state from its marker. {_CONVERT}")
         if snapshot and snapshot.metadata in self._upgrades:
             state, own_snapshot = self._upgrade(snapshot, subject), 0
         else:
             state, own_snapshot = self._decode(data, subject, warns and snapshot is not None), start
-        if warns and snapshot and not data and not snapshot.metadata.startswith(VERSION):
-            warn_caller(  # a codec such as protobuf decodes no bytes as an empty state
-                f"{subject} has no data, so the machine starts from an empty state. If the state is in the snapshot's"
-                " marker, close the machine, and save the state as a SnapshotData with open_storage first"
-            )
         expected, is_complete = start + 1, True
         for index, event in events:
             if index != expected:
@@ -209,10 +210,7 @@ class Reducer(Generic[S]):
         elif self._version or isinstance(self.state_codec, StateCodec):
             problem, advice = "was not saved by a state machine", "Pass version=0 and a state_codec= that reads it"
             if not snapshot.data:
-                advice = (
-                    "It is only a marker, which no codec can read. Save the state as a SnapshotData with open_storage"
-                    " first, and then pass version=0 and a state_codec= that reads it"
-                )
+                advice = f"It is only a marker. {_CONVERT}"
         else:
             return (snapshot, events), []
         raise RecordTypeError(
