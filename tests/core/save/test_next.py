@@ -179,6 +179,25 @@ def test_next_is_not_stored_silently_in_another_field(path, packed):
         Vote(term=NEXT).marshal()
 
 
+@pytest.mark.parametrize(
+    "datas",
+    [
+        [b"x" * 31_000, b"x" * 15_000 + b"%d" % NEXT + b"x" * 15_000],
+        [b"%d" % NEXT + b"x" * 1_000_000],
+        [b"x" * 1_000_000 + b"wal.NEXT"],
+        [b"x" * 2000 + b"%d" % NEXT] * 100,
+        [b"%d" % NEXT + b"x" * 2000] * 100,
+        [b"order-%d" % NEXT] * 10_000,
+    ],
+    ids=["anywhere in 64 KB", "start", "end", "end of each", "start of each", "many"],
+)
+def test_next_in_another_field_is_noticed_in_a_large_save(path, packed, datas):
+    with wal.WAL.create(path, registry=wal.RecordRegistry(entry=Plain), packed=packed) as log:
+        with pytest.warns(RuntimeWarning, match="saved with wal.NEXT in it"):
+            log.save(None, [Plain(NEXT, data) for data in datas])
+        assert [entry.data for entry in log.entries()] == datas
+
+
 def test_an_index_that_cannot_be_set_is_named(path):
     with wal.WAL.create(path, registry=wal.RecordRegistry(entry=ReadOnly)) as log:
         with pytest.raises(wal.RecordTypeError, match=r"ReadOnly\.index cannot be set"):

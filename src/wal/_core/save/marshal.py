@@ -105,7 +105,10 @@ class Marshaller:
         state_data = committed = None
         if state is not None:
             state_data, committed = self._marshal_state_at(state, last_index + len(indexes))
-        warn_if_leaked([] if self._has_default_entries else records, state_data)
+        if not self._has_default_entries:
+            warn_if_leaked(records, size, state_data)
+        elif state_data is not None:
+            warn_if_leaked([], 0, state_data)
         return Marshalled(records, size, indexes, state_data, committed)
 
     def _marshal_entries(self, entries: Iterable[Any]) -> MarshalledEntries:

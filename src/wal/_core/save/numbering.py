@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-``NEXT``, and giving records the indexes that it stands for.
+``NEXT``, and replacing it with the indexes that the log assigns.
 
-Only copies are numbered. An entry that kept its index would replace itself, and drop its successors, if it were saved
-again. The copies bypass the class's constructor, whose converters and ``__post_init__`` have run once already.
+The log numbers copies, and never changes the caller's objects. If an entry kept its assigned index and were saved
+again, it would replace its earlier self and drop all later entries. A copy is made without the class's constructor,
+because converters and ``__post_init__`` have already run on the original, and must not run twice.
 """
 
 from __future__ import annotations
@@ -38,11 +39,18 @@ class _Next(int):
 NEXT: Final[int] = _Next(2**64 - 1)
 """As an entry's ``index``: the log assigns the next one. As a state's ``committed``: the last index after the save."""
 
+_MAX_SEARCHED_BYTES = 64_000
+"""``warn_if_leaked`` searches all of a save up to this size."""
+
+_SAMPLED_RECORDS, _SAMPLED_BYTES = 8, 200
+"""In a larger save, it searches this many records at each end of the save, and this many bytes at each end of those."""
+
 _Copy = Callable[[Any, int], Any]
+"""Takes a record and an index, and returns a copy of the record with that index."""
 
 
 def is_next(record: object, name: str) -> bool:
-    """Return whether an attribute is ``NEXT``. Validators and protobuf messages turn that into a plain ``int``."""
+    """Return whether an attribute equals ``NEXT``. A validator or a protobuf message may have made it a plain int."""
     value = getattr(record, name, None)
     return isinstance(value, int) and value == NEXT
 
@@ -66,22 +74,48 @@ def copy_with(record: Any, name: str, index: int) -> Any:
     return _copy_function(cls, name, name in getattr(record, "__dict__", ()))(record, index)
 
 
-def warn_if_leaked(records: Records, state_data: bytes | None) -> None:
-    """Warn if a numbered save still shows the placeholder, or a number near it, as text."""
-    texts = [state_data] if state_data else []
+def warn_if_leaked(records: Records, size: int, state_data: bytes | None) -> None:
+    """
+    Warn if the bytes of a numbered save still contain ``NEXT`` as text: its ``repr``, or the first digits of its value.
+
+    That happens if an application derives another field from the index before the save, as in ``f"order-{index}"``.
+
+    Args:
+        records: The records of the entries.
+        size: Their number of bytes.
+        state_data: The hard state of the save, if it has one.
+    """
+    values: list[bytes] = []
     for _, data in records:
-        texts.append(b"".join(data) if isinstance(data, list) else data)
-    for text in texts:
-        if text.find(b"wal.NEXT") >= 0 or text.find(b"18446744073709") >= 0:  # ``in`` first tries them as ints
-            warn_caller(
-                "a record is saved with wal.NEXT in it. The log replaces that only in an entry's index and a state's"
-                " committed, not in other fields or in values that were derived from these two"
-            )
-            return
+        values += data if isinstance(data, list) else [data]
+    if state_data:
+        values.append(state_data)
+        size += len(state_data)
+    text = b"".join(values if size <= _MAX_SEARCHED_BYTES else _sample(values))
+    if text.find(b"wal.NEXT") >= 0 or text.find(b"18446744073709") >= 0:  # faster than ``in``, which expects an int
+        warn_caller(
+            "a record is saved with wal.NEXT in it. The log replaces that only in an entry's index and a state's"
+            " committed, not in other fields or in values that were derived from these two"
+        )
+
+
+def _sample(values: list[bytes]) -> list[bytes]:
+    """
+    Return both ends of the first and the last records of a large save.
+
+    Searching all of it would take about as long as saving it. A program that derives a field from the index does so in
+    every record of the class, and such a field usually comes before or after the bulk of the record's data.
+    """
+    if len(values) > 2 * _SAMPLED_RECORDS:
+        values = values[:_SAMPLED_RECORDS] + values[-_SAMPLED_RECORDS:]
+    ends: list[bytes] = []
+    for value in values:
+        ends += value[:_SAMPLED_BYTES], value[-_SAMPLED_BYTES:]
+    return ends
 
 
 def mixed_indexes(entry: Any) -> Exception:
-    """Return the error for an entry that has ``NEXT`` although the first one of its save has not, or the reverse."""
+    """Return the error for an entry in a save that mixes ``NEXT`` with explicit indexes."""
     if not isinstance(index := getattr(entry, "index", None), int):
         return RecordTypeError(f"expected an entry whose index is wal.NEXT, not {entry!r:.80}")
     return IndexOrderError(index, NEXT, "either all entries of a save have the index wal.NEXT, or none")
@@ -89,17 +123,22 @@ def mixed_indexes(entry: Any) -> Exception:
 
 @lru_cache(maxsize=1024)
 def _copy_function(cls: Any, name: str, is_in_dict: bool) -> _Copy:
-    """Return the function that copies a record and sets an attribute of the copy, even if it is frozen."""
+    """
+    Return the function that copies a record of a class and sets one attribute of the copy, even if it is frozen.
+
+    A shallow copy is enough if the attribute is stored in the record itself. A property may store it in another object,
+    which a shallow copy would share with the original, so such a record is copied deeply.
+    """
     if cls is Entry:
         return lambda entry, index: Entry(index, entry.data, entry.type)
     if name in getattr(cls, "__struct_fields__", ()):
         return partial(_copy_struct, import_msgspec("wal.NEXT").structs.force_setattr, name)
     attribute = getattr_static(cls, name, None)
     if isinstance(attribute, MemberDescriptorType) or (is_in_dict and not hasattr(attribute, "__set__")):
-        with suppress(TypeError):  # a base class that is written in C may have more than slots and a __dict__
+        with suppress(TypeError):  # raised for a base class written in C, whose data a shallow copy would miss
             object.__new__(cls)
             return _shallow_copier(cls, name)
-    return partial(_copy_deeply, name)  # the attribute may be kept in an object that a shallow copy would share
+    return partial(_copy_deeply, name)
 
 
 def _copy_struct(assign: Callable[[Any, str, int], None], name: str, record: Any, index: int) -> Any:
