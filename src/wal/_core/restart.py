@@ -6,9 +6,9 @@ A Raft node that has fallen too far behind gets a snapshot from its leader inste
 entries that were never committed here, so all entries saved before it are out of date, even those with a greater index.
 To *restart* the log is to drop them all, and continue after the snapshot.
 
-* The writer recognizes a restart because ``WAL.save_snap`` gets a hard state, and a snapshot that covers more than the
-  log had committed. It writes both to the head of a new segment, which appears atomically. So a crash leaves either the
-  old log or the new one.
+* The writer cannot know where a snapshot is from. It restarts whenever ``WAL.save_snap`` gets a hard state, and a
+  snapshot that covers more than the log had committed. It writes both to the head of a new segment, which appears
+  atomically. So a crash leaves either the old log or the new one.
 * A reader recognizes it by the name of that segment, which has the index of the snapshot itself. Other segments are
   named after the next index. The first segment of a log follows the same rule: its snapshot, 0, covers nothing.
 

@@ -138,10 +138,11 @@ class SegmentWriter:
 
     def _ends_segment(self, before: LogState, after: LogState) -> bool:
         """
-        Return whether the marker of a new snapshot starts a segment. It does if the log has reached its index.
+        Return whether to rotate before the marker of a new snapshot: with save marks, if the log has reached its index.
 
         The covered entries then all lie in earlier segments. Recovery can skip those if the snapshot covers them
-        entirely, and ``release`` can free them without waiting for a segment to fill up.
+        entirely, and ``release`` can free them without waiting for a segment to fill up. Unlike in a restart, the
+        marker is not part of the new head, but the first save after it.
         """
         return self.settings.save_marks and after.last_snapshot <= before.last_entry
 
@@ -153,7 +154,7 @@ class SegmentWriter:
         """
         Start a segment whose head holds this restart or truncation, or return ``None`` if the record can be appended.
 
-        A restart or a truncation is never grouped with other saves.
+        ``record`` is the last record of the first save. That is enough, as a restart or a truncation is never grouped.
         """
         type, _ = record
         if type == RecordType.SNAPSHOT:  # a marker that drops entries restarts the log (see ``restart``)
@@ -164,8 +165,8 @@ class SegmentWriter:
             # A TRUNCATE record may appear only in a segment whose head has one (see ``recovery.head``), so the first
             # truncation of a log starts a segment.
             is_first = not before.first_entry
-            # An emptied log needs none of its earlier segments. Removal goes by the names, so it needs a segment that
-            # is named after ``last_index`` or a lower index, as after a restart.
+            # An emptied log needs none of its earlier segments. But ``first_needed`` lets them be deleted only if a
+            # later segment has ``last_index`` or a lower index in its name, as after a restart.
             if after.is_emptied and (is_first or self._directory.newest[0].first_index > after.last_index):
                 return self._rotate(after.last_index, after)
             if is_first:
@@ -194,12 +195,12 @@ class SegmentWriter:
         """
         Seal the newest segment, and start one with ``first_index`` in its name, and ``state`` in its head.
 
-        Sealing frees the zeros after the last save. On a full disk, that may make room for the new segment. But if it
-        does not, the old segment has no room for more saves either. ``defer_seal`` keeps the zeros until the new one is
-        written.
+        Sealing comes first by default, because it frees the zeros after the last save, which a full disk may need for
+        the new segment. ``defer_seal`` seals only once the new segment is written. If that write fails, the old segment
+        still has its zeros, and so room for more saves.
         """
         started, old = time.perf_counter(), self._encoder
-        # If the old segment was replaced, stop now. Once it has a successor, ``repair`` cannot get past the loss.
+        # If someone has replaced the old segment's file, stop while it is the last one: ``repair`` truncates no other.
         check_not_moved(self.path, old.file)
         warn_of_replicas(self.settings.fs, self.path, old.file.path.name, is_kept=False)
         if not defer_seal:

@@ -55,7 +55,8 @@ def recover(
         markers = {marker.index: marker for marker in replay.valid_snapshots()}
         snapshot: SnapshotData | None = None
         if start is None:
-            # The whole log needs no snapshot, unless a damaged one at index 0 held the state before the first entry.
+            # No snapshot file was usable. If the marker at 0 is valid, the log has every entry and needs none, unless a
+            # damaged snapshot at index 0 held the state before the first entry.
             if 0 in markers and not (skipped and 0 in snapshotter.indexes()):
                 break
             if set(snapshotter.indexes()) - tried:

@@ -15,8 +15,9 @@ The start
 
 Mixed copies
     Copying a log over another copy of it leaves segments from two times in one directory. A segment loses its trailing
-    zeros and its footer when the next one is started, so one that has both them and a successor was the last segment of
-    the older copy. The high-water mark comes from the copy that was made last, and tells two cases apart:
+    zeros and its footer when the next one is started, so if it has a successor and still ends in zeros or a footer, it
+    was the last segment of the older copy. The high-water mark comes from the copy that was made last, and tells two
+    cases apart:
 
     * It names a later segment. The newer log was copied over the older one, as in a directory for daily backups. Old
       segments that the log had purged meanwhile are *leftovers*, and are ignored.
@@ -68,7 +69,7 @@ class LostJobsError(LostSavesError):
 
 
 class CutRecordError(TornWriteError):
-    """A ``WAL``'s segment ends inside its last record, which was acknowledged. See ``high_water.live.judge``."""
+    """A ``WAL``'s file ends inside its last record. That was acknowledged, but counts as torn: see ``live.judge``."""
 
 
 class LostSnapshotError(CorruptionError):
@@ -119,22 +120,22 @@ def judge_end(file: File, segment: Decoder, *, is_last: bool, is_current: bool =
     Args:
         segment: The decoder of the file, which has read all of it.
         is_last: Whether it is the last segment of the log.
-        is_current: Whether the high-water mark is known to be up to date, as when readers stop at it (see
-            ``published``). The log must then reach it, even with saves that were never synced.
+        is_current: Whether the caller knows that the log has reached the high-water mark, with no power cut since.
+            Then even saves that were never synced must be there.
     """
     found = classify(segment, file.path, is_last=is_last)
     is_damaged = found and not isinstance(found, TornWriteError)
-    beyond = find_mark_beyond(file, segment.end.offset) if is_last and not is_damaged else None
-    if not found and not beyond:
+    mark_beyond_end = find_mark_beyond(file, segment.end.offset) if is_last and not is_damaged else None
+    if not found and not mark_beyond_end:
         return None
-    # Read the end again, after the mark: meanwhile, a writer may have completed, truncated or added a save.
+    # Now that the mark has been read, decode the end again: a writer may have completed, truncated or added a save.
     again = Decoder(file.read, file.size(), segment.end, segment.missing_head)
     if next(iter(again), None):
         return None
     found = found if found and classify(again, file.path, is_last=True) else None
-    if not beyond or list_segments(file.fs, file.path.parent)[-1:] != [SegmentName.parse(file.path.name)]:
+    if not mark_beyond_end or list_segments(file.fs, file.path.parent)[-1:] != [SegmentName.parse(file.path.name)]:
         return found  # if a writer has just started another segment, the mark may be in that one
-    mark, judge = beyond
+    mark, judge = mark_beyond_end
     verdict = judge(Shortfall(mark, file.path, again, is_torn=bool(found), is_current=is_current))
     if verdict is Verdict.CUT_RECORD:
         return CutRecordError(file.path, again.end.offset, "the file was cut short inside this acknowledged save")

@@ -119,7 +119,9 @@ def truncate_torn_write(file: File, offset: int, finding: CorruptionError, *, mu
     """
     fs, end = file.fs, _used_bytes(file, offset)
     reason = without_advice(finding.reason)  # after the repair, it is too late to follow the advice
-    if type(finding) is not TornWriteError:  # acknowledged saves are given up, so the mark would report a loss again
+    # Anything but a plain torn write, even a ``CutRecordError``, gives up acknowledged saves. The high-water mark would
+    # report them as lost at the next opening.
+    if type(finding) is not TornWriteError:
         remove_high_water_mark(fs, file.path.parent)
     backup = None
     try:

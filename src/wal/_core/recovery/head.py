@@ -129,15 +129,15 @@ def start_reading(
     With ``start=None``, the replay starts as early as possible. ``names`` overrides the choice of segments.
     """
     classes, names = resolve_registry(registry), names or segments_from(fs, path, start)
-    named = min(name.first_index for name in names)
+    lowest_index = min(name.first_index for name in names)
     for position, name in enumerate(names):
         # Saving a snapshot of all entries usually starts a segment, with the marker as the first save after the head.
         # If this snapshot has such a segment, skip the earlier ones.
-        is_next = start and position and name.first_index == start + 1
-        if is_next and _opening_marker(SaveReader(fs, path, names[position:]), classes.snapshot_codec) == start:
+        is_after = start and position and name.first_index == start + 1
+        if is_after and _opening_marker(SaveReader(fs, path, names[position:]), classes.snapshot_codec) == start:
             names = names[position:]
             break
-    complete_after = start if start and named == start + 1 else named
+    complete_after = start if start and lowest_index == start + 1 else lowest_index
     return SaveReader(fs, path, names), ReplayState(classes, start, names[0], complete_after)
 
 

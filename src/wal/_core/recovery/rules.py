@@ -62,8 +62,8 @@ class ReplayState:
         last_entry: The index of the last entry. Like ``last_snapshot``, it starts just before the first segment.
         last_snapshot: The index of the newest snapshot.
         newest_marker: The index and the bytes of the newest marker. The index is -1 if there is none.
-        snapshot_span: The range from the lowest to the highest index of a marker since the last restart. Unlike
-            ``last_snapshot``, it still includes an uncommitted marker that a storage has ignored.
+        snapshot_span: The range from the lowest to the highest index of a marker since the last restart. It can reach
+            beyond ``last_snapshot``: a storage ignores an uncommitted marker, so its ``TRUNCATE`` names an older one.
     """
 
     def __init__(

@@ -24,7 +24,8 @@ anything else                                                           torn
 
 So an acknowledged save is never truncated if the first record of any later group commit is intact. One case cannot be
 decided from the segment alone: in a log that was not closed, damage to the last group commit can look like a torn
-write. Repair therefore keeps a copy of what it removes.
+write. ``findings.judge_end`` then consults the high-water mark. That may be missing or outdated, so repair keeps a copy
+of what it removes.
 
 The footer
     A writer that closes the log has synced everything, and records this after the last save::

@@ -59,7 +59,7 @@ class HighWaterMark(NamedTuple):
         first_entry: The first index in that segment's name.
         end: The offset at which its last save ends.
         crc: The segment's CRC at that offset.
-        entry: The index of the last entry record. In a shared log, each of them holds a batch of values.
+        entry: In ``tail``, the index of the last entry record, which holds a batch of values. In ``live``, its inode.
         value: The last index as users see it: that of the last value, or ``last_index`` of a ``WAL``.
         zeros_end: The offset up to which the segment is filled with zeros.
         flags: ``FAILED``, ``UNSYNCED``, ``OWNED``, ``FULL``, ``OPEN`` and ``NEEDED``.

@@ -4,8 +4,9 @@ The file ``live``: the high-water mark of a ``WAL``, and its statistics for ``wa
 
 The log works without this file, so errors in writing it are ignored, and a simulated disk does not get one.
 
-Two fields differ from those in ``tail``. ``crc`` is 0, and ``entry`` is the inode number of the file ``live`` itself,
-which tells the original from a copy. (In the oldest format, ``entry`` equals ``value``.)
+Two fields differ from those in ``tail``. ``crc`` is 0, and ``entry`` holds no index, but the inode number of the file
+``live`` itself. A copy of the file has another inode, so ``judge`` can tell that the mark may be newer than the copied
+segments. (In the oldest format, ``entry`` equals ``value``.)
 """
 
 from __future__ import annotations
@@ -123,8 +124,8 @@ def judge(found: Shortfall) -> Verdict:
         return Verdict.LOST  # the file was cut at the end of a save, or the next segment was deleted
     if not _is_original(found.path.parent, mark):
         return Verdict.WHOLE  # a backup of a running log may have copied ``live`` later than the segments
-    # A log that ends in a footer is whole, and ``live`` is left from another log in this directory. The exception is a
-    # segment that the mark's writer never closed: its footer shows that an older copy has replaced it.
+    # If the log ends in a footer, it was closed there, and ``live`` is left from another log in this directory. But if
+    # the mark's writer never closed this very segment, the footer means that an older copy has overwritten it.
     was_left_open = found.is_in_same_segment and mark.flags & OPEN
     return Verdict.WHOLE if not was_left_open and was_closed(found.segment) else Verdict.LOST
 
