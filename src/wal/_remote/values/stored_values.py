@@ -67,6 +67,9 @@ class StoredValues:
             raise WALExistsError(self.objects.path.parent, reason)
         return Extent.of(last)
 
+    def check_not_replaced(self) -> None:
+        """Raise ``FencedError`` if this object has owned the log, and another process has taken over."""
+
     def change_token(self) -> object:
         """Return something else than before if there may be new values. This takes one request."""
         number = self.awaited

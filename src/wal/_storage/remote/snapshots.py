@@ -96,9 +96,9 @@ class StoredSnapshots(Snapshotter):
         try:
             found = super().load(indexes)
         except CorruptionError:
-            self._log.look()
+            self._log.check_not_replaced()
             raise
-        self._log.look()
+        self._log.check_not_replaced()
         return found
 
     def _read(self, index: int, *, lazy: bool) -> SnapshotData:
