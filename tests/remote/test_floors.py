@@ -86,14 +86,38 @@ def test_floors_do_not_pile_up_without_permission_to_delete():
         if request in refused:
             raise wal.StoreRefusedError("access denied")
 
+    for _ in range(2):
+        with wal.open(View(store, refuse)) as log:
+            for _ in range(10):
+                with suppress(wal.StoreRefusedError):
+                    append_and_trim(log)
+    assert len(listed(store, "floor")) == 1
+    refused.clear()
     with wal.open(View(store, refuse)) as log:
-        for _ in range(20):
-            with suppress(wal.StoreRefusedError):
-                append_and_trim(log)
-        assert len(listed(store, "floor")) == 1
-        refused.clear()
+        log.append(b"value")
         append_and_trim(log)
-    assert listed(store, "log") == [1, 40, 41, 42]
+    assert listed(store, "log")[:-2] == [1, 21, 42]  # the fences
+
+
+def test_a_floor_from_an_earlier_life_of_the_log_deletes_nothing_that_is_needed():
+    with wal.open(store := MemoryStore()) as log:
+        store.series("floor").create(9, b"")
+        for _ in range(10):
+            log.append(b"value")
+    with wal.open(store) as log, wal.open(store, "r") as reader:
+        log.trim(3)
+        assert [index for index, _ in reader] == [*range(3, 11)]
+    assert listed(store, "log")[:2] == [1, 4]
+
+
+def test_a_takeover_lists_the_floors_twice_and_creates_none():
+    store, requests = MemoryStore(), []
+    with wal.open_storage(store, retention=wal.Retention(1))[0] as storage:
+        storage.save_entry([wal.Entry(1)])
+        storage.save_snap(snapshot := wal.SnapshotData(1, b"state"))
+        storage.release(snapshot)  # no later object says that its deletions are done
+    wal.open_storage(View(store, lambda *request: requests.append(request)))[0].close()
+    assert [request for name, request in requests if name == "floor"] == ["numbers", "numbers"]
 
 
 def test_a_full_store_deletes_and_then_gets_its_floor():

@@ -17,8 +17,8 @@ creating a fence, sees one above it and starts again. A save needs no such check
 
 A floor by itself never causes an error. These details ensure that, and keep the rule cheap:
 
-1.  An owner finishes deleting below one floor before it creates the next. Otherwise a role that may not delete would
-    pile up floors. It then keeps the newest ten, so that a listing of the floors cannot miss all of them.
+1.  An owner finishes deleting below one floor, its own or an earlier owner's, before it creates the next. Otherwise a
+    role that may not delete would pile up floors. It then keeps the newest ten, so that no listing misses them all.
 2.  A floor can outlive its log, if the store is wiped or restored from a backup. It is a *leftover* if the log has no
     object at or above it, and a second listing shows the same floors. Readers ignore it, and the next owner deletes it.
 3.  A busy owner could create floors faster than a distant reader checks them. So a reader that starts again accepts
@@ -63,8 +63,21 @@ class Floors:
         self._requests = _if_supported(lambda: RepeatedRequests(store.series("floor"), store.timeout_s))
 
     def above(self, number: int) -> FloorsAbove:
-        """List the floors above an object. Call this after finding or creating the object."""
-        floors = self._list(number + 1)
+        """List the floors above an object. Call this after finding the object."""
+        return self._classify(self._list(number + 1), number)
+
+    def around_fence(self, number: int, trimmed: int) -> tuple[int, FloorsAbove]:
+        """
+        Do the same after creating a fence. Also return the floor whose deletions are unfinished, or 0.
+
+        ``trimmed`` says how far the deletions have got.
+        """
+        floors = self._list(trimmed + 1)
+        unfinished = max((floor for floor in floors if floor <= number), default=0)
+        return unfinished, self._classify([floor for floor in floors if floor > number], number)
+
+    def _classify(self, floors: list[int], number: int) -> FloorsAbove:
+        """Tell whether the floors that a listing has found above an object are leftovers."""
         while floors and not self._log.numbers(floors[0]):
             before, floors = floors, self._list(number + 1)
             if floors == before:  # otherwise a trim may have hidden the objects from their listing

@@ -112,9 +112,11 @@ def open_log(store: Store, new: LogObject, check: Callable[[LogObject], object])
         fence = _create_fence(objects, last, replace(new, fence=_this_process()), check)
         if fence:
             _check_conditional_writes(objects, fence)
-            if _is_last_listed(objects, fence) and not (floors := objects.floors.above(fence.number)).reached:
-                objects.floors.discard(floors.leftovers)  # they cost every reader two listings
-                return LogOwner(store, objects, fence, claim)
+            if _is_last_listed(objects, fence):
+                floor, above = objects.floors.around_fence(fence.number, fence.trimmed)
+                if not above.reached:
+                    objects.floors.discard(above.leftovers)  # they cost every reader two listings
+                    return LogOwner(objects, fence, claim, Trimming(store, objects, fence, floor))
 
 
 def create_claim(objects: LogObjects, claims: list[int], last: LogObject | None, tried_s: float = 0.0) -> int:
@@ -224,7 +226,7 @@ class LogOwner:
     If ``append`` raises, the log must be opened again. Only one thread may call it at a time.
     """
 
-    def __init__(self, store: Store, objects: LogObjects, fence: LogObject, claim: int) -> None:
+    def __init__(self, objects: LogObjects, fence: LogObject, claim: int, trimming: Trimming) -> None:
         self.objects = objects
         self.max_bytes = self.objects.requests.max_bytes - HEAD_BYTES
         """The most bytes of records in an object."""
@@ -237,7 +239,7 @@ class LogOwner:
         self._claimed = fence.number  # the last object when that was created
         self._claims = objects.claims.series  # nobody waits for these requests
         self._next_check = monotonic() + OWNER_CHECK_S
-        self.trimming = Trimming(store, objects, fence)
+        self.trimming = trimming
 
     @property
     def next_number(self) -> int:

@@ -23,14 +23,17 @@ class Trimming:
     """
     The deletions of a log's owner. Only one thread may call it at a time.
 
+    Args:
+        floor: An earlier owner's floor whose deletions may be unfinished, or 0.
+
     Attributes:
         done: All objects before this one were deleted, except fences.
     """
 
-    def __init__(self, store: Store, objects: LogObjects, fence: LogObject) -> None:
+    def __init__(self, store: Store, objects: LogObjects, fence: LogObject, floor: int) -> None:
         self._store, self._objects, self._fence = store, objects, fence
         self.done = fence.trimmed or 1
-        self._floor = 1  # the newest one that this owner has created
+        self._floor = self._inherited_floor = floor  # the objects below it may be deleted, up to the start of the log
         self._fences: set[int] | None = None
         self._listed_fences: set[int] = set()  # which ``erase_remains`` need not read again
 
@@ -52,12 +55,12 @@ class Trimming:
         if self.done >= self._floor:  # the objects below the previous floor are gone
             self._create_floor(start)
         has_floor = self.done < self._floor
-        numbers = range(self.done, min(self.done + count, self._floor if has_floor else start))
+        numbers = range(self.done, min(self.done + count, start, self._floor if has_floor else start))
         self._objects.requests.delete([number for number in numbers if number not in self._fences])
         self.done = numbers.stop
         if not has_floor:
             self._create_floor(start)  # a full store may have room for it now
-        if self.done == self._floor:
+        if self.done == self._floor != self._inherited_floor:
             self._objects.floors.discard_old(self._floor)
         if numbers and (self.done < start or self.done - (last.trimmed or 1) >= SLICE):
             self._leave_bookmark()
