@@ -2,6 +2,7 @@
 
 import shutil
 import sqlite3
+from collections import Counter
 from contextlib import suppress
 
 import pytest
@@ -196,6 +197,18 @@ def test_an_owner_that_trims_during_each_request_cannot_outrun_a_reader():
     with wal.open(store := MemoryStore()) as owner, wal.open(View(store, keep_busy), "r") as reader:
         acknowledged = owner.append(b"value")
         assert reader.last_index >= acknowledged
+
+
+def test_opening_takes_the_requests_that_the_manual_lists():
+    store, requests = MemoryStore(), []
+    with wal.open(store) as log:
+        append_and_trim(log, 3)
+    counted = View(store, lambda _, request: requests.append(request))
+    wal.open(counted, "r").close()
+    assert Counter(requests) == {"numbers": 3, "read": 2}
+    requests.clear()
+    wal.open(counted).close()
+    assert Counter(requests) == {"numbers": 5, "read": 3, "create": 3}
 
 
 def test_a_save_a_commit_and_an_idle_poll_take_one_request_each(monkeypatch):

@@ -3,6 +3,8 @@
 import pytest
 
 import wal
+from wal._backup.copy import copy_from_store
+from wal._remote.urls import open_store
 from wal.stores import MemoryStore, ObjectStore
 
 
@@ -55,6 +57,18 @@ def test_a_release_that_overtakes_a_follower_raises(store):
             owner.release(snapshot)
             while follower.poll():
                 pass
+
+
+def test_a_copy_that_a_trim_overtakes_starts_again(store, tmp_path):
+    def trim_once(done, total):
+        if done == 2 and owner.first_index == 1:
+            owner.trim(owner.append(b"newer"))
+
+    with wal.open(store) as owner:
+        fill(owner)
+        copy_from_store(open_store(store), tmp_path / "copy", trim_once)
+    with wal.open(tmp_path / "copy", "r") as copy:
+        assert list(copy) == [(31, b"newer")]
 
 
 def test_a_consumer_gets_what_was_appended_since_its_last_poll(store):
