@@ -135,9 +135,9 @@ class DirectorySeries(ProbedSeries):
         """
         Directories are unordered, so one pass can miss both a deleted object and the successor that replaced it.
 
-        So a pass is repeated if the directory changed meanwhile. An empty listing tells an opener that it owns the log,
-        so it needs more evidence: an undisturbed pass, or a trim that is still below ``start``. Objects are deleted in
-        ascending order, so such a trim has hidden nothing from the first pass.
+        So a pass is repeated if the directory changed meanwhile (see ``floors``). An empty listing needs more
+        evidence: an undisturbed pass, or a trim that is still below ``start``. Objects are deleted in ascending order,
+        so such a trim has hidden nothing from the first pass.
         """
         found: set[int] = set()
         previous: set[int] = set()
@@ -200,7 +200,8 @@ class DirectoryStore(Store):
     """
     A store in a directory, typically on a network file system. It needs hard links, but no locks.
 
-    The format differs from that of a local log, so the directory cannot be opened by its plain path.
+    The format differs from that of a local log, so the directory cannot be opened by its plain path. Mount NFS with
+    ``lookupcache=positive`` or ``none``.
 
     Args:
         path: The directory. The first write creates it.
