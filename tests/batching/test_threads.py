@@ -56,7 +56,7 @@ def test_ctrl_c_anywhere_in_save_stops_nothing_and_saves_nothing_twice(threads):
     assert len(set(threads.keys())) == len(threads.keys())
 
 
-def test_a_caller_that_ctrl_c_has_removed_from_a_batch_keeps_no_other_waiting(threads):
+def test_a_caller_that_ctrl_c_has_removed_from_a_batch_keeps_no_other_waiting(threads, monkeypatch):
     def handler():
         if threads.waiting():
             raise KeyboardInterrupt
@@ -67,11 +67,15 @@ def test_a_caller_that_ctrl_c_has_removed_from_a_batch_keeps_no_other_waiting(th
             threads.batcher.save(Put("interrupted"))
 
     signal = Interrupt(1, handler)
+    monkeypatch.setattr(writer, "MAX_SLEEP_S", 2 * HANG)  # only being woken ends a wait
     with threads.one_batch([]):
         assert outcome(in_thread(save)) is KeyboardInterrupt
         futures = [threads.save(Put(key)) for key in "ab"]
         wait_until(lambda: threads.waiting() == 3, pause_s=0.001)
     assert sorted(map(outcome, futures)) == [3, 4]
+    with threads.one_batch(map(Put, "cd")) as futures:
+        pass
+    assert [*map(outcome, futures)] == [6, 7]
 
 
 @sweep

@@ -7,8 +7,8 @@ The thread of a ``Batcher``, and how its callers wait for it.
 2. The thread wakes one caller of a batch, which wakes the next, and so on. Woken all at once, they would compete for
    the GIL. The last caller wakes the thread, so callers that save again at once are all in the next batch. This is
    fastest if each caller sleeps again before the next one is awake, so ``save`` does as little as it can.
-3. Every wait has a timeout, after which the caller looks for its result. So an interrupted caller, which wakes nobody,
-   only delays the others.
+3. Every wait has a timeout. After its timeout, the thread wakes the remaining callers itself, and a caller looks for
+   its result. So an interrupted caller, which may wake nobody, only delays the others.
 4. The thread runs no logging handler, because a handler that saves holds its lock while it waits for the thread.
    Callers pass on what the library has logged.
 5. While it is idle, the thread refers to no log, entry or error. Each may lead back to the batcher, which would then
@@ -38,7 +38,7 @@ MAX_SLEEP_S = 0.1
 """The timeout of a caller's wait (see rule 3)."""
 
 MAX_WAKING_S = 0.01
-"""How long the thread waits for the callers of a batch to wake each other, before it starts the next batch anyway."""
+"""How long the thread waits for the callers of a batch to wake each other, before it wakes the rest itself."""
 
 MAX_JOIN_S = 1.0
 """A thread needs locks of ``threading`` to end, which the code that a signal handler has interrupted may hold."""
@@ -145,7 +145,7 @@ class Writer:
         return len(batch) == len(items)
 
     def _wake(self, wakers: Sequence[threading.Lock]) -> None:
-        """Start waking the callers of a batch, and wait until all are awake (see rule 2)."""
+        """Wake the callers of a batch (see rule 2)."""
         if len(wakers) == 1:
             wakers[0].release()
             return
@@ -154,6 +154,8 @@ class Writer:
         self._to_wake.extend([*wakers, own])
         self._wake_next()
         own.acquire(True, MAX_WAKING_S)
+        while self._to_wake:  # a caller was interrupted, or is slow
+            self._wake_next()
 
 
 def _save(log: WAL[Any, Any], entries: list[Any]) -> list[int | BaseException]:
