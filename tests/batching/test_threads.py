@@ -56,26 +56,23 @@ def test_ctrl_c_anywhere_in_save_stops_nothing_and_saves_nothing_twice(threads):
     assert len(set(threads.keys())) == len(threads.keys())
 
 
-def test_a_caller_that_ctrl_c_has_removed_from_a_batch_keeps_no_other_waiting(threads, monkeypatch):
-    def handler():
-        if threads.waiting():
-            raise KeyboardInterrupt
-        signal.number += 1
+def test_callers_that_ctrl_c_has_removed_from_a_batch_keep_no_other_waiting(threads, monkeypatch):
+    def save_until_queued():
+        def handler():
+            if threads.waiting() > before:
+                raise KeyboardInterrupt
+            signal.number += 1
 
-    def save():
-        with signal:
+        before = threads.waiting()
+        with Interrupt(1, handler) as signal:
             threads.batcher.save(Put("interrupted"))
 
-    signal = Interrupt(1, handler)
     monkeypatch.setattr(writer, "MAX_SLEEP_S", 2 * HANG)  # only being woken ends a wait
     with threads.one_batch([]):
-        assert outcome(in_thread(save)) is KeyboardInterrupt
+        assert [outcome(in_thread(save_until_queued)) for _ in range(3)] == [KeyboardInterrupt] * 3
         futures = [threads.save(Put(key)) for key in "ab"]
-        wait_until(lambda: threads.waiting() == 3, pause_s=0.001)
-    assert sorted(map(outcome, futures)) == [3, 4]
-    with threads.one_batch(map(Put, "cd")) as futures:
-        pass
-    assert [*map(outcome, futures)] == [6, 7]
+        wait_until(lambda: threads.waiting() == 5, pause_s=0.001)
+    assert sorted(map(outcome, futures)) == [5, 6]
 
 
 @sweep

@@ -93,3 +93,12 @@ async def asynchronous() -> None:
     assert_type(entries, list[Put | Delete])
     assert_type(await log.entry(1), Put | Delete)
     assert_type((await wal.aio.read_wal("log", lazy=True)).entries, Sequence[wal.Entry])
+
+
+async def batchers() -> None:
+    with wal.Batcher(wal.WAL.create("log", registry=REGISTRY)) as batcher:
+        assert_type(batcher.save(Delete(wal.NEXT)), int)
+        batcher.save(Vote())  # type: ignore[arg-type]
+    async with wal.aio.Batcher(await wal.aio.AsyncWAL.create("log", registry=REGISTRY)) as for_tasks:
+        assert_type(await for_tasks.save(Delete(wal.NEXT)), int)
+        await for_tasks.save(Vote())  # type: ignore[arg-type]
