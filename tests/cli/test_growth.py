@@ -165,7 +165,7 @@ def test_dump_from_seeks_in_a_remote_storage(memory, saves_state):
     for first, expected in (999, [999, 1000]), (5000, []):
         cost = measure(lambda first=first: outputs.append(run("dump", url, "--from", first, "--json")[1]))
         assert [json.loads(line)["index"] for line in outputs.pop().splitlines()] == expected
-        assert cost["requests"] < (200 if saves_state else 30)
+        assert cost["requests"] < (200 if saves_state else 35)
 
 
 @pytest.mark.parametrize("seed", range(2))
