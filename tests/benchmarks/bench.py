@@ -28,7 +28,14 @@ sys.path.insert(0, str(ROOT / "tests"))
 from benchmarks import ours, peers, report  # noqa: E402
 from benchmarks.rows import HEADLINES, TABLES  # noqa: E402
 
-OURS = {"WAL": ours.WAL, "WAL, packed": ours.PackedWAL, "WAL, batched": ours.BatchedWAL, "wal.open": ours.Log}
+OURS = {
+    "WAL": ours.WAL,
+    "WAL, packed": ours.PackedWAL,
+    "WAL, batched": ours.BatchedWAL,
+    "WAL, NEXT": ours.NumberedBlobs,
+    "WAL, explicit": ours.ExplicitBlobs,
+    "wal.open": ours.Log,
+}
 PEERS = {
     "sqlite3": peers.Sqlite,
     "sqlite3, grouped": peers.GroupedSqlite,
@@ -110,7 +117,7 @@ def write_documents(medians, tables):
     for name in tables:
         rows = TABLES[name]
         table = report.class_table(medians, rows) if name == "classes" else report.figure_table(medians, SUBJECTS, rows)
-        text = f"{table}\n\n{method}" if name == "headlines" else table
+        text = method if name == "headlines" else table  # the chart has their figures
         page = "tests/README.md" if name == "overheads" else "docs/performance.md"
         report.write(ROOT / page, text, report.START.replace(": -->", f" ({name}): -->"))
     if "headlines" in tables:

@@ -12,9 +12,10 @@ from itertools import count, repeat
 
 import wal
 from benchmarks.peers import Disk
-from benchmarks.records import Delete, Progress, Put, batches, put
+from benchmarks.records import Blob, Delete, Progress, Put, batches, blob_batches, put
 from benchmarks.timing import (
     VALUE,
+    BlobWriter,
     Lookups,
     RecordWriter,
     Writer,
@@ -150,6 +151,13 @@ class WAL(Subject):
             saves = [partial(log.save, None, run) for run in runs]
             return relative_speed(saves, [partial(round_trip, run) for run in runs])
 
+    def compare_next(self, length):
+        def saves(log, index):
+            return (partial(log.save, None, entries) for entries in blob_batches(1, length, 300, index))
+
+        with self.create_for(Blob, sync=False) as log, self.create_for(Blob, "baseline", sync=False) as baseline:
+            return relative_speed(saves(log, wal.NEXT), saves(baseline, None))
+
     def save_in_tasks(self, tasks):
         async def measure():
             async with await wal.aio.AsyncWAL.create(self._path, registry=registry(Put), **self.options()) as log:
@@ -176,6 +184,26 @@ class PackedWAL(WAL):
 
     def options(self):
         return {"packed": True}
+
+
+class NumberedBlobs(BlobWriter):
+    """A ``wal.WAL`` of entries with their own ``marshal``, saved with ``wal.NEXT``."""
+
+    index = wal.NEXT
+
+    def __init__(self, path):
+        self._path = path
+
+    def time_blobs(self, size, length, number):
+        with wal.WAL.create(self._path, registry=registry(Blob)) as log:
+            saves = blob_batches(size, length, number, self.index)
+            return [seconds(partial(log.save, None, entries)) for entries in saves]
+
+
+class ExplicitBlobs(NumberedBlobs):
+    """The same with explicit indexes."""
+
+    index = None
 
 
 class BatchedWAL:

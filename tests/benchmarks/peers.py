@@ -14,10 +14,11 @@ from operator import itemgetter
 from pathlib import Path
 
 from benchmarks import grouping
-from benchmarks.records import Progress, Put, batches, decoder, encoder, put
+from benchmarks.records import Blob, Progress, Put, batches, blob_batches, decoder, encoder, put
 from benchmarks.timing import (
     SAVES,
     VALUE,
+    BlobWriter,
     Lookups,
     PutWriter,
     RecordWriter,
@@ -48,7 +49,7 @@ class Disk(Writer):
         return [seconds(write) for _ in range(number)]
 
 
-class Database(Writer, RecordWriter):
+class Database(Writer, RecordWriter, BlobWriter):
     """
     The workloads of a library that stores rows.
 
@@ -67,6 +68,12 @@ class Database(Writer, RecordWriter):
         return times
 
     def time_records(self, cls, size, number, state=False, explicit=False, sync=True):
+        return self._time_batches(cls, batches(cls, size, number), state, sync)
+
+    def time_blobs(self, size, length, number):
+        return self._time_batches(Blob, blob_batches(size, length, number), state=False, sync=True)
+
+    def _time_batches(self, cls, saves, state, sync):
         encode, encode_state = encoder(cls), encoder(Progress)
 
         def save(records, state):
@@ -74,10 +81,7 @@ class Database(Writer, RecordWriter):
             self.commit(indexes, [*map(encode, records)], None if state is None else encode_state(state))
 
         self.connect(sync)
-        times = [
-            seconds(partial(save, records, Progress(records[-1].index) if state else None))
-            for records in batches(cls, size, number)
-        ]
+        times = [seconds(partial(save, records, Progress(records[-1].index) if state else None)) for records in saves]
         self.close()
         return times
 

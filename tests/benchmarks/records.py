@@ -1,5 +1,6 @@
 """Record classes as applications write them. The peers store the same objects."""
 
+import random
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
@@ -126,6 +127,21 @@ class Signup(wal.JSONRecord, wal.LogEntry):
     age: int
 
 
+@dataclass
+class Blob(wal.LogEntry):
+    """An entry with its own binary format, as a port of a Go program has it."""
+
+    index: int
+    data: bytes
+
+    def marshal(self):
+        return self.index.to_bytes(8) + self.data
+
+    @classmethod
+    def unmarshal(cls, data):
+        return cls(int.from_bytes(data[:8]), data[8:])
+
+
 def key(number):
     return f"user:{number % 1_000_000:06}"
 
@@ -183,8 +199,17 @@ def batches(cls, size, count, index=None):
         yield [build(index or number, number) for number in range(first, first + size)]
 
 
+def blob_batches(size, length, count, index=None):
+    """Like ``batches``, for instances of ``Blob`` with this many bytes of data."""
+    data = random.Random(1).randbytes(length)
+    for first in range(1, size * count + 1, size):
+        yield [Blob(index or number, data) for number in range(first, first + size)]
+
+
 def encoder(cls):
     """Return how the peers serialize a record: as fast as its library can, and without any check."""
+    if cls is Blob:
+        return Blob.marshal
     return cls.__pydantic_serializer__.to_json if issubclass(cls, pydantic.BaseModel) else msgspec.json.Encoder().encode
 
 

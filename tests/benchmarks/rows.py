@@ -13,7 +13,7 @@ class Row(NamedTuple):
     title: str
     unit: str
     method: str
-    argument: int | str
+    argument: int | str | tuple[int, int]
     rounds: int = 3
     subjects: tuple[str, ...] = ()
     """If given, the only subjects that take part, unless others are asked for."""
@@ -54,6 +54,11 @@ CLASSES = [
         for name in _CLASS_NAMES
     ),
 ]
+BLOBS = [
+    Row("save 1,000 of 100 B", "µs", "save_blobs", (1000, 100), 5),
+    Row("save 64 of 4 KB", "µs", "save_blobs", (64, 4000), 5),
+    Row("save 1 of 1 MB", "µs", "save_blobs", (1, 1_000_000), 5),
+]
 BYTES = [
     Row("save 1 `Entry`", "µs", "save", 1),
     Row("save 100 `Entry`", "µs", "save", 100),
@@ -70,12 +75,14 @@ OVERHEADS = [
     Row("1,000 of `Put` and `Delete` in turn, relative to `Put`", "speed", "compare_union", 1000),
     Row("single save, relative to a bare write", "speed", "compare_with_write", 2000),
     Row("own `marshal`, relative to its round trip", "speed", "save_custom", 1000),
+    Row("64 KB with `wal.NEXT`, relative to an explicit index", "speed", "compare_next", 64_000),
 ]
 
 TABLES = {
     "headlines": HEADLINES,
     "records": RECORDS,
     "classes": CLASSES,
+    "blobs": BLOBS,
     "bytes": BYTES,
     "queues": QUEUES,
     "overheads": OVERHEADS,

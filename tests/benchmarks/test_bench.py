@@ -64,4 +64,4 @@ def test_every_figure_has_its_place_in_the_documents(tmp_path, monkeypatch):
 
     text = "".join((tmp_path / page).read_text("utf-8") for page in pages)
     for (row, _), figure in medians.items():
-        assert text.count(f"{figure:,}") == (2 if row in rows.HEADLINES else 1), row.title
+        assert text.count(f"{figure:,}") == 1, row.title

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import random
 from collections.abc import Awaitable, Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
@@ -137,6 +138,14 @@ class RecordWriter(PutWriter):
 
     def replay_class(self, name):
         return self._replay(getattr(records, name), 20_000)
+
+
+class BlobWriter:
+    """Entries with their own ``marshal``, for a subclass whose ``time_blobs(size, length, number)`` times each save."""
+
+    def save_blobs(self, shape):
+        gc.collect()  # or a full collection of the imported modules would fall among the saves of some subjects
+        return steady_us(partial(self.time_blobs, *shape), 1000)
 
 
 class Lookups:

@@ -74,7 +74,7 @@ class Marshaller:
         self.packed = False
         self._has_default_entries = registry.entry is Entry
         self._bulk = None
-        if registry.entry_codec.checks_round_trip:
+        if registry.entry_codec.checks_round_trip:  # true for ``JSONRecord`` classes, whose codec checks each record
             self._bulk = BulkJSONMarshaller(registry.entry_codec.classes, self.max_record_bytes, MAX_SAVE_BYTES)
         empty = registry.state_codec.empty()
         self.empty_state = registry.state_codec.marshal(empty)
@@ -174,7 +174,7 @@ class Marshaller:
         return self._marshal_record(state, codec), getattr(state, "committed", 0)
 
     def save_overhead(self, state_data: bytes | None) -> int:
-        """Return how many bytes of a save's ``size`` do not belong to its entries. Only a store counts such bytes."""
+        """Return how many bytes of a save's ``size`` do not belong to its entries. ``RemoteMarshaller`` has some."""
         return 0
 
     def check_size(self, size: int, count: int) -> None:

@@ -39,6 +39,9 @@ class _Next(int):
 NEXT: Final[int] = _Next(2**64 - 1)
 """As an entry's ``index``: the log assigns the next one. As a state's ``committed``: the last index after the save."""
 
+_LEADING_DIGITS = (b"%d" % NEXT)[:14]
+"""How ``NEXT`` starts in decimal. A number that was derived from it, such as ``index + 1``, starts the same way."""
+
 _MAX_SEARCHED_BYTES = 64_000
 """``warn_if_leaked`` searches all of a save up to this size."""
 
@@ -92,7 +95,7 @@ def warn_if_leaked(records: Records, size: int, state_data: bytes | None) -> Non
         values.append(state_data)
         size += len(state_data)
     text = b"".join(values if size <= _MAX_SEARCHED_BYTES else _sample(values))
-    if text.find(b"wal.NEXT") >= 0 or text.find(b"18446744073709") >= 0:  # faster than ``in``, which expects an int
+    if text.find(b"wal.NEXT") >= 0 or text.find(_LEADING_DIGITS) >= 0:  # for bytes, ``find`` is faster than ``in``
         warn_caller(
             "a record is saved with wal.NEXT in it. The log replaces that only in an entry's index and a state's"
             " committed, not in other fields or in values that were derived from these two"
