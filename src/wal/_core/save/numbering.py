@@ -90,7 +90,10 @@ def warn_if_leaked(records: Records, size: int, state_data: bytes | None) -> Non
     """
     values: list[bytes] = []
     for _, data in records:
-        values += data if isinstance(data, list) else [data]
+        if isinstance(data, list):
+            values += data
+        else:
+            values.append(data)
     if state_data:
         values.append(state_data)
         size += len(state_data)
