@@ -101,6 +101,33 @@ def test_idle_rounds_do_not_delay_the_expiry_of_a_snapshot(memory, clock, idle_r
             assert is_in(store) == is_kept
 
 
+@pytest.mark.parametrize("restarts", [False, True], ids=["running", "restarted"])
+def test_a_deleted_snapshot_leaves_the_replica_of_an_idle_machine(memory, clock, restarts):
+    def apply(state, event):
+        return event.decode()[::-1]  # so that only a snapshot holds the secret
+
+    path, store = memory / "log", MemoryStore()
+    with wal.StateMachine(path, apply, "") as machine:
+        copy = Copier(path, store, restarts)
+        for event in SECRET[::-1], b"one", b"two", b"three":
+            machine.update(event)
+            machine.snapshot()
+            copy()
+    assert not holders(path)
+    for pause_s, is_kept in (0.9 * KEEP_S, True), (0.2 * KEEP_S, False):
+        clock.now += pause_s
+        copy()
+        assert is_in(store) == is_kept
+
+    last = max(store.series("log").numbers())
+    clock.now += 2 * KEEP_S
+    copy()
+    assert max(store.series("log").numbers()) == last + restarts  # only a fence, since nothing is left to free
+    wal.restore(store, memory / "restored")
+    with wal.StateMachine(memory / "restored", apply, "") as machine:
+        assert machine.state == "eerht"
+
+
 def test_a_replica_of_0_6_gets_rid_of_what_was_erased_before(memory, clock):
     path, store = memory / "log", MemoryStore()
     with wal.WAL.create(path) as log:

@@ -12,6 +12,7 @@ Upload restore points of a local log. See ``points`` for the format. These rules
 5.  A point needs the objects since its base, and their tails start in the segment where that base ended. So a new base
     follows when that segment is gone. Otherwise erased entries would outlast the points that had them.
 6.  Only a new point can say that older ones have expired. So an idle log gets one if that frees a segment or a base.
+    A point that drops a snapshot is a base too, so that the snapshot expires even if the log is never written again.
 """
 
 from __future__ import annotations
@@ -175,7 +176,6 @@ class ReplicaWriter:
         with self._capture.take(before.end) as image:
             captured, number = time.time(), self._log.log.next_number
             needs_base = self._base_segment not in image.segments  # rule 5
-            is_base = needs_base or number - before.base >= CHAIN_POINTS or self._chain_bytes >= CHAIN_BYTES
             meter = ByteProgress(progress, sum(image.sizes.values()) - before.end.size)
             files = self.snapshots.files(image, self._manifest, number, meter)
             if self.snapshots.running:
@@ -184,6 +184,9 @@ class ReplicaWriter:
                 is_lost = name in old and not intact_copies(data)
                 files[name] = old[name] if is_lost else StoredFile([], pack_text(data))
             files |= {name: old[name] for name in image.segments if name in old}
+            drops_snapshot = any(files.get(name) != old[name] for name in self._manifest.names(".snap"))  # rule 6
+            is_chain_full = number - before.base >= CHAIN_POINTS or self._chain_bytes >= CHAIN_BYTES
+            is_base = needs_base or drops_snapshot or is_chain_full
             is_due = needs_base or files != old or image.end != before.end
             oldest = None if is_due else self._oldest_if_it_frees_data()  # rule 6
             if is_due or oldest:
