@@ -12,7 +12,7 @@ import os
 import struct
 import time
 import zlib
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -33,6 +33,7 @@ ends while one is alone, that one is to blame.
 """
 
 _RECORDED = struct.Struct("<IBd")
+_PAGE_SLOTS = 4096
 
 
 class Recorded(NamedTuple):
@@ -132,19 +133,28 @@ class AttemptsFile:
 
     def read(self, tried: dict[int, Recorded], is_left: Callable[[int], bool]) -> dict[int, tuple[int, Recorded]]:
         """Return the slots of the jobs that are left, and what is recorded of them, by index."""
-        started = {}
-        data = self._file.read(0, self._file.size())
-        self._slots = len(data) // self._SLOT.size
-        for slot in range(self._slots):
-            index, recorded, _ = self._SLOT.unpack_from(data, slot * self._SLOT.size)
-            if data.startswith(self._pack(index, recorded), slot * self._SLOT.size) and is_left(index):
-                started[index] = slot, Recorded.decode(recorded)
-            else:
-                self._free.append(slot)
+        started = {index: (slot, recorded) for slot, index, recorded in self._intact(self._file) if is_left(index)}
+        used = {slot for slot, _ in started.values()}
+        self._slots = max(used, default=-1) + 1
+        self._free = [slot for slot in range(self._slots) if slot not in used]
         return started
 
-    def _pack(self, index: int, recorded: bytes) -> bytes:
-        return self._SLOT.pack(index, recorded, zlib.crc32(recorded, index & 0xFFFFFFFF))
+    @classmethod
+    def _intact(cls, file: File) -> Iterator[tuple[int, int, Recorded]]:
+        """Yield the number, index and record of each intact slot. Read in pages, as damage can make the file huge."""
+        size = cls._SLOT.size
+        for first in range(0, file.size() // size, _PAGE_SLOTS):
+            page = file.read(first * size, _PAGE_SLOTS * size)
+            if page == bytes(len(page)):
+                continue
+            for slot in range(len(page) // size):
+                index, recorded, _ = cls._SLOT.unpack_from(page, slot * size)
+                if page.startswith(cls._pack(index, recorded), slot * size):
+                    yield first + slot, index, Recorded.decode(recorded)
+
+    @classmethod
+    def _pack(cls, index: int, recorded: bytes) -> bytes:
+        return cls._SLOT.pack(index, recorded, zlib.crc32(recorded, index & 0xFFFFFFFF))
 
     def write(self, job: Job) -> None:
         """
@@ -186,9 +196,7 @@ class AttemptsFile:
     def look(cls, path: Path) -> dict[int, Recorded]:
         """Return what a file records of jobs, by index. Some jobs may be done."""
         with File(OPERATING_SYSTEM, path, READ) as file:
-            data = file.read(0, file.size())
-        slots = cls._SLOT.iter_unpack(data[: len(data) // cls._SLOT.size * cls._SLOT.size])
-        return {index: Recorded.decode(recorded) for index, recorded, _ in slots}
+            return {index: recorded for _, index, recorded in cls._intact(file)}
 
 
 class AttemptRecords:

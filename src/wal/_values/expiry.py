@@ -35,6 +35,7 @@ CLOCK = "clock"
 MIN_JUMP_S = 1.0
 MAX_JUMPS = 64
 MAX_READINGS = 16  # two for each boot
+MAX_CLOCK_BYTES = 1 << 14  # several times what these take. Only damage makes the file longer
 
 UPTIME_KEYS = 1 << 32
 """The lowest key of a reading that includes sleep. Boot ids are below it."""
@@ -111,7 +112,7 @@ def stored_cutoff(fs: FileSystem, directory: Path, seconds: float) -> float:
     """Return ``ExpiryClock.cutoff``, including jumps since an earlier process called this for the same log."""
     saved = None
     with suppress(FileNotFoundError), File(fs, directory / CLOCK, READ) as file:
-        saved = file.read(0, file.size())
+        saved = file.read(0, MAX_CLOCK_BYTES)
     clock = ExpiryClock(saved or b"")
     cutoff = clock.cutoff(seconds)
     state = clock.to_bytes().ljust(len(saved or b""))

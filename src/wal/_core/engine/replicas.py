@@ -36,6 +36,8 @@ COPIED = "copied-"
 OVERDUE_S = 60.0
 """A replica is overdue once it has been behind for this long. A running replicator gets at least three intervals."""
 
+_MAX_BYTES = 1 << 13
+"""How much of a file is read. Only damage makes one longer."""
 
 _CONTENT = re.compile(r"([0-9a-f]{16}-[0-9a-f]{16}\.wal)?(?: (\d{20}) (\d{20}) (\d{20}) (\d{20}) (\S+))? ?(.*)", re.S)
 
@@ -111,7 +113,7 @@ def read_copies(fs: FileSystem, directory: Path) -> dict[Path, Copied]:
     copies = {}
     for path in sorted(directory / found for found in fs.listdir(directory) if found.startswith(COPIED)):
         with suppress(FileNotFoundError), File(fs, path, READ) as file:
-            found = _CONTENT.match(file.read(0, file.size()).decode(errors="replace"))
+            found = _CONTENT.match(file.read(0, _MAX_BYTES).decode(errors="replace"))
             assert found
             name, size, index, time_ms, interval_ms, again, store = found.groups("")
             modified = status(path).st_mtime if fs is OPERATING_SYSTEM else 0.0
