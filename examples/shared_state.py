@@ -54,8 +54,8 @@ class Stock:
 
     def _replay(self) -> None:
         for index, change in self._log.read(self._applied + 1):
-            self._counts[change.item] = self._counts.get(change.item, 0) + change.quantity
-            self._applied = index
+            count = self._counts.get(change.item, 0) + change.quantity
+            self._counts[change.item], self._applied = count, index  # together, or an interrupt could count it twice
 
     def _catch_up(self) -> None:
         try:

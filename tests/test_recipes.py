@@ -251,6 +251,29 @@ def test_a_failed_snapshot_does_not_make_a_change_of_stock_look_failed(
         assert (stock.count("lamp"), "the disk is full" in caplog.text) == (5, True)
 
 
+@pytest.mark.parametrize("lines", range(1, 5))
+def test_an_interrupt_does_not_make_a_stock_count_a_change_twice(lines: int) -> None:
+    from shared_state import Stock
+
+    def interrupt(frame: Any, event: str, _: object) -> Any:
+        nonlocal lines
+        lines -= event == "line"
+        if not lines:
+            raise KeyboardInterrupt
+        return interrupt if frame.f_code.co_name == "_replay" else None
+
+    with closing(Stock("stock")) as stock:
+        stock.change("lamp", 5)
+        previous = sys.gettrace()
+        sys.settrace(interrupt)
+        try:
+            with pytest.raises(KeyboardInterrupt):
+                stock.count("lamp")
+        finally:
+            sys.settrace(previous)
+        assert stock.count("lamp") == 5
+
+
 def test_an_idle_stock_and_a_backup_continue_from_a_snapshot() -> None:
     from shared_state import Stock
 
