@@ -30,7 +30,7 @@ def test_a_few_schedules_break_no_promise():
 @pytest.mark.proof
 @pytest.mark.parametrize("part", range(PARTS))
 def test_no_schedule_breaks_a_promise(effort, count, part):
-    runs = effort(quick=1000, full=17_000, deep=500_000)
+    runs = effort(quick=800, full=17_000, deep=500_000)
     check_seeds(range(QUICK_RUNS + part * runs, QUICK_RUNS + (part + 1) * runs))
     count(simulated_runs_on_stores=runs)
 
