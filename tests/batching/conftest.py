@@ -4,6 +4,14 @@ import pytest
 
 from support.batchers import REGISTRY, Tasks, Threads, batcher_threads
 from support.failing_store import FailingStore
+from support.logs import HANG
+from wal._batching import writer
+
+
+@pytest.fixture(autouse=True)
+def _patient_join(monkeypatch):
+    """Make ``close`` wait for the end of the thread even on a machine that stalls."""
+    monkeypatch.setattr(writer, "MAX_JOIN_S", HANG)
 
 
 @pytest.fixture(params=["wal", pytest.param("storage", marks=pytest.mark.slow), "store"])

@@ -114,12 +114,19 @@ def work():
     except (wal.WALClosedError, KeyboardInterrupt):
         pass
 
-others = [threading.Thread(target=work) for _ in range(8)]
-for thread in others:
-    thread.start()
+def interrupt():
+    may_interrupt.acquire()
+    for _ in range(10):
+        say(save(entry()))
+    signal.pthread_kill(threading.main_thread().ident, signal.SIGALRM)
+
+may_interrupt = threading.Lock()
+may_interrupt.acquire()
+for target in [interrupt] + [work] * 8:
+    threading.Thread(target=target).start()
 signal.signal(signal.SIGALRM, handle)
 try:
-    signal.setitimer(signal.ITIMER_REAL, 0.05)
+    may_interrupt.release()
     work()
 except KeyboardInterrupt:
     pass
