@@ -1,9 +1,11 @@
 """What ``wal.Batcher`` and ``wal.aio.Batcher`` have in common."""
 
 import asyncio
+import contextvars
 import copy
 import gc
 import logging
+import traceback
 import weakref
 from dataclasses import dataclass
 
@@ -96,6 +98,22 @@ def test_any_error_from_marshal_fails_only_its_own_call(opened, cls, error):
     assert ([*map(outcome, futures)], callers.keys()) == ([2, 3], ["first", "a", "b"])
 
 
+def test_marshal_sees_no_context_variable_of_another_caller(opened, cls):
+    class Labeled(Raw):
+        def marshal(self):
+            seen.add(tenant.get(None))
+            return super().marshal()
+
+    def save_as(name):
+        tenant.set(name)
+        return callers.save(Labeled(name))
+
+    seen, tenant = set(), contextvars.ContextVar("tenant")
+    callers = opened(cls, wal.RecordRegistry(entry=Labeled))
+    futures = [contextvars.Context().run(save_as, name) for name in "abc"]
+    assert (sorted(map(outcome, futures)), seen) == ([1, 2, 3], {None})
+
+
 def test_anything_but_one_entry_with_next_is_refused_at_once(callers):
     with callers.one_batch([]):
         assert outcome(callers.save(Put("mine", index=1))) is wal.IndexOrderError
@@ -138,6 +156,17 @@ def test_a_failure_of_the_log_reaches_every_caller_and_is_not_retried(opened, cl
     if kind != "store":
         attempts = [call for call in fs.trace[fs.failed[0] :] if "sync" in call]
     assert len(attempts) == 1
+
+
+@pytest.mark.parametrize("kind", ["wal"])
+def test_each_caller_of_a_failed_batch_gets_an_error_of_its_own(opened, cls):
+    callers = opened(cls, fs=(fs := FaultyFileSystem()))
+    with callers.one_batch(map(Put, "abc")) as futures:
+        fs.fail(["fsync", "fdatasync"])
+    errors = [future.exception(HANG) for future in futures]
+    assert len({*map(id, errors)}) == 3
+    assert len({(str(error), len(traceback.extract_tb(error.__traceback__))) for error in errors}) == 1
+    assert all(isinstance(error.__cause__, OSError) for error in errors)
 
 
 @pytest.mark.parametrize("kind", ["store"])
@@ -245,7 +274,7 @@ def test_the_wrong_kind_of_log_is_a_type_error(memory):
         async with wal.aio.AsyncWAL.create(memory / "records") as log, wal.aio.open(memory / "values") as values:
             for wrong in values, values.log, wal.MemoryStorage(), "path", (log.log, None):
                 for cls in wal.Batcher, wal.aio.Batcher:
-                    with pytest.raises(TypeError, match="Batcher needs"):
+                    with pytest.raises(TypeError, match=r"Batcher needs .* or the storage from .*open_storage, not"):
                         cls(wrong)
             with pytest.raises(TypeError, match=r"use wal\.aio\.Batcher"):
                 wal.Batcher(log)

@@ -15,13 +15,14 @@ import asyncio
 from asyncio import get_running_loop
 from collections.abc import Coroutine
 from contextlib import suppress
+from contextvars import Context
 from dataclasses import dataclass
 from functools import partial
 from threading import get_ident
 from typing import Any, Generic
 
 from .._batching.entries import check_entry, submit_in_parts
-from .._batching.errors import closed_error, nested_call_error
+from .._batching.errors import closed_error, for_each_caller, nested_call_error
 from .._calls import find_interrupt
 from .._core.records import EntryT
 from .._core.save.numbering import NEXT
@@ -56,8 +57,8 @@ class Batcher(Closable, Generic[EntryT]):
     """
     Saves the entries of many tasks in batches, which is faster than one ``AsyncWAL.save`` for each.
 
-    The entries that arrive during one save form the next. A batcher belongs to the event loop of its log, and closes
-    itself as an asynchronous context manager::
+    The entries that arrive during one save form the next. They are encoded without the callers' context variables. A
+    batcher belongs to the event loop of its log, and closes itself as an asynchronous context manager::
 
         async with wal.aio.Batcher(log) as batcher:
             index = await batcher.save(wal.Entry(wal.NEXT, b"one"))  # in any task
@@ -73,8 +74,8 @@ class Batcher(Closable, Generic[EntryT]):
     def __init__(self, log: AsyncWAL[EntryT, Any]) -> None:
         if not isinstance(log, AsyncWAL):
             raise TypeError(
-                f"wal.aio.Batcher needs an AsyncWAL or an AsyncStorage, not {log!r:.80}. For a blocking log, use"
-                " wal.Batcher"
+                f"wal.aio.Batcher needs an AsyncWAL or the storage from wal.aio.open_storage, not {log!r:.80}. For a"
+                " blocking WAL, use wal.Batcher"
             )
         self._log = log
         self._threads_in_log = log.log._commits.threads_in_call
@@ -164,14 +165,14 @@ class Batcher(Closable, Generic[EntryT]):
                 if current_process() == self._process:
                     return
                 # A forked child is running the event loop of its parent, and has no worker.
-                batch.results = [closed_error(self._log.log)] * len(batch.entries)
+                batch.results = [closed_error(self._log.log) for _ in batch.entries]
             _answer(batch)
             self._batch = None
             self._schedule()
         elif self._waiting:
             batch = _Batch(self._waiting)
             self._batch, self._waiting = batch, {}
-            self._submit(batch)
+            Context().run(self._submit, batch)  # this callback has the context variables of one of the callers
         else:
             for closed in self._closers:
                 if not closed.done():
@@ -184,7 +185,7 @@ class Batcher(Closable, Generic[EntryT]):
         try:
             self._worker.check_thread()
         except WALClosedError as error:
-            batch.results = [error] * len(batch.entries)
+            batch.results = [*for_each_caller(error, len(batch.entries))]
             self._schedule()
             return
         parts = submit_in_parts(self._log._writes.save, [*batch.entries.values()], _is_rejection)
@@ -197,7 +198,7 @@ class Batcher(Closable, Generic[EntryT]):
         results: list[int | BaseException] = []
         for count, part in parts:
             outcome = part if isinstance(part, BaseException) else self._outcome(part)
-            results += [outcome] * count if isinstance(outcome, BaseException) else outcome
+            results += for_each_caller(outcome, count) if isinstance(outcome, BaseException) else outcome
         batch.results = results
         with suppress(RuntimeError):  # the loop is closed, and its tasks are gone
             self._loop.call_soon_threadsafe(self._advance)
@@ -221,7 +222,7 @@ def _answer(batch: _Batch) -> None:
     results = batch.results
     if results is None:
         reason = "a signal handler has interrupted the batch of this entry, which may or may not be saved"
-        results = [RuntimeError(reason)] * len(batch.entries)
+        results = [RuntimeError(reason) for _ in batch.entries]
     for reply, result in zip(batch.entries, results, strict=True):
         if reply.done():
             continue  # its task was cancelled, or this is a repetition

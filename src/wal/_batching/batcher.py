@@ -21,8 +21,9 @@ class Batcher(Uncopyable, Closing, Generic[EntryT]):
     """
     Saves the entries of many threads in batches, which is faster than one ``WAL.save`` for each.
 
-    The entries that arrive during one save form the next. The batcher's own thread encodes them, so do not hold a lock
-    that your ``marshal`` or an observer needs while you save. A batcher closes itself as a context manager.
+    The entries that arrive during one save form the next. The batcher's own thread encodes them, without the callers'
+    context variables. While you save, do not hold a lock that your ``marshal`` or an observer needs. A batcher closes
+    itself as a context manager.
 
     >>> with WAL.create("batched") as log, Batcher(log) as batcher:
     ...     batcher.save(Entry(NEXT, b"one"))  # in any thread
@@ -39,7 +40,8 @@ class Batcher(Uncopyable, Closing, Generic[EntryT]):
     def __init__(self, log: WAL[EntryT, Any]) -> None:
         if not isinstance(log, WAL):
             raise TypeError(
-                f"wal.Batcher needs a WAL or a storage, not {log!r:.80}. For a log of wal.aio, use wal.aio.Batcher"
+                f"wal.Batcher needs a WAL or the storage from wal.open_storage, not {log!r:.80}. For an AsyncWAL, use"
+                " wal.aio.Batcher"
             )
         self._log = log
         self._writer = Writer()

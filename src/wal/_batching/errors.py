@@ -1,12 +1,23 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The errors for a call that either batcher refuses."""
+"""The errors that either batcher gives its callers."""
 
 from __future__ import annotations
 
+from copy import copy
 from typing import Any
 
 from .._core.wal import WAL
-from .._errors import WALClosedError
+from .._errors import WALClosedError, WALError
+
+
+def for_each_caller(error: BaseException, count: int) -> list[BaseException]:
+    """Return a copy of a batch's error for each caller. A shared one would collect the tracebacks and notes of all."""
+    if count == 1 or not isinstance(error, WALError):  # another class may not be copyable
+        return [error] * count
+    copies: list[BaseException] = [copy(error).with_traceback(error.__traceback__) for _ in range(count)]
+    for each in copies:
+        each.__cause__ = error.__cause__
+    return copies
 
 
 def closed_error(log: WAL[Any, Any]) -> WALClosedError:

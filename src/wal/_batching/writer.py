@@ -32,7 +32,7 @@ from .._disk.forks import call_in_child, current_process
 from .._disk.threads import SimpleQueue
 from .._logger import held
 from .entries import submit_in_parts
-from .errors import closed_error
+from .errors import closed_error, for_each_caller
 
 MAX_SLEEP_S = 0.1
 """The timeout of a caller's wait (see rule 3)."""
@@ -170,5 +170,5 @@ def _complete(pending: PendingSave, count: int) -> Sequence[int | BaseException]
     try:
         pending.wait()
     except BaseException as error:
-        return [error] * count
+        return for_each_caller(error, count)
     return pending.indexes
