@@ -198,6 +198,12 @@ def test_next_in_another_field_is_noticed_in_a_large_save(path, packed, datas):
         assert [entry.data for entry in log.entries()] == datas
 
 
+def test_next_in_the_middle_of_each_record_is_noticed_in_a_large_save(path):
+    with wal.WAL.create(path, registry=wal.RecordRegistry(entry=Plain)) as log:
+        with pytest.warns(RuntimeWarning, match="saved with wal.NEXT in it"):
+            log.save(None, [Plain(NEXT, b"x" * 500 + b"%d" % NEXT + b"x" * 500)] * 200)
+
+
 def test_an_index_that_cannot_be_set_is_named(path):
     with wal.WAL.create(path, registry=wal.RecordRegistry(entry=ReadOnly)) as log:
         with pytest.raises(wal.RecordTypeError, match=r"ReadOnly\.index cannot be set"):

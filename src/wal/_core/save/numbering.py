@@ -48,6 +48,9 @@ _MAX_SEARCHED_BYTES = 64_000
 _SAMPLED_RECORDS, _SAMPLED_BYTES = 8, 200
 """In a larger save, it searches this many records at each end of the save, and this many bytes at each end of those."""
 
+_MAX_WHOLE_RECORD_BYTES = 8_000
+"""It also searches all of the first record, up to this size."""
+
 _Copy = Callable[[Any, int], Any]
 """Takes a record and an index, and returns a copy of the record with that index."""
 
@@ -107,14 +110,14 @@ def warn_if_leaked(records: Records, size: int, state_data: bytes | None) -> Non
 
 def _sample(values: list[bytes]) -> list[bytes]:
     """
-    Return both ends of the first and the last records of a large save.
+    Return both ends of the first and the last records of a large save, and all of the first one if it is small.
 
     Searching all of it would take about as long as saving it. A program that derives a field from the index does so in
     every record of the class, and such a field usually comes before or after the bulk of the record's data.
     """
     if len(values) > 2 * _SAMPLED_RECORDS:
         values = values[:_SAMPLED_RECORDS] + values[-_SAMPLED_RECORDS:]
-    ends: list[bytes] = []
+    ends = [values[0]] if len(values[0]) <= _MAX_WHOLE_RECORD_BYTES else []
     for value in values:
         ends += value[:_SAMPLED_BYTES], value[-_SAMPLED_BYTES:]
     return ends
