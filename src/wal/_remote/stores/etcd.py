@@ -35,9 +35,8 @@ with suppress(ModuleNotFoundError):
 with suppress(ImportError):  # the name is private, so another version may lack it
     from grpc._observability import _plugin_lock
 
-    if isinstance(
-        _plugin_lock, type(threading.RLock())
-    ):  # any other lock could be released while another thread has it
+    # Any other kind of lock could be released while another thread holds it.
+    if isinstance(_plugin_lock, type(threading.RLock())):
         client_locks.append(_plugin_lock)
 
 MAX_REQUEST_BYTES = 3 << 19
