@@ -20,7 +20,8 @@ from __future__ import annotations
 import json
 import threading
 import time
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -123,11 +124,12 @@ class ReplicaWriter:
         for former in {former_identity_of(store), RESTORED_FROM} - {identity}:
             with suppress(FileNotFoundError if retains else OSError):
                 fs.unlink(file_of_copy(path, former))
-        self._manifest = self._points.manifest(newest) if newest.number else Manifest()
+        with self._racing_successor():
+            self._manifest = self._points.manifest(newest) if newest.number else Manifest()
+            base = Extent.of(self._log.objects.read(newest.base)) if newest.number else Extent()
         self._blob_bytes = min(BLOB_BYTES, self._points.blobs.max_bytes, self._log.max_bytes // 2)
         self._chain_bytes, self._base_segment, self._oldest = 0, "", Point()
         if newest.number:
-            base = Extent.of(self._log.objects.read(newest.base))
             self._chain_bytes = self._points.extent.written_bytes - base.written_bytes
             self._base_segment = Point.of(base).end.segment
             with suppress(CorruptionError):  # damage to an old point must not hold up new ones
@@ -156,6 +158,15 @@ class ReplicaWriter:
             self._check_history(end := old_replicas().stop_writer(store))
             self._points.old *= bool(end.segment)
 
+    @contextmanager
+    def _racing_successor(self) -> Iterator[None]:
+        """What is missing is no damage if another replicator has taken over, and may have deleted it."""
+        try:
+            yield
+        except CorruptionError:
+            self._log.check_not_replaced()
+            raise
+
     def _check_history(self, end: End) -> None:
         if end.segment and not self._capture.last_record(end):
             reason = (
@@ -167,7 +178,8 @@ class ReplicaWriter:
 
     def copy(self, progress: Progress | None = None) -> None:
         """Add a point with every complete save, unless nothing has changed. On return, it is durable."""
-        retry_if_purged(lambda: self._copy(progress))
+        with self._racing_successor():
+            retry_if_purged(lambda: self._copy(progress))
         self.expiry.tidy()
 
     def _copy(self, progress: Progress | None) -> None:
