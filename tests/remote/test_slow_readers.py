@@ -1,5 +1,7 @@
 """A reader yields everything that was acknowledged before its call, or raises, however slowly it reads."""
 
+import asyncio
+
 import pytest
 
 import wal
@@ -35,6 +37,30 @@ def test_a_trim_that_overtakes_a_reader_raises(store, read):
         owner.trim(owner.append(b"newer"))
         with pytest.raises(wal.CompactedError):
             list(values)
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("is_local", [False, True])
+def test_a_trim_past_the_end_of_a_read_does_not_make_the_log_look_empty(tmp_path, monkeypatch, is_local, is_async):
+    location, end_before = tmp_path / "log" if is_local else MemoryStore(), wal.LogReader._end_before
+
+    def trim_afterwards(log, stop):
+        monkeypatch.undo()
+        end = end_before(log, stop)
+        for _ in range(6):
+            owner.append(bytes(70_000))
+        assert owner.trim(owner.last_index) > end
+        return end
+
+    async def read_async():
+        async with wal.aio.open(location, "r") as log:
+            return [index async for index, _ in log]
+
+    with wal.open(location, keep=wal.Keep(bytes=1_000_000)) as owner, wal.open(location, "r") as reader:
+        fill(owner, 3)
+        monkeypatch.setattr(wal.LogReader, "_end_before", trim_afterwards)
+        found = asyncio.run(read_async()) if is_async else [index for index, _ in reader]
+        assert found == [*range(owner.first_index, 10)]
 
 
 def test_a_trim_that_overtakes_a_consumer_raises(store):

@@ -81,11 +81,14 @@ class LogReader(Closable, Generic[V]):
 
     async def read(self, start: int | None = None, stop: int | None = None) -> AsyncIterator[tuple[int, V]]:
         """Yield ``(index, value)`` pairs in order. See ``wal.LogReader.read``."""
-        batches = _Batches(self.log, start)
-        stop = await asyncio.to_thread(self.log._end_before, stop)
-        while batch := await asyncio.to_thread(batches.next, stop):
-            for value in batch:
-                yield value
+        end: int | None = await asyncio.to_thread(self.log._end_before, stop)
+        while end is not None:
+            batches, is_empty = _Batches(self.log, start), True
+            while batch := await asyncio.to_thread(batches.next, end):
+                is_empty = False
+                for value in batch:
+                    yield value
+            end = await asyncio.to_thread(self.log._later_end, stop, end) if is_empty and start is None else None
 
     def __aiter__(self) -> AsyncIterator[tuple[int, V]]:
         return self.read()

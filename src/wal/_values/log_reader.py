@@ -109,8 +109,13 @@ class LogReader(Closing, Generic[V]):
             CompactedError: The next value has been trimmed.
             CorruptionError: The log is damaged.
         """
-        for first, data in self._batches(start, self._end_before(stop)):
-            yield from self._decode(enumerate(data, first))
+        end: int | None = self._end_before(stop)
+        while end is not None:
+            is_empty = True
+            for first, data in self._batches(start, end):
+                is_empty = False
+                yield from self._decode(enumerate(data, first))
+            end = self._later_end(stop, end) if is_empty and start is None else None
 
     def _batches(self, start: int | None, stop: int) -> Iterator[tuple[int, list[bytes]]]:
         """Yield runs of consecutive values, each with its first index."""
@@ -221,6 +226,15 @@ class LogReader(Closing, Generic[V]):
     def _end_before(self, stop: int | None) -> int:
         """Return the index at which a read ends."""
         return clamp_stop(stop, self.last_index + 1)
+
+    def _later_end(self, stop: int | None, end: int) -> int | None:
+        """
+        Return a new end for a read from ``first_index`` that has found nothing, or ``None`` if the log has not grown.
+
+        A trim may have moved the first index past the end after that was determined, although the log was never empty.
+        """
+        later = self._end_before(stop)
+        return later if later > end else None
 
     def _cursor(self, start: int | None) -> ValueCursor:
         if start is not None:
