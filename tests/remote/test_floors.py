@@ -156,13 +156,40 @@ def test_a_store_without_the_series_keeps_working(error, fails_at):
     assert listed(store, "log") == [1, 11, 19, 20, 21]  # two fences, and the last value between two trims
 
 
-def test_an_outage_of_the_floors_is_no_refusal():
+@pytest.mark.parametrize("failing", [("numbers", "create", "delete"), ("create",)], ids=["all", "create"])
+def test_a_store_that_reports_the_missing_series_as_an_outage_keeps_working(failing):
+    def fail(name, request):
+        if name == "floor" and request in failing:
+            raise wal.StoreUnavailableError("no such table: floor")
+
+    with wal.open(store := View(MemoryStore(), fail)) as log, wal.open(store, "r") as reader:
+        append_and_trim(log, 5)
+        assert list(reader) == [(5, b"value")]
+    assert len(listed(store, "log")) == 4
+
+
+def test_an_outage_of_floors_that_have_answered_is_an_error():
+    failing = []
+
     def fail(name, _):
-        if name == "floor":
+        if name in failing:
             raise wal.StoreUnavailableError("no reply")
 
+    wal.open(store := MemoryStore()).close()
+    with wal.open(View(store, fail), "r") as reader:
+        failing.append("floor")
+        with pytest.raises(wal.StoreUnavailableError):
+            len(reader)
+
+
+def test_an_outage_of_the_floors_of_a_built_in_store_is_an_error():
+    def fail(*_):
+        raise wal.StoreUnavailableError("no reply")
+
+    store = MemoryStore()
+    store.timeout_s, store.series("floor").numbers = 0, fail
     with pytest.raises(wal.StoreUnavailableError):
-        wal.open(View(MemoryStore(), fail))
+        wal.open(store)
 
 
 @pytest.mark.parametrize("saves", [0, 3], ids=["wiped", "restored"])

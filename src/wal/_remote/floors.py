@@ -24,7 +24,8 @@ A floor by itself never causes an error. These details ensure that, and keep the
 3.  A busy owner could create floors faster than a distant reader checks them. So a reader that starts again accepts
     any object but a fence at or above the highest floor that it saw first. That object is not older than its call.
 4.  If the store refuses floors, or lacks their series, the log works without them and is not protected. A full store
-    must still be able to delete.
+    must still be able to delete. A user's store may report a missing series like an outage. So if a kind of request
+    for floors has never been answered, and fails five times while the log does answer, it counts as unsupported.
 
 Release 0.7 creates no floors, and may share a log with this one. Two weaker checks exist only for that case: a listing
 of a directory watches its mtime (``stores.directory``), and probing verifies its anchor (``objects``). Add no others.
@@ -34,15 +35,19 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import NamedTuple, TypeVar
 
 from .._calls import raise_interrupt
 from .._errors import StoreRefusedError, StoreUnavailableError, WALError
-from .requests import RepeatedRequests
+from .requests import RepeatedRequests, impatient
 from .store import Store
 
 KEPT_FLOORS = 10
 """A listing can miss the newest floors only if it has several pages, and outlasts this many trims."""
+
+FIRST_ATTEMPTS = 5
+"""How often a user's store may fail a request for floors that it has never answered."""
 
 _T = TypeVar("_T")
 
@@ -61,6 +66,8 @@ class Floors:
     def __init__(self, store: Store, log: RepeatedRequests) -> None:
         self._log = log
         self._requests = _if_supported(lambda: RepeatedRequests(store.series("floor"), store.timeout_s))
+        self._is_built_in = type(log.series).__module__.startswith("wal.")
+        self._is_supported: dict[str, bool] = {}  # by the kind of request, once a user's store has shown it
 
     def above(self, number: int) -> FloorsAbove:
         """List the floors above an object. Call this after finding the object."""
@@ -86,25 +93,38 @@ class Floors:
 
     def create(self, number: int, data: bytes) -> bool:
         """Create a floor, and return whether the store has accepted that. The same floor of another owner counts."""
-        return self._request(lambda requests: requests.create(number, data)) is not None
+        return self._request("create", lambda requests: requests.create(number, data)) is not None
 
     def discard_old(self, newest: int) -> None:
         """Try once to delete all but the last ten floors up to a number."""
         with suppress(StoreUnavailableError):  # the next trim makes up for it
-            listed = self._request(lambda requests: list(requests.series.numbers())) or []
+            listed = self._request("list", lambda requests: list(requests.series.numbers())) or []
             self.discard([number for number in listed if number <= newest][:-KEPT_FLOORS])
 
     def discard(self, numbers: Sequence[int]) -> None:
         """Try once to delete floors, given in ascending order."""
         if numbers:
-            self._request(lambda requests: requests.discard_before(numbers[-1] + 1, numbers))
+            self._request("delete", lambda requests: requests.discard_before(numbers[-1] + 1, numbers))
 
     def _list(self, start: int) -> list[int]:
-        return self._request(lambda requests: requests.numbers(start)) or []
+        return self._request("list", lambda requests: requests.numbers(start)) or []
 
-    def _request(self, request: Callable[[RepeatedRequests], _T]) -> _T | None:
-        requests = self._requests
-        return None if requests is None else _if_supported(lambda: request(requests))
+    def _request(self, kind: str, request: Callable[[RepeatedRequests], _T]) -> _T | None:
+        """Return the result of a request, or ``None`` if the store does not support it: detail 4."""
+        is_supported = self._is_built_in or self._is_supported.get(kind)
+        if self._requests is None or is_supported is False:
+            return None
+        send = partial(request, self._requests)
+        if is_supported:
+            return _if_supported(send)
+        for _ in range(FIRST_ATTEMPTS):
+            with suppress(StoreUnavailableError), impatient(0):
+                result = _if_supported(send)
+                self._is_supported[kind] = True
+                return result
+            self._log.read(1)  # during a real outage, this waits or raises
+        self._is_supported[kind] = False
+        return None
 
 
 def _if_supported(request: Callable[[], _T]) -> _T | None:
