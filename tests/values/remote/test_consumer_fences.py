@@ -102,3 +102,24 @@ def test_a_position_without_fences_is_resumed(store):
     with wal.consumer(store, "shipper") as consumer:
         assert consumer.position == 2
         consume(consumer, MANY)
+
+
+@pytest.mark.parametrize("steps", [[MANY], [3, "remove"]], ids=str)
+@pytest.mark.parametrize("polls_again", [False, True])
+def test_a_commit_after_a_lost_reply_is_fenced(store, monkeypatch, steps, polls_again):
+    def lose_reply(*arguments, put=obstore.put, **options):
+        put(*arguments, **options)
+        raise ConnectionResetError
+
+    store.timeout_s = 0
+    with wal.consumer(store, "shipper") as replaced:
+        replaced.poll(1)
+        with monkeypatch.context() as patch, pytest.raises(wal.StoreUnavailableError):
+            patch.setattr(obstore, "put", lose_reply)
+            replaced.commit()
+        take_turns(store, steps)
+        if polls_again:
+            replaced.poll(5)
+        for _ in range(2):
+            with pytest.raises(wal.FencedError):
+                replaced.commit()

@@ -11,6 +11,8 @@ check the preceding object in the same request. Hence these rules:
 2.  Each position names the last ten fences, and those are not deleted.
 3.  A slow opener's fence may get the number of a deleted position, where it stops nobody. So an opener lists the series
     once more. It starts again if a position is 100 or more ahead of its own, or is newer and does not name its fence.
+4.  A commit that got no answer may have created its position, and then the successor's fence has a later number. So the
+    next commit succeeds only if the newest position is its own afterwards.
 """
 
 from __future__ import annotations
@@ -38,6 +40,7 @@ class RemotePosition:
         self._owner = secrets.token_hex(OWNER_BYTES // 2).encode()
         self._fences: Sequence[int] = ()  # the last one is that of this process
         self._is_in_doubt = False  # whether the last save went unanswered
+        self._has_failed = False  # the same, but only a successful save resets it
         while not self._take_over(start):
             pass
 
@@ -46,6 +49,7 @@ class RemotePosition:
         number, data = self._positions.read_newest()
         newest = self._positions.bookmark_in(number, data)
         self._fences = self._positions.next_fences(number, data)
+        self._has_failed = False  # rule 3 covers this save
         self.committed = newest or Bookmark(number, 0, 0)
         self._previous = newest.encode() if newest else b""
         try:
@@ -82,7 +86,7 @@ class RemotePosition:
                 return
 
     def save(self, index: int, checksum: int) -> None:
-        self._is_in_doubt = True
+        must_verify, self._has_failed, self._is_in_doubt = self._has_failed, True, True
         number, previous = self.committed.number + 1, self._previous
         while True:
             bookmark = Bookmark(number, index, checksum)
@@ -91,10 +95,15 @@ class RemotePosition:
             if is_created:
                 break
             if found is None or not found.endswith(self._owner):
-                raise FencedError(f"{self._log_name}: another process has opened or removed consumer {self._name!r}")
+                raise self._fenced()
             number, previous = number + 1, found[:BOOKMARK_BYTES]  # an unanswered save had succeeded
+        if must_verify and not self._positions.read_newest()[1].endswith(self._owner):  # rule 4
+            raise self._fenced()
         self.committed, self._previous = bookmark, data[:BOOKMARK_BYTES]
-        self._is_in_doubt = False
+        self._has_failed = self._is_in_doubt = False
+
+    def _fenced(self) -> FencedError:
+        return FencedError(f"{self._log_name}: another process has opened or removed consumer {self._name!r}")
 
     def seek(self, start: Start) -> None:
         before = self.committed
