@@ -10,10 +10,10 @@ QUICK_RUNS = 200
 KNOWN_FAILURES = {
     "floors": ("log", "bucket-unordered", 192, "lost-save"),
     "permanent-fences": ("log", "atomic", 35, "lost-save"),
-    "cursor-check": ("log", "bucket-unordered", 105, "short-read"),
-    "consumer-fences": ("consumers", "bucket", 2, "two-owners"),
-    "consumer-listing": ("consumers", "bucket", 132, "two-owners"),
-    "registry-listing": ("consumers", "bucket", 693, "lost-save"),
+    "cursor-check": ("log", "bucket-unordered", 250, "short-read"),
+    "consumer-fences": ("consumers", "bucket", 75, "two-owners"),
+    "consumer-listing": ("consumers", "bucket", 137, "two-owners"),
+    "registry-listing": ("consumers", "bucket", 1292, "lost-save"),
 }
 """For each safeguard: a workload, a store, the seed from which to search, and the violation to find without it."""
 

@@ -107,7 +107,10 @@ class ConsumerWorkload(Workload):
         scheduler, history = self.scheduler, self._histories[name]
         opening = Move(ANYWHERE, scheduler.steps)
         history.takeovers.append(opening)
-        with wal.consumer(self.open_store(), name) as consumer:
+        store = self.open_store()
+        if self.random.random() < 0.3:
+            store.timeout_s = 0  # a lost reply fails the call, and the consumer goes on
+        with wal.consumer(store, name) as consumer:
             possible = history.possible_positions(opening.began)
             if not possible & {consumer.position, ANYWHERE}:
                 kind = "skip" if consumer.position > max(possible) else "lost-save"
@@ -117,10 +120,13 @@ class ConsumerWorkload(Workload):
             tenure = history.tenures.opened(actor, opening.began)
             scheduler.returned(f"opened {name} after value {consumer.position}")
             for _ in range(calls):
-                if self.random.random() < 0.15:
-                    self._seek_back(consumer, history, tenure)
-                elif not self._poll_and_commit(consumer, history, tenure, opening):
-                    scheduler.sleep(0.1)
+                try:
+                    if self.random.random() < 0.15:
+                        self._seek_back(consumer, history, tenure)
+                    elif not self._poll_and_commit(consumer, history, tenure, opening):
+                        scheduler.sleep(0.1)
+                except wal.StoreUnavailableError:
+                    scheduler.returned(f"{name} has got no answer")
 
     def _seek_back(self, consumer, history, tenure):
         position = max(consumer.position - self.random.randint(1, 4), 0)
@@ -135,13 +141,14 @@ class ConsumerWorkload(Workload):
 
     def _poll_and_commit(self, consumer, history, tenure, opening):
         """Return whether there was a value."""
-        at_least, index = self.values.last_index, consumer.position + 1
+        at_least = self.values.last_index
         try:
             found = consumer.poll(1, timeout_s=0)
         except wal.CompactedError:
             if not history.may_have_lost_its_hold(opening):
-                self.scheduler.fail("lost-save", f"value {index} was removed before {consumer.name} has consumed it")
+                self.scheduler.fail("lost-save", f"a value was removed before {consumer.name} has consumed it")
             return False
+        index = consumer.position + 1  # a poll finds out whether an unanswered commit has succeeded
         if not found:
             if not history.may_have_lost_its_hold(opening):
                 self.check_current("short-read", index - 1, at_least)

@@ -1,11 +1,14 @@
 """``wal.open``."""
 
+from contextlib import suppress
+
 import wal
 from simulator.workloads.base import Workload
 
 
 class LogWorkload(Workload):
     _reader = None
+    _was_emptied = False
 
     def own(self, name, saves):
         scheduler, values = self.scheduler, self.values
@@ -18,6 +21,7 @@ class LogWorkload(Workload):
                 if self.wants_to_trim():
                     before = index + self.random.choice([-1, 0, 0, 1])
                     values.trimmed_before = max(values.trimmed_before, before)
+                    self._was_emptied |= before > index
                     log.trim(before)
                     scheduler.returned(f"trimmed before {before}", "trims")
 
@@ -25,7 +29,10 @@ class LogWorkload(Workload):
         values, at_least = self.values, self.values.last_index
         if self._reader is None or self.random.random() < 0.3:
             self._reader = wal.open(self.open_store(), "r")
-        log, call = self._reader, self.random.choice(["last_index", "read", "read", "follow"])
+        log, call = self._reader, self.random.choice(["last_index", "iterate", "read", "read", "follow"])
+        if call == "iterate":
+            self._iterate(log, at_least)
+            return
         if call == "last_index":
             self.check_current("stale", log.last_index, at_least)
             return
@@ -41,6 +48,15 @@ class LogWorkload(Workload):
                 raise
         else:
             self.check_current("short-read", index - 1, at_least)
+
+    def _iterate(self, log, at_least):
+        found = []
+        with suppress(wal.CompactedError):
+            for index, value in log:
+                self.values.seen_in_order(found[-1] + 1 if found else index, index, value)
+                found.append(index)
+            if found or not self._was_emptied:
+                self.check_current("short-read", max(found, default=0), at_least)
 
     def check(self):
         with wal.open(self.open_store(), "r") as log:
