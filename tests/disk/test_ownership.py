@@ -182,6 +182,20 @@ async def async_storage(location):
             yield opened
 
 
+async def batcher(path):
+    with wal.WAL.create(path) as writer, wal.Batcher(writer) as opened:
+        for index in count(1):
+            assert opened.save(wal.Entry(wal.NEXT)) == index
+            yield opened
+
+
+async def async_batcher(path):
+    async with await wal.aio.AsyncWAL.create(path) as writer, wal.aio.Batcher(writer) as opened:
+        for index in count(1):
+            assert await opened.save(wal.Entry(wal.NEXT)) == index
+            yield opened
+
+
 async def async_follower(path):
     with wal.WAL.create(path) as writer:
         async with wal.aio.follow(wal.WALReader(path), 1) as records:
