@@ -158,7 +158,7 @@ def test_a_trim_does_not_disturb_those_who_start_to_read(backend, monkeypatch: p
         renew(before=True)
         assert len(reader) >= 0
         renew(before=False)
-        assert list(reader.read()) == [(3, b"new")]  # what was there when it started is gone
+        assert list(reader.read()) == [(3, b"new")]  # as if it had started after the trim
         renew(before=False)
         assert next(reader.follow()) == (4, b"new")
 
