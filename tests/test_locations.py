@@ -105,6 +105,7 @@ def test_urls_that_differ_in_a_byte_name_different_logs(tmp_path, prefix):
 
 
 @ANY_BYTES
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", OPENERS)
 def test_a_url_that_is_not_utf8_can_be_verified_and_hold_a_replica(tmp_path, kind):
     directory = tmp_path / os.fsdecode(b"caf\xe9")

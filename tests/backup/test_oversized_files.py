@@ -5,10 +5,14 @@ import os
 import tracemalloc
 from contextlib import contextmanager, suppress
 
+import pytest
+
 import wal
 from support.commands import run
 from support.replicas import replicator
 from wal.stores import MemoryStore
+
+pytestmark = pytest.mark.slow
 
 HUGE = 32 << 20
 
