@@ -62,7 +62,7 @@ class Batcher(Uncopyable, Closing, Generic[EntryT]):
                 entries of its batch are not affected.
             WALClosedError: The batcher or the log is closed, or this is a forked child.
             WALFailedError, FencedError: The log has stopped. See ``WAL.save``.
-            RuntimeError: An observer or a signal handler has made this call in the middle of a call of the log.
+            RuntimeError: An observer or a signal handler called this in the middle of a call of the log.
             KeyboardInterrupt: The call was interrupted. The entry may still be saved, so do not change it.
         """
         writer = self._writer
