@@ -199,7 +199,7 @@ def _restore_replica(store: Any, path: Path, index: int | None, registry: Any, p
 
 
 def _can_rewrite(path: Path) -> bool:
-    """Values are never replaced, and ``History`` knows no truncation, which 1920e17 did not have."""
+    """Values are never replaced, and ``History`` knows no truncation, which early 0.1 did not have."""
     return not is_shared(path) and not LogStart.read(path).is_truncated
 
 

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-Reading an archive of commit 1920e17::
+Reading an archive of early 0.1::
 
     segments/NAME            a sealed segment
     snapshots/NAME           a snapshot file, or its database

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-Reading an etcd log of commit 1920e17. Its keys, below the name of the log::
+Reading an etcd log of early 0.1. Its keys, below the name of the log::
 
     format, owner, tail              JSON that ends with its own CRC-32C
     b/NUMBER                         frames as in a segment, the number (8 bytes), and a CRC-32C of both

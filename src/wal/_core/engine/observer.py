@@ -76,8 +76,8 @@ class Observer:
     """
     Hooks for metrics and tracing. Subclass it, override the events you need, and pass an instance as ``observer``.
 
-    Hooks run in the writing thread and block the next commit, so keep them short. Calling back into the log raises
-    ``RuntimeError``, except for ``close``, which is deferred. An exception from a hook is logged and ignored.
+    Hooks run in the writing thread and block the next commit, so keep them short. Do not call back into the log, which
+    may raise ``RuntimeError``; only ``close`` is allowed, and may be deferred. A hook's errors are logged and ignored.
 
     >>> class SlowestSync(Observer):
     ...     seconds = 0.0

@@ -110,7 +110,23 @@ def read_live_mark(fs: FileSystem, path: Path) -> HighWaterMark | None:
 
 
 def judge(found: Shortfall) -> Verdict:
-    """Decide whether a ``WAL`` that ends before its high-water mark has lost saves."""
+    """
+    Decide whether a ``WAL`` that ends before its high-water mark has lost saves. The first matching row applies.
+
+    =================================================================================  ==========
+    What is found                                                                      Verdict
+    =================================================================================  ==========
+    no missing save is known to have been synced, and the power may have failed        whole
+    the writer stopped after a sync, as it does if its segment is cut or replaced      lost
+    the file ends inside the last record, and the caller does not pass ``is_current``  cut record
+    the log ends in any other incomplete save                                          lost
+    the file ends with a complete save, without the zeros that follow the last one     lost
+    ``live`` is a copy, and so may be newer than the segments                          whole
+    the mark is in this segment, and its writer never closed the log                   lost
+    a footer shows that the log was closed where it ends                               whole
+    anything else                                                                      lost
+    =================================================================================  ==========
+    """
     mark = found.mark
     if found.may_be_from_power_cut:
         return Verdict.WHOLE

@@ -117,7 +117,21 @@ def _sync_last_segment(fs: FileSystem, path: Path) -> None:
 
 
 def judge(found: Shortfall) -> Verdict:
-    """Decide whether a shared log that ends before its high-water mark has lost saves."""
+    """
+    Decide whether a shared log that ends before its high-water mark has lost saves. The first matching row applies.
+
+    =============================================================================  =======
+    What is found                                                                  Verdict
+    =============================================================================  =======
+    no missing save is known to have been synced, and the power may have failed    whole
+    the writer stopped after a sync, as it does if its segment is cut or replaced  lost
+    the log ends in an incomplete save                                             lost
+    the mark was written since the last boot, or the caller passes ``is_current``  lost
+    the last writer closed the log at the mark                                     lost
+    the mark is in this segment, and no zeros follow the last save                 lost
+    anything else                                                                  whole
+    =============================================================================  =======
+    """
     mark = found.mark
     if found.may_be_from_power_cut:
         return Verdict.WHOLE
