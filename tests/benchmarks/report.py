@@ -23,11 +23,11 @@ def figure_table(medians, names, rows):
 
 
 def class_table(medians, rows):
-    """Return the figures of the record classes, with one line for each class."""
-    figures = {(row.argument, row.method, name): figure for (row, name), figure in medians.items() if row in rows}
+    """Return the figures of the record classes, with one line for each class. The chart has the missing ones."""
+    cells = {(row.argument, row.method, name): cell(figure) for (row, name), figure in medians.items() if row in rows}
     columns = [(method, name) for method in ("save_class", "replay_class") for name in ("WAL", "sqlite3")]
     classes = [row.argument for row in rows if row.method == "replay_class"]
-    lines = [[f"`{cls}`", *(cell(figures.get((cls, *column))) for column in columns)] for cls in classes]
+    lines = [[f"`{cls}`", *(cells.get((cls, *column), "see chart") for column in columns)] for cls in classes]
     return markdown(["class", "save 1,000, µs", "in sqlite3", "replay 20,000, ms", "in sqlite3"], lines, labels=1)
 
 
