@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 import wal
+from support.failing_store import FailingStore
 from wal._backup.copy import copy_from_store
 from wal._remote.urls import open_store
 from wal.stores import MemoryStore, ObjectStore
@@ -104,6 +105,32 @@ def test_a_consumer_gets_what_was_appended_since_its_last_poll(store):
             assert consumer.poll(1, timeout_s=0) == [(index, b"value")]
             consumer.commit()
             fill(owner, 1)
+
+
+def keep_up(owner, consumer, count):
+    for _ in range(count):
+        index = owner.append(b"value")
+        assert consumer.poll(1, timeout_s=0) == [(index, b"value")]
+        consumer.commit()
+
+
+def test_a_consumer_that_keeps_up_lists_once_for_four_values():
+    store, requests = FailingStore(), []
+    with wal.open(store) as owner, wal.consumer(store, "shipper") as consumer:
+        keep_up(owner, consumer, 2)
+        store.before = lambda request, _: requests.append(request)
+        keep_up(owner, consumer, 40)
+        assert requests.count("objects") + requests.count("numbers") <= 10
+
+
+@pytest.mark.parametrize("consumed", range(1, 7))
+def test_a_consumer_that_has_kept_up_raises_if_its_next_value_is_trimmed(store, consumed):
+    with wal.open(store) as owner, wal.consumer(store, "shipper") as consumer:
+        keep_up(owner, consumer, consumed)
+        owner.append(b"missed")
+        owner.trim(owner.append(b"newer"))
+        with pytest.raises(wal.CompactedError):
+            consumer.poll(1, timeout_s=0)
 
 
 def test_a_follower_gets_what_was_saved_since_its_last_poll(store):

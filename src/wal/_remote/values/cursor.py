@@ -73,6 +73,7 @@ class StoredCursor(ValueCursor):
         self._objects: Iterator[LogObject] | None = None
         self._left = 0  # how many objects to ask for one by one
         self._list_at = 0.0
+        self._must_list_at_end = False  # see ``poll``
         self._woken: SimpleQueue[None] = SimpleQueue()  # unlike an Event, a signal handler can use it
         self.recheck_s = max(LIST_S, values.poll_s)
 
@@ -84,11 +85,13 @@ class StoredCursor(ValueCursor):
         Call a function that reads from this cursor, and return its result.
 
         If it finds nothing but the end of a listing from an earlier call, call it again: the log may have grown since.
+        That call asks for the next objects one by one. The first that is absent may have been trimmed, so only a new
+        listing counts as the end of the log.
         """
         was_listing = self._objects is not None
         found = read()
         if not found and was_listing and self._objects is None:
-            self.expire_listing()
+            self._must_list_at_end = True
             return read()
         return found
 
@@ -138,11 +141,10 @@ class StoredCursor(ValueCursor):
         if self._objects is None and self._left and monotonic() < self._list_at:
             following = self._values.objects.find(self.next_number)
             self._left -= 1
+            if following is None and self._must_list_at_end:
+                following = self._next_listed()
         else:
-            if self._objects is None:
-                self._objects = self._values.objects.objects(self.next_number)
-                self._list_at = monotonic() + LIST_S
-            following = next(self._objects, None)
+            following = self._next_listed()
         if following is None:
             self._check_end()
             self._objects = None
@@ -154,6 +156,14 @@ class StoredCursor(ValueCursor):
                 # A late request has created a fence where an object was trimmed.
                 raise self._values.objects.missing(self.next_number - 1)
         return following
+
+    def _next_listed(self) -> LogObject | None:
+        """Return the next object of the current listing. Start a listing if there is none."""
+        if self._objects is None:
+            self._objects = self._values.objects.objects(self.next_number)
+            self._list_at = monotonic() + LIST_S
+            self._left, self._must_list_at_end = 0, False
+        return next(self._objects, None)
 
     def _check_end(self) -> None:
         """Raise if the log is known to continue, although no further object was found."""
