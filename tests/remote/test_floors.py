@@ -1,9 +1,11 @@
 """A floor never causes an error or piles up. ``tests/simulator`` checks the races that floors prevent."""
 
+import logging
 import shutil
 import sqlite3
 from collections import Counter
 from contextlib import suppress
+from types import SimpleNamespace
 
 import pytest
 
@@ -59,7 +61,19 @@ def append_and_trim(log, count=1):
         log.trim(log.append(b"value"))
 
 
-def test_a_floor_exists_before_anything_below_it_is_deleted():
+def no_floor_warnings(caplog):
+    return [record for record in caplog.records if record.wal_event == "no_floor"]
+
+
+@pytest.fixture(autouse=True)
+def pauses(monkeypatch):
+    """Record the pauses between requests for floors, instead of sleeping."""
+    seconds = []
+    monkeypatch.setattr("wal._remote.floors.time", SimpleNamespace(sleep=seconds.append))
+    return seconds
+
+
+def test_a_floor_exists_before_anything_below_it_is_deleted(caplog):
     store, floors = MemoryStore(), []
 
     def note_floors(*request):
@@ -71,6 +85,7 @@ def test_a_floor_exists_before_anything_below_it_is_deleted():
         append_and_trim(log)
     assert floors == [[3]]
     assert listed(store, "log") == [1, 3, 4]
+    assert not no_floor_warnings(caplog)
 
 
 def test_ten_floors_are_kept():
@@ -121,7 +136,7 @@ def test_a_takeover_lists_the_floors_twice_and_creates_none():
     assert [request for name, request in requests if name == "floor"] == ["numbers", "numbers"]
 
 
-def test_a_full_store_deletes_and_then_gets_its_floor():
+def test_a_full_store_deletes_and_then_gets_its_floor(caplog):
     store = MemoryStore()
 
     def refuse_if_full(*request):
@@ -133,6 +148,120 @@ def test_a_full_store_deletes_and_then_gets_its_floor():
             log.append(b"value")
         append_and_trim(log)
     assert (listed(store, "log"), listed(store, "floor")) == ([1, 11, 12], [11])
+    assert len(no_floor_warnings(caplog)) == 1
+
+
+@pytest.mark.parametrize("error", [wal.StoreRefusedError, wal.StoreUnavailableError, KeyError])
+@pytest.mark.parametrize("refused", [("create",), ("numbers",), ("create", "numbers")], ids="-".join)
+def test_each_owner_that_deletes_without_floors_warns_once(caplog, refused, error):
+    def refuse(name, request):
+        if name == "floor" and request in refused:
+            raise error("access denied")
+
+    store = View(MemoryStore(), refuse)
+    for _ in range(2):
+        caplog.clear()
+        with wal.open(store) as log:
+            log.append(b"value")
+            assert not no_floor_warnings(caplog)
+            append_and_trim(log, 5)
+        assert [(each.levelname, each.wal_path) for each in no_floor_warnings(caplog)] == [("WARNING", store.name)]
+
+
+def test_a_logging_handler_gets_the_warning_after_the_trim_and_may_use_the_log(monkeypatch):
+    def refuse(name, _):
+        if name == "floor":
+            raise wal.StoreRefusedError("access denied")
+
+    def emit(_):
+        found.append(listed(store, "log"))
+        append_and_trim(log)
+
+    store, handler, found = MemoryStore(), logging.Handler(), []
+    handler.emit = emit
+    monkeypatch.setattr(logging.getLogger("wal"), "handlers", [handler])
+    with wal.open(View(store, refuse)) as log:
+        append_and_trim(log, 2)
+        assert list(log) == [(3, b"value")]
+    assert found == [[1, 3, 4]]  # the first trim was over
+
+
+@pytest.mark.parametrize("error", [wal.StoreRefusedError, sqlite3.OperationalError])
+@pytest.mark.parametrize("refused", [{2}, {3}, {4}, {1, 3}], ids=str)
+def test_an_opener_that_has_listed_the_floors_raises_if_a_later_listing_is_refused(refused, error):
+    store, requests = MemoryStore(), Counter()
+
+    def refuse(*request):
+        requests[request] += 1
+        if request == ("floor", "numbers") and requests[request] in refused:
+            raise error("the token has expired")
+
+    with wal.open(store) as log:
+        log.append(b"value")
+    store.series("floor").create(99, b"")  # a leftover takes two listings before the fence, and two after it
+    with pytest.raises(error, match="expired"):
+        wal.open(View(store, refuse))
+    with wal.open(View(store, refuse)) as log:
+        assert list(log) == [(1, b"value")]
+
+
+def test_an_open_log_keeps_working_if_it_loses_the_permission_for_floors(caplog):
+    refused = []
+
+    def refuse(name, _):
+        if name in refused:
+            raise wal.StoreRefusedError("access denied")
+
+    with wal.open(store := View(MemoryStore(), refuse)) as log, wal.open(store, "r") as reader:
+        append_and_trim(log, 2)
+        refused.append("floor")
+        append_and_trim(log, 2)
+        assert list(reader) == [(4, b"value")]
+    assert len(no_floor_warnings(caplog)) == 1
+
+
+@pytest.mark.parametrize("throttled", ["create", "numbers"])
+def test_an_owner_waits_out_a_moment_of_throttling(caplog, pauses, throttled):
+    def throttle(*request):
+        if request == ("floor", throttled) and sum(pauses) < 0.25:
+            raise wal.StoreUnavailableError("slow down")
+
+    with wal.open(View(store := MemoryStore(), throttle)) as log:
+        append_and_trim(log, 2)
+    assert listed(store, "floor") == [3]
+    assert not no_floor_warnings(caplog)
+
+
+def test_floors_return_after_long_throttling(pauses):
+    store, throttled = MemoryStore(), ["floor"]
+
+    def throttle(name, _):
+        if name in throttled:
+            raise wal.StoreUnavailableError("slow down")
+
+    with wal.open(View(store, throttle)) as log:
+        append_and_trim(log, 2)
+        pauses.clear()
+        append_and_trim(log, 2)
+        wal.open(View(store, throttle), "r").close()
+        assert not pauses  # they would slow down each trim and each reader of a store that lacks the series
+        throttled.clear()
+        append_and_trim(log, 15)
+    assert len(listed(store, "floor")) == 10
+
+
+def test_an_outage_of_the_whole_store_is_not_taken_for_a_missing_series(caplog):
+    failed = []
+
+    def fail_from_the_first_floor_on(*request):
+        if failed or request == ("floor", "create"):
+            failed.append(request)
+            raise wal.StoreUnavailableError("no reply")
+
+    with wal.open(View(MemoryStore(), fail_from_the_first_floor_on)) as log, pytest.raises(wal.StoreUnavailableError):
+        append_and_trim(log, 2)
+    assert ("log", "delete") not in failed
+    assert not no_floor_warnings(caplog)
 
 
 @pytest.mark.parametrize("error", [KeyError, AssertionError, sqlite3.OperationalError, wal.StoreRefusedError])

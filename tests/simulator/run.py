@@ -88,7 +88,7 @@ def simulate_time(scheduler, patch):
 
     for module in bucket, cursor, dispatcher, log, log_reader, objects, requests, schedule, stored_values:
         patch(module, "monotonic", now)
-    for module in attempts, backend, dispatcher, log, requests:
+    for module in attempts, backend, dispatcher, floors, log, requests:
         patch(module, "time", SimpleNamespace(time=now, monotonic=now, sleep=scheduler.sleep))
 
     class Watch:

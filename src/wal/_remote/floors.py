@@ -24,8 +24,14 @@ A floor by itself never causes an error. These details ensure that, and keep the
 3.  A busy owner could create floors faster than a distant reader checks them. So a reader that starts again accepts
     any object but a fence at or above the highest floor that it saw first. That object is not older than its call.
 4.  If the store refuses floors, or lacks their series, the log works without them and is not protected. A full store
-    must still be able to delete. A user's store may report a missing series like an outage. So if a kind of request
-    for floors has never been answered, and fails five times while the log does answer, it counts as unsupported.
+    must still be able to delete. An owner that deletes without this protection logs ``no_floor``, once.
+5.  A user's store may report a missing series like an outage. So if a kind of request for floors has never been
+    answered, and fails five times while the log does answer, it gets a single attempt each time, until one is answered.
+    An owner pauses between the first five, in case the store is only throttling. A reader does not, because opening
+    one must stay quick in a store that lacks the series.
+
+Detail 4 has one exception. An opener that has listed the floors once knows that the store has them, so it raises if a
+later listing is refused, as when a token expires. Taking that for "no floors" could leave the log with two owners.
 
 Release 0.7 creates no floors, and may share a log with this one. Two weaker checks exist only for that case: a listing
 of a directory watches its mtime (``stores.directory``), and probing verifies its anchor (``objects``). Add no others.
@@ -33,6 +39,7 @@ of a directory watches its mtime (``stores.directory``), and probing verifies it
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -46,8 +53,8 @@ from .store import Store
 KEPT_FLOORS = 10
 """A listing can miss the newest floors only if it has several pages, and outlasts this many trims."""
 
-FIRST_ATTEMPTS = 5
-"""How often a user's store may fail a request for floors that it has never answered."""
+FIRST_PAUSES_S = 0.02, 0.04, 0.08, 0.16
+"""The pauses between the first attempts of a request for floors that a user's store has never answered."""
 
 _T = TypeVar("_T")
 
@@ -61,13 +68,25 @@ class FloorsAbove(NamedTuple):
 
 
 class Floors:
-    """The floors of a log, whose objects are in ``log``. Thread-safe."""
+    """
+    The floors of a log, whose objects are in ``log``. Thread-safe.
 
-    def __init__(self, store: Store, log: RepeatedRequests) -> None:
+    Args:
+        takes_over: Whether the caller opens the log to become its owner.
+
+    Attributes:
+        has_listed: Whether a listing of the floors above an object has ever succeeded.
+    """
+
+    has_listed = False
+    _takes_over = False  # for compatibility with pickled readers
+
+    def __init__(self, store: Store, log: RepeatedRequests, *, takes_over: bool) -> None:
         self._log = log
+        self._takes_over = takes_over
         self._requests = _if_supported(lambda: RepeatedRequests(store.series("floor"), store.timeout_s))
         self._is_built_in = type(log.series).__module__.startswith("wal.")
-        self._is_supported: dict[str, bool] = {}  # by the kind of request, once a user's store has shown it
+        self._is_supported: dict[str, bool] = {}  # for each kind of request that was tried: was it ever answered?
 
     def above(self, number: int) -> FloorsAbove:
         """List the floors above an object. Call this after finding the object."""
@@ -107,24 +126,35 @@ class Floors:
             self._request("delete", lambda requests: requests.discard_before(numbers[-1] + 1, numbers))
 
     def _list(self, start: int) -> list[int]:
-        return self._request("list", lambda requests: requests.numbers(start)) or []
+        if self._takes_over and self.has_listed:
+            assert self._requests is not None
+            return self._requests.numbers(start)  # a refusal raises
+        floors = self._request("list", lambda requests: requests.numbers(start))
+        if floors is None:
+            return []
+        self.has_listed = True
+        return floors
 
     def _request(self, kind: str, request: Callable[[RepeatedRequests], _T]) -> _T | None:
-        """Return the result of a request, or ``None`` if the store does not support it: detail 4."""
-        is_supported = self._is_built_in or self._is_supported.get(kind)
-        if self._requests is None or is_supported is False:
+        """Return the result of a request, or ``None`` if the store does not support it: details 4 and 5."""
+        if self._requests is None:
             return None
         send = partial(request, self._requests)
-        if is_supported:
+        if self._is_built_in or self._is_supported.get(kind):
             return _if_supported(send)
-        for _ in range(FIRST_ATTEMPTS):
+        pauses_s = [] if kind in self._is_supported else list(FIRST_PAUSES_S)
+        while True:
             with suppress(StoreUnavailableError), impatient(0):
                 result = _if_supported(send)
                 self._is_supported[kind] = True
                 return result
+            if not pauses_s:
+                self._is_supported.setdefault(kind, False)  # another thread may have got an answer
+                return None
             self._log.read(1)  # during a real outage, this waits or raises
-        self._is_supported[kind] = False
-        return None
+            pause_s = pauses_s.pop(0)
+            if self._takes_over:
+                time.sleep(pause_s)
 
 
 def _if_supported(request: Callable[[], _T]) -> _T | None:

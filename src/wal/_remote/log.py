@@ -96,7 +96,7 @@ def open_log(store: Store, new: LogObject, check: Callable[[LogObject], object])
         StoreUnavailableError: The store did not answer.
         StoreRefusedError: The store is full, or a permission is missing.
     """
-    objects = LogObjects(store)
+    objects = LogObjects(store, takes_over=True)
     first_claim_at: float | None = None
     while True:
         claims, last = objects.look()

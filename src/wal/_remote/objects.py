@@ -96,16 +96,19 @@ class LogObjects:
     """
     Reads the objects of a log, and changes nothing.
 
+    Args:
+        takes_over: See ``Floors``.
+
     Attributes:
         listing_s: How long the last call of ``numbers`` has taken.
     """
 
-    def __init__(self, store: Store) -> None:
+    def __init__(self, store: Store, *, takes_over: bool = False) -> None:
         self.name = store.name
         self.path = Path(store.name.partition("://")[2] or store.name, "log")
         self.requests = RepeatedRequests(store.series("log"), store.timeout_s)
         self.claims = RepeatedRequests(store.series("claims"), store.timeout_s)
-        self.floors = Floors(store, self.requests)
+        self.floors = Floors(store, self.requests, takes_over=takes_over)
         self.listing_s = 0.0
         self._is_probed = isinstance(self.requests.series, ProbedSeries)
         self._anchor: LogObject | None = None  # a recent object that is not a fence, without its records

@@ -14,6 +14,7 @@ from __future__ import annotations
 from contextlib import suppress
 
 from .._errors import CorruptionError, StoreRefusedError, StoreUnavailableError
+from .._logger import log_warning
 from .objects import LogObject, LogObjects
 from .requests import SLICE, RepeatedRequests
 from .store import Store
@@ -36,6 +37,7 @@ class Trimming:
         self._floor = self._inherited_floor = floor  # the objects below it may be deleted, up to the start of the log
         self._fences: set[int] | None = None
         self._listed_fences: set[int] = set()  # which ``erase_remains`` need not read again
+        self._has_warned = False
 
     def advance(self, start: int, count: int, last: LogObject) -> int:
         """
@@ -55,6 +57,8 @@ class Trimming:
         if self.done >= self._floor:  # the objects below the previous floor are gone
             self._create_floor(start)
         has_floor = self.done < self._floor
+        if not (has_floor and self._objects.floors.has_listed):
+            self._warn_of_no_floor()
         numbers = range(self.done, min(self.done + count, start, self._floor if has_floor else start))
         self._objects.requests.delete([number for number in numbers if number not in self._fences])
         self.done = numbers.stop
@@ -83,6 +87,15 @@ class Trimming:
     def _create_floor(self, number: int) -> None:
         if self._objects.floors.create(number, LogObject(number, self._fence.owner).encode()):
             self._floor = number
+
+    def _warn_of_no_floor(self) -> None:
+        if not self._has_warned:
+            self._has_warned = True
+            message = (
+                "deleting old saves without the protection of a floor, so a takeover at the same time could lose saves."
+                ' Check that the store has space, and lets this process create and list objects in the series "floor"'
+            )
+            log_warning("no_floor", self._objects.name, message)
 
     def _is_fence(self, number: int) -> bool:
         data = self._objects.requests.read(number)
