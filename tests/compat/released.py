@@ -19,15 +19,15 @@ from support.directories import in_memory
 from wal.__main__ import main
 
 DATA = Path(__file__).parent / "data"
-RELEASES = ["2ee3873", "622676c", "8c986e0", "b042370", "6847e6c", "06b1b198", "f5002da1"]
+RELEASES = ["0.1", "0.2", "0.3", "0.4", "0.5", "0.6", "0.7", "0.8"]
 
 _FLAGS_OF_OTHER_PROGRAMS = {"$ wal dump -r", "$ wal follow -f"}  # the help mentions jq -r and tail -f
 
 
-def written_since(commit):
+def written_since(release):
     """Parameters for the samples that a release has introduced. Those of later releases are repeats, and so slow."""
-    later = RELEASES[RELEASES.index(commit) + 1 :]
-    return [commit, *(pytest.param(each, marks=pytest.mark.slow(everywhere=True)) for each in later)]
+    later = RELEASES[RELEASES.index(release) + 1 :]
+    return [release, *(pytest.param(each, marks=pytest.mark.slow(everywhere=True)) for each in later)]
 
 
 def unpack(sample, directory, folder=""):
@@ -50,9 +50,9 @@ def working_in(sample, folder):
             yield
 
 
-def api(commit):
+def api(file):
     """Map each public name to its parameters: ``required`` or ``optional``, and the position if it has one."""
-    names = json.loads((DATA / commit / "api.json").read_text())
+    names = json.loads((DATA / file).read_text())
     return {name: parameters for name, parameters in names.items() if name not in _FLAGS_OF_OTHER_PROGRAMS}
 
 
@@ -119,7 +119,7 @@ def tree(directory):
 
 
 def orders(first, last):
-    """The entries that ``data/1920e17/make.py`` saves."""
+    """The entries that ``data/early-0.1/make.py`` saves."""
     return [wal.Entry(index, b"order %d " % index * 10) for index in range(first, last + 1)]
 
 

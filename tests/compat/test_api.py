@@ -1,4 +1,4 @@
-"""Programs written for the releases from 2ee3873 on keep working, without warnings."""
+"""Programs written for the releases from 0.1 on keep working, without warnings."""
 
 import asyncio
 import sys
@@ -6,15 +6,14 @@ import sys
 import pytest
 
 import wal
-from compat.released import RELEASES, api, breaks, signature_breaks
+from compat.released import api, breaks, signature_breaks
 from wal.__main__ import main
 
-API = {name for commit in RELEASES for name in api(commit)}
+API = api("api.json")
 
 
-@pytest.mark.parametrize("commit", RELEASES)
-def test_every_name_parameter_and_flag_remains(commit):
-    assert [problem for name, parameters in api(commit).items() for problem in breaks(name, parameters)] == []
+def test_every_name_parameter_and_flag_remains():
+    assert [problem for name, parameters in API.items() for problem in breaks(name, parameters)] == []
 
 
 def test_star_import_provides_every_name():

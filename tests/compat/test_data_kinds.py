@@ -1,4 +1,4 @@
-"""Every kind of log that the releases from 2ee3873 on wrote opens with all of its contents."""
+"""Every kind of log that the releases from 0.1 on wrote opens with all of its contents."""
 
 import json
 from dataclasses import dataclass, field
@@ -47,9 +47,9 @@ CODEC = wal.JSON(Opened, Moved)
 VALUES = [b"", b"x", "h\u00e4user".encode(), bytes(range(256)), b"v" * 5000]
 
 
-@pytest.fixture(autouse=True, params=written_since("2ee3873"))
+@pytest.fixture(autouse=True, params=written_since("0.1"))
 def _samples(request, memory, monkeypatch):
-    folder = "" if request.param == "2ee3873" else "logs"
+    folder = "" if request.param == "0.1" else "logs"
     unpack(f"{request.param}/logs.tar.xz", memory, folder)
     with monkeypatch.context() as patch:
         patch.chdir(memory / folder)

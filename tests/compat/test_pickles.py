@@ -11,7 +11,7 @@ import pytest
 
 import wal
 
-PICKLES = json.loads((Path(__file__).parent / "data/2ee3873/pickles.json").read_bytes())
+PICKLES = json.loads((Path(__file__).parent / "data/0.1/pickles.json").read_bytes())
 REGISTRY = PICKLES.pop("wal.etcd.registry()")
 
 
