@@ -4,6 +4,7 @@ import asyncio
 import json
 import os
 import warnings
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass
 
@@ -14,6 +15,7 @@ import pytest
 import wal
 import wal.aio
 import wal.etcd
+from wal._core.snapshot_streams import PartWriter
 
 UNDONE, EMPTY = "is undone.*abandon the write_snapshot block", "empty hard state.*in Go, pass None"
 
@@ -226,6 +228,79 @@ def test_a_block_that_changes_the_index_of_its_marker_saves_nothing(location):
         with pytest.raises(wal.RecordTypeError, match="snapshot's index"), storage.write_snapshot(1, marker=marker):
             marker.index = 2
     assert recover(location).marker is None
+
+
+# ------------------------------------------------------------------------------- a hard state that threads share
+
+
+def vote(log, state):
+    state.term, state.vote, state.committed = 5, 2, 2
+    with ThreadPoolExecutor() as other_thread:
+        other_thread.submit(log.save_state, state).result()
+
+
+@pytest.fixture
+def while_storing(monkeypatch):
+    """``while_storing(call)`` makes the call just before the last part of a snapshot's data is stored."""
+    finish = PartWriter.finish
+    return lambda call: monkeypatch.setattr(PartWriter, "finish", lambda *arguments: call() or finish(*arguments))
+
+
+def stream_snapshot(log, state):
+    with log.write_snapshot(1, state=state) as file:
+        file.write(b"data")
+
+
+SNAPSHOTS = {
+    "marker": lambda log, state: log.save_snap(Mark(1), state),
+    "data": lambda log, state: log.save_snap(wal.SnapshotData(1, b"data"), state),
+    "stream": stream_snapshot,
+}
+
+
+@pytest.mark.parametrize("save", SNAPSHOTS.values(), ids=SNAPSHOTS)
+def test_a_shared_state_keeps_a_vote_from_while_the_data_is_stored(location, while_storing, save):
+    state = Ballot(4, 1, 1)
+    with voted(location) as storage:
+        while_storing(lambda: vote(storage, state))
+        save(storage, state)
+    recovered = recover(location)
+    assert (recovered.state, recovered.marker, recovered.entries) == (Ballot(5, 2, 2), Mark(1), [wal.Entry(2)])
+
+
+def test_a_shared_state_keeps_the_vote_in_a_plain_wal(path, packed, while_storing):
+    state = Ballot(4, 1, 1)
+    with wal.WAL.create(path, registry=REGISTRY) as log:
+        log.save(state, [wal.Entry(1), wal.Entry(2)])
+        while_storing(lambda: vote(log, state))
+        log.save_snap(wal.SnapshotData(1, b"data"), state)
+    assert recover(path).state == Ballot(5, 2, 2)
+
+
+def test_a_shared_state_gets_no_warning_for_a_vote_while_the_snapshot_waits_its_turn(location):
+    state = Ballot(4, 1, 1)
+
+    @contextmanager
+    def contended_lock():
+        vote(storage, state)
+        yield
+
+    with voted(location) as storage:
+        storage._snapshot_lock = contended_lock()
+        storage.save_snap(Mark(1), state)
+    assert recover(location).state == Ballot(5, 2, 2)
+
+
+def test_asyncio_saves_the_state_of_save_snap_as_it_is_at_the_call(location):
+    async def main():
+        storage, _ = await wal.aio.open_storage(location, registry=REGISTRY)
+        async with storage:
+            saving = storage.save_snap(wal.SnapshotData(9, b"data"), state := Ballot(4, 1, 9))
+            state.term = 5
+            await saving
+
+    asyncio.run(main())
+    assert recover(location).state == Ballot(4, 1, 9)
 
 
 # ------------------------------------------------------------------------------------------ the empty hard state

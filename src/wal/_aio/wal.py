@@ -126,7 +126,7 @@ class AsyncWAL(Closable, Generic[EntryT, StateT]):
     def save_snap(
         self, snapshot: Snapshot | SnapshotData, state: StateT | None = None, *, marker: Snapshot | None = None
     ) -> Coroutine[Any, Any, None]:
-        """Record a snapshot durably. See ``WAL.save_snap``."""
+        """Record a snapshot durably, with the values that the arguments have at the call. See ``WAL.save_snap``."""
         return self._saves.save(partial(self._writes.save_snap, snapshot, state), marker)
 
     def truncate_after(self, index: int) -> Coroutine[Any, Any, None]:
