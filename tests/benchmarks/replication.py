@@ -12,8 +12,6 @@ These need ``minio``, which runs on the loopback interface behind a link of 10 M
     python tests/benchmarks/replication.py busy SECONDS          beside five threads that save and compute without pause
     python tests/benchmarks/replication.py steady SECONDS        at 500 kB/s, with keep_s=3
     python tests/benchmarks/replication.py slow MEGABYTES        a snapshot and its restore over 2 Mbit/s instead
-
-``retention.py`` measures the deletion of expired points when requests fail and replicators are killed.
 """
 
 import logging

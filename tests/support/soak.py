@@ -1,10 +1,9 @@
 """
-Compare each kind of log after 200 and after 2,000 cycles of work, snapshots, clean-up and restarts.
+Services that age each kind of log through cycles of work, snapshots, clean-up and restarts.
 
-The live data is the same at both ages, so every figure should be, too. A cycle is four hours on a simulated clock.
+The live data is the same at every age, so every figure should be, too. A cycle is four hours on a simulated clock.
 A log is restarted every ten cycles for the first half of its life, and then stays open, so that a leak can add up. It
-ages without syncs. Disk space, memory and descriptors are the peaks of its last cycles. The times are taken afterwards,
-with syncs, alternating between the young log and the old one.
+ages without syncs. Disk space, memory and descriptors are the peaks of its last cycles.
 
 Memory is what was allocated since the last restart and is still in use, according to ``tracemalloc``. A log needs so
 little that the interpreter's own bounded tables would decide the ratio, so ``memory_in_use`` and ``age`` keep them out.
@@ -12,33 +11,27 @@ little that the interpreter's own bounded tables would decide the ratio, so ``me
 
 from __future__ import annotations
 
-import argparse
 import gc
-import logging
 import os
 import sys
-import tempfile
 import time
 import tracemalloc
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from statistics import median
 from typing import Any
 from unittest.mock import patch
 
 import pydantic
 
 import wal
-from wal._disk.files import OperatingSystem
+from support.unsynced import UNSYNCED
 
 CYCLE_S = 4 * 3600
 SAVES = 10
 """In each cycle."""
 MAX_RATIO = 1.3
-TIMED_PERIODS, PERIOD_CYCLES = 9, 20
-"""The longest save is the median of those of several periods, since any single one may be the machine's fault."""
 
 TEXT = "x" * 1000
 
@@ -81,20 +74,6 @@ def place_order(shop: Shop, put: Put) -> None:
     shop.orders.pop(f"order {shop.placed - SAVES:09}", None)
 
 
-class Disk(OperatingSystem):
-    """Syncs only once ``syncs`` is set."""
-
-    syncs = False
-
-    def fsync(self, fd: int) -> None:
-        if self.syncs:
-            super().fsync(fd)
-
-    def fdatasync(self, fd: int) -> None:
-        if self.syncs:
-            super().fdatasync(fd)
-
-
 class Service:
     """An application with one log. A subclass says how to ``open`` it, to ``save`` and to ``clean_up``."""
 
@@ -102,7 +81,7 @@ class Service:
     """How far the clocks are ahead for the service that is running."""
 
     def __init__(self, path: Path) -> None:
-        self.path, self.fs, self.cycles = path, Disk(), 0
+        self.path, self.fs, self.cycles = path, UNSYNCED, 0
         self.log: Any = None
 
     def open(self) -> Any:
@@ -114,24 +93,17 @@ class Service:
     def clean_up(self) -> None:
         pass
 
-    def restart(self) -> float:
-        """Return how long opening took."""
+    def restart(self) -> None:
         Service.now = self.cycles * CYCLE_S
         self.close()
-        started = time.perf_counter()
         self.log = self.open()
-        return time.perf_counter() - started
 
-    def cycle(self) -> float:
-        """Return how long the longest save took."""
+    def cycle(self) -> None:
         self.cycles += 1
-        Service.now, longest = self.cycles * CYCLE_S, 0.0
+        Service.now = self.cycles * CYCLE_S
         for key in range(SAVES):
-            started = time.perf_counter()
             self.save(key)
-            longest = max(longest, time.perf_counter() - started)
         self.clean_up()
-        return longest
 
     def close(self) -> None:
         if self.log is not None:
@@ -279,51 +251,3 @@ def age(service: Service, cycles: int, window: int, *, traces: bool = True) -> d
     tracemalloc.stop()
     gc.unfreeze()
     return peaks
-
-
-def take_times(services: list[Service]) -> list[dict[str, float]]:
-    for service in services:
-        service.fs.syncs = True
-    saves = [[service.cycle() for service in services] for _ in range(TIMED_PERIODS * PERIOD_CYCLES)]
-    opens = [[(service.cycle(), service.restart())[1] for service in services] for _ in range(3 * PERIOD_CYCLES)]
-    return [
-        {
-            "time to open, µs": 1e6 * median(opened),
-            "longest save, µs": 1e6
-            * median(max(saved[at:][:PERIOD_CYCLES]) for at in range(0, len(saved), PERIOD_CYCLES)),
-        }
-        for saved, opened in zip(zip(*saves, strict=True), zip(*opens, strict=True), strict=True)
-    ]
-
-
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--cycles", type=int, nargs=2, default=[200, 2000], metavar=("YOUNG", "OLD"))
-    parser.add_argument("--only", choices=SERVICES, nargs="+", default=list(SERVICES))
-    parser.add_argument("--directory", help="on the disk to measure")
-    parser.add_argument("--no-times", action="store_true", help="for a machine that is busy")
-    options = parser.parse_args()
-    logging.getLogger("wal").setLevel(logging.ERROR)  # the queue warns of each dead letter
-    print(f"| log | figure | {options.cycles[0]:,} cycles | {options.cycles[1]:,} cycles | ratio |")
-    print("|---|---|--:|--:|--:|")
-    worst = 0.0
-    for name in options.only:
-        with tempfile.TemporaryDirectory(dir=options.directory) as top, simulated_clock():
-            first, *services = [SERVICES[name](Path(top, each)) for each in ("first", "young", "old")]
-            age(first, 20, 1)  # imports and compiled codecs must not count as the young one's memory
-            first.close()
-            window = options.cycles[0] // 2
-            figures = [age(each, cycles, window) for each, cycles in zip(services, options.cycles, strict=True)]
-            young, old = figures
-            if not options.no_times:
-                young, old = (each | times for each, times in zip(figures, take_times(services), strict=True))
-            for service in services:
-                service.close()
-        for figure in young:
-            worst = max(worst, ratio := old[figure] / young[figure])
-            print(f"| {name} | {figure} | {young[figure]:,.0f} | {old[figure]:,.0f} | {ratio:.2f} |", flush=True)
-    return int(worst > MAX_RATIO)
-
-
-if __name__ == "__main__":
-    sys.exit(main())

@@ -1,4 +1,4 @@
-"""The short form of the soak benchmark."""
+"""A log whose live data stays the same needs no more disk space, descriptors or memory as it ages."""
 
 import json
 import logging
@@ -10,16 +10,16 @@ from pathlib import Path
 import pytest
 
 import wal
-from benchmarks.soak import MAX_RATIO, SERVICES, age, simulated_clock
+from support.soak import MAX_RATIO, SERVICES, age, simulated_clock
 
 pytestmark = [pytest.mark.slow, pytest.mark.posix("/dev/fd lists the descriptors")]
 
 
 def in_new_process(measure, *arguments):
     """Descriptors and memory are counted for the whole process, so what other tests have left would count too."""
-    program = f"import json, benchmarks.test_soak as soak; print(json.dumps(soak.{measure.__name__}{arguments!r}))"
+    program = f"import json, test_soak as soak; print(json.dumps(soak.{measure.__name__}{arguments!r}))"
     command = [sys.executable, "-W", "error", "-c", program]
-    done = subprocess.run(command, cwd=Path(__file__).parents[1], capture_output=True, text=True)
+    done = subprocess.run(command, cwd=Path(__file__).parent, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
     assert "Traceback" not in done.stderr  # from a thread or a finalizer
     return json.loads(done.stdout)
