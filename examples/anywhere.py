@@ -27,21 +27,25 @@ class Parcel:
     item: str
 
 
-def sell(stock: dict[str, int], order: Order) -> None:
-    if not stock[order.item]:
-        raise LookupError(f"no {order.item} is left")
+def apply(stock: dict[str, int], order: Order) -> None:
     stock[order.item] -= 1
+
+
+def sell(tx: wal.Transaction[dict[str, int], Order], item: str) -> int:
+    if not tx.state[item]:
+        raise LookupError(f"no {item} is left")
+    return tx.update(Order(item))
 
 
 def run(location: str) -> None:
     with (
-        wal.StateMachine(f"{location}/stock", sell, {"lamp": 100}, codec=wal.JSON(Order)) as stock,
+        wal.StateMachine(f"{location}/stock", apply, {"lamp": 100}, codec=wal.JSON(Order)) as stock,
         wal.consumer(f"{location}/stock", "packing", codec=wal.JSON(Order)) as orders,
         wal.Queue(f"{location}/parcels", codec=wal.JSON(Parcel)) as parcels,
         wal.open(f"{location}/shipped", codec=wal.JSON(Parcel)) as shipped,
     ):
         while stock.state["lamp"]:
-            print("sold order", stock.update(Order("lamp")), flush=True)
+            print("sold order", stock.transact(sell, "lamp"), flush=True)
         while orders.lag:
             parcels.put(*(Parcel(number, order.item) for number, order in orders.poll(max_values=10)))
             orders.commit()

@@ -58,14 +58,18 @@ class Snapshots:
 
 
 def apply(balances: dict[str, Decimal], entry: Credit | Transfer) -> None:
-    if entry.amount <= 0:
-        raise ValueError("the amount must be positive")
     if isinstance(entry, Transfer):
-        if balances.get(entry.payer, 0) < entry.amount:
-            raise ValueError(f"{entry.payer} has insufficient funds")
         balances[entry.payer] -= entry.amount
     account = entry.payee if isinstance(entry, Transfer) else entry.account
     balances[account] = balances.get(account, 0) + entry.amount
+
+
+def post(tx: wal.Transaction[dict[str, Decimal], Credit | Transfer], entry: Credit | Transfer) -> int:
+    if entry.amount <= 0:
+        raise ValueError("the amount must be positive")
+    if isinstance(entry, Transfer) and tx.state.get(entry.payer, 0) < entry.amount:
+        raise ValueError(f"{entry.payer} has insufficient funds")
+    return tx.update(entry)
 
 
 def open_ledger(path: str) -> wal.StateMachine[dict[str, Decimal], Credit | Transfer]:
@@ -75,5 +79,5 @@ def open_ledger(path: str) -> wal.StateMachine[dict[str, Decimal], Credit | Tran
 
 if __name__ == "__main__":
     with open_ledger(sys.argv[1] if len(sys.argv) > 1 else "ledger") as ledger:
-        ledger.update(Credit(wal.NEXT, "ada", Decimal("0.50")))
+        ledger.transact(post, Credit(wal.NEXT, "ada", Decimal("0.50")))
         print({account: str(amount) for account, amount in ledger.state.items()})

@@ -1,3 +1,5 @@
+"""The write path of an LSM store: a log protects the memtable, and a snapshot's marker names the flushed tables."""
+
 import json
 import os
 from dataclasses import dataclass

@@ -28,7 +28,7 @@ import wal
 from support.commands import run
 
 ROOT = Path(__file__).parents[1]
-DOCUMENTS = [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md"), ROOT / "tests" / "README.md"]
+DOCUMENTS = [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md"), ROOT / "tests/README.md", ROOT / "examples/README.md"]
 
 
 def create_etcd_log():
@@ -157,6 +157,11 @@ def test_links_lead_to_files() -> None:
         prose = re.sub(r"```.*?```", "", path.read_text("utf-8"), flags=re.DOTALL)
         for link in re.findall(r"\]\((?!https?:|#)([^)#\s]+)", prose):
             assert (path.parent / link).exists(), f"{path}: {link}"
+
+
+def test_the_index_of_the_examples_lists_them_all() -> None:
+    index = (ROOT / "examples" / "README.md").read_text("utf-8")
+    assert [path.name for path in (ROOT / "examples").glob("*.py") if f"]({path.name})" not in index] == []
 
 
 def test_documents_name_tests_that_exist() -> None:
