@@ -123,12 +123,23 @@ def test_asyncio_still_calls_a_reset_that_knows_nothing_of_erasing(path):
     asyncio.run(main())
 
 
-def test_three_rounds_of_snapshots_remove_what_the_state_has_dropped(path):
-    """The steps of docs/erasing.md."""
-    storage, _ = wal.open_storage(path)
-    with storage:
-        storage.save(None, [Entry(NEXT, SECRET)])
-        storage.save_snap(SnapshotData(1, SECRET))
+@pytest.mark.parametrize("uncovered", [0, 1])
+@pytest.mark.parametrize(
+    "options",
+    [{}, {"retention": wal.Retention(snapshots=3)}, {"retention": None}, {"save_marks": False}, {"packed": True}],
+    ids=str,
+)
+def test_three_rounds_of_snapshots_remove_what_the_state_has_dropped(path, options, uncovered):
+    """The steps of docs/erasing.md, which reopen the storage with the default options."""
+    with wal.open_storage(path, **options)[0] as storage:
+        for _ in range(4):
+            [index] = storage.save(None, [Entry(NEXT, SECRET)])
+            storage.save_snap(snapshot := SnapshotData(index, SECRET))
+            storage.release(snapshot)
+        storage.save(None, [Entry(NEXT, SECRET)] * uncovered)
+    assert holders(path)
+
+    with wal.open_storage(path)[0] as storage:
         for _ in range(3):
             [index] = storage.save(None, [Entry(NEXT, b"no change")])
             snapshot = SnapshotData(index, b"the state without it")
