@@ -230,7 +230,7 @@ class LogFullError(_PathError):
 
 class WALFailedError(_PathError):
     """
-    A write or a sync failed, and the log has stopped. The first failure is the ``__cause__``.
+    A write, a sync or a batcher's ``on_saved`` failed, and the log has stopped. The first failure is the ``__cause__``.
 
     Acknowledged saves are intact, and the failed one is either complete or absent. Close the log and reopen it.
     """

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import asyncio
 from asyncio import get_running_loop
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from contextvars import Context
 from dataclasses import dataclass
@@ -21,11 +21,14 @@ from functools import partial
 from threading import get_ident
 from typing import Any, Generic
 
-from .._batching.entries import check_entry, submit_in_parts
+from .._batching.entries import check_entry, complete_parts, submit_in_parts
 from .._batching.errors import closed_error, for_each_caller, nested_call_error
-from .._calls import find_interrupt
+from .._batching.on_saved import OnSaved
+from .._calls import find_interrupt, raise_interrupt
 from .._core.records import EntryT
+from .._core.save.marshal import Marshalled
 from .._core.save.numbering import NEXT
+from .._core.save.requests import NumberedRequest, SaveRequest
 from .._disk.forks import call_in_child, current_process
 from .._errors import WALClosedError
 from .awaitable import Closable
@@ -46,11 +49,13 @@ class _Batch:
         entries: Each entry, by the future that its caller awaits.
         is_posted: Whether the worker has the batch, and will set ``results``.
         results: The index of each entry, or its error.
+        saves: Its durable parts, until they have been passed to ``on_saved``.
     """
 
     entries: dict[asyncio.Future[int], Any]
     is_posted: bool = False
     results: list[int | BaseException] | None = None
+    saves: list[Marshalled] | None = None
 
 
 class Batcher(Closable, Generic[EntryT]):
@@ -63,28 +68,35 @@ class Batcher(Closable, Generic[EntryT]):
         async with wal.aio.Batcher(log) as batcher:
             index = await batcher.save(wal.Entry(wal.NEXT, b"one"))  # in any task
 
+    Tasks resume in any order, so change a state in memory only in ``on_saved``.
+
     Args:
         log: An ``AsyncWAL`` or an ``AsyncStorage``. You can still call it directly, but such calls have no order
             relative to the entries that wait in the batcher.
+        on_saved: As in ``wal.Batcher``, but it runs in the event loop. It also gets the entries of cancelled tasks.
+            If the loop ends or is interrupted, it may miss the last entries, but never an acknowledged one.
 
     Raises:
-        TypeError: This is another kind of log.
+        TypeError: This is another kind of log, or ``on_saved`` is not an ordinary function.
     """
 
-    def __init__(self, log: AsyncWAL[EntryT, Any]) -> None:
+    def __init__(self, log: AsyncWAL[EntryT, Any], *, on_saved: Callable[[EntryT], object] | None = None) -> None:
         if not isinstance(log, AsyncWAL):
             raise TypeError(
                 f"wal.aio.Batcher needs an AsyncWAL or the storage from wal.aio.open_storage, not {log!r:.80}. For a"
                 " blocking WAL, use wal.Batcher"
             )
         self._log = log
+        self._on_saved = None if on_saved is None else OnSaved(log.log, on_saved, log._writes._expected.last_index)
         self._threads_in_log = log.log._commits.threads_in_call
         self._worker = log._worker
         self._loop = log._worker.loop
         self._process = current_process()
         self._thread: int | None = None  # that of the event loop
-        self._is_closed = False
+        self._is_closed = False  # whether new calls of ``save`` are refused
+        self._has_ended = False  # whether earlier calls are refused too, unless they have started
         self._waiting: dict[asyncio.Future[int], Any] = {}
+        self._frozen: dict[asyncio.Future[int], NumberedRequest] = {}  # the waiting entries of cancelled calls
         self._batch: _Batch | None = None
         self._closers: list[asyncio.Future[None]] = []
         self._timer: asyncio.TimerHandle | None = None
@@ -96,7 +108,7 @@ class Batcher(Closable, Generic[EntryT]):
 
         Args:
             entry: Its index must be ``wal.NEXT``. It is encoded later, so leave it unchanged until the call returns.
-                If the task is cancelled, the entry may still be saved.
+                If the task is cancelled, the entry may still be saved, as it was when the call ended.
 
         Raises:
             IndexOrderError, EntryTooLargeError, RecordTypeError: The entry is invalid, and was not saved. The other
@@ -108,10 +120,10 @@ class Batcher(Closable, Generic[EntryT]):
         """
         if get_ident() in self._threads_in_log:  # an observer that waited for the result would block the worker
             raise nested_call_error(self._log.log)
-        return self._save(entry)
+        return self._save(entry, self._is_closed)
 
-    async def _save(self, entry: Any) -> int:
-        if self._is_closed:
+    async def _save(self, entry: Any, is_after_close: bool) -> int:
+        if is_after_close or self._has_ended:
             raise closed_error(self._log.log)
         if getattr(entry, "index", None) is not NEXT:
             check_entry(entry)
@@ -123,16 +135,43 @@ class Batcher(Closable, Generic[EntryT]):
                 self._schedule()
         reply: asyncio.Future[int] = asyncio.Future(loop=self._loop)
         self._waiting[reply] = entry
-        return await reply
+        try:
+            return await reply
+        except asyncio.CancelledError:
+            if reply in self._waiting:
+                Context().run(self._freeze, reply)
+            raise
+
+    def _freeze(self, reply: asyncio.Future[int]) -> None:
+        """Encode the waiting entry of a cancelled call now, since its caller is free to change it."""
+        try:
+            self._frozen[reply] = self._log.log._saver.numbered_request(None, iter([self._waiting[reply]]))
+        except Exception as error:  # the entry is invalid, and nobody waits for the error
+            del self._waiting[reply]
+            raise_interrupt(error)
+
+    def _thaw(self) -> None:
+        """Replace each waiting entry of a cancelled call by what it was when the call ended."""
+        for reply, request in self._frozen.items():
+            try:
+                [self._waiting[reply]] = request.entries_as_given()
+            except Exception as error:  # its class no longer reads it
+                raise_interrupt(error)
+                self._waiting[reply] = None  # which the log rejects
+        self._frozen.clear()
 
     async def close(self) -> None:
         """
         Complete the saves that wait, and refuse later ones. The log stays open. Idempotent.
 
-        If this is cancelled, the saves are completed anyway.
+        That includes a save that was just passed to ``create_task``. If this is cancelled, they are completed anyway.
         """
         if self._is_in_own_loop():
-            self._refuse_saves()
+            self._is_closed = True
+            try:
+                await asyncio.sleep(0)  # let the tasks that were just created start their saves
+            finally:
+                self._refuse_saves()
             closed = self._loop.create_future()
             self._closers.append(closed)
             self._schedule()
@@ -143,7 +182,7 @@ class Batcher(Closable, Generic[EntryT]):
             self._refuse_saves()
 
     def _refuse_saves(self) -> None:
-        self._is_closed = True
+        self._is_closed = self._has_ended = True
 
     def _is_in_own_loop(self) -> bool:
         try:
@@ -161,18 +200,22 @@ class Batcher(Closable, Generic[EntryT]):
     def _advance(self) -> None:
         """Take the next step, if there is one: answer a batch, start a batch, or become idle."""
         if (batch := self._batch) is not None:
-            if batch.results is None and batch.is_posted:
+            results = batch.results  # read once, since the worker may be about to set it
+            if results is None and batch.is_posted:
                 if current_process() == self._process:
                     return
                 # A forked child is running the event loop of its parent, and has no worker.
-                batch.results = [closed_error(self._log.log) for _ in batch.entries]
-            _answer(batch)
+                results = [closed_error(self._log.log) for _ in batch.entries]
+            elif results is not None and not self._deliver(batch, results):
+                return
+            _answer(batch, results)
             self._batch = None
             self._schedule()
         elif self._waiting:
+            Context().run(self._thaw)  # this callback has the context variables of one of the callers
             batch = _Batch(self._waiting)
             self._batch, self._waiting = batch, {}
-            Context().run(self._submit, batch)  # this callback has the context variables of one of the callers
+            Context().run(self._submit, batch)
         else:
             for closed in self._closers:
                 if not closed.done():
@@ -188,26 +231,53 @@ class Batcher(Closable, Generic[EntryT]):
             batch.results = [*for_each_caller(error, len(batch.entries))]
             self._schedule()
             return
-        parts = submit_in_parts(self._log._writes.save, [*batch.entries.values()], _is_rejection)
+        parts = submit_in_parts(self._log._writes.save_with_request, [*batch.entries.values()], _is_rejection)
         self._log._saves.flush()  # the worker must get all calls in the order in which they were submitted
         self._worker.post(partial(self._complete, batch, parts))
         batch.is_posted = True
 
-    def _complete(self, batch: _Batch, parts: list[tuple[int, Write | BaseException]]) -> None:
+    def _complete(self, batch: _Batch, parts: list[tuple[Write, SaveRequest] | BaseException]) -> None:
         """Wait for the parts of a batch, in the worker."""
-        results: list[int | BaseException] = []
-        for count, part in parts:
-            outcome = part if isinstance(part, BaseException) else self._outcome(part)
-            results += for_each_caller(outcome, count) if isinstance(outcome, BaseException) else outcome
+        results, saves = complete_parts(parts, self._wait)
+        batch.saves = saves or None
+        self._hand_back(batch, results)
+
+    def _wait(self, write: Write) -> None:
+        [outcome] = self._log._writes.complete([write])
+        if isinstance(outcome, Exception):
+            raise outcome
+
+    def _hand_back(self, batch: _Batch, results: list[int | BaseException]) -> None:
+        """Pass a batch from the worker to the event loop."""
         batch.results = results
         with suppress(RuntimeError):  # the loop is closed, and its tasks are gone
             self._loop.call_soon_threadsafe(self._advance)
 
-    def _outcome(self, write: Write) -> Any:
-        try:
-            return self._log._writes.complete([write])[0]
-        except BaseException as error:
-            return error
+    def _deliver(self, batch: _Batch, results: list[int | BaseException]) -> bool:
+        """
+        Pass a written batch to ``on_saved``, and return whether to answer its callers now.
+
+        If the log stops, the batch first goes back to the worker, which reports that.
+        """
+        if self._on_saved is None or batch.saves is None:
+            return True
+        report = Context().run(self._on_saved.deliver, batch.saves, results)
+        batch.saves = None
+        if report is not None:
+            batch.results, batch.is_posted = None, False
+            try:
+                self._worker.post(partial(self._report, report, batch, results))
+                batch.is_posted = True
+            except WALClosedError:
+                self._report(report, batch, results)
+        if isinstance(self._on_saved.failure, (KeyboardInterrupt, SystemExit)):
+            raise self._on_saved.failure
+        return report is None
+
+    def _report(self, report: Callable[[], None], batch: _Batch, results: list[int | BaseException]) -> None:
+        with suppress(BaseException):  # an observer's exit must not end the worker. The callers get the first failure
+            report()
+        self._hand_back(batch, results)
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} of {self._log!r}>"
@@ -218,8 +288,7 @@ def _is_rejection(error: BaseException) -> bool:
     return isinstance(error, Exception) and find_interrupt(error) is None
 
 
-def _answer(batch: _Batch) -> None:
-    results = batch.results
+def _answer(batch: _Batch, results: list[int | BaseException] | None) -> None:
     if results is None:
         reason = "a signal handler has interrupted the batch of this entry, which may or may not be saved"
         results = [RuntimeError(reason) for _ in batch.entries]

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Callable
 from threading import get_ident
 from typing import Any, Generic
 
@@ -14,6 +15,7 @@ from .._disk.ownership import Closing, Uncopyable
 from .._logger import logger
 from .entries import check_entry
 from .errors import closed_error, nested_call_error
+from .on_saved import OnSaved
 from .writer import Writer
 
 
@@ -22,8 +24,10 @@ class Batcher(Uncopyable, Closing, Generic[EntryT]):
     Saves the entries of many threads in batches, which is faster than one ``WAL.save`` for each.
 
     The entries that arrive during one save form the next. The batcher's own thread encodes them, without the callers'
-    context variables. While you save, do not hold a lock that your ``marshal`` or an observer needs. A batcher closes
-    itself as a context manager.
+    context variables. While you save or close, do not hold a lock that ``on_saved``, your ``marshal`` or an observer
+    needs. A batcher closes itself as a context manager.
+
+    Calls return in any order, so change a state in memory only in ``on_saved``.
 
     >>> with WAL.create("batched") as log, Batcher(log) as batcher:
     ...     batcher.save(Entry(NEXT, b"one"))  # in any thread
@@ -32,18 +36,22 @@ class Batcher(Uncopyable, Closing, Generic[EntryT]):
     Args:
         log: A ``WAL``, or a storage from ``open_storage``. You can still call it directly, but such calls have no order
             relative to the entries that wait in the batcher.
+        on_saved: Gets each entry as replay would: once, in the order of the log, after it is durable, and before its
+            ``save`` returns. It runs in the batcher's thread, and may call the log. If it raises, the log stops. All
+            entries must be saved through this batcher: if one gets another index than expected, the log stops too.
 
     Raises:
-        TypeError: This is another kind of log.
+        TypeError: This is another kind of log, or ``on_saved`` is not an ordinary function.
     """
 
-    def __init__(self, log: WAL[EntryT, Any]) -> None:
+    def __init__(self, log: WAL[EntryT, Any], *, on_saved: Callable[[EntryT], object] | None = None) -> None:
         if not isinstance(log, WAL):
             raise TypeError(
                 f"wal.Batcher needs a WAL or the storage from wal.open_storage, not {log!r:.80}. For an AsyncWAL, use"
                 " wal.aio.Batcher"
             )
         self._log = log
+        self._on_saved = None if on_saved is None else OnSaved(log, on_saved, log._commits.submitted_state.last_index)
         self._writer = Writer()
         if not sys.is_finalizing():  # up to Python 3.11, starting a thread would wait forever
             self._writer.thread.start()
@@ -52,7 +60,7 @@ class Batcher(Uncopyable, Closing, Generic[EntryT]):
 
     def save(self, entry: EntryT) -> int:
         """
-        Append one entry, and return its index once it is durable.
+        Append one entry, and return its index once it is durable and ``on_saved`` has returned.
 
         Args:
             entry: Its index must be ``wal.NEXT``. It is encoded later, so leave it unchanged until the call returns.
@@ -62,7 +70,7 @@ class Batcher(Uncopyable, Closing, Generic[EntryT]):
                 entries of its batch are not affected.
             WALClosedError: The batcher or the log is closed, or this is a forked child.
             WALFailedError, FencedError: The log has stopped. See ``WAL.save``.
-            RuntimeError: An observer or a signal handler called this in the middle of a call of the log.
+            RuntimeError: ``on_saved`` called this, or an observer or a signal handler did during a call of the log.
             KeyboardInterrupt: The call was interrupted. The entry may still be saved, so do not change it.
         """
         writer = self._writer
@@ -72,7 +80,7 @@ class Batcher(Uncopyable, Closing, Generic[EntryT]):
             raise nested_call_error(self._log)
         if getattr(entry, "index", None) is not NEXT:
             check_entry(entry)
-        result = writer.save(self._log, entry)
+        result = writer.save(self._log, self._on_saved, entry)
         if writer.log_records:
             self._emit_log_records()
         if isinstance(result, int):

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-What both batchers do with entries: check them, and submit them in as few saves as possible.
+What both batchers do with entries: check them, submit them in as few saves as possible, and wait for those.
 
 A batch is first submitted, and only then written. An error from submitting has changed nothing, so the batch can be
 split and tried again. An error from writing is final: a second attempt could save its entries twice.
@@ -9,12 +9,19 @@ split and tried again. An error from writing is final: a second attempt could sa
 from __future__ import annotations
 
 from collections.abc import Callable
+from math import ceil
 from typing import Any, TypeVar
 
+from .._core.save.marshal import Marshalled
 from .._core.save.numbering import NEXT, is_next
+from .._core.save.requests import SaveRequest
 from .._errors import IndexOrderError, RecordTypeError
+from .errors import for_each_caller
 
 _T = TypeVar("_T")
+
+PARTS = 16
+"""A rejected batch is split into this many parts. Halves would be encoded too often, and single entries not in bulk."""
 
 
 def check_entry(entry: Any) -> None:
@@ -28,26 +35,59 @@ def check_entry(entry: Any) -> None:
 
 
 def submit_in_parts(
-    submit: Callable[[None, list[Any]], _T], entries: list[Any], is_rejection: Callable[[BaseException], bool]
-) -> list[tuple[int, _T | BaseException]]:
+    submit: Callable[[list[Any]], _T], entries: list[Any], is_rejection: Callable[[BaseException], bool]
+) -> list[_T | BaseException]:
     """
-    Submit a batch. If the log rejects it, because it is too large or an entry is invalid, submit each half in turn.
+    Submit a batch. If the log rejects it, because it is too large or an entry is invalid, submit its parts in turn.
 
     Args:
-        submit: Takes a hard state and entries, like ``WAL.submit``.
+        submit: Queues some entries as one save.
         entries: The batch.
         is_rejection: Whether an exception from ``submit`` means that nothing has changed. Any other is raised.
 
     Returns:
-        For each part, the number of its entries and the result of ``submit``; or 1 and the error of a rejected entry.
+        For each part, the result of ``submit``, or the error of a rejected entry.
     """
     try:
         check_entry(entries[0])  # a caller may have reused its entry. The log checks the others against the first
-        return [(len(entries), submit(None, entries))]
+        return [submit(entries)]
     except BaseException as error:
         if not is_rejection(error):
             raise
         if len(entries) == 1:
-            return [(1, error)]
-    half = len(entries) // 2
-    return submit_in_parts(submit, entries[:half], is_rejection) + submit_in_parts(submit, entries[half:], is_rejection)
+            return [error]
+    parts = []
+    size = ceil(len(entries) / PARTS)
+    for start in range(0, len(entries), size):
+        parts += submit_in_parts(submit, entries[start : start + size], is_rejection)
+    return parts
+
+
+def complete_parts(
+    parts: list[tuple[_T, SaveRequest] | BaseException], wait: Callable[[_T], None]
+) -> tuple[list[int | BaseException], list[Marshalled]]:
+    """
+    Wait until each part of a batch is written, or has failed.
+
+    Args:
+        parts: What to wait for, together with its request; or the error of a rejected entry.
+        wait: Completes a part, or raises its error.
+
+    Returns:
+        The index or the error of each entry, and the parts that are durable, as they were written.
+    """
+    results: list[int | BaseException] = []
+    saves = []
+    for part in parts:
+        if isinstance(part, BaseException):
+            results.append(part)
+            continue
+        pending, request = part
+        try:
+            wait(pending)
+        except BaseException as error:
+            results += for_each_caller(error, len(request.save.indexes))
+        else:
+            results += request.save.indexes
+            saves.append(request.save)
+    return results, saves

@@ -26,6 +26,6 @@ def closed_error(log: WAL[Any, Any]) -> WALClosedError:
 
 def nested_call_error(log: WAL[Any, Any]) -> RuntimeError:
     return RuntimeError(
-        f"a signal handler, an observer, a logging handler, or a __del__ has called the batcher of {log.path} in the"
-        " middle of a call of that log; only close() can be called there"
+        f"on_saved, a signal handler, an observer, a logging handler, or a __del__ has called the batcher of {log.path}"
+        " in the middle of a call of that log; only close() can be called there"
     )

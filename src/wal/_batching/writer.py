@@ -11,9 +11,10 @@ The thread of a ``Batcher``, and how its callers wait for it.
    its result. So an interrupted caller, which may wake nobody, only delays the others.
 4. The thread runs no logging handler, because a handler that saves holds its lock while it waits for the thread.
    Callers pass on what the library has logged.
-5. While it is idle, the thread refers to no log, entry or error. Each may lead back to the batcher, which would then
-   never be collected.
+5. While it is idle, the thread refers to no log, entry, error or ``on_saved``. Each may lead back to the batcher,
+   which would then never be collected.
 6. It is a daemon thread, so it neither delays the exit of the program nor ends with the main thread.
+7. It runs in an empty context. Where threads inherit one, every entry would be encoded with the creator's variables.
 """
 
 from __future__ import annotations
@@ -23,16 +24,20 @@ import sys
 import threading
 from collections import deque
 from collections.abc import Callable, Sequence
+from contextvars import Context
+from functools import partial
 from typing import Any
 
 from .._calls import without_client_locks
 from .._core.engine.commit import PendingSave
+from .._core.save.requests import SaveRequest
 from .._core.wal import WAL
 from .._disk.forks import call_in_child, current_process
 from .._disk.threads import SimpleQueue
 from .._logger import held
-from .entries import submit_in_parts
-from .errors import closed_error, for_each_caller
+from .entries import complete_parts, submit_in_parts
+from .errors import closed_error
+from .on_saved import OnSaved
 
 MAX_SLEEP_S = 0.1
 """The timeout of a caller's wait (see rule 3)."""
@@ -44,8 +49,8 @@ MAX_JOIN_S = 1.0
 """A thread needs locks of ``threading`` to end, which the code that a signal handler has interrupted may hold."""
 
 
-Request = tuple[WAL[Any, Any], Any, list[int | BaseException], "threading.Lock"]
-"""One call of ``save``: the log, the entry, an empty list for the result, and a lock whose release wakes the caller."""
+Request = tuple[WAL[Any, Any], OnSaved | None, Any, list[int | BaseException], "threading.Lock"]
+"""One call of ``save``: the log, ``on_saved``, the entry, a list for the result, and a lock that wakes the caller."""
 
 
 class Writer:
@@ -59,7 +64,7 @@ class Writer:
     """
 
     def __init__(self) -> None:
-        self.thread = threading.Thread(target=self._run, name="wal-batcher", daemon=True)
+        self.thread = threading.Thread(target=Context().run, args=[self._run], name="wal-batcher", daemon=True)
         self.is_stopping = False
         self.log_records: list[logging.LogRecord] = []
         self._process = current_process()
@@ -82,12 +87,12 @@ class Writer:
 
     # ------------------------------------------------------------------------------------ in the callers' threads
 
-    def save(self, log: WAL[Any, Any], entry: Any) -> int | BaseException:
+    def save(self, log: WAL[Any, Any], on_saved: OnSaved | None, entry: Any) -> int | BaseException:
         """Have an entry saved, and return its index or its error. If the thread is gone, that takes one timeout."""
         reply: list[int | BaseException] = []
         waker = threading.Lock()
         waker.acquire()
-        self._requests.put((log, entry, reply, waker))
+        self._requests.put((log, on_saved, entry, reply, waker))
         try:
             if not waker.acquire(True, MAX_SLEEP_S):
                 without_client_locks(self._sleep_until, reply.__len__, waker)
@@ -138,8 +143,8 @@ class Writer:
         items += [self._requests.get() for _ in range(self._requests.qsize())]
         batch = [item for item in items if item is not None]
         if batch:
-            logs, entries, replies, wakers = zip(*batch, strict=True)
-            for reply, result in zip(replies, _save(logs[0], list(entries)), strict=True):
+            logs, on_saved, entries, replies, wakers = zip(*batch, strict=True)
+            for reply, result in zip(replies, _save(logs[0], on_saved[0], list(entries)), strict=True):
                 reply.append(result)
             self._wake(wakers)
         return len(batch) == len(items)
@@ -158,17 +163,17 @@ class Writer:
             self._wake_next()
 
 
-def _save(log: WAL[Any, Any], entries: list[Any]) -> list[int | BaseException]:
+def _save(log: WAL[Any, Any], on_saved: OnSaved | None, entries: list[Any]) -> list[int | BaseException]:
     """Return the index of each entry, or its error."""
-    results: list[int | BaseException] = []
-    for count, part in submit_in_parts(log.submit, entries, lambda _: True):  # no signal handler runs in this thread
-        results += [part] if isinstance(part, BaseException) else _complete(part, count)
+    parts = submit_in_parts(partial(_submit, log), entries, lambda _: True)  # no signal handler runs in this thread
+    results, saves = complete_parts(parts, PendingSave.wait)
+    if on_saved is not None:
+        report = on_saved.deliver(saves, results)
+        if report is not None:
+            report()
     return results
 
 
-def _complete(pending: PendingSave, count: int) -> Sequence[int | BaseException]:
-    try:
-        pending.wait()
-    except BaseException as error:
-        return for_each_caller(error, count)
-    return pending.indexes
+def _submit(log: WAL[Any, Any], entries: list[Any]) -> tuple[PendingSave, SaveRequest]:
+    request = log._saver.save_request(None, entries)
+    return log._saver.submit(request), request

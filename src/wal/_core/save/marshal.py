@@ -186,14 +186,14 @@ class Marshaller:
 
     def unmarshal_entries(self, save: Marshalled) -> list[Any]:
         """Decode the entries of a save, with the result that recovery would give."""
-        unmarshal = self.registry.entry_codec.unmarshal
-        entries: list[Any] = []
+        values: list[bytes] = []
         for type, data in save.records:
             if isinstance(data, list):
-                entries += map(unmarshal, data)
+                values += data
             else:
-                entries += map(unmarshal, [data] if type == _ENTRY else batch_records(data))
-        return entries
+                values += [data] if type == _ENTRY else batch_records(data)
+        codec = self.registry.entry_codec
+        return codec.unmarshal_many(values) if len(values) > 1 else [*map(codec.unmarshal, values)]
 
     # ---------------------------------------------------------------------------------------- single records
 
