@@ -7,6 +7,7 @@ import gc
 import logging
 import traceback
 import weakref
+from collections import Counter
 from dataclasses import dataclass
 
 import pytest
@@ -96,6 +97,20 @@ def test_any_error_from_marshal_fails_only_its_own_call(opened, cls, error):
     raised = futures.pop(1).exception(HANG)
     assert error in (raised, raised.__cause__)
     assert ([*map(outcome, futures)], callers.keys()) == ([2, 3], ["first", "a", "b"])
+
+
+@pytest.mark.parametrize("kind", ["wal"])
+def test_an_invalid_entry_does_not_make_a_batch_be_encoded_many_times(opened, cls):
+    class Counted(Raw):
+        def marshal(self):
+            calls[self.key] += 1
+            return super().marshal()
+
+    calls, callers = Counter(), opened(cls, wal.RecordRegistry(entry=Counted))
+    with callers.one_batch([*map(Counted, map(str, range(32))), Counted(ValueError())]) as futures:
+        pass
+    assert [*map(outcome, futures)] == [*range(2, 34), ValueError]
+    assert max(calls.values()) <= 3 * calls["first"]
 
 
 def test_marshal_sees_no_context_variable_of_another_caller(opened, cls):

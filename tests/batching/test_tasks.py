@@ -1,13 +1,17 @@
 """``wal.aio.Batcher`` with cancelled tasks, other event loops and signal handlers."""
 
 import asyncio
+import contextvars
 import itertools
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import dataclass, field
 
 import pytest
 
 import wal
-from support.batchers import REGISTRY, Gate, Put, open_async, outcome
+from support.batchers import REGISTRY, Gate, Put, Tasks, open_async, outcome
+from support.failing_store import FailingStore
 from support.logs import HANG, Interrupt, in_child
 from support.waiting import wait_until
 from wal._aio import batcher as module
@@ -43,6 +47,106 @@ def test_a_cancelled_task_disturbs_no_other(tasks):
         assert futures.pop(1).cancel()
         tasks.start(asyncio.sleep, 0).result(HANG)
     assert ([*map(outcome, futures)], tasks.keys()) == ([2, 4], ["first", "a", "b", "c"])
+
+
+def cancel(tasks, futures):
+    """Cancel calls, and wait until their tasks have ended."""
+    assert all(future.cancel() for future in futures)
+    tasks.start(asyncio.sleep, 0).result(HANG)
+
+
+@dataclass
+class Order(wal.JSONRecord, wal.LogEntry):
+    key: str
+    items: list[str] = field(default_factory=list)
+    index: int = wal.NEXT
+
+
+def test_the_entry_of_a_cancelled_task_is_saved_and_applied_as_it_was_then(opened):
+    applied, orders = [], [Order("a"), Order("b", ["tea"]), Order("c"), Order("invalid", [7]), Order("d")]
+    tasks = opened(Tasks, wal.RecordRegistry(entry=Order), on_saved=applied.append)
+    with tasks.one_batch(orders) as futures:
+        cancel(tasks, futures[1:4])
+        for order in orders[1:4]:
+            order.key, order.index = "changed", 1
+            order.items.clear()
+    assert [outcome(futures[0]), outcome(futures[4]), outcome(tasks.save(Order("e")))] == [2, 5, 6]
+    assert applied == tasks.blocking.entries()
+    assert applied[2:4] == [Order("b", ["tea"], 3), Order("c", [], 4)]
+
+
+def test_the_entry_of_a_cancelled_task_is_encoded_without_its_context(opened):
+    class Labeled(wal.Entry):
+        def marshal(self):
+            seen.add(tenant.get(None))
+            return super().marshal()
+
+    async def main():
+        tenant.set("a")
+        asyncio.current_task().cancel()
+        with suppress(asyncio.CancelledError):
+            await tasks.batcher.save(Labeled(wal.NEXT))
+
+    seen, tenant = set(), contextvars.ContextVar("tenant")
+    tasks = opened(Tasks, wal.RecordRegistry(entry=Labeled))
+    tasks.gate.is_open.clear()
+    first = tasks.save(Labeled(wal.NEXT))
+    assert tasks.gate.is_reached.wait(HANG)
+    tasks.start(main).result(HANG)
+    tasks.gate.is_open.set()
+    assert (outcome(first), outcome(tasks.save(Labeled(wal.NEXT))), seen) == (1, 3, {None})
+
+
+def test_close_completes_saves_that_were_just_started_as_tasks_and_no_others(loop, log):
+    async def save_later(batcher):
+        return await batcher.save(Put("called after close"))
+
+    async def main():
+        async with wal.aio.Batcher(log, on_saved=applied.append) as batcher:
+            saves = [asyncio.create_task(batcher.save(Put(key))) for key in "ab"]
+            saves += [asyncio.create_task(save_later(batcher)), batcher.save(Put("awaited after close"))]
+        assert applied == [Put("a", 1), Put("b", 2)]
+        return await asyncio.gather(*saves, return_exceptions=True)
+
+    applied = []
+    results = loop.run_until_complete(main())
+    assert (results[:2], [*map(type, results[2:])], keys(log)) == ([1, 2], [wal.WALClosedError] * 2, ["a", "b"])
+
+
+@pytest.mark.parametrize("error", [KeyboardInterrupt, SystemExit])
+def test_an_exit_in_on_saved_stops_the_log_and_leaves_the_event_loop_once(loop, log, gate, error):
+    def apply(put):
+        applied.append(put.key)
+        if put.key == "b":
+            raise error
+
+    async def save_all(keys):
+        return await asyncio.gather(*(batcher.save(Put(key)) for key in keys), return_exceptions=True)
+
+    applied, batcher = [], wal.aio.Batcher(log, on_saved=apply)
+    with pytest.raises(error):
+        loop.run_until_complete(saving := loop.create_task(save_all("abc")))
+    with pytest.raises(wal.WALFailedError):
+        log.log.save_snap(wal.SnapshotMarker(1))
+    results = loop.run_until_complete(saving) + loop.run_until_complete(save_all("d"))
+    assert (results[0], [*map(type, results[1:])]) == (1, [wal.WALFailedError] * 3)
+    assert (applied, [*map(type, gate.failures)]) == (["a", "b"], [error])
+
+
+def test_on_saved_gets_a_batch_that_has_waited_behind_a_truncation_and_a_snapshot(loop, log, gate):
+    async def main():
+        gate.is_open.clear()
+        earlier = log.save(None, [Put("one"), Put("two")]), log.truncate_after(1), log.save_snap(wal.SnapshotMarker(1))
+        async with wal.aio.Batcher(log, on_saved=applied.append) as batcher:
+            saves = asyncio.gather(batcher.save(Put("a")), batcher.save(Put("b")))
+            for _ in range(3):
+                await asyncio.sleep(0)
+            gate.is_open.set()
+        await asyncio.gather(*earlier)
+        return await saves
+
+    applied = []
+    assert (loop.run_until_complete(main()), applied) == ([2, 3], [Put("a", 2), Put("b", 3)])
 
 
 @pytest.mark.parametrize("steps", [1, 2, 3])
@@ -124,6 +228,25 @@ def test_a_batch_behind_a_truncation_gets_the_indexes_that_are_next_after_it(loo
     assert keys(log)[expected[0] - 1 :] == ["a", "b"]
 
 
+def run_despite(error, loop, coroutine):
+    """
+    Run a coroutine to its end, although an exception may leave the event loop. Return its task.
+
+    ``run_until_complete`` would not do. If a callback raises ``KeyboardInterrupt`` just after the task has ended, the
+    call that stops the loop stays in its queue, and stops the next run early.
+    """
+    task, stops = loop.create_task(coroutine), []
+    waiting = loop.create_task(asyncio.wait([task], timeout=HANG))
+    waiting.add_done_callback(lambda _: stops.append(loop.stop()))
+    while not stops:
+        try:
+            loop.run_forever()
+        except error:
+            continue
+    assert task.done()
+    return task
+
+
 @pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("error", [KeyboardInterrupt, TimeoutError])
 def test_an_exception_from_a_signal_handler_anywhere_leaves_no_call_waiting(loop, log, monkeypatch, error):
@@ -142,20 +265,12 @@ def test_an_exception_from_a_signal_handler_anywhere_leaves_no_call_waiting(loop
     def handler():
         raise error
 
-    def run(task):
-        while not task.done():
-            try:
-                loop.run_until_complete(asyncio.wait([task], timeout=HANG))
-            except error:
-                continue
-            assert task.done()
-
     monkeypatch.setattr(module, "REPEAT_S", 0.001)
     loop.set_exception_handler(lambda *_: None)
     acknowledged = {}
     for number in itertools.count(1):
         with Interrupt(number, handler) as signal:
-            run(task := loop.create_task(use()))
+            task = run_despite(error, loop, use())
         if not isinstance(task.exception(), error):
             acknowledged |= task.result()
         if signal.missed:
@@ -164,6 +279,37 @@ def test_an_exception_from_a_signal_handler_anywhere_leaves_no_call_waiting(loop
     saved = keys(log)
     assert len(set(saved)) == len(saved) >= len(acknowledged) > 20
     assert all(saved[index - 1] == key for key, index in acknowledged.items())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["wal", "store"])
+def test_after_ctrl_c_anywhere_the_state_is_a_prefix_with_every_acknowledged_entry(loop, kind, memory, monkeypatch):
+    async def save(key):
+        try:
+            index = await batcher.save(Put(key))
+        except (KeyboardInterrupt, RuntimeError, wal.WALFailedError):
+            return
+        acknowledged.append(Put(key, index))
+
+    async def save_all(keys):
+        await asyncio.gather(*map(save, keys))
+
+    monkeypatch.setattr(module, "REPEAT_S", 0.001)
+    for number in itertools.count(1):
+        location = FailingStore() if kind == "store" else memory / str(number)
+        log = loop.run_until_complete(open_async(kind, location, registry=REGISTRY))
+        applied, acknowledged = [], []
+        batcher = wal.aio.Batcher(log, on_saved=applied.append)
+        with Interrupt(number) as signal:
+            run_despite(KeyboardInterrupt, loop, save_all("ab"))
+        loop.run_until_complete(save_all("c"))
+        loop.run_until_complete(batcher.close())
+        assert applied == log.log.entries()[: len(applied)]
+        assert all(put in applied for put in acknowledged)
+        loop.run_until_complete(log.close())
+        if signal.missed:
+            break
+    assert (number > 20, len(acknowledged)) == (True, 3)
 
 
 @pytest.mark.posix("fork")

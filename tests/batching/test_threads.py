@@ -1,5 +1,6 @@
 """``wal.Batcher`` with signal handlers, logging handlers and the garbage collector."""
 
+import contextvars
 import gc
 import itertools
 import logging
@@ -7,11 +8,12 @@ import sys
 import threading
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 
 import pytest
 
 import wal
-from support.batchers import REGISTRY, Put, batcher_threads, in_thread, outcome
+from support.batchers import REGISTRY, Put, Threads, batcher_threads, in_thread, outcome
 from support.logs import HANG, Interrupt, interrupt
 from support.waiting import wait_until
 from wal import _calls
@@ -56,7 +58,7 @@ def test_ctrl_c_anywhere_in_save_stops_nothing_and_saves_nothing_twice(threads):
     assert len(set(threads.keys())) == len(threads.keys())
 
 
-def test_callers_that_ctrl_c_has_removed_from_a_batch_keep_no_other_waiting(threads, monkeypatch):
+def test_callers_that_ctrl_c_has_removed_from_a_batch_keep_no_other_waiting(opened, monkeypatch):
     def save_until_queued():
         def handler():
             if threads.waiting() > before:
@@ -67,12 +69,15 @@ def test_callers_that_ctrl_c_has_removed_from_a_batch_keep_no_other_waiting(thre
         with Interrupt(1, handler) as signal:
             threads.batcher.save(Put("interrupted"))
 
+    applied = []
+    threads = opened(Threads, on_saved=applied.append)
     monkeypatch.setattr(writer, "MAX_SLEEP_S", 2 * HANG)  # only being woken ends a wait
     with threads.one_batch([]):
         assert [outcome(in_thread(save_until_queued)) for _ in range(3)] == [KeyboardInterrupt] * 3
         futures = [threads.save(Put(key)) for key in "ab"]
         wait_until(lambda: threads.waiting() == 5, pause_s=0.001)
     assert sorted(map(outcome, futures)) == [5, 6]
+    assert applied == threads.log.entries()
 
 
 @sweep
@@ -149,6 +154,35 @@ def test_a_signal_handler_that_has_interrupted_a_client_library_releases_its_loc
     lock, threads.gate.hook = threading.RLock(), request
     monkeypatch.setattr(_calls, "client_locks", [lock])
     assert outcome(in_thread(handler)) == 1
+
+
+def test_on_saved_can_close_but_not_save(opened):
+    def apply(put):
+        with pytest.raises(RuntimeError, match="on_saved"):
+            threads.batcher.save(Put("nested"))
+        threads.batcher.close()
+
+    threads = opened(Threads, on_saved=apply)
+    assert [outcome(threads.save(Put(key))) for key in "ab"] == [1, wal.WALClosedError]
+
+
+def test_an_exit_in_on_saved_stops_the_log(opened):
+    threads = opened(Threads, on_saved=sys.exit)
+    assert ([outcome(threads.save(Put(key))) for key in "ab"], threads.keys()) == ([wal.WALFailedError] * 2, ["a"])
+
+
+def test_the_thread_lacks_the_context_of_its_creator_even_where_threads_inherit_one(opened, monkeypatch):
+    def start_with_context(thread, start=threading.Thread.start):
+        thread.run = partial(contextvars.copy_context().run, thread.run)
+        start(thread)
+
+    def create():
+        tenant.set("creator")
+        return opened(Threads, on_saved=lambda put: seen.append(tenant.get(None)))
+
+    seen, tenant = [], contextvars.ContextVar("tenant")
+    monkeypatch.setattr(threading.Thread, "start", start_with_context)
+    assert (outcome(contextvars.Context().run(create).save(Put("a"))), seen) == (1, [None])
 
 
 def test_an_observer_can_close(threads):

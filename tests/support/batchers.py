@@ -24,7 +24,7 @@ class Gate(wal.Observer):
     """Records the number of entries in each commit. While it is shut, it holds up the thread that has written one."""
 
     def __init__(self):
-        self.sizes = []
+        self.sizes, self.failures = [], []
         self.hook = lambda: None
         self.is_reached, self.is_open = threading.Event(), threading.Event()
         self.is_open.set()
@@ -34,6 +34,9 @@ class Gate(wal.Observer):
         self.is_reached.set()
         assert self.is_open.wait(HANG)
         self.hook()
+
+    def failed(self, error):
+        self.failures.append(error)
 
 
 def in_thread(call, *arguments):
@@ -108,10 +111,10 @@ class Callers:
 class Threads(Callers):
     start = staticmethod(in_thread)
 
-    def __init__(self, kind, location, **options):
+    def __init__(self, kind, location, on_saved=None, **options):
         self.gate = Gate()
         self.log = self.blocking = open_blocking(kind, location, observer=self.gate, **options)
-        self.batcher = wal.Batcher(self.log)
+        self.batcher = wal.Batcher(self.log, on_saved=on_saved)
 
     def waiting(self):
         return self.batcher._writer._requests.qsize()
@@ -128,14 +131,14 @@ class Threads(Callers):
 
 
 class Tasks(Callers):
-    def __init__(self, kind, location, **options):
+    def __init__(self, kind, location, on_saved=None, **options):
         self.gate, self.loop = Gate(), asyncio.new_event_loop()
         self.complaints = []
         self.loop.set_exception_handler(lambda _, context: self.complaints.append(context))
         self._running = in_thread(self.loop.run_forever)
         self.log = self.start(lambda: open_async(kind, location, observer=self.gate, **options)).result(HANG)
         self.blocking = self.log.log
-        self.batcher = wal.aio.Batcher(self.log)
+        self.batcher = wal.aio.Batcher(self.log, on_saved=on_saved)
 
     def start(self, call, *arguments):
         return asyncio.run_coroutine_threadsafe(call(*arguments), self.loop)

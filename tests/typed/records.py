@@ -99,6 +99,7 @@ async def batchers() -> None:
     with wal.Batcher(wal.WAL.create("log", registry=REGISTRY)) as batcher:
         assert_type(batcher.save(Delete(wal.NEXT)), int)
         batcher.save(Vote())  # type: ignore[arg-type]
+    wal.Batcher(wal.WAL.create("log", registry=REGISTRY), on_saved=lambda entry: assert_type(entry.index, int))
     async with wal.aio.Batcher(await wal.aio.AsyncWAL.create("log", registry=REGISTRY)) as for_tasks:
         assert_type(await for_tasks.save(Delete(wal.NEXT)), int)
         await for_tasks.save(Vote())  # type: ignore[arg-type]
