@@ -2,6 +2,7 @@
 
 import runpy
 import sys
+from contextlib import closing
 from pathlib import Path
 
 import wal
@@ -9,10 +10,16 @@ import wal
 EXAMPLE = Path(__file__).parents[2] / "examples" / "batching.py"
 
 
-def test_threads_and_tasks_each_save_every_view(memory, monkeypatch, capsys):
+def test_every_view_is_counted_once_across_snapshots_and_restarts(memory, monkeypatch, capsys):
     monkeypatch.setattr(sys, "argv", ["batching.py", str(memory)])
     example = runpy.run_path(str(EXAMPLE), run_name="__main__")
 
-    assert capsys.readouterr().out == "threads saved entries 1 to 1000\ntasks saved entries 1001 to 2000\n"
-    saved = wal.WALReader(memory, registry=example["REGISTRY"]).read_all().entries
-    assert sorted(view.page for view in saved) == sorted(view.page for view in example["views"] * 2)
+    assert capsys.readouterr().out.splitlines() == [
+        "started with []",
+        "stopped with [('/', 800), ('/cart', 400)]",
+        "started with [('/', 800), ('/cart', 400)]",
+        "stopped with [('/', 1600), ('/cart', 800)]",
+    ]
+    assert wal.Snapshotter(memory).load().index >= 2000
+    with closing(example["ViewCounter"](str(memory))) as counter:
+        assert counter.counts() == example["Counts"](2400, {"/": 1600, "/cart": 800})
