@@ -25,13 +25,14 @@ from statistics import median
 ROOT = Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(ROOT / "tests"))
 
-from benchmarks import ours, peers, report  # noqa: E402
+from benchmarks import ours, peers, report, services  # noqa: E402
 from benchmarks.rows import HEADLINES, TABLES  # noqa: E402
 
 OURS = {
     "WAL": ours.WAL,
     "WAL, packed": ours.PackedWAL,
     "WAL, batched": ours.BatchedWAL,
+    "WAL, on_saved": services.InMemory,
     "WAL, NEXT": ours.NumberedBlobs,
     "WAL, explicit": ours.ExplicitBlobs,
     "wal.open": ours.Log,
@@ -39,6 +40,7 @@ OURS = {
 PEERS = {
     "sqlite3": peers.Sqlite,
     "sqlite3, grouped": peers.GroupedSqlite,
+    "sqlite3, upserts": services.InSqlite,
     "Go": peers.Go,
     "LMDB": peers.LMDB,
     "RocksDB": peers.RocksDB,

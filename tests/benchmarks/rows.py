@@ -36,6 +36,10 @@ HEADLINES = [
     Row("256 asyncio tasks, 1 `Put` each", "saves/s", "save_in_tasks", 256, 7),
     Row("replay 20,000 single saves", "ms", "replay_single_saves", 20_000, 5),
 ]
+SERVICES = [
+    Row("payments from 64 threads", "saves/s", "pay_in_threads", 64, 7),
+    Row("payments from 256 asyncio tasks", "saves/s", "pay_in_tasks", 256, 7),
+]
 RECORDS = [
     Row("save 1 `Put`", "µs", "save_puts", 1, 5),
     Row("save 100 `Put`", "µs", "save_puts", 100),
@@ -80,6 +84,7 @@ OVERHEADS = [
 
 TABLES = {
     "headlines": HEADLINES,
+    "services": SERVICES,
     "records": RECORDS,
     "classes": CLASSES,
     "blobs": BLOBS,

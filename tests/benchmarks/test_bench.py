@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import wal
-from benchmarks import bench, ours, peers, records, report, rows, timing
+from benchmarks import bench, ours, peers, records, report, rows, services, timing
 
 BENCH = Path(__file__).with_name("bench.py")
 
@@ -49,6 +49,21 @@ def test_the_batcher_has_saved_every_entry_that_it_counts(memory, monkeypatch, m
     getattr(ours.BatchedWAL(memory / "log"), method)(8)
 
     assert wal.WALReader(memory / "log", registry=ours.registry(records.Put)).last_index == saves
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("method", "payments"), [("pay_in_threads", 800), ("pay_in_tasks", 8 + 800)])
+def test_both_services_have_every_payment_in_their_balances(memory, monkeypatch, method, payments):
+    monkeypatch.setitem(timing.SAVES, 1, (0, 0))
+    for name, value in ("PAYMENTS", 800), ("SNAPSHOT_EVERY", 500), ("WARM_UP_COMMITS", 0):
+        monkeypatch.setattr(services, name, value)
+    getattr(services.InMemory(memory / "log"), method)(8)
+    getattr(services.InSqlite(memory / "db"), method)(8)
+
+    storage, recovered = wal.open_storage(memory / "log", registry=services.REGISTRY)
+    with storage, closing(sqlite3.connect(memory / "db")) as database:
+        assert sum(recovered.marker.cents.values()) + len(recovered.entries) == payments
+        assert database.execute("SELECT sum(cents) FROM balances").fetchall() == [(payments,)]
 
 
 def test_every_figure_has_its_place_in_the_documents(tmp_path, monkeypatch):
