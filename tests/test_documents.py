@@ -44,8 +44,8 @@ def run_python(example: Example) -> None:
         sys.modules.pop(name[1], None)
         importlib.invalidate_caches()
     else:
-        for library in re.findall(r"^(?:import|from) (numpy|fastapi)\b", code, re.MULTILINE):
-            pytest.importorskip(library)  # not installed under Wine
+        if "import numpy" in code:
+            pytest.importorskip("numpy")  # not installed under Wine
         exec(compile("\n" * example.line + code, example.path, "exec", dont_inherit=True), example.namespace)
 
 
