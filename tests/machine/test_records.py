@@ -127,8 +127,8 @@ def test_open_storage_and_a_machine_take_turns(any_backend, entry, state, marker
             assert books.state == books_after(last)
         recovered = recover(any_backend(), registry)
         assert recovered.state == state(last, "eve")
-        assert recovered.entries == [new(index=index) for index in range(recovered.marker.index + 1, last + 1)]
-        assert recovered.marker.index > last - 3
+        assert recovered.entries == [new(index=index) for index in range(recovered.snapshot.index + 1, last + 1)]
+        assert recovered.snapshot.index > last - 3
 
 
 @pytest.mark.parametrize("keep_events", [True, False])

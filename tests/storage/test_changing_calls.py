@@ -1,7 +1,9 @@
 """Moving a log between ``read_wal``, ``open_storage`` and ``StateMachine``: it works, or the message says what does."""
 
 import asyncio
+import copy
 import json
+import pickle
 import warnings
 from dataclasses import dataclass, field
 
@@ -40,6 +42,29 @@ class OwnFormat(wal.Snapshot):
     @classmethod
     def unmarshal(cls, data):
         return cls(*json.loads(data))
+
+
+class PlainIndex(wal.Snapshot):
+    def __init__(self, index=0):
+        self._index = index
+
+    index = property(lambda self: self._index)
+
+    def marshal(self):
+        return b"%d" % self.index
+
+    @classmethod
+    def unmarshal(cls, data):
+        return cls(int(data))
+
+
+class Wrapper(PlainIndex):
+    """Keeps its fields in another object, as around a protobuf message."""
+
+    def __init__(self, index=0):
+        self.message = Tally(index)
+
+    index = property(lambda self: self.message.index)
 
 
 ENTRIES_ONLY, WITH_TALLY = wal.RecordRegistry(entry=Sale), wal.RecordRegistry(entry=Sale, snapshot=Tally)
@@ -84,18 +109,41 @@ def sell_with_snapshots(log, snapshot=lambda tally: tally):
 @pytest.mark.parametrize("cls", [Tally, wal.etcd.Snapshot])
 def test_a_marker_of_defaults_is_returned_only_after_a_warning(location, cls, lazy):
     run_machine(location)
+    recovered = recover(location, wal.RecordRegistry(entry=Sale, snapshot=cls), lazy=lazy)
     with pytest.warns(RuntimeWarning, match=BLANK) as caught:
-        recovered = recover(location, wal.RecordRegistry(entry=Sale, snapshot=cls), lazy=lazy)
+        assert recovered.marker == cls(index=3)
     assert [warning.filename for warning in caught] == [__file__]
-    assert recovered.marker == cls(index=3)
 
 
-def test_as_an_error_the_warning_leaves_nothing_open(location):
-    run_machine(location)
-    with pytest.raises(RuntimeWarning, match=BLANK):
-        wal.open_storage(location, registry=WITH_TALLY)
-    with pytest.raises(RuntimeWarning, match=BLANK):
-        asyncio.run(wal.aio.open_storage(location, registry=WITH_TALLY))
+@pytest.mark.parametrize("cls", [Tally, OwnFormat, Wrapper])
+def test_a_class_that_the_machine_had_gets_the_warning_too(location, cls):
+    run_machine(location, registry := wal.RecordRegistry(entry=Sale, snapshot=cls))
+    recovered = recover(location, registry)
+    with pytest.warns(RuntimeWarning, match=BLANK):
+        assert recovered.marker.index == 3
+
+
+def test_asyncio_and_a_remote_reader_get_the_warning():
+    async def recover_in_asyncio():
+        storage, recovered = await wal.aio.open_storage(store, registry=WITH_TALLY)
+        await storage.close()
+        return recovered
+
+    run_machine(store := wal.stores.MemoryStore(), WITH_TALLY)
+    with wal.open_reader(store, registry=WITH_TALLY) as reader:
+        for recovered in reader.read_all(), asyncio.run(recover_in_asyncio()):
+            with pytest.warns(RuntimeWarning, match=BLANK):
+                assert recovered.marker == Tally(3)
+
+
+def test_only_reading_the_marker_warns(location):
+    run_machine(location, WITH_TALLY)
+    recovered = recover(location, WITH_TALLY)
+    for copied in pickle.loads(pickle.dumps(recovered)), copy.deepcopy(recovered), recovered._replace(entries=[]):
+        assert copied.snapshot.index == 3
+        assert repr(copied).endswith("marker=Tally(index=3, sold={}))")
+        with pytest.warns(RuntimeWarning, match=BLANK):
+            assert copied.marker == Tally(3)
     with machine(location, WITH_TALLY) as counter:  # a machine itself gets no warning
         assert counter.state == 4
 
@@ -109,11 +157,12 @@ def test_a_fallback_to_an_older_snapshot_of_a_machine_warns(path):
 
 
 @pytest.mark.parametrize(
-    ("written", "read"), [(wal.SnapshotMarker, wal.SnapshotMarker), (wal.SnapshotMarker, OnlyIndex), (Tally, Tally)]
+    ("written", "read"),
+    [(wal.SnapshotMarker, wal.SnapshotMarker), (wal.SnapshotMarker, OnlyIndex), (PlainIndex, PlainIndex)],
 )
-def test_a_class_that_invents_nothing_or_that_the_machine_had_gets_no_warning(location, written, read):
+def test_a_class_that_invents_nothing_gets_no_warning(location, written, read):
     run_machine(location, wal.RecordRegistry(entry=Sale, snapshot=written))
-    assert recover(location, wal.RecordRegistry(entry=Sale, snapshot=read)).marker == read(3)
+    assert recover(location, wal.RecordRegistry(entry=Sale, snapshot=read)).marker.marshal() == read(3).marshal()
 
 
 def test_the_programs_own_snapshot_with_a_default_marker_gets_no_warning(location):

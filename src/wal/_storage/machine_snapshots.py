@@ -7,32 +7,29 @@ from typing import Any
 
 from .._codec.classes import field_names
 from .._codec.messages import warn_caller
-from .._core.records import RecordRegistry, SnapshotMarker
-from .recovered import Recovered
+from .._core.save.round_trip import attributes_of
+from .._core.snapshots import SnapshotData
 
 VERSION = b"wal.StateMachine version "
 """The metadata of a machine's snapshot is this, followed by the version in decimal."""
 
 
-def warn_of_blank_marker(path: object, registry: RecordRegistry[Any, Any], recovered: Recovered[Any, Any, Any]) -> None:
-    """
-    Warn if a machine saved only an index as the marker, and the registered class has filled its other fields in.
-
-    A machine that used the same class gets no warning. Its markers have default values too, but a program that shares
-    a registry with a machine is expected to know where the state is.
-    """
-    snapshot, marker, stored = recovered.snapshot, recovered.marker, recovered._marker_data
-    if snapshot is None or marker is None or not snapshot.metadata.startswith(VERSION):
+def warn_of_blank_marker(snapshot: SnapshotData | None, marker: object) -> None:
+    """Warn if a machine took the snapshot, and the marker has fields besides the index, which is all that it sets."""
+    if snapshot is None or marker is None:
         return
-    is_default = stored == SnapshotMarker(snapshot.index).marshal()
-    if is_default and _has_other_fields(marker) and registry.snapshot_codec.marshal(marker) != stored:
+    if snapshot.metadata.startswith(VERSION) and _has_other_fields(marker):
         warn_caller(
-            f"{path}: snapshot {snapshot.index} was taken by a StateMachine, so its state is in recovered.snapshot."
-            f" recovered.marker has only the index: the other fields of {registry.snapshot_codec.name} have their"
-            " defaults, and recovered.entries lacks the entries that the snapshot covers"
+            f"snapshot {snapshot.index} was taken by a StateMachine, so its state is in recovered.snapshot."
+            f" recovered.marker has only the index: the other fields of {type(marker).__name__} have their defaults,"
+            " and recovered.entries lacks the entries that the snapshot covers. If you need only the index, read"
+            " recovered.snapshot.index"
         )
 
 
 def _has_other_fields(marker: Any) -> bool:
-    names = field_names(marker.__class__)
-    return names is None or any(name != "index" for name in names)
+    if (names := field_names(marker.__class__)) is not None:
+        return len(names) > 1
+    # A plain class may keep its index under another name, or all its fields in one object, such as a protobuf message.
+    attributes = attributes_of(marker)
+    return attributes is None or list(attributes.values()) != [marker.index]

@@ -7,7 +7,7 @@ import os
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal, Unpack, overload
+from typing import TYPE_CHECKING, Literal, Unpack, overload
 
 from .._core.engine import directory
 from .._core.engine.locks import wait_for_owner
@@ -18,7 +18,6 @@ from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._options import flag
 from .file_storage import FileStorage, open_file_storage
 from .location import Location, locate, resolve
-from .machine_snapshots import warn_of_blank_marker
 from .recovered import Recovered
 from .retention import DEFAULT_RETENTION, Retention
 
@@ -116,29 +115,7 @@ def open_storage(
         WALLockedError: Another writer has the directory open.
         FencedError: Another process opened the remote storage concurrently.
         StoreUnavailableError, StoreRefusedError: The store did not respond, or refused a request.
-
-    Warns:
-        RuntimeWarning: A ``StateMachine`` took the snapshot with the default marker class, and yours has other fields.
-            Those fields have only their defaults; the state is in ``recovered.snapshot``.
     """
-    storage, recovered = recover_storage(path, metadata, registry, retention, lazy, options)
-    try:
-        warn_of_blank_marker(storage.path, storage.registry, recovered)
-    except BaseException:
-        storage.close()
-        raise
-    return storage, recovered
-
-
-def recover_storage(
-    path: Location,
-    metadata: bytes,
-    registry: RecordRegistry[Any, Any] | None,
-    retention: Retention | None,
-    lazy: bool,
-    options: Options,
-) -> tuple[FileStorage[Any, Any] | RemoteStorage[Any, Any], Recovered[Any, Any, Any]]:
-    """``open_storage`` without its warning, which does not concern a ``StateMachine`` itself."""
     if not isinstance(retention, Retention | None):
         raise TypeError(f"retention must be a wal.Retention or None, not {retention!r:.80}")
     registry, settings = resolve_registry(registry).copy(), Settings(**options)

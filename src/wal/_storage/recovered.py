@@ -10,6 +10,7 @@ from .._core.records import EntriesT, EntryT, MarkerT, StateT
 from .._core.snapshots import SnapshotData
 from .._deprecation import legacy
 from .._errors import CorruptionError
+from .machine_snapshots import warn_of_blank_marker
 
 
 class _RecoveredItems(NamedTuple, Generic[EntryT, StateT, EntriesT, MarkerT]):
@@ -24,7 +25,7 @@ class _RecoveredItems(NamedTuple, Generic[EntryT, StateT, EntriesT, MarkerT]):
 @legacy
 class Recovered(_RecoveredItems[EntryT, StateT, EntriesT, MarkerT]):
     """
-    The contents of a storage when it was opened: a named tuple of the first six attributes.
+    The contents of a storage when it was opened: a named tuple of six attributes, and the property ``marker``.
 
     Attributes:
         snapshot: The newest intact snapshot, or ``None``. If it was saved as a marker alone, its data is empty.
@@ -33,21 +34,36 @@ class Recovered(_RecoveredItems[EntryT, StateT, EntriesT, MarkerT]):
         entries: The entries after the snapshot: a list, or a read-only sequence with ``lazy=True``.
         repaired: The torn write that was removed, or ``None``.
         skipped: The errors for newer snapshots that are damaged, newest first.
-        marker: The snapshot's marker, an instance of the registered class, or ``None`` without a snapshot.
     """
 
     # With ``None`` in place of ``Any``, type checkers would reject ``marker.term`` after a test of ``snapshot``.
-    marker: MarkerT | Any = None
-    _marker_data: bytes | None = None  # the marker as it is stored
+    @property
+    def marker(self) -> MarkerT | Any:
+        """
+        The snapshot's marker, an instance of the registered class, or ``None`` without a snapshot.
 
-    def _with_marker(self, marker: object, data: bytes | None) -> Self:
-        self.marker, self._marker_data = marker, data
-        return self
+        Warns:
+            RuntimeWarning: A ``StateMachine`` took the snapshot, and the marker has fields besides ``index``. They have
+                only their defaults, so take the state and the index from ``snapshot``.
+        """
+        warn_of_blank_marker(self.snapshot, self._marker)
+        return self._marker
+
+    @marker.setter
+    def marker(self, marker: Any) -> None:
+        vars(self)["marker"] = marker  # stored pickles have it under this name
+
+    @property
+    def _marker(self) -> Any:
+        """The marker, without the warning."""
+        return vars(self).get("marker")
 
     def _replace(self, **changes: Any) -> Self:
-        marker = changes.pop("marker", self.marker)
-        return super()._replace(**changes)._with_marker(marker, self._marker_data)
+        marker = changes.pop("marker", self._marker)
+        changed = super()._replace(**changes)
+        changed.marker = marker
+        return changed
 
     def __repr__(self) -> str:
         items = super().__repr__()
-        return items if self.marker is None else f"{items[:-1]}, marker={self.marker!r})"
+        return items if self._marker is None else f"{items[:-1]}, marker={self._marker!r})"

@@ -76,7 +76,7 @@ def recover(
     recovered = Recovered(
         snapshot, replay.state.metadata or b"", replay.state.hard_state, found, None, snapshotter.skipped
     )
-    return recovered._with_marker(markers[start] if snapshot else None, replay.state.start_marker), replay
+    return recovered._replace(marker=markers[start] if snapshot else None), replay
 
 
 def scan_log(
