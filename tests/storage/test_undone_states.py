@@ -3,9 +3,10 @@
 import asyncio
 import json
 import os
+import threading
 import warnings
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
 
 import attrs
@@ -86,6 +87,14 @@ class Salted(Ported):
     @classmethod
     def unmarshal(cls, data):
         return super().unmarshal(data[8:])
+
+
+@dataclass
+class Switch(wal.JSONRecord, wal.HardState):
+    """Even its empty state commits two entries."""
+
+    is_on: bool = False
+    committed: int = 2
 
 
 @dataclass
@@ -211,6 +220,33 @@ def test_asyncio_warns_of_a_vote_by_another_task(location, when):
     asyncio.run(main())
     recovered = recover(location)
     assert (recovered.state, recovered.snapshot) == (Ballot(5, 2, 1), None)
+
+
+@pytest.mark.parametrize("has_later_vote", [False, True])
+def test_asyncio_tells_a_waiting_save_from_before_the_block_from_a_later_one(location, has_later_vote):
+    async def main():
+        storage, _ = await wal.aio.open_storage(location, registry=REGISTRY, replace=True)
+        loop, may_continue = asyncio.get_running_loop(), threading.Event()
+        async with storage:
+            await storage.save(Ballot(4, 1, 1), [wal.Entry(1)])
+            storage._worker.post(may_continue.wait)
+            calls = [storage.save_snap(Mark(1)), storage.submit(Ballot(5, 2, 1), None)]
+            if has_later_vote:
+                loop.call_soon(lambda: calls.append(storage.submit(Ballot(7, 3, 1), None)))
+            loop.call_soon(may_continue.set)
+            async with storage.write_snapshot(900, state=Ballot(6, 0, 900)):
+                await asyncio.gather(*calls)
+
+    with pytest.warns(RuntimeWarning, match=UNDONE) if has_later_vote else nullcontext():
+        asyncio.run(main())
+    assert recover(location).state == Ballot(6, 0, 900)
+
+
+def test_the_warning_names_no_vote_for_a_state_that_has_none(location):
+    with wal.open_storage(location, registry=wal.RecordRegistry(state=Switch))[0] as storage:
+        with pytest.warns(RuntimeWarning, match=UNDONE) as caught, storage.write_snapshot(2, state=Switch()):
+            storage.save_state(Switch(is_on=True))
+    assert not [word for word in ("term", "vote", "election") if word in str(caught[0].message)]
 
 
 def test_the_state_and_the_marker_are_saved_as_the_block_leaves_them(location):
@@ -364,6 +400,14 @@ def test_the_empty_state_without_a_term_warns_if_it_invalidates_the_snapshot(pat
             log.truncate_before(3)
         with pytest.raises(RuntimeWarning, match="leaves snapshot 2 uncommitted"):
             log.save(wal.CommitState(), [wal.Entry(3)])
+
+
+def test_an_empty_state_that_commits_the_snapshot_gets_no_warning(location):
+    with wal.open_storage(location, registry=wal.RecordRegistry(state=Switch))[0] as storage:
+        storage.save(Switch(is_on=True), [wal.Entry(1), wal.Entry(2)])
+        storage.save_snap(wal.SnapshotMarker(2))
+        storage.save_state(Switch())
+        assert storage.state == Switch()
 
 
 def test_a_save_that_replaces_entries_and_the_vote_gets_both_warnings(location):

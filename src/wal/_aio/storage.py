@@ -53,8 +53,9 @@ class AsyncStorage(AsyncWAL[EntryT, StateT]):
 
         The snapshot is written in a separate thread, so saves continue meanwhile.
         """
-        # Before the first await, so that the log notices a hard state that another task saves from here on.
-        writing = self.log.write_snapshot(index, state=state, marker=marker, metadata=metadata)
+        # The log warns if the snapshot undoes a hard state that is saved from here on. So give it the state after all
+        # calls so far, including those that still wait for the worker, and do that before the first await.
+        writing = self.log._snapshot_block(SnapshotData(index, b"", metadata), state, marker, self._writes._expected)
         await self._call(int)  # the snapshot may depend on earlier calls that the worker has yet to make
         worker, block = Worker(self.log.path), ExitStack()
         file = await worker.open(partial(block.enter_context, writing), lambda _: _abandon(block))

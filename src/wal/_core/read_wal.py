@@ -19,7 +19,7 @@ from .records import EntryT, NewEntryT, NewStateT, RecordRegistry, Snapshot, Sta
 from .recovery.opening import Opened, create_if_missing, open_log
 from .recovery.runs import EntryList
 from .save.marshal import Marshaller
-from .snapshots import Snapshotter
+from .snapshots import Snapshotter, has_orphaned_snapshots
 from .wal import WAL
 
 
@@ -110,12 +110,19 @@ def read_wal(
         CorruptionError: The log is damaged beyond a torn write. Nothing has changed.
 
     Warns:
-        RuntimeWarning: No snapshot was given, but the entries start after one, because earlier ones were purged.
+        RuntimeWarning: No snapshot was given, but the entries start after one, because earlier ones were purged. Or
+            ``create=True`` finds snapshot files without a log. If that is raised as an error, no log is created.
     """
     directory, start = local_path(path), 0 if snapshot is None else snapshot_index(snapshot)
     marshaller = Marshaller(registry, Settings(**options))
     entries = None if flag("lazy", lazy, default=False) else EntryList(after=start)
     may_create = flag("create", create, default=False) and not start
+    fs = marshaller.settings.fs
+    if may_create and fs.is_directory(directory) and has_orphaned_snapshots(fs, directory, directory):
+        warn_caller(
+            f"{directory}: there are snapshots, but the log that belongs to them is missing, and a new log would take"
+            " them for its own. Restore the log, or move the .snap files away. To adopt them on purpose, use WAL.create"
+        )
 
     def begin() -> Opened:
         created = create_if_missing(directory, metadata, marshaller) if may_create else None
@@ -129,7 +136,7 @@ def read_wal(
         raise
     try:
         is_partial = snapshot is None and opened.covered >= max(opened.state.first_entry, 1)  # not merely truncated
-        if is_partial and list_segments(marshaller.settings.fs, directory)[0].sequence > 0:
+        if is_partial and list_segments(fs, directory)[0].sequence > 0:
             warn_caller(
                 f"{directory}: the entries start after snapshot {opened.covered}, because the earlier ones were"
                 f" purged. {_advice_after_purge(opened)}"

@@ -46,6 +46,7 @@ from .._disk.files import (
 from .._errors import CorruptionError, RecordTypeError, WALClosedError
 from .._locations import local_path
 from .._logger import attributes, logger
+from .engine.findings import had_log
 from .engine.observer import Observer, SnapshotSave, notify
 from .records import RecordRegistry, Snapshot
 from .segment.checksum import extend
@@ -313,6 +314,12 @@ class Snapshotter:
 
     def _file(self, index: int) -> Path:
         return self.path / f"{index:016x}.snap"
+
+
+def has_orphaned_snapshots(fs: FileSystem, snapshots: Path, segments: Path) -> bool:
+    """Return whether one directory has snapshot files, and the other, usually the same, has no trace of their log."""
+    # List the snapshots first, since another process may be creating the log and saving its first snapshot.
+    return bool(Snapshotter(snapshots, fs=fs).indexes()) and not had_log(fs, segments)
 
 
 @contextmanager

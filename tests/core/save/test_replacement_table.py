@@ -96,6 +96,18 @@ def _(log):
     return replacing(log, 2)
 
 
+@row("entries saved at ``NEXT`` since opening, which no snapshot covers")
+def _(log):
+    log.save(None, entries(wal.NEXT))
+    return partial(log.save_snap, wal.SnapshotMarker(2))
+
+
+@row("any other earlier entries")
+def _(log):
+    log.save(None, entries(1))
+    return partial(log.save_snap, wal.SnapshotMarker(2))
+
+
 @row("no entry after the snapshot")
 def _(log):
     log.save(None, entries(wal.NEXT, wal.NEXT))
