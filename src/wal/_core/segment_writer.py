@@ -63,7 +63,7 @@ class SegmentWriter:
         self._state = opened.state  # after the last write
         self._directory = opened.directory
         self._encoder = opened.encoder
-        self._full_at = fit_segment_bytes(settings.fs, self.path, opened.full_at)
+        self._full_at = self._full_size(opened.full_at, _head_bytes(opened)) if opened.full_at else 0
         # If the process has a file-size limit, a segment is full at half of it. The other half must hold one more write
         # and the zeros after it, so both are limited, and a larger write starts a new segment.
         self._large_write = max_file_bytes(settings.fs) // 8
@@ -218,11 +218,20 @@ class SegmentWriter:
             has_save_marks=has_save_marks,
             unsealed=old if defer_seal else None,
         )
-        self._full_at = fit_segment_bytes(self.settings.fs, self.path, self.settings.segment_bytes)
+        self._full_at = self._full_size(self.settings.segment_bytes, self._encoder.offset)
         self.readable_end = name.sequence, self._encoder.offset
         self._note_end(state)
         self._live.segment, self._live.synced_end = name, self._encoder.offset  # for the next ``publish``
         return Rotation(self._encoder.file.path, old.offset, time.perf_counter() - started)
+
+    def _full_size(self, wanted: int, head_bytes: int) -> int:
+        """
+        Return the size at which the newest segment is full: at least twice that of its head, if files may be so large.
+
+        Otherwise a large hard state or marker would fill each segment at once, and every save would copy it to another.
+        """
+        fs = self.settings.fs
+        return max(fit_segment_bytes(fs, self.path, wanted), min(2 * head_bytes, max_file_bytes(fs) // 2))
 
     def _note_end(self, state: LogState) -> None:
         """Report the current end of the log, and the state there, to ``unindexed``."""
@@ -287,6 +296,12 @@ class SegmentWriter:
     def close(self) -> None:
         """Close the file ``live``. The segments belong to the ``LogDirectory``."""
         self._live.close()
+
+
+def _head_bytes(opened: Opened) -> int:
+    """Estimate the size of the newest segment's head from the data that a new head would repeat."""
+    state = opened.state
+    return len(opened.metadata) + len(state.state_data or b"") + (len(state.marker) if state.first_entry else 0)
 
 
 def _count_records(records: Records) -> int:
