@@ -1,4 +1,4 @@
-"""Each segment repeats the metadata, the hard state, and a truncated log's marker. They may be larger than a segment."""
+"""Each segment repeats the metadata, the hard state, and a truncated log's marker. They may be large."""
 
 from dataclasses import dataclass
 

@@ -154,7 +154,7 @@ def read_wal(
 def _advice_after_purge(opened: Opened) -> str:
     """Name a call that recovers the whole state. ``open_storage`` does so only if a snapshot has a file."""
     files = Snapshotter(opened.directory.path, fs=opened.marshaller.settings.fs).indexes()
-    if any(marker.index in files for marker in opened.snapshots):
+    if opened.snapshots.intersection(files):
         return "Load that snapshot and pass it to read_wal, or use open_storage, which does both"
     return (
         "Load the newest snapshot and pass its marker to read_wal:"

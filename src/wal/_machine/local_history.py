@@ -160,7 +160,7 @@ class LocalHistory:
             first = replay.index.first_index
             if parts and first < parts[-1].stop:
                 parts.clear()  # rule 3
-            markers = {marker.index for marker in replay.valid_snapshots()} - replay.outdated
+            markers = replay.valid_snapshots() - replay.outdated
             last = min(max(markers, default=0), replay.index.last_index)
             if is_genuine and first <= last:
                 replay.index.truncate(max(first, self._backend.commits.state.first_entry), last)

@@ -151,8 +151,14 @@ def valid_snapshots(
     """
 
     def markers() -> list[Any]:
-        replay = Replay(*start_reading(fs, local_path(path), None, registry))
+        scanned: list[Any] = []
+        replay = Replay(*start_reading(fs, local_path(path), None, registry), on_marker=scanned.append)
         replay.scan_to_end()
-        return replay.valid_snapshots()
+        found = [marker for marker in scanned if replay.can_start_at(marker.index)]
+        marshal = replay.state.registry.snapshot_codec.marshal
+        if len(found) > 1 and 0 < found[0].index == found[1].index and marshal(found[0]) == marshal(found[1]):
+            del found[0]  # a salvaged log starts with a copy of its first marker, and also has the original
+        valid = replay.valid_snapshots()
+        return [marker for marker in found if marker.index in valid]
 
     return retry_if_purged(markers)

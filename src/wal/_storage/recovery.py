@@ -22,6 +22,7 @@ from .._core.recovery.replay import Replay
 from .._core.recovery.runs import EntryList
 from .._core.recovery.unindexed import UnindexedRanges
 from .._core.snapshots import SnapshotData, Snapshotter, log_damage
+from .._core.state import LogState
 from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._errors import CompactedError, CorruptionError, SnapshotNotFoundError
 from .layout import find_files
@@ -52,7 +53,7 @@ def recover(
             if start is None:
                 raise
             continue  # a crash has left the file without its marker, or the log has dropped what follows it
-        markers = {marker.index: marker for marker in replay.valid_snapshots()}
+        markers = replay.valid_snapshots()
         snapshot: SnapshotData | None = None
         if start is None:
             # No snapshot file was usable. If the marker at 0 is valid, the log has every entry and needs none, unless a
@@ -76,7 +77,37 @@ def recover(
     recovered = Recovered(
         snapshot, replay.state.metadata or b"", replay.state.hard_state, found, None, snapshotter.skipped
     )
-    return recovered._replace(marker=markers[start] if snapshot else None), replay
+    return recovered._replace(marker=replay.start_marker if snapshot else None), replay
+
+
+def writer_state(replay: Replay) -> LogState:
+    """
+    Return the state from which a storage continues after a finished scan, with the newest *valid* marker.
+
+    A crash of etcd can leave a later marker that was never committed.
+    """
+    index, (newest, data) = max(replay.valid_snapshots()), replay.state.newest_marker
+    codec = replay.state.registry.snapshot_codec
+    if index != newest:
+        data = codec.marshal(_read_marker(replay, index))
+    elif index == 0 and replay.start_marker is None:
+        # Without a snapshot, truncations repeat the log's first marker forever. Keep it in its class's current format.
+        data = codec.marshal(codec.unmarshal(data))
+    return replay.log_state._replace(last_snapshot=index, marker=data)
+
+
+def _read_marker(replay: Replay, index: int) -> Any:
+    """Return the last marker with an index that a finished scan has found. If the scan did not keep it, scan again."""
+    reader, state, found = replay.reader, replay.state, replay.start_marker
+
+    def keep(marker: Any) -> None:
+        nonlocal found
+        if marker.index == index:
+            found = marker
+
+    if index != state.start:
+        Replay(*start_reading(reader.fs, reader.directory, state.start, state.registry), on_marker=keep).scan()
+    return found
 
 
 def scan_log(

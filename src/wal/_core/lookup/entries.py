@@ -246,6 +246,7 @@ class EntryReader(Generic[EntryT]):
         written = self._writer.limit() if self._writer else None
         replay.scan(until=written)
         replay.snapshots.clear()
+        replay.start_marker = None
         # Without these checks, damage would look like the end of the log.
         if written and replay.position < written:
             raise CorruptionError(replay.reader.path, replay.position[1], "this save was damaged after it was written")

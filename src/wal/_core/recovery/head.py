@@ -130,21 +130,25 @@ def start_reading(
     """
     classes, names = resolve_registry(registry), names or segments_from(fs, path, start)
     lowest_index = min(name.first_index for name in names)
+    decoded: dict[bytes, Any] = {}
     for position, name in enumerate(names):
         # Saving a snapshot of all entries usually starts a segment, with the marker as the first save after the head.
         # If this snapshot has such a segment, skip the earlier ones.
-        is_after = start and position and name.first_index == start + 1
-        if is_after and _opening_marker(SaveReader(fs, path, names[position:]), classes.snapshot_codec) == start:
-            names = names[position:]
-            break
+        if start and position and name.first_index == start + 1:
+            data, marker = _opening_marker(SaveReader(fs, path, names[position:]), classes.snapshot_codec)
+            if marker is not None and marker.index == start:
+                names, decoded = names[position:], {data: marker}
+                break
     complete_after = start if start and lowest_index == start + 1 else lowest_index
-    return SaveReader(fs, path, names), ReplayState(classes, start, names[0], complete_after)
+    state = ReplayState(classes, start, names[0], complete_after)
+    state.decoded_ahead = decoded
+    return SaveReader(fs, path, names), state
 
 
-def _opening_marker(reader: SaveReader, codec: RecordCodec) -> int | None:
-    """Return the index of the snapshot that is the first save after the head of a segment."""
+def _opening_marker(reader: SaveReader, codec: RecordCodec) -> tuple[bytes, Any]:
+    """Return the marker in the first save after a segment's head, as bytes and decoded, or ``(b"", None)``."""
     with closing(iter(reader)) as saves:
         save = next(islice(saves, 1, None), None)
     if not save or (last := save[-1]).type != RecordType.SNAPSHOT:
-        return None
-    return int(unmarshal_record(codec, last.data, reader.path, last.offset).index)
+        return b"", None
+    return last.data, unmarshal_record(codec, last.data, reader.path, last.offset)

@@ -64,6 +64,8 @@ class ReplayState:
         newest_marker: The index and the bytes of the newest marker. The index is -1 if there is none.
         snapshot_span: The range from the lowest to the highest index of a marker since the last restart. It can reach
             beyond ``last_snapshot``: a storage ignores an uncommitted marker, so its ``TRUNCATE`` names an older one.
+        decoded_ahead: Markers that were decoded to choose the first segment, by their bytes, until they are applied. A
+            marker can hold a whole state, so decoding it again could double the time of a recovery.
     """
 
     def __init__(
@@ -77,10 +79,11 @@ class ReplayState:
         self.last_entry = self.last_snapshot = max(first_segment.first_index - 1, 0)
         self.newest_marker = -1, b""
         self.snapshot_span = range(0)
+        self.decoded_ahead: dict[bytes, Any] = {}
         self._state_at = Path(), 0  # the file and offset of the last hard state, for errors
         self._complete_after = complete_after
         self._missing = 0  # the last entry that the log lacks because a snapshot covers it
-        self.start_marker: bytes | None = None  # the marshalled marker of ``start``, once it was seen
+        self._has_start_marker = False
         self._oldest_snapshot: int | None = None  # the oldest snapshot after which no entry is missing
         self._is_in_head = True  # no entry or truncation has followed the metadata of this segment yet
 
@@ -112,7 +115,9 @@ class ReplayState:
         return Effect()
 
     def _apply_snapshot(self, data: bytes, segment: SegmentName, path: Path, offset: int) -> Effect:
-        marker, kept = unmarshal_record(self.registry.snapshot_codec, data, path, offset), None
+        marker, kept = self.decoded_ahead.pop(data, None), None
+        if marker is None:
+            marker = unmarshal_record(self.registry.snapshot_codec, data, path, offset)
         if has_restarted(segment, marker.index, lambda: self.committed, is_in_head=self._is_in_head):
             kept = Truncation(marker.index + 1, marker.index)
             self.first_entry = marker.index + 1 if self.first_entry else 0
@@ -131,13 +136,17 @@ class ReplayState:
         if first <= last > self.last_entry:
             reason = f"the log was truncated after entry {last}, but the entries after {self.last_entry} are missing"
             raise CorruptionError(path, offset, reason)
-        marker = unmarshal_record(self.registry.snapshot_codec, marker_data, path, offset)
+        # Every truncation repeats the newest marker, which needs no second decoding.
+        (index, newest_data), marker = self.newest_marker, None
+        if index < 0 or marker_data != newest_data:
+            marker = unmarshal_record(self.registry.snapshot_codec, marker_data, path, offset)
+            index = marker.index
         is_repeated = truncation == (self.first_entry, self.last_entry)  # every head repeats the bounds
-        self.first_entry, self.last_entry, self.last_snapshot, self._is_in_head = first, last, marker.index, False
+        self.first_entry, self.last_entry, self.last_snapshot, self._is_in_head = first, last, index, False
         # This index is lower than before if the writer was a storage that ignored an uncommitted marker.
-        self.newest_marker = marker.index, marker_data
-        if is_new := not self.snapshot_span.start <= marker.index < self.snapshot_span.stop:
-            self._add_marker(marker.index, marker_data)
+        self.newest_marker = index, marker_data
+        if is_new := not self.snapshot_span.start <= index < self.snapshot_span.stop:
+            self._add_marker(index, marker_data)
         return Effect(None if is_repeated else truncation, Truncation(first, last), marker if is_new else None)
 
     def _add_marker(self, index: int, data: bytes) -> None:
@@ -149,7 +158,7 @@ class ReplayState:
             max(self.snapshot_span.stop, index + 1),
         )
         if index == self.start:
-            self.start_marker = data
+            self._has_start_marker = True
         if index >= self.coverage.complete_after and (self._oldest_snapshot is None or index < self._oldest_snapshot):
             self._oldest_snapshot = index
 
@@ -157,7 +166,7 @@ class ReplayState:
         """Return the index after which the recovered entries start, or raise ``SnapshotNotFoundError``."""
         truncated = self.first_entry - 1
         if self.start is not None:
-            if self.start_marker is not None and self.coverage.opens_at(self.start):
+            if self._has_start_marker and self.coverage.opens_at(self.start):
                 return max(self.start, truncated)
         elif truncated >= self.coverage.complete_after:
             return truncated

@@ -1,0 +1,174 @@
+"""A marker can hold a whole state, so the log decodes it sparingly, and keeps no old ones in memory."""
+
+import asyncio
+import json
+import weakref
+from dataclasses import dataclass, field, make_dataclass, replace
+from uuid import UUID, uuid4
+
+import pytest
+
+import wal
+import wal.aio
+from support.costs import measure
+from wal import CommitState, Entry
+
+
+@pytest.fixture
+def registry():
+    """Its marker class records what is done with it."""
+
+    @dataclass(eq=False)
+    class Checkpoint(wal.Snapshot):
+        index: int = 0
+        text: str = ""
+
+        def marshal(self):
+            self.calls.append(("marshal", self.index))
+            return json.dumps([self.index, self.text]).encode()
+
+        @classmethod
+        def unmarshal(cls, data):
+            marker = cls(*json.loads(data))
+            cls.calls.append(("unmarshal", marker.index))
+            cls.decoded.add(marker)
+            return marker
+
+    Checkpoint.calls, Checkpoint.decoded = [], weakref.WeakSet()
+    return wal.RecordRegistry(snapshot=Checkpoint)
+
+
+def take_snapshots(log, count, text="state", later_entries=0):
+    for _ in range(count):
+        index = log.save(None, [Entry(wal.NEXT)] * (1 + later_entries))[0]
+        log.save_snap(log.registry.snapshot(index, text))
+    return index
+
+
+# ------------------------------------------------------------------------------------------------------ decoding
+
+
+@pytest.mark.parametrize("lazy", [False, True])
+@pytest.mark.parametrize("later_entries", [0, 2])
+@pytest.mark.parametrize("truncations", [0, 3])
+def test_opening_decodes_the_newest_marker_once_and_never_marshals_it(
+    location, registry, lazy, later_entries, truncations
+):
+    with location(registry=registry)[0] as storage:
+        index = take_snapshots(storage, 3, later_entries=later_entries)
+        for _ in range(truncations):
+            storage.truncate_before(storage.save(None, [Entry(wal.NEXT)])[0])
+    registry.snapshot.calls.clear()
+    storage, recovered = location(registry=registry, lazy=lazy)
+    with storage:
+        assert len(list(recovered.entries)) == (1 if truncations else later_entries)
+    assert (recovered.marker.index, recovered.marker.text) == (index, "state")
+    assert [call for call, at in registry.snapshot.calls if at == index] == ["unmarshal"]
+
+
+def test_opening_does_not_marshal_a_snapshot_at_index_0(location, registry):
+    with location(registry=registry)[0] as storage:
+        storage.save_snap(registry.snapshot(0, "state"))
+    registry.snapshot.calls.clear()
+    assert location.recover(registry=registry).marker.text == "state"
+    assert ("marshal", 0) not in registry.snapshot.calls
+
+
+@pytest.mark.parametrize("has_file", [False, True])
+def test_a_truncation_repeats_the_newest_valid_marker_and_not_an_uncommitted_one(path, registry, has_file):
+    with wal.WAL.create(path, registry=registry) as log:
+        log.save(CommitState(2), [Entry(wal.NEXT)] * 4)
+        log.save_snap(wal.SnapshotData(2 if has_file else 1))
+        log.save_snap(registry.snapshot(2, "valid"))
+        log.save_snap(registry.snapshot(4, "uncommitted"))
+    with wal.open_storage(path, registry=registry)[0] as storage:
+        storage.truncate_before(2)
+    assert b'[2, "valid"]' in max(path.glob("*.wal")).read_bytes()
+
+
+# -------------------------------------------------------------------------------------------------------- memory
+
+SCANS = {
+    "lookup": lambda path, registry: wal.WALReader(path, registry=registry).entry(1),
+    "read_all": lambda path, registry: wal.WALReader(path, registry=registry).read_all(),
+    "read_wal": lambda path, registry: wal.read_wal(path, registry=registry).wal.close(),
+    "lazy": lambda path, registry: wal.read_wal(path, registry=registry, lazy=True).wal.close(),
+    "open_storage": lambda path, registry: wal.open_storage(path, registry=registry)[0].close(),
+}
+
+
+@pytest.mark.parametrize("scan", SCANS.values(), ids=SCANS)
+def test_a_scan_holds_neither_the_old_markers_nor_their_bytes(path, packed, registry, scan):
+    with wal.WAL.create(path, registry=registry) as log:
+        take_snapshots(log, 30, "x" * 100_000)
+    assert measure(lambda: scan(path, registry))["memory"] < 15 * 100_000
+    assert [marker.index for marker in wal.valid_snapshots(path, registry=registry)] == [*range(31)]
+
+
+def test_lookups_keep_no_marker_alive(location, registry):
+    with location(registry=registry, retention=None)[0] as storage:
+        take_snapshots(storage, 3)
+    with location(registry=registry)[0] as storage:
+        storage.save(None, [Entry(wal.NEXT)])
+        assert storage.entries()[-1] == storage.entry(4)
+        assert not registry.snapshot.decoded
+
+
+# ------------------------------------------------------------------------------------- a class that gains a field
+
+
+def tally_with(*gained):
+    """Return a registry whose marker, and each item in it, has these additional fields."""
+    item = make_dataclass(
+        "Item", [("count", int), *((name, cls, field(default_factory=new)) for name, cls, new in gained)]
+    )
+    declared = [("index", int, int), ("items", list[item], list), *gained]
+    fields = [(name, cls, field(default_factory=new)) for name, cls, new in declared]
+    return wal.RecordRegistry(snapshot=make_dataclass("Tally", fields, bases=(wal.JSONRecord, wal.Snapshot))), item
+
+
+NOTE, ID = ("note", str, str), ("id", UUID, uuid4)
+
+
+def save_old_tally(location, index):
+    old, item = tally_with()
+    with location(registry=old)[0] as storage:
+        storage.save(None, [Entry(wal.NEXT)] * index)
+        storage.save_snap(old.snapshot(index, [item(5)]))
+
+
+@pytest.mark.filterwarnings("ignore:.*whose default differs on each restart:RuntimeWarning")
+@pytest.mark.parametrize("index", [0, 1])
+@pytest.mark.parametrize("gained", [[NOTE], [NOTE, ID]], ids=["constant", "generated"])
+def test_only_the_unchanged_marker_can_be_saved_again(location, index, gained):
+    save_old_tally(location, index)
+    storage, recovered = location(registry=tally_with(*gained)[0])
+    with storage:
+        marker, before = recovered.marker, location.stored()
+        storage.save_snap(marker)
+        for changes in {"note": "new"}, {"items": []}, {"items": marker.items * 2}:
+            with pytest.raises(wal.IndexOrderError, match="has snapshot"):
+                storage.save_snap(replace(marker, **changes))
+        marker.items[0].count += 1
+        with pytest.raises(wal.IndexOrderError, match="has snapshot"):
+            storage.save_snap(marker)
+        assert location.stored() == before
+
+
+def test_asyncio_saves_the_unchanged_marker_again(location):
+    async def main():
+        storage, recovered = await wal.aio.open_storage(location.path, registry=tally_with(NOTE)[0], lazy=True)
+        async with storage:
+            before = location.stored()
+            await storage.save_snap(recovered.marker)
+            assert location.stored() == before
+
+    save_old_tally(location, 1)
+    asyncio.run(main())
+
+
+def test_without_a_snapshot_a_truncation_writes_the_first_marker_in_its_current_format(path):
+    wal.WAL.create(path, registry=tally_with()[0]).close()
+    with wal.open_storage(path, registry=tally_with(NOTE)[0])[0] as storage:
+        storage.reset(5)
+    assert b'"note"' in max(path.glob("*.wal")).read_bytes()
