@@ -7,6 +7,7 @@ import pytest
 
 import wal
 from support.formats import BOTH_FORMATS
+from support.frames import TRUNCATE, types
 from support.logs import SMALL, Disk, read, segments, untouched
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, RecordType, SnapshotMarker, Truncation, WALReader
@@ -39,7 +40,9 @@ def mirror(items, records):
 class Model:
     """A list that goes through the same random steps as a log."""
 
-    def __init__(self, rng):
+    def __init__(self, rng, *more_actions):
+        self.actions = ["append"] * 5 + ["replace", "after", "after", "before", "before", "reset", "snapshot"]
+        self.actions += more_actions
         self.rng, self.items, self.first, self.last, self.snapshot = rng, [], 1, 0, 0
 
     def pick(self, lowest, highest):
@@ -47,7 +50,7 @@ class Model:
 
     def step(self, log):
         rng, lowest, new = self.rng, max(self.first, self.snapshot + 1), []
-        action = rng.choice(["append"] * 5 + ["replace", "after", "after", "before", "before", "reset", "snapshot"])
+        action = rng.choice(self.actions)
         if action in ("append", "replace"):
             self.last = self.last if action == "append" else self.pick(lowest - 1, self.last)
             size, type = rng.choice([0, 20, 200, 3000]), rng.choice([0, 0, 0, 7])
@@ -60,12 +63,18 @@ class Model:
         elif action == "before":
             self.first = self.pick(self.first, self.last + 1)
             log.truncate_before(self.first)
-        elif action == "reset":
+        elif action in ("reset", "erase"):
             self.first = self.pick(lowest, self.last + rng.choice([1, 200]))
             self.last = self.first - 1
-            log.reset(self.first)
+            log.reset(self.first, erase=action == "erase")
+        elif action == "restart":
+            self.snapshot = self.last = self.pick(lowest, self.last + 3)
+            self.first = self.last + 1
+            log.save_snap(SnapshotMarker(self.snapshot), CommitState(self.snapshot))
         else:
             self.snapshot = self.pick(self.snapshot, self.last)
+            if log.state.committed:  # once there is a hard state, only a committed snapshot is valid
+                log.save_state(CommitState(self.snapshot))
             log.save_snap(SnapshotMarker(self.snapshot))
         self.items = [item for item in self.items if self.first <= item.index <= self.last] + new
         self.last += len(new)
@@ -106,6 +115,64 @@ def test_a_log_behaves_like_a_list(memory, effort):
         wal.verify(path)
         for file in path.iterdir():
             file.unlink()
+
+
+@pytest.mark.filterwarnings("ignore:a snapshot that is saved with a state")
+@pytest.mark.parametrize("seed", range(8))
+def test_a_log_behaves_like_a_list_across_power_cuts(seed):
+    rng, disk = random.Random(seed), SimulatedDisk()
+    model, path = Model(rng, "erase", "restart", "snapshot"), disk.top / "log"
+    log = wal.WAL.create(path, segment_bytes=SMALL, fs=disk)
+    for _ in range(15):
+        with log:
+            for _ in range(rng.randint(1, 5)):
+                model.step(log)
+                if rng.random() < 0.3:  # not always, since a lookup prepares the next truncation
+                    model.check(log)
+            disk = SimulatedDisk(disk.synced_files())
+        model.check(WALReader(path, fs=disk))
+        valid = wal.valid_snapshots(path, fs=disk)
+        assert valid[-1] == SnapshotMarker(model.snapshot)
+        start = rng.choice([None, *valid])
+        log, _, _, found = wal.read_wal(path, start, lazy=rng.random() < 0.5, segment_bytes=SMALL, fs=disk)
+        assert found == [item for item in model.items if not start or item.index > start.index]
+    log.close()
+
+
+@pytest.mark.parametrize("is_reopened", [False, True])
+@pytest.mark.parametrize("snapshot", [0, 2, 3, 5])
+@pytest.mark.parametrize("method", ["truncate_after", "truncate_before", "reset"])
+def test_every_truncation_of_a_short_log_keeps_the_right_entries(method, snapshot, is_reopened):
+    """The log has entries 1 to 3, each in its own segment."""
+    last, marker = max(3, snapshot), SnapshotMarker(snapshot)
+    bounds = {
+        "truncate_after": {index: (1, index) for index in range(snapshot, last + 1)},
+        "truncate_before": {index: (index, last) for index in range(1, last + 2)},
+        "reset": {index: (index, index - 1) for index in range(snapshot + 1, last + 3)},
+    }
+    for index, (first, last) in bounds[method].items():
+        disk, kept = SimulatedDisk(), entries(first, min(last, 3), SMALL)
+        log = wal.WAL.create(disk.top / "log", segment_bytes=SMALL, fs=disk)
+        for entry in entries(1, 3, SMALL):
+            log.save(None, [entry])
+        log.save_snap(marker)
+        if is_reopened:
+            log.close()
+            log = wal.WAL.open(log.path, marker, fs=disk)
+        with log:
+            getattr(log, method)(index)
+            assert log.last_index == last
+        with wal.WAL.open(log.path, fs=disk) as log:
+            assert (WALReader(log.path, fs=disk).read_all().entries, log.last_index) == (kept, last), index
+
+
+@pytest.mark.parametrize(
+    ("index", "snapshot", "is_readable"), [(1, 0, True), (9, 0, True), (5, 4, True), (5, 5, False)]
+)
+def test_dropping_the_end_writes_a_record_that_go_rejects_only_if_it_must(log, index, snapshot, is_readable):
+    log.save_snap(SnapshotMarker(snapshot))
+    log.truncate_after(index)
+    assert (TRUNCATE not in types(segments(log.path)[-1])) == is_readable
 
 
 @pytest.mark.parametrize(

@@ -19,6 +19,7 @@ from support.logs import HANG, Disk, HeldDisk, in_child, read
 from wal import CommitState, Entry, SnapshotMarker
 from wal._core.engine import commit
 from wal._core.engine.commit import GroupCommit, PendingSave
+from wal.testing import SimulatedDisk
 
 pytestmark = BOTH_FORMATS
 
@@ -119,6 +120,20 @@ def test_saving_an_unchanged_state_waits_until_the_state_is_durable(held: tuple[
     again.wait()
     assert submitted.done
     assert log.state == CommitState(1)
+
+
+@pytest.mark.parametrize("position", range(3))
+def test_a_group_is_synced_if_any_of_its_saves_asks_for_it(position: int) -> None:
+    disk = SimulatedDisk()
+    with wal.WAL.create(disk.top / "log", sync=False, fs=disk) as log:
+        log.save(None, [entry(1)])
+        for number in range(3):
+            if number == position:  # as ``sync()`` does in another thread
+                pending = log._commits.submit(lambda state: ([], 0, state), sync=True)
+            else:
+                log.submit(None, [Entry(wal.NEXT)])
+        pending.wait()
+        assert wal.WALReader(log.path, fs=SimulatedDisk(disk.synced_files())).last_index == 3
 
 
 def test_several_threads_can_wait_for_one_save(held: tuple[wal.WAL, HeldDisk]) -> None:
