@@ -12,8 +12,12 @@ from wal.stores import MemoryStore
 KEEP_S = 1000
 
 
+def copies_in(store):
+    return sum(SECRET in data for name in ("log", "blobs") for _, data in store.series(name).objects(1))
+
+
 def is_in(store):
-    return any(SECRET in data for name in ("log", "blobs") for _, data in store.series(name).objects(1))
+    return copies_in(store) > 0
 
 
 class Copier:
@@ -126,6 +130,40 @@ def test_a_deleted_snapshot_leaves_the_replica_of_an_idle_machine(memory, clock,
     wal.restore(store, memory / "restored")
     with wal.StateMachine(memory / "restored", apply, "") as machine:
         assert machine.state == "eerht"
+
+
+def test_a_deleted_snapshot_uploads_no_value_again_if_nothing_expires(memory):
+    with wal.open(memory) as log:
+        writer = ReplicaWriter(OPERATING_SYSTEM, memory, store := MemoryStore(), None)
+        wal.Snapshotter(memory).save(wal.SnapshotData(log.append(SECRET), b"state"))
+        writer.copy()
+        next(memory.glob("*.snap")).unlink()
+        writer.copy()
+    assert copies_in(store) == 1
+
+
+@pytest.mark.parametrize("has_later_base", [False, True])
+@pytest.mark.parametrize("restarts", [False, True], ids=["running", "restarted"])
+def test_a_snapshot_that_was_deleted_before_keep_s_was_set_expires_on_time(memory, clock, restarts, has_later_base):
+    with wal.open(memory) as log:
+        writer = ReplicaWriter(OPERATING_SYSTEM, memory, store := MemoryStore(), None)
+        writer.copy()
+        wal.Snapshotter(memory).save(wal.SnapshotData(log.append(b"first"), SECRET))
+        writer.copy()
+        next(memory.glob("*.snap")).unlink()
+        clock.now += KEEP_S / 2
+        writer.copy()
+        removed = clock.now
+        if has_later_base:
+            log.append(b"second")
+            writer._chain_bytes = CHAIN_BYTES
+            clock.now += KEEP_S / 2
+            writer.copy()
+    copy = Copier(memory, store, restarts)
+    for age, is_kept in (0.9, True), (1.1, False):
+        clock.now = removed + age * KEEP_S
+        copy()
+        assert is_in(store) == is_kept
 
 
 def test_a_replica_of_0_6_gets_rid_of_what_was_erased_before(memory, clock):

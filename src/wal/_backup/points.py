@@ -130,11 +130,13 @@ class Manifest:
         files: By their path in the log.
         tail: The end of the last segment, which is in no blob yet.
         overflow: The blobs with changes that were too long for their points, since the base.
+        last_drop: No later point has dropped a snapshot. It is at least the base. Only ``Points.manifest`` sets it.
     """
 
     files: dict[str, StoredFile] = field(default_factory=dict)
     tail: bytearray = field(default_factory=bytearray)
     overflow: list[Blob] = field(default_factory=list)
+    last_drop: int = 0
 
     def names(self, suffix: str) -> list[str]:
         """Return the names of the segments or of the snapshots, in order."""
@@ -241,7 +243,7 @@ class Points:
 
     def manifest(self, point: Point) -> Manifest:
         """Read the files of a point. Raise ``CorruptionError`` if an object is damaged or missing."""
-        manifest, previous, objects = Manifest(), 0, self.log.objects
+        manifest, previous, objects = Manifest(last_drop=point.base), 0, self.log.objects
         numbers = range(point.base, point.number + 1)
         # A store reads far ahead, which is bounded only at the end of the log.
         chain = objects.objects(point.base) if point == self.newest else map(objects.read, numbers)
@@ -250,25 +252,33 @@ class Points:
             if found.number > point.base and previous != (extent.last_index if found.fence else extent.index_before):
                 raise objects.missing(found.number - 1)  # a late request has created a fence in its place
             if not found.fence:
-                self.apply(manifest, found.records)
+                replaced = self.apply(manifest, found.records)
+                if Manifest(replaced).names(".snap"):
+                    manifest.last_drop = found.number
                 previous = extent.last_index
         if previous != point.number:
             raise objects.missing(point.number)
         return manifest
 
-    def apply(self, manifest: Manifest, records: bytes) -> None:
-        """Apply what a point holds to the manifest of the point before, or, for a base, to an empty one."""
+    def apply(self, manifest: Manifest, records: bytes) -> dict[str, StoredFile]:
+        """
+        Apply what a point holds to the manifest of the point before, or, for a base, to an empty one.
+
+        Return the files that this has replaced or removed.
+        """
         text, _, tail = records.partition(b"\n")
         kept, changes = json.loads(text)
         if isinstance(changes, list):
             manifest.overflow += changes
             changes = json.loads(b"".join(self.read(changes)))
+        replaced = {name: manifest.files[name] for name in changes if name in manifest.files}
         for name, file in changes.items():
             if file is None:
                 del manifest.files[name]
             else:
                 manifest.files[name] = StoredFile([(*blob,) for blob in file[0]], file[1])
         manifest.tail[kept:] = tail
+        return replaced
 
     def read(self, blobs: Sequence[Blob]) -> Iterator[bytes]:
         """Yield the verified content of blobs. A few requests are under way at a time."""

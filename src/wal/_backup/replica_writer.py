@@ -12,7 +12,9 @@ Upload restore points of a local log. See ``points`` for the format. These rules
 5.  A point needs the objects since its base, and their tails start in the segment where that base ended. So a new base
     follows when that segment is gone. Otherwise erased entries would outlast the points that had them.
 6.  Only a new point can say that older ones have expired. So an idle log gets one if that frees a segment or a base.
-    A point that drops a snapshot is a base too, so that the snapshot expires even if the log is never written again.
+    With ``keep_s``, a point that drops a snapshot is a base too, so that the snapshot expires even if the log is never
+    written again. An earlier replicator may have run without ``keep_s``, and dropped snapshots at ordinary points. So
+    an idle log also gets a point when one of those may have expired.
 """
 
 from __future__ import annotations
@@ -95,6 +97,7 @@ class ReplicaWriter:
         closing: threading.Event | None = None,
     ) -> None:
         self._fs, self._store, self._retains = fs, store, retains
+        self._expires = keep_s is not None
         self._capture = Capture(fs, path)
         path, identity = self._capture.path, identity_of(store)
         if keep_s is not None:
@@ -127,6 +130,7 @@ class ReplicaWriter:
         with self._racing_successor():
             self._manifest = self._points.manifest(newest) if newest.number else Manifest()
             base = Extent.of(self._log.objects.read(newest.base)) if newest.number else Extent()
+        self._last_inherited_drop = self._manifest.last_drop
         self._blob_bytes = min(BLOB_BYTES, self._points.blobs.max_bytes, self._log.max_bytes // 2)
         self._chain_bytes, self._base_segment, self._oldest = 0, "", Point()
         if newest.number:
@@ -198,7 +202,7 @@ class ReplicaWriter:
             files |= {name: old[name] for name in image.segments if name in old}
             drops_snapshot = any(files.get(name) != old[name] for name in self._manifest.names(".snap"))  # rule 6
             is_chain_full = number - before.base >= CHAIN_POINTS or self._chain_bytes >= CHAIN_BYTES
-            is_base = needs_base or drops_snapshot or is_chain_full
+            is_base = needs_base or (drops_snapshot and self._expires) or is_chain_full
             is_due = needs_base or files != old or image.end != before.end
             oldest = None if is_due else self._oldest_if_it_frees_data()  # rule 6
             if is_due or oldest:
@@ -212,10 +216,11 @@ class ReplicaWriter:
         meter.finish()
 
     def _oldest_if_it_frees_data(self) -> Point | None:
-        """Return the oldest point to keep, if it needs fewer segments or a later base than the oldest one so far."""
+        """Return the oldest point to keep, if moving on to it frees a segment or a base, or may free a snapshot."""
 
         def needs_less(point: Point) -> bool:
-            return point.start > self._oldest.start or point.base > self._oldest.base
+            may_free_snapshot = self._oldest.number < min(point.number, self._last_inherited_drop)
+            return may_free_snapshot or point.start > self._oldest.start or point.base > self._oldest.base
 
         oldest = self.expiry.oldest_to_keep() if needs_less(self._points.newest) else None
         return oldest if oldest and needs_less(oldest) else None
