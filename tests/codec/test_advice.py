@@ -39,6 +39,50 @@ def test_a_nested_class_that_was_defined_again(kind, key):
         wal.JSON(order).encode(order([define("Line", {key: int})(**{key: 1})]))
 
 
+@dataclass(frozen=True)
+class Point:
+    x: int
+
+
+def encode_board(kind, annotation, cells):
+    """Encode a class with the field ``cells``. A model also has a valid default, which stays unset."""
+    if kind in DEFINITIONS:
+        value = DEFINITIONS[kind]("Board", {"cells": annotation})(cells)
+    else:
+        value = pydantic.create_model("Board", cells=(annotation, ...), turn=(int, 0)).model_construct(cells=cells)
+    if kind == "nested model":
+        value = make_dataclass("Game", [("board", type(value))])(value)
+    return wal.JSON(type(value)).encode(value)
+
+
+@pytest.mark.parametrize(
+    ("annotation", "key"),
+    [(tuple[int, int], (1, 2)), (frozenset[int], frozenset([1])), (Point, Point(1)), (int | None, None)],
+)
+@pytest.mark.parametrize("kind", [*DEFINITIONS, "model", "nested model"])
+def test_a_key_that_json_lacks_gets_advice_that_works(kind, annotation, key):
+    with pytest.raises(wal.RecordTypeError, match=r"(?s)cells.* or a list of \(key, value\) pairs") as caught:
+        encode_board(kind, list[dict[annotation, str]], [{key: "x"}])
+    assert "pydantic model" not in str(caught.value) and "default" not in str(caught.value)
+    assert encode_board(kind, list[tuple[annotation, str]], [(key, "x")])
+
+
+@pytest.mark.parametrize("kind", ["model", "nested model"])
+def test_a_wrong_value_is_not_blamed_on_the_default_of_another_field(kind):
+    with pytest.raises(wal.RecordTypeError, match="cells") as caught:
+        encode_board(kind, int, "many")
+    assert "default" not in str(caught.value)
+
+
+def test_the_default_of_a_nested_model_is_blamed_only_if_it_is_wrong():
+    for default, turn in (None, 1), ("Ann", "first"):
+        player = pydantic.create_model("Player", name=(str, default))
+        game = make_dataclass("Game", [("players", list[player]), ("turn", int)])
+        with pytest.raises(wal.RecordTypeError) as caught:
+            wal.JSON(game).encode(game([player()], turn))
+        assert ("validate_default" in str(caught.value)) == (default is None)
+
+
 def test_an_enum_that_was_defined_again():
     order = make_dataclass("Order", [("size", Enum("Size", "SMALL"))])
     with pytest.raises(wal.RecordTypeError, match="Size was defined again"):

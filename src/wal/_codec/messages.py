@@ -114,11 +114,16 @@ def mask(text: str, hidden: Iterable[Any]) -> str:
 
 def explain_error(error: Exception) -> str:
     """Return the message of an error from decoding. That of pydantic would quote the whole input."""
-    if type(error).__module__.startswith("pydantic_core") and hasattr(error, "errors"):
-        return "; ".join(
-            f"{each['msg']} - at `{'.'.join(map(str, ('$', *each['loc'])))}`" for each in error.errors()[:5]
-        )
+    if details := pydantic_details(error):
+        return "; ".join(f"{each['msg']} - at `{'.'.join(map(str, ('$', *each['loc'])))}`" for each in details[:5])
     return str(error)
+
+
+def pydantic_details(error: BaseException | None) -> list[dict[str, Any]]:
+    """Return what pydantic says about each invalid part of a value, or nothing if the error is not pydantic's."""
+    if error is not None and type(error).__module__.startswith("pydantic_core") and hasattr(error, "errors"):
+        return list(error.errors())
+    return []
 
 
 def redefinition(value: object, classes: Iterable[type]) -> str | None:
