@@ -121,6 +121,38 @@ def test_a_file_can_import_its_neighbors():
     assert import_registry("app/reg.py:REGISTRY") is sys.modules["orders"].REGISTRY
 
 
+@pytest.mark.parametrize("source", ["reg", "reg.py"])
+@pytest.mark.parametrize("command", ["verify log", "dump log --decode", "copy log new", "salvage log new"])
+def test_a_registry_without_its_name_is_pointed_out(source, command):
+    write("reg.py")
+    registry = import_registry("reg:REGISTRY")
+    with wal.WAL.create("log", registry=registry) as log:
+        log.save(None, [registry.entry(1)])
+    _, said = run(*command.split(), "--registry", source)
+    assert "the default classes are used" in said and f"{source}:REGISTRY" in said
+
+
+def test_a_module_with_only_record_classes_is_asked_for_a_registry(capsys):
+    write("reg.py", RECORDS.partition("REGISTRY")[0])
+    import_registry("reg")
+    assert "reg:NAME" in capsys.readouterr().err
+
+
+def test_a_module_that_registers_its_classes_needs_no_name(capsys, monkeypatch):
+    default = import_registry("wal")
+    monkeypatch.setattr(default, "entry", default.entry)  # restores it afterwards
+    write("reg.py", RECORDS + "wal.register_record(Put)")
+    assert import_registry("reg").entry.__name__ == "Put"
+    assert not capsys.readouterr().err
+
+
+def test_a_log_of_the_default_classes_needs_no_name():
+    write("reg.py")
+    with wal.WAL.create("log") as log:
+        log.save(None, [wal.Entry(1, b"data")])
+    assert run("verify", "log", "--registry", "reg")[0] == Exit.OK
+
+
 def test_a_module_may_be_named_py():
     write("shop/py.py")
     assert import_registry("shop.py:REGISTRY") is sys.modules["shop.py"].REGISTRY

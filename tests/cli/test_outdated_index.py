@@ -63,6 +63,23 @@ def test_the_index_is_unknown_after_go_has_written(left, size, is_running):
     assert shown(left)["last_index"] == 8
 
 
+def test_an_unknown_index_is_explained_and_is_no_problem(left):
+    assert "unknown" not in run("ls", left)[1]
+    continue_as_go(left, 10)  # a writer that is killed before it publishes a save leaves the same files
+    code, said = run("ls", left)
+    assert code == 0
+    assert "last index unknown: no writer has published it, as after a kill" in said
+    assert f"wal dump {left} --last 5" in said
+    assert run("dump", left, "--last", "5")[1].splitlines()[-1].split()[0] == "8"
+
+
+def test_the_unknown_index_of_a_remote_storage_is_explained(memory):
+    with wal.open_storage(url := memory.as_uri())[0] as storage:
+        save(storage, 2)
+    assert "last index unknown" in run("ls", url)[1]
+    assert run("dump", url, "--last", "5")[1].splitlines()[-1].split()[0] == "2"
+
+
 def test_a_torn_write_leaves_the_index(memory):
     with wal.WAL.create(memory / "open") as log:
         save(log, 5)

@@ -19,6 +19,8 @@ from typing import Any
 import wal
 
 from .._core.records.registry import DEFAULT_REGISTRY
+from .._disk.shell import shell_quote
+from .output import complain
 
 
 def import_registry(text: str, *, calls: bool = False) -> wal.RecordRegistry[Any]:
@@ -39,7 +41,36 @@ def import_registry(text: str, *, calls: bool = False) -> wal.RecordRegistry[Any
         raise ValueError(f"cannot import {text}: {error!r}; expected MODULE:NAME or FILE.py:NAME") from error
     if not isinstance(found, wal.RecordRegistry):
         raise ValueError(f"{text} is not a RecordRegistry")
+    if not name and found == wal.RecordRegistry():
+        _warn_of_unused_classes(source, module)
     return found
+
+
+def _warn_of_unused_classes(source: str, module: ModuleType) -> None:
+    """
+    Ask for ``:NAME`` if a module that has registered nothing holds a registry or a record class.
+
+    This is not an error, since the log may really have the default classes.
+    """
+    members = vars(module)
+    names = [name for name, value in members.items() if _is_custom_registry(value)]
+    if names or any(map(_is_custom_record_class, members.values())):
+        choices = " or ".join(f"--registry {shell_quote(f'{source}:{name}')}" for name in names or ["NAME"])
+        complain(
+            f"{source} does not call register_record, so the default classes are used. They cannot read the records of"
+            " other classes, even intact ones.",
+            f"To use your classes, name their RecordRegistry: {choices}",
+        )
+
+
+def _is_custom_registry(value: object) -> bool:
+    # ``isinstance`` would evaluate a lazy proxy, such as Django's settings, which may raise.
+    return issubclass(type(value), wal.RecordRegistry) and value != DEFAULT_REGISTRY
+
+
+def _is_custom_record_class(value: Any) -> bool:
+    is_record = issubclass(type(value), type) and issubclass(value, (wal.LogEntry, wal.HardState, wal.Snapshot))
+    return is_record and value.__module__.partition(".")[0] != "wal"
 
 
 def _import(source: str) -> ModuleType:

@@ -32,7 +32,8 @@ def ls(
     Rates are measured over one second. LAST is the time since the last append, and SYNC the 99th percentile of sync
     latency. Only root sees the logs and processes of other users.
 
-    LAST INDEX is unknown if a WAL has saves that its writer did not publish, for example those of a Go program.
+    LAST INDEX is unknown if a WAL has saves that its writer did not publish, because it was killed or is a Go
+    program.
 
     Paths that it lacks permission to read are listed on standard error. They cause exit code 3 only if no other log is
     found.

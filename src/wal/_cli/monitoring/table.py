@@ -10,7 +10,7 @@ from pathlib import Path
 
 from ..._core.segment.batch import QUEUE
 from ..._disk.shell import shell_quote
-from ..._remote.values import KINDS
+from ..._remote.values.extent import KINDS, STORAGE
 from ..._times import format_time
 from ..output import line_width, wrap
 from ..rows.remote import StoredStatus
@@ -23,6 +23,11 @@ NUMBERS = " {:>13} {:>7} {:>7} {:>9} {:>6} {:>6} {:<8}"
 NUMBERS_WIDTH = 63
 PIPED_NAME_WIDTH = 40
 PROBLEM = "  !! "
+
+UNPUBLISHED_INDEX = (
+    "no writer has published it, as after a kill or a power cut, or when a Go program writes the log. This does not"
+    " mean that saves are lost."
+)
 
 
 def table_lines(statuses: Sequence[LogStatus | StoredStatus]) -> list[str]:
@@ -56,6 +61,8 @@ def _log(status: LogStatus, width: int) -> list[str]:
     )
     for _, problem, next_step in findings(status):
         rows += wrap(PROBLEM, problem, width) + wrap("  -> ", next_step, width)
+    if status.last_index is None and not status.damage:
+        rows += _unknown_index(UNPUBLISHED_INDEX, status.path, width)
     if status.is_open:
         rows += wrap("  open in ", process_names(status.processes), width)
     for consumer in status.consumers:
@@ -81,6 +88,8 @@ def _stored_log(status: StoredStatus, width: int) -> list[str]:
     rows = _row(shell_quote(status.path), width, _number(status.last_index), "", length, "", last, "", "")
     start = "" if status.first_index is None or status.oldest_s else f", first index {status.first_index:,}"
     rows += wrap("  ", f"{status.kind}{start}, last opened by {status.owner}", width)
+    if status.kind == STORAGE:
+        rows += _unknown_index("this command does not read the records of a remote storage.", status.path, width)
     if status.oldest_s and status.appended_s:
         ends = {"oldest": (status.oldest_s, status.first_index), "newest": (status.appended_s, status.last_index)}
         for name, (time_s, index) in ends.items():
@@ -90,6 +99,11 @@ def _stored_log(status: StoredStatus, width: int) -> list[str]:
     for name, lag in status.lags.items():
         rows += wrap(f"  consumer {name}: ", f"{lag:,} behind", width)
     return rows
+
+
+def _unknown_index(reason: str, path: Path | str, width: int) -> list[str]:
+    advice = f"To see the last records, run: wal dump {shell_quote(path)} --last 5"
+    return wrap("  ", f"last index unknown: {reason} {advice}", width)
 
 
 def _number(index: int | None) -> str:
