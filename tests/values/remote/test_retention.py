@@ -6,14 +6,16 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Any
 
 import pytest
 
 import wal
+from support.failing_store import FailingStore
 from support.unreliable import UnreliableStore
-from support.waiting import Period
+from support.waiting import Period, wait_until
 from wal._remote import log as stored_log
 from wal._remote import requests
 from wal._values.remote import backend as remote_log
@@ -21,6 +23,7 @@ from wal._values.remote import registry
 from wal.stores import MemoryStore, Store
 
 CONSUMED = wal.Keep(consumed=True)
+LARGE = bytes(40_000)
 
 
 @pytest.fixture
@@ -134,6 +137,62 @@ def test_a_full_log_refuses_values_until_consumers_have_read_more() -> None:
 def fill_up(log: wal.Log[bytes]) -> None:
     while True:
         log.append(bytes(5000))
+
+
+@pytest.fixture
+def nearly_full(monkeypatch):
+    """A store, and its log without room for another ``LARGE`` value. A pause between removals never ends."""
+    monkeypatch.setattr(remote_log, "monotonic", lambda: 1000.0)
+    with wal.open(store := FailingStore(), keep=wal.Keep(consumed=True, bytes=1_000_000)) as log:
+        for _ in range(24):
+            log.append(LARGE)
+        yield store, log
+
+
+def test_appends_wait_for_the_thread_that_frees_space(nearly_full, monkeypatch):
+    (store, log), threads, free_bytes = nearly_full, set(), remote_log.RemoteLogBackend._free_bytes
+
+    def note_thread(*arguments):
+        free = free_bytes(*arguments)
+        threads.add(threading.get_ident())
+        return free
+
+    read(store, "shipper", 24)
+    monkeypatch.setattr(remote_log.RemoteLogBackend, "_free_bytes", note_thread)
+    store.before = lambda *_: wait_until(lambda: len(threads) == 4)  # until all have found the log full
+    with ThreadPoolExecutor(4) as pool:
+        assert sorted(pool.map(log.append, [LARGE] * 4)) == [25, 26, 27, 28]
+
+
+def test_no_pause_follows_a_removal_that_frees_much(nearly_full):
+    store, log = nearly_full
+    for _ in range(3):
+        read(store, "shipper", 4)
+        for _ in range(4):
+            log.append(LARGE)
+    assert log.first_index == 13
+
+
+@pytest.mark.parametrize("fails", [False, True], ids=["frees little", "fails"])
+def test_a_pause_follows_a_removal_that_does_not_help(nearly_full, monkeypatch, fails):
+    def fail(*_):
+        raise wal.StoreUnavailableError("no reply")
+
+    store, log = nearly_full
+    read(store, "shipper", 1)
+    if not fails:
+        log.append(LARGE)
+    with monkeypatch.context() as patch:
+        patch.setattr(store, "before", fail)
+        if fails:
+            with pytest.raises(wal.StoreUnavailableError):
+                log.append(LARGE)
+        with pytest.raises(wal.LogFullError):  # without asking the store
+            log.append(LARGE)
+    read(store, "shipper", 1)
+    monkeypatch.setattr(remote_log, "monotonic", lambda: 1001.0)
+    log.append(LARGE)
+    assert log.first_index == 3
 
 
 def test_two_trims_between_polls_do_not_stall_a_consumer():
