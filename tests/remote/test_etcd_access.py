@@ -115,7 +115,7 @@ def test_a_full_cluster_refuses_and_has_exactly_what_was_acknowledged(tmp_path):
     cluster = Etcd(tmp_path / "etcd", options=["--quota-backend-bytes=1000000"])
     try:
         with wal.open(cluster.store("full")) as log:
-            with pytest.raises(wal.WALFailedError, match="space exceeded") as caught:
+            with pytest.raises(wal.WALFailedError, match=r"space exceeded.*--quota-backend-bytes") as caught:
                 list(map(log.append, [bytes(100_000)] * 1000))
             assert isinstance(caught.value.__cause__, wal.StoreRefusedError)
             with wal.open(cluster.store("full"), "r") as reader:

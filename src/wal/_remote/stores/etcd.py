@@ -279,7 +279,10 @@ class EtcdStore(Store):
         code, details = error.code().name, error.details() or ""
         reason = f"{self.name}: {self._endpoints[member]} returned {code}: {details}"
         if _NO_SPACE in details:
-            return StoreRefusedError(f"{reason}. Compact and defragment the database, then disarm the alarm")
+            return StoreRefusedError(
+                f"{reason}. Compact and defragment the database, then disarm the alarm. If it is still full, restart"
+                " etcd with a larger --quota-backend-bytes and disarm the alarm again: even a trim needs space"
+            )
         is_transient = "not supported for learner" in details or (self._login and _is_old_token(error))
         if (code in _REFUSALS and not is_transient) or "message larger than max" in details:
             return StoreRefusedError(reason)
