@@ -12,6 +12,7 @@ import argparse
 import sys
 from collections import Counter, defaultdict
 
+from simulator.refusals import REFUSALS
 from simulator.run import WORKLOADS, simulate
 from simulator.safeguards import SAFEGUARDS
 from simulator.server import STORES
@@ -47,8 +48,11 @@ def main():
     parser.add_argument("--workload", choices=WORKLOADS, help="by default, each seed picks one")
     parser.add_argument("--store", choices=STORES, help="by default, each seed picks one")
     parser.add_argument("--without", choices=SAFEGUARDS, help="take a safeguard out of the library")
+    parser.add_argument(
+        "--refuse", choices=REFUSALS, default="harmless", help="which requests for floors may be refused"
+    )
     options = parser.parse_args()
-    choices = {"workload": options.workload, "store": options.store, "without": options.without}
+    choices = {name: getattr(options, name) for name in ("workload", "store", "without", "refuse")}
     if options.seed is not None:
         return replay(options.seed, choices)
     return explore(range(options.first, options.first + options.runs), choices)

@@ -20,6 +20,7 @@ class Aim(NamedTuple):
 
 SHORT_PAUSES = [("trims", 1), ("trims", 2), ("trims", 2), ("trims", 3), ("reuses", 1)]
 LONG_PAUSES = [("trims", 2), ("trims", 4), ("deletions", 2), ("calls", 20)]
+PAUSES_THAT_END_INSIDE_A_TRIM = [("deletions", count) for count in range(2, 9)]
 ALL_ROLES = "owner", "next owner", "reader", "consumer", "next consumer"
 ALL_REQUESTS = "fence", "create", "commit", "read", "list", "page", "delete"
 
@@ -33,6 +34,7 @@ AIMS = {
     "slow reader": Aim(
         ("reader",), {"read": [0, 0.05, 0.2], "page": [0, 0.1, 0.4], "value": [0.5]}, SHORT_PAUSES, [0.3, 0.5, 1]
     ),
+    "slow listing": Aim(("reader",), {"page": [0.15, 0.25]}, PAUSES_THAT_END_INSIDE_A_TRIM, [0.6]),
     "slow owner": Aim(("owner",), {"create": [0.2], "commit": [0.3], "delete": [0, 0.3]}, LONG_PAUSES, [0.3, 1]),
     "slow consumer": Aim(("consumer",), {"commit": [0.3, 0.5], "read": [0, 0.05]}, LONG_PAUSES, [1]),
     "slow next consumer": Aim(("next consumer",), {"commit": [0.5], "page": [0, 0.2]}, LONG_PAUSES, [1]),

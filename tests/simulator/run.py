@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from simulator.aims import AIMS
 from simulator.drivers import connect
+from simulator.refusals import with_refusals
 from simulator.safeguards import SAFEGUARDS
 from simulator.scheduler import Scheduler
 from simulator.server import STORES, Server
@@ -50,11 +51,11 @@ class Outcome(NamedTuple):
         return f"{result}\n  replay: --seed {self.seed} --workload {self.workload} --store {self.store}"
 
 
-def simulate(seed, workload=None, store=None, *, without=None, is_traced=False):
+def simulate(seed, workload=None, store=None, *, without=None, refuse="harmless", is_traced=False):
     """
     Play one seed, and return its ``Outcome``. The seed also picks the workload and the store, unless they are given.
 
-    ``without`` names one of the ``SAFEGUARDS`` to take out.
+    ``without`` names one of the ``SAFEGUARDS`` to take out, and ``refuse`` one of the ``REFUSALS``.
     """
     random = Random(seed)
     picked_workload, picked_store = random.choices([*SHARES], SHARES.values())[0], random.choice([*STORES])
@@ -73,7 +74,8 @@ def simulate(seed, workload=None, store=None, *, without=None, is_traced=False):
             patch(*SAFEGUARDS[without])
         patch(floors, "KEPT_FLOORS", 3)
         patch(logging.getLogger("wal"), "disabled", True)
-        actors = WORKLOADS[workload](scheduler, server, aim, connect(server, random, patch), patch, cleanup)
+        open_store = with_refusals(connect(server, random, patch), scheduler, refuse)
+        actors = WORKLOADS[workload](scheduler, server, aim, open_store, patch, cleanup)
         actors.spawn_actors()
         scheduler.play()
         if not scheduler.violation:

@@ -7,8 +7,21 @@ from wal._values.remote.position import RemotePosition
 from wal._values.remote.position_series import Positions
 from wal._values.remote.versions import Versions
 
+
+def create_floor_late(trimming, number, create_floor=Trimming._create_floor):
+    if trimming.done >= number:  # the objects below it are already deleted
+        create_floor(trimming, number)
+
+
+def list_floors_as_a_reader(floors, start, list_floors=Floors._list):
+    floors._takes_over = False
+    return list_floors(floors, start)
+
+
 SAFEGUARDS = {
     "floors": (Floors, "create", lambda *_: False),
+    "floors-first": (Trimming, "_create_floor", create_floor_late),
+    "opener-listing": (Floors, "_list", list_floors_as_a_reader),
     "permanent-fences": (Trimming, "_find_fences", lambda _: {1}),
     "cursor-check": (StoredCursor, "_check_end", lambda _: None),
     "consumer-fences": (Positions, "next_fences", lambda _, number, data: (0,)),

@@ -18,8 +18,8 @@ class RunIsOver(BaseException):
 
 
 class Actor:
-    def __init__(self, name, script, starts_after, is_slow):
-        self.name, self.script, self.is_slow = name, script, is_slow
+    def __init__(self, name, role, script, starts_after, is_slow):
+        self.name, self.role, self.script, self.is_slow = name, role, script, is_slow
         self.paused_until = "calls", starts_after  # an event, and its count
         self.pauses_at = None  # the kind of request at which it pauses next, whatever the aim
         self.turn = threading.Lock()
@@ -47,9 +47,14 @@ class Scheduler:
         self._actors, self._current = [], None
         self._finished = threading.Semaphore(0)
 
+    @property
+    def role(self):
+        """The role of the actor that is running."""
+        return self._current.role
+
     def spawn(self, name, role, script, *, starts_after=0):
         """Add an actor, which starts after so many calls of the others. The aim says which roles pause."""
-        self._actors.append(Actor(name, script, starts_after, role in self._slow_roles))
+        self._actors.append(Actor(name, role, script, starts_after, role in self._slow_roles))
 
     def play(self):
         """Run the actors until all have ended."""

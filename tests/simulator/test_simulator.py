@@ -8,12 +8,14 @@ PARTS = 6
 QUICK_RUNS = 200
 
 KNOWN_FAILURES = {
-    "floors": ("log", "bucket-unordered", 192, "lost-save"),
-    "permanent-fences": ("log", "atomic", 35, "lost-save"),
-    "cursor-check": ("log", "bucket-unordered", 250, "short-read"),
-    "consumer-fences": ("consumers", "bucket", 75, "two-owners"),
-    "consumer-listing": ("consumers", "bucket", 137, "two-owners"),
-    "registry-listing": ("consumers", "bucket", 1292, "lost-save"),
+    "floors": ("log", "bucket-unordered", 13, "lost-save"),
+    "floors-first": ("log", "bucket-unordered", 474, "short-read"),
+    "opener-listing": ("log", "bucket-unordered", 143, "lost-save"),
+    "permanent-fences": ("log", "atomic", 53, "lost-save"),
+    "cursor-check": ("log", "bucket-unordered", 218, "short-read"),
+    "consumer-fences": ("consumers", "bucket", 77, "two-owners"),
+    "consumer-listing": ("consumers", "bucket", 425, "two-owners"),
+    "registry-listing": ("consumers", "bucket", 2707, "lost-save"),
 }
 """For each safeguard: a workload, a store, the seed from which to search, and the violation to find without it."""
 

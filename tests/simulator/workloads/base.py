@@ -6,8 +6,9 @@ from functools import partial
 
 import wal
 from simulator.promises import Tenures, Values
+from simulator.refusals import PassingRefusalError
 
-EXPECTED_ERRORS = wal.FencedError, wal.StoreUnavailableError, wal.WALFailedError
+EXPECTED_ERRORS = wal.FencedError, wal.StoreUnavailableError, wal.WALFailedError, PassingRefusalError
 
 
 class Workload(ABC):
@@ -23,7 +24,7 @@ class Workload(ABC):
     contested = "log", "floor"
     """The series in which to look for races."""
 
-    aims = "slow opener", "slow opener", "slow opener", "slow reader", "slow reader", "slow owner", "anything"
+    aims = 3 * ("slow opener",) + 2 * ("slow reader", "slow listing") + ("slow owner", "anything")
     """A run picks one of these ``AIMS``."""
 
     max_saves = 10
