@@ -130,7 +130,8 @@ class Manifest:
         files: By their path in the log.
         tail: The end of the last segment, which is in no blob yet.
         overflow: The blobs with changes that were too long for their points, since the base.
-        last_drop: No later point has dropped a snapshot. It is at least the base. Only ``Points.manifest`` sets it.
+        last_drop: The number of the last point since the base that removed or replaced a snapshot, or else that of the
+            base. It is set only when a manifest is read from the store.
     """
 
     files: dict[str, StoredFile] = field(default_factory=dict)
