@@ -87,10 +87,10 @@ def test_the_program_with_three_classes_recovers_from_its_snapshot_and_the_later
     assert wal.Snapshotter(tmp_path / "shop").indexes() == [8, 6]
 
 
-def test_the_shop_of_the_readme_moves_to_a_machine_and_back_as_concepts_says(tmp_path, monkeypatch):
+def test_the_shop_of_the_readme_moves_to_a_machine_and_back_as_the_manual_says(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     shop = {"__name__": __name__}
-    for path, number in (ROOT / "README.md", 1), (ROOT / "docs" / "concepts.md", 0):
+    for path, number in (ROOT / "README.md", 1), (ROOT / "docs" / "storage.md", 2):
         code = re.findall(r"```python\n(.*?)```", path.read_text("utf-8"), re.DOTALL)[number]
         exec(compile(code, path, "exec", dont_inherit=True), shop)
 
