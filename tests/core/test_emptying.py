@@ -200,3 +200,12 @@ def test_opening_an_emptied_log_reports_other_errors_than_a_full_disk(path):
     with pytest.raises(PermissionError):
         wal.WAL.open(path, fs=disk)
     assert not disk.open_descriptors
+
+
+def test_reopening_erases_entries_that_were_dropped_in_two_steps(path):
+    with wal.WAL.create(path) as log:
+        log.save(None, [Entry(NEXT, SECRET)] * 2)
+        log.truncate_before(2)
+        log.reset(9)
+    wal.WAL.open(path).close()
+    assert not has_secret(path)

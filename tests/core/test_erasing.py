@@ -5,6 +5,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from itertools import count
+from unittest.mock import Mock
 
 import pytest
 
@@ -176,12 +177,13 @@ def test_the_message_of_a_refused_erasing_says_what_has_happened(path, error, ki
 
 @pytest.mark.parametrize("number", range(1, 7))
 def test_a_failed_sync_while_erasing_stops_the_log(path, number):
-    with create(path, disk := Disk()) as log:
+    with create(path, disk := Disk(), observer=(observer := Mock(wal.Observer))) as log:
         fill(log)
         disk.fail("fsync", number=number, error=errno.ENOSPC)
         for call in erase, erase, fill:
             with pytest.raises(wal.WALFailedError):
                 call(log)
+    observer.failed.assert_called_once()
     assert not {"pwrite", "fsync", "fdatasync"} & {*disk.trace[disk.failed[0] + 1 :]}
     with wal.WAL.open(path, fs=UNSYNCED) as log:
         assert (log.last_index, log.state) == (1, CommitState(1))
@@ -311,4 +313,24 @@ def test_the_observer_learns_of_the_segments(path):
         fill(log)
         [old] = segments(path)
         erase(log)
+        erase(log)  # this one removes nothing
+        assert not log._backend._writer.unindexed.after(0, 0)
     assert events == [segments(path)[0].name, [old.name]]
+
+
+def test_a_repeat_after_many_hard_states_leaves_a_log_that_opens(path):
+    with create(path) as log:
+        fill(log)
+        erase(log)
+        while len(segments(path)) < 2:
+            log.save_state(CommitState(log.state.committed ^ 1))
+        erase(log)
+    assert wal.WALReader(path).read_all().entries == []
+
+
+def test_a_timeout_from_a_signal_handler_is_not_taken_for_a_file_that_must_stay(path):
+    with create(path, disk := Disk()) as log:
+        fill(log)
+        disk.fail("unlink", error=TimeoutError())
+        with pytest.raises(wal.WALFailedError, match="TimeoutError"):
+            erase(log)

@@ -8,6 +8,7 @@ import shutil
 from collections.abc import Callable
 from itertools import count
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
@@ -15,7 +16,7 @@ import wal
 from support.damage import overwrite
 from support.formats import BOTH_FORMATS
 from support.frames import frames
-from support.logs import SMALL, Disk, indexes, read, segments
+from support.logs import SMALL, Disk, files_in, indexes, open_descriptors, read, segments
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, SnapshotMarker
 
@@ -332,3 +333,23 @@ def test_a_log_opened_after_a_failed_sync_survives_a_power_cut(memory: Path) -> 
     fs.cut_power()
     log.close()
     assert read(path).entries == [*found, Entry(3, b"after")]
+
+
+@pytest.mark.parametrize("call", ["copy_permissions", "lock", "pwrite", "rename"])
+def test_a_segment_that_cannot_be_started_is_closed_and_durably_removed(path: Path, call: str) -> None:
+    with create(path, disk := Disk()) as log:
+        before = disk.open_descriptors.copy(), files_in(path)
+        with patch.object(disk, call, side_effect=OSError(errno.ENOSPC, "full")), pytest.raises(OSError) as caught:
+            log.reset(1, erase=True)
+        assert (caught.value.errno, disk.calls[-1]) == (errno.ENOSPC, ("fsync", str(path)))
+        assert (disk.open_descriptors, files_in(path)) == before
+        log.save_entry([Entry(1)])
+
+
+def test_neither_a_closed_log_nor_the_error_of_an_opening_keeps_a_file_open(path: Path) -> None:
+    before = open_descriptors()
+    log = wal.WAL.create(path)
+    log.close()
+    with patch.object(wal.Snapshotter, "_list", side_effect=OSError), pytest.raises(OSError) as caught:
+        wal.WAL.open(path)
+    assert set(open_descriptors()) <= set(before), caught

@@ -168,3 +168,22 @@ def test_saves_submitted_around_a_snapshot_from_another_node_keep_their_order(pa
         log.save_snap(SnapshotMarker(20), CommitState(20))
         log.submit(CommitState(21), [Entry(21, b"last")])
     assert read(path) == (b"", CommitState(21), [Entry(21, b"last")], None)
+
+
+@pytest.mark.parametrize("has_entries", [False, True])
+def test_a_marker_with_the_index_in_its_segments_name_is_not_always_a_restart(path: Path, has_entries: bool) -> None:
+    """It is one only if it is committed, and precedes the entries of the segment."""
+    entries = [Entry(1, bytes(SMALL)), *([Entry(2), Entry(3)] if has_entries else [])]
+    with wal.WAL.create(path, segment_bytes=SMALL, save_marks=False) as log:
+        for entry in entries:
+            log.save(CommitState(entry.index), [entry])
+        log.save_snap(SnapshotMarker(2))
+    assert read(path).entries == entries
+
+
+def test_a_marker_at_0_does_not_undo_a_later_one(path: Path) -> None:
+    with wal.WAL.create(path) as log:
+        log.save_snap(SnapshotMarker(5))
+        log.save_snap(SnapshotMarker(0))
+    with wal.WAL.open(path) as log:
+        assert log.last_index == 5

@@ -2,6 +2,7 @@
 
 import random
 import threading
+from unittest.mock import Mock
 
 import pytest
 
@@ -9,6 +10,7 @@ import wal
 from support.formats import BOTH_FORMATS
 from support.frames import TRUNCATE, types
 from support.logs import SMALL, Disk, read, segments, untouched
+from support.races import just_before
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, RecordType, SnapshotMarker, Truncation, WALReader
 from wal.testing import SimulatedDisk
@@ -201,11 +203,24 @@ def test_an_index_out_of_range_changes_nothing(log, method, index, error):
     assert log.entries(log.first_index, log.last_index + 1) == entries(3, 10)
 
 
-def test_dropping_nothing_writes_nothing(log):
+@pytest.mark.parametrize("snapshot", [0, 15])
+def test_dropping_nothing_writes_nothing(log, snapshot):
+    log.save_snap(SnapshotMarker(snapshot))
     before = untouched(log.path)
     log.truncate_before(1)
-    log.truncate_after(10)
+    log.truncate_after(log.last_index)
     assert untouched(log.path) == before
+
+
+@pytest.mark.parametrize(("first", "count", "compacts"), [(11, 2, False), (11, 3, True), (10, 4, False)])
+def test_only_emptying_an_empty_log_frees_a_pile_of_hard_states(log, first, count, compacts):
+    log.truncate_before(first)
+    while len(segments(log.path)) <= count:
+        log.save_state(CommitState(log.state.committed ^ 1))
+    before = segments(log.path)[-1].read_bytes()
+    log.truncate_before(first)
+    assert (segments(log.path)[-1].read_bytes() != before) == compacts
+    assert (len(segments(log.path)) == 2) == (first == 11)
 
 
 @pytest.mark.parametrize(
@@ -285,3 +300,67 @@ def test_a_truncation_does_not_bring_back_an_entry_that_was_replaced_meanwhile(l
     monkeypatch.setattr(log._backend, "rewrite", rewrite_and_lose_the_race)
     log.truncate_after(5)
     assert read(log.path).entries == entries(1, 3) + entries(4, 5, 1)
+
+
+@pytest.mark.parametrize(
+    ("index", "meanwhile", "size", "has_record"),
+    [
+        (10, lambda log: log.save_entry(entries(11, 12)), 10, False),
+        (5, lambda log: log.save_snap(SnapshotMarker(5)), 10, True),
+        (5, lambda log: (log.reset(1, erase=True), log.save_entry(entries(1, 8, 1))), 1, True),
+    ],
+    ids=["append", "snapshot", "erasing"],
+)
+def test_a_truncation_that_is_overtaken_acts_on_the_new_log(log, monkeypatch, index, meanwhile, size, has_record):
+    just_before(monkeypatch, log._commits, "submit", lambda: meanwhile(log))
+    log.truncate_after(index)
+    assert read(log.path).entries == entries(1, index, size)
+    assert (TRUNCATE in types(segments(log.path)[-1])) == has_record
+
+
+def test_erasing_that_is_overtaken_respects_the_new_first_index(log, monkeypatch):
+    def continue_the_log():
+        for entry in entries(11, 16, SMALL):
+            log.save_entry([entry])
+        log.truncate_before(14)
+
+    just_before(monkeypatch, log._commits, "change_state", lambda: log.truncate_before(8))
+    with pytest.raises(wal.CompactedError):
+        log.reset(5, erase=True)
+    just_before(monkeypatch, log._commits, "between_groups", continue_the_log)
+    log.reset(11, erase=True)
+    assert read(log.path).entries == entries(14, 16, SMALL)
+
+
+@pytest.mark.parametrize("method", ["truncate_after", "truncate_before", "reset"])
+def test_a_log_that_starts_right_after_its_snapshot_can_be_emptied(log, method):
+    log.save_snap(marker := SnapshotMarker(10))
+    log.close()
+    with pytest.raises(wal.WALClosedError):
+        getattr(log, method)(99)
+    segments(log.path)[0].unlink()  # as the release of a storage does
+    with wal.WAL.open(log.path, marker) as log:
+        log.save_entry(entries(11, 12))
+        log.release(marker)
+        getattr(log, method)(10 if method == "truncate_after" else 11)
+    assert read(log.path, marker).entries == (entries(11, 12) if method == "truncate_before" else [])
+
+
+def test_reclaiming_reports_and_forgets_what_it_removes_and_keeps_two_segments(path):
+    observer, fs = Mock(wal.Observer), Disk()
+    with wal.WAL.create(path, segment_bytes=SMALL, observer=observer, fs=fs) as log:
+        for entry in entries(1, 5, SMALL):
+            log.save_entry([entry])
+            log.truncate_before(2)
+        before = [segment.name for segment in segments(path)]
+        log.save_entry(entries(6, 7))
+        fs.fail("unlink", error=TimeoutError())  # from a signal handler
+        with pytest.raises(TimeoutError):
+            log.truncate_before(7)
+        log.truncate_before(7)
+        assert observer.purged.call_count == 2
+        observer.purged.assert_called_with(before[:-1])
+        log.release(SnapshotMarker(0))
+        assert len(log._backend._writer.unindexed.after(0, 0)) == 1
+    wal.WAL.open(path).close()
+    assert len(segments(path)) == 2

@@ -41,7 +41,7 @@ def test_without_save_marks_a_snapshot_starts_no_segment(path, packed):
 
 @BOTH_FORMATS
 @pytest.mark.parametrize("lazy", [False, True])
-def test_damage_that_the_snapshot_covers_does_not_matter(path, lazy):
+def test_damage_that_the_snapshot_covers_does_not_matter(path, lazy, caplog):
     grown(path, 12, 4, 8, **LARGE)
     for segment in segments(path)[:2]:
         flip_bit(segment, 8 * 1000)
@@ -56,6 +56,7 @@ def test_damage_that_the_snapshot_covers_does_not_matter(path, lazy):
             storage.entry(7)
         assert storage.first_index == 9
         storage.truncate_after(11)
+        assert [record.wal_event for record in caplog.records].count("covered_unreadable") == 1
         storage.release(snapshot(8))  # the older snapshot is of no use
         assert not snapshot_file(path, 4).exists()
     assert reopened(path).entries == entries(9, 11)
@@ -109,3 +110,18 @@ def test_dropping_the_entries_after_a_snapshot_keeps_the_older_one(location):
         storage.truncate_after(40)
     location.damage_newest_snapshot()
     assert location.recover().entries == entries(21, 40)
+
+
+def test_dropping_all_after_a_snapshot_does_not_need_the_damaged_entry_that_it_covers(path):
+    grown(path, 12, 4, 8, **LARGE)
+    flip_bit(segments(path)[1], 8 * 3000)
+    with open_storage(path, **LARGE)[0] as storage:
+        storage.truncate_after(8)
+    assert reopened(path).entries == []
+
+
+def test_entries_stay_readable_when_lookups_move_to_a_new_snapshot(path):
+    """A state machine does that to leave damage behind."""
+    with wal.WAL.open(grown(path, 12, 8)) as log:
+        log._backend.read_from_snapshot(8)
+        assert [log.entry(index) for index in range(1, 13)] == entries(1, 12)

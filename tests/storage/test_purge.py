@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import shutil
 import threading
@@ -269,3 +270,23 @@ def test_segments_are_removed_oldest_first_and_durably(path: Path) -> None:
 
     calls = [(call, os.path.basename(file)) for call, file in fs.of("unlink", "fsync")]
     assert calls[-10:] == [call for name in names[:5] for call in (("unlink", name), ("fsync", path.name))]
+
+
+def test_a_purge_after_a_failed_sync_makes_the_marker_durable() -> None:
+    disk = SimulatedDisk()
+    with create(disk.top / "log", disk) as log, markers_anywhere():
+        disk.fail_syncs = True
+        with pytest.raises(wal.WALFailedError):
+            log.save_snap(SnapshotMarker(27))
+        disk.fail_syncs = False
+    assert wal.purge(log.path, SnapshotMarker(27), fs=disk)
+    check(log.path, 27, SimulatedDisk(disk.synced_files()))
+
+
+def test_a_purge_beside_a_writer_writes_nothing_and_starts_again_if_a_segment_vanishes(path: Path) -> None:
+    with wal.WAL.open(path, SnapshotMarker(3)) as log:
+        log.save_entry([entry(29)])
+        wal.purge(path, SnapshotMarker(3), fs=(disk := Disk()))
+        assert not disk.of("pwrite")
+        disk.fail("open", number=disk.trace[: disk.trace.index("lock")].count("open"), error=errno.ENOENT)
+        assert wal.purge(path, SnapshotMarker(3), fs=disk) == []

@@ -7,11 +7,13 @@ import hashlib
 import json
 import logging
 import shutil
+import signal
 import tarfile
 import tracemalloc
 from contextlib import suppress
 from itertools import count
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -20,10 +22,12 @@ from hypothesis import strategies as st
 
 import wal
 from support.damage import truncate
+from support.formats import stream_in_chunks_of
 from support.logs import Disk, tree, untouched
 from support.storages import snapshot, snapshot_file
 from support.unsynced import UNSYNCED
 from wal import SnapshotData, Snapshotter
+from wal._disk.files import CREATE, File
 from wal.testing import SimulatedDisk
 
 DATA = Path(__file__).parent.parent / "data" / "original"
@@ -240,3 +244,70 @@ def test_a_relative_path_keeps_its_meaning(tmp_path: Path, monkeypatch: pytest.M
     monkeypatch.chdir("/")
 
     assert snapshots.save(snapshot(1)) == snapshot_file(tmp_path / "snapshots", 1)
+
+
+def test_what_is_no_snapshot_is_refused(path: Path) -> None:
+    marker = wal.SnapshotMarker(1)
+    with pytest.raises(wal.RecordTypeError):
+        Snapshotter(path).save(marker)
+    with pytest.raises(ValueError, match="at least entry 1"):
+        Snapshotter(path).save(SnapshotData(0))
+    with wal.WAL.create(path) as log:
+        with pytest.raises(wal.RecordTypeError, match="neither a SnapshotData"):
+            log.save_snap(b"state")
+        with pytest.raises(wal.RecordTypeError, match="itself a marker"):
+            log.save_snap(marker, marker=marker)
+
+
+@pytest.mark.parametrize("rest", [b"\x12" + varint(2**63), field(0x1A, b"members") + b"more"], ids=["short", "long"])
+def test_a_wrong_length_is_damage_even_with_the_right_checksum(tmp_path: Path, rest: bytes) -> None:
+    payload = field(0x08, 2) + rest
+    snapshot_file(tmp_path, 2).write_bytes(field(0x08, crc32c(payload)) + field(0x12, payload))
+    assert not Snapshotter(tmp_path).is_intact(2)
+
+
+def test_saving_and_removing_are_durable_after_a_killed_writer() -> None:
+    disk = SimulatedDisk()
+    disk.mkdir(path := disk.top / "snap")
+    for index in 1, 3:
+        File(disk, path / f"{index:016x}.snap.tmp", CREATE).close()
+    snapshots = Snapshotter(path, fs=disk)
+    snapshots.save(snapshot(1))
+    snapshots.remove_temporary_files()
+    snapshots.save(snapshot(2))
+    snapshots.remove_before(2)
+    assert disk.synced_files() == {"snap": None, f"snap/{2:016x}.snap": content(snapshot(2))}
+
+
+@pytest.mark.parametrize("size", [639, 640, 641])
+def test_a_stream_is_synced_at_intervals_and_ends_with_its_data(path: Path, monkeypatch: Any, size: int) -> None:
+    stream_in_chunks_of(64, monkeypatch)
+    monkeypatch.setattr("wal._core.snapshots._SYNC_BYTES", 256)
+    with Snapshotter(path, fs=(fs := Disk()))._write(1, b"") as file:
+        file.write(b"x" * size)
+        assert len(fs.of("fdatasync")) == 2
+    assert snapshot_file(path, 1).read_bytes() == content(SnapshotData(1, b"x" * size))
+
+
+@pytest.mark.posix("signals")
+def test_a_timeout_from_a_signal_handler_is_not_taken_for_a_refused_lock(tmp_path: Path) -> None:
+    def time_out(number: int, frame: object) -> None:
+        raise TimeoutError
+
+    snapshots = Snapshotter(tmp_path, fs=(fs := Disk()))
+    fs.lock = lambda fd: signal.raise_signal(signal.SIGUSR1)
+    (tmp_path / f"{2:016x}.snap.tmp").write_bytes(b"abandoned")
+    previous = signal.signal(signal.SIGUSR1, time_out)
+    try:
+        for call in snapshots._remove_abandoned_files, lambda: snapshots.save(snapshot(1)):
+            with pytest.raises(TimeoutError):
+                call()
+    finally:
+        signal.signal(signal.SIGUSR1, previous)
+
+
+def test_a_child_that_was_forked_without_hooks_leaves_the_file_of_its_parent(path: Path, monkeypatch: Any) -> None:
+    with pytest.raises(SystemExit), Snapshotter(path)._write(1, b""):
+        monkeypatch.setattr("wal._core.snapshots.os", SimpleNamespace(getpid=lambda: -1))
+        raise SystemExit
+    assert list(path.glob("*.tmp"))

@@ -3,17 +3,22 @@
 import errno
 import os
 import struct
+from contextlib import nullcontext
 from functools import partial
+from unittest.mock import Mock
 from zlib import crc32
 
 import pytest
 
 import wal
-from support.damage import flipped, overwrite, zero
+from support.damage import append, flipped, overwrite, zero
 from support.frames import frames
 from support.logs import SMALL, Disk, segments
-from wal._core.engine import high_water
+from support.races import just_before
+from wal._core.engine import findings, high_water
+from wal._core.engine.directory import list_segments
 from wal._core.engine.findings import CutRecordError, LostSavesError, judge_end
+from wal._core.engine.high_water import live
 from wal._core.engine.high_water.format import FAILED, NOTHING, OPEN, OWNED, UNSYNCED
 from wal._core.segment.decoder import Decoder
 from wal._core.segment.ending import footer
@@ -88,6 +93,7 @@ SHORTFALLS = [  # the mark's file, what is in place of the last save, the circum
     ("live", "zeros", "unsynced current", LOST),
     ("live", "zeros", "unsynced later-segment", LOST),
     ("live", "zeros", "rebooted once-unsynced", LOST),
+    ("live", "zeros", "closed", LOST),
     ("live", "zeros", "copied", WHOLE),
     ("live", "zeros", "copied failed", LOST),
     ("live", "zeros", "copied failed never-synced later-segment", WHOLE),
@@ -104,6 +110,7 @@ SHORTFALLS = [  # the mark's file, what is in place of the last save, the circum
     ("live", "half", "shorter", LOST),
     ("live", "half zeroed", "", LOST),
     ("live", "half zeroed", "copied", LOST),
+    ("live", "flipped type", "", wal.CorruptionError),
     ("live", "footer", "", LOST),
     ("live", "footer", "closed", WHOLE),
     ("live", "footer", "later-segment", WHOLE),
@@ -134,6 +141,7 @@ def test_what_it_means_that_a_log_ends_before_its_mark(path, name, rest, circums
         "zeros": bytes(1000),
         "half": last[:60],
         "half zeroed": last[:60].ljust(len(last), b"\0"),
+        "flipped type": flipped(last, 78),
         "footer": bytes(offset - before.end) + closing,
     }
     changes = {
@@ -202,3 +210,111 @@ def test_a_reader_returns_no_save_that_it_could_not_make_durable(path):
             high_water.published(path, fs=disk)
     disk.fail("fdatasync", error=errno.EROFS)  # nothing is unsynced on a read-only volume
     assert high_water.published(path, fs=disk) is None
+
+
+@pytest.mark.parametrize("change", [{"flags": UNSYNCED}, {"end": 2000}, {"end": 0}])
+def test_after_a_reboot_a_mark_counts_only_at_the_end_of_a_synced_save(path, change):
+    killed_log(path, "tail")
+    change_mark(path / "tail", boot=EARLIER_BOOT, **change)
+    assert high_water.published(path) is None
+
+
+@pytest.mark.parametrize("is_optional", [False, True])
+def test_only_a_disk_error_in_an_optional_mark_is_ignored(tmp_path, is_optional):
+    with File(disk := Disk(), tmp_path / "mark", CREATE) as file:
+        writer = high_water.HighWaterWriter(file)
+        writer.is_optional = is_optional
+        for error in errno.EIO, TimeoutError():
+            disk.fail("pwrite", error=error)
+            with nullcontext() if is_optional and error == errno.EIO else pytest.raises(OSError):
+                writer.publish(800, 1, None)
+        high_water.publish_failure(file, None)
+        assert high_water.read_high_water_mark(file.path).flags == FAILED
+
+
+def test_only_a_disk_error_in_reading_live_is_ignored(path, monkeypatch):
+    monkeypatch.setattr(live, "read_high_water_mark", Mock(side_effect=[OSError(errno.EIO, ""), TimeoutError]))
+    assert high_water.read_live_mark(OPERATING_SYSTEM, path) is None
+    with pytest.raises(TimeoutError):
+        high_water.read_live_mark(OPERATING_SYSTEM, path)
+
+
+def test_statistics_outlive_a_writer_but_not_a_reboot(path):
+    first, _, last = killed_log(path, "live")
+    assert high_water.read_live(path.parent) is None
+    with wal.WAL.open(path):
+        change_mark(path / "live", boot=EARLIER_BOOT)  # as from another container
+        assert high_water.read_live(path).latencies == last.latencies
+        assert not high_water.is_outdated(path, first)
+        assert high_water.is_outdated(path, first._replace(flags=0))
+    assert last.time_ns and last.zeros_end == last.end
+    assert high_water.read_live(path) == last._replace(flags=OWNED)
+    change_mark(path / "live", boot=EARLIER_BOOT)
+    assert high_water.read_live(path) is None
+
+
+@pytest.mark.parametrize("change", [{"sequence": 1}, {"crc": 1}, {"end": 2000}, {"flags": FAILED}, "garbage", "gone"])
+def test_a_scan_is_skipped_only_if_the_footer_confirms_the_mark(path, change):
+    wal.WAL.create(path).close()
+    closed_end = partial(findings.find_closed_end, OPERATING_SYSTEM, path, list_segments(OPERATING_SYSTEM, path))
+    assert closed_end()
+    if change == "garbage":
+        overwrite(segments(path)[0], 2000, b"?")
+    elif change == "gone":
+        (path / "live").unlink()
+    else:
+        change_mark(path / "live", **change)
+    assert closed_end() is None
+
+
+@pytest.mark.parametrize(("value", "latencies", "is_lost"), [(0, b"", False), (3, b"", True), (0, b"\1", True)])
+def test_a_log_without_segments_is_lost_if_it_had_any_save(tmp_path, value, latencies, is_lost):
+    (tmp_path / "live").write_bytes(encoded(NOTHING._replace(value=value, latencies=latencies)))
+    with pytest.raises(LOST if is_lost else wal.WALNotFoundError):
+        wal.WALReader(tmp_path, wal.SnapshotMarker(0)).read_all()
+
+
+@pytest.mark.parametrize(
+    ("needed", "circumstance", "is_lost"),
+    [
+        (1, "", True),
+        (2, "", False),
+        (1, "torn", True),
+        (1, "torn, rebooted", False),
+        (1, "torn, rebooted, open", True),
+        (1, "repaired meanwhile", False),
+    ],
+)
+def test_what_it_means_that_a_queue_starts_at_index_2(path, monkeypatch, needed, circumstance, is_lost):
+    *_, mark = killed_log(path, "tail", SMALL)
+    segments(path)[0].unlink()
+    with wal.open(path) if "open" in circumstance else nullcontext():
+        boot = EARLIER_BOOT if "rebooted" in circumstance else BOOT
+        change_mark(path / "tail", flags=needed << high_water.NEEDED_SHIFT, boot=boot)
+        if "torn" in circumstance:
+            overwrite(segments(path)[-1], mark.end, b"?")
+        if "repaired" in circumstance:
+            just_before(monkeypatch, findings, "is_latest", (path / "tail").unlink)
+        with pytest.raises(findings.LostJobsError) if is_lost else nullcontext():
+            findings.segments_after(OPERATING_SYSTEM, path, None)
+
+
+@pytest.mark.parametrize("size", [100, SMALL], ids=["same segment", "new segment"])
+@pytest.mark.parametrize("saves", [0, 1])
+def test_a_writer_that_repairs_and_saves_during_a_verdict_causes_no_finding(path, monkeypatch, size, saves):
+    def write():
+        with wal.WAL.open(path, segment_bytes=SMALL) as log:
+            log.save(None, [wal.Entry(4)] * saves)
+
+    *_, mark = killed_log(path, "live", size)
+    overwrite(segments(path)[-1], mark.end, b"torn")
+    just_before(monkeypatch, findings, "find_mark_beyond", write)
+    assert wal.WALReader(path).read_all().tail is None
+
+
+def test_a_mark_in_a_sealed_segment_is_not_taken_for_a_backup(path):
+    overwrite(path / "live", 0, encoded(killed_log(path, "live", SMALL)[0]))
+    assert len(wal.WALReader(path, wal.SnapshotMarker(0)).read_all().entries) == 3
+    append(segments(path)[0], bytes(8))  # now it is the last segment of a backup
+    with pytest.raises(wal.CorruptionError, match="backup was copied"):
+        wal.WALReader(path, wal.SnapshotMarker(0)).read_all()

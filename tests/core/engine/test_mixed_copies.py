@@ -101,12 +101,14 @@ def test_daily_backups_by_the_library_can_share_a_directory_too(memory, kind, to
     assert day(kind, memory / "backup", 0) == day(kind, memory / "backup", 0) == day(kind, memory / "log", 0)
 
 
-def test_daily_backups_of_a_truncated_log_open(memory):
-    for _ in range(2):
+@pytest.mark.parametrize("tool", [copy_over, copy_log])
+def test_daily_backups_of_a_truncated_log_open(memory, tool):
+    for name in "monday", "tuesday":
         with wal.read_wal(memory / "log", create=True, segment_bytes=4096).wal as log:
             for _ in range(6):
                 log.truncate_before(log.save(None, [wal.Entry(wal.NEXT, bytes(5000))])[0])
-        copy_over(memory / "log", memory / "backup")
+        tool(memory / "log", memory / name)
+        copy_over(memory / name, memory / "backup")
     assert wal.WALReader(memory / "backup").read_all().entries == [wal.Entry(12, bytes(5000))]
 
 
@@ -135,3 +137,16 @@ def test_a_gap_in_a_log_of_values_is_never_taken_for_leftovers(memory):
         copy_over(memory / "log", memory / "backup")
     with pytest.raises(wal.CorruptionError, match="are missing"):
         wal.open(memory / "backup", "r")
+
+
+@pytest.mark.parametrize("change", [lambda data: data, lambda data: data + b"garbage", lambda data: bytes(100)])
+def test_a_gap_after_a_sealed_or_damaged_segment_is_not_taken_for_leftovers(memory, change):
+    with wal.WAL.create(memory, segment_bytes=4096) as log:
+        for index in range(1, 6):
+            log.save(None, [wal.Entry(index, bytes(5000))])
+        log.truncate_before(2)
+    before, missing = segments(memory)[1:3]
+    before.write_bytes(change(before.read_bytes()))
+    missing.unlink()
+    with pytest.raises(wal.CorruptionError, match="segments between"):
+        wal.WALReader(memory).entries()

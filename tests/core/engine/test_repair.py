@@ -7,9 +7,11 @@ import logging
 import os
 import shutil
 from collections.abc import Callable
+from contextlib import nullcontext
 from itertools import count
 from pathlib import Path
 from typing import Any, NamedTuple
+from unittest.mock import Mock
 
 import pytest
 
@@ -21,6 +23,7 @@ from support.formats import BOTH_FORMATS, ETCD_FORMAT
 from support.logs import SMALL, Disk, Interrupt, files_in, segments, tree, untouched
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, SnapshotMarker
+from wal.testing import SimulatedDisk
 
 pytestmark = BOTH_FORMATS
 
@@ -417,3 +420,41 @@ def test_opening_repairs_at_a_snapshot_and_releases_everything_after_an_error(pa
     repaired.close()
     assert repaired.repaired
     assert entries == LAST_SAVE[-1:]
+
+
+@pytest.mark.parametrize("error", [errno.EIO, errno.ENOSPC, errno.EDQUOT])
+@pytest.mark.parametrize("how", [wal.repair, wal.open])
+def test_only_opening_values_on_a_full_disk_truncates_without_a_copy(path: Path, how: Callable, error: int) -> None:
+    wal.open(path).close()
+    append(segments(path)[0], b"torn")
+    disk = Disk()
+    disk.copy_permissions = Mock(side_effect=OSError(error, "the copy fails"))
+    may_skip = how is wal.open and error != errno.EIO
+    with nullcontext() if may_skip else pytest.raises(OSError, match="the copy fails"):
+        how(path, fs=disk).close()
+    assert (b"torn" in segments(path)[0].read_bytes()) != may_skip
+    assert not list(path.glob("*.broken"))
+
+
+@pytest.mark.parametrize(
+    ("content", "is_removed"),
+    [(b"", True), (bytes(99), True), (b"\x10" + bytes(7) + b"?" * 15, True), (b"\x10" + bytes(7) + b"?" * 16, False)],
+    ids=["nothing", "zeros", "part of a frame", "a whole frame of an unknown kind"],
+)
+def test_force_durably_removes_a_segment_without_a_head_unless_it_has_a_frame(content: bytes, is_removed: bool) -> None:
+    name = f"{0:016x}-{0:016x}.wal"
+    disk = SimulatedDisk({name: content})
+    with nullcontext() if is_removed else pytest.raises(wal.CorruptionError):
+        assert wal.repair(disk.top, force=True, fs=disk).backup
+    assert (name in disk.synced_files()) != is_removed
+
+
+def test_a_loss_that_was_accepted_is_not_reported_again_after_a_power_cut(caplog: pytest.LogCaptureFixture) -> None:
+    disk = SimulatedDisk()
+    with wal.open(path := disk.top / "log", fs=disk) as log:
+        log.append(b"lost")
+    files, name = disk.files(), f"log/{0:016x}-{0:016x}.wal"
+    disk = SimulatedDisk(files | {name: files[name][: frames.frames(files[name])[-1].offset]})
+    assert wal.repair(path, force=True, fs=disk).backup is None
+    assert "0 bytes are removed" in caplog.text
+    assert wal.repair(path, fs=SimulatedDisk(disk.synced_files())).reason == "nothing to repair"

@@ -7,10 +7,11 @@ from pathlib import Path
 import pytest
 
 import wal
-from support.logs import SMALL
+from support.logs import SMALL, segments
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry
 from wal._core.engine.directory import list_segments
+from wal._core.engine.findings import segments_after
 from wal._core.engine.saves import SaveReader
 
 
@@ -46,3 +47,22 @@ def test_a_limit_is_kept(log: Path) -> None:
     for start, end in [(0, 1), (1, 2), (2, 2), (2, 15), (15, 26), (26, 27)]:
         limit = places[end - 1][:2]
         assert list(limited) == [save for *_, save in places[start:end]]
+
+
+@pytest.mark.parametrize("case", ["read", "unread", "all gone", "head gone", "gap"])
+def test_a_reader_leaves_a_removed_segment_only_for_its_intact_successor(log: Path, case: str) -> None:
+    names, (first, second, third) = list_segments(UNSYNCED, log), segments(log)
+    reader = SaveReader(UNSYNCED, log, names[1:2], limit=lambda: (1, second.stat().st_size))
+    if case != "unread":
+        list(reader)
+    first.unlink()
+    second.unlink()
+    with pytest.raises(wal.WALNotFoundError):
+        segments_after(UNSYNCED, log, names[1])
+    if case == "all gone":
+        third.unlink()
+    elif case == "head gone":
+        third.write_bytes(b"")
+    elif case == "gap":
+        third.rename(log / str(names[2]._replace(sequence=3)))
+    assert reader.leave_removed_segment() == (case == "read")

@@ -257,6 +257,15 @@ def test_all_agree(memory, kind, damage, effort):
         check_all_agree(memory / str(turn) / "log", kind, damage, killed=bool(turn % 2))
 
 
+@pytest.mark.parametrize(
+    ("kind", "damage"),
+    [("queue", "first segment deleted"), ("wal", "cut inside the head"), ("storage", "all segments deleted")],
+    indirect=["kind"],
+)
+def test_all_agree_on_a_lost_segment(memory, kind, damage):
+    check_all_agree(memory / "log", kind, damage, killed=False)
+
+
 def check_all_agree(path, kind, damage, killed):
     verdict, apply = DAMAGES[damage]
     build(kind, path, killed=killed or verdict == TORN)

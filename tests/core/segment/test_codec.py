@@ -67,6 +67,13 @@ def test_frames_have_the_right_bytes_whatever_the_length_of_data_and_crc() -> No
                     assert frame[:5] == (type, data, 1008, 1008 + len(encoded), after)
 
 
+@pytest.mark.parametrize("count", [2, 20])
+def test_records_that_are_encoded_together_have_the_same_bytes_whatever_the_length_of_the_crc(count: int) -> None:
+    for crc in ((1 << bits) - less for bits in (0, 7, 14, 21, 28) for less in (0, 1)):
+        encoded, _ = encode([[(ENTRY, [b""] * count)] * 2] * 2, crc, synced=True)  # empty records keep the CRC
+        assert encoded == frames.segment([[(ENTRY, b"")] * 2 * count] * 2, crc=crc)
+
+
 def test_reading_can_resume_at_the_end_of_any_save() -> None:
     groups = random_groups(random.Random(1))
     data = frames.segment(*groups)
@@ -97,6 +104,8 @@ def wrong_frames() -> Iterator[bytes]:
     yield good[:9] + b"\x08" + good[10:]  # an unknown type
     yield good[:10] + b"\x18" + good[11:]  # another field instead of the CRC
     yield good[:15] + bytes([good[15] | 0x80]) + good[16:]  # a CRC that does not end
+    yield frames.frame(ENTRY, b"data", 1 << 32, True, True)  # a CRC of 33 bits
+    yield good[:16] + b"\x12" + good[17:]  # another field instead of the data
     yield good[:17] + b"\x05" + good[18:]  # data that is longer than the record
     yield good[:17] + b"\x03" + good[18:]  # data that is shorter than the record
     yield bytes(8) + good[8:]  # no length
@@ -128,6 +137,7 @@ def test_both_encodings_of_empty_data_and_of_a_zero_crc_are_read() -> None:
         padding = -len(record) % 8
         frame = bytes([len(record), 0, 0, 0, 0, 0, 0, padding and 0x80 | padding]) + record + bytes(padding)
         assert read(frame)[0] == [[(CRC, b"")]]
+        assert read(frame[: 8 + len(record)] + b"\x10" * padding)[0] == [[(CRC, b"")]]  # padding means nothing
 
 
 def test_segments_of_go_programs_are_read_and_written_byte_for_byte(tmp_path: Path) -> None:

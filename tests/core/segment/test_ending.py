@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -12,7 +13,7 @@ from support.damage import PAGE, SECTOR, flipped, noise
 from support.frames import CRC, ENTRY, FIRST_HEAD, METADATA, SNAPSHOT, STATE, Save, frame, frames, segment
 from wal import TornWriteError
 from wal._core.segment.decoder import FIRST_HEAD as FIRST_HEAD_TYPES
-from wal._core.segment.decoder import Decoder
+from wal._core.segment.decoder import Decoder, Position, read_frame
 from wal._core.segment.ending import classify, footer
 
 ONE: Save = [(ENTRY, b"one " * 20)]
@@ -51,6 +52,7 @@ def test_what_the_end_of_a_segment_means() -> None:
     synced = segment([FIRST_HEAD], [ONE], [TWO])  # a sync after each save
     group = segment([FIRST_HEAD], [ONE, TWO])  # one sync for both saves
     go = segment([FIRST_HEAD], [ONE], [TWO], has_save_marks=False)
+    type_bit = 8 * (frames(synced)[-1].offset + 9)
     for what, data, expected in (
         ("nothing", b"", "corrupt"),
         ("only zeros", bytes(ROOM), "corrupt"),
@@ -72,6 +74,13 @@ def test_what_the_end_of_a_segment_means() -> None:
         ("a closed log whose last save reads as zeros", lose(closed(segment([FIRST_HEAD], [ONE])), -1), "corrupt"),
         ("a closed log with another CRC", closed(synced, crc=1), "corrupt"),
         ("a crash after a closed log was opened again", closed(synced, end=-24) + noise(100), "torn 2"),
+        ("a footer that was cut short", closed(synced)[:-10], "torn 2"),
+        ("two bits of the last type are wrong", flipped(flipped(synced, type_bit + 5), type_bit + 6), "torn 1"),
+        ("the last type and its data are wrong", flipped(synced, type_bit + 6).replace(b"four", b"fou?"), "torn 1"),
+        ("garbage, then part of a later save", synced + noise(96) + segment([ONE])[:-8], "torn 2"),
+        ("a Go log with half a head", segment([FIRST_HEAD[:2]], has_save_marks=False), "corrupt"),
+        ("a Go log that ends inside a record", go + frame(ENTRY, b"\1" * 50, 5)[:-20], "torn 6"),
+        ("a Go log with a hole in its last record", go + frame(ENTRY, bytes(1500) + b"\1", 5), "torn 6"),
         ("a Go log", go, "clean 6"),
         ("a Go log without its last record", lose(go, -1) + bytes(ROOM), "clean 5"),
         ("a Go log whose last record has lost a sector", go + frame(ENTRY, bytes(1000), 5), "torn 6"),
@@ -181,3 +190,39 @@ def test_a_later_save_is_found_anywhere_in_a_large_segment() -> None:
     before, later = segment([FIRST_HEAD], [ONE]), segment([[(STATE, b"")]], crc=7)
     for gap in (8, 16, *range((1 << 16) - 80, (1 << 16) + 80, 8), 1 << 22):
         assert ending(before + bytes(gap) + later) == "corrupt"
+
+
+@pytest.mark.parametrize(("end", "offset"), [(PAGE - 8, PAGE), (PAGE, 2 * PAGE)])
+def test_a_footer_is_in_the_first_page_that_leaves_8_zeros(end: int, offset: int) -> None:
+    assert footer(end, 0)[1] == offset
+
+
+def test_a_flipped_bit_in_the_type_or_the_mark_of_the_last_record_is_damage() -> None:
+    for type, size in product((METADATA, ENTRY, STATE, SNAPSHOT), range(8)):
+        data = segment([FIRST_HEAD], [[(type, b"x" * size)]])
+        for bit in range(56, 80):
+            assert ending(flipped(data, 8 * frames(data)[-1].offset + bit)) in ("corrupt", "clean 1"), (type, size, bit)
+
+
+@pytest.mark.parametrize("has_save_marks", [False, True])
+def test_what_a_writer_adds_after_the_size_was_taken_is_ignored(has_save_marks: bool) -> None:
+    data = segment([FIRST_HEAD], [ONE], [ONE], has_save_marks=has_save_marks)
+    last = frames(data)[-1]
+    for size in range(last.offset, last.end):
+        reader = Decoder(lambda at, length: data[at : at + max(length, 0)], size)
+        assert [*reader][-1][-1].end == last.offset
+        assert read_frame(reader.read, size, last.offset) is None
+        assert not list(Decoder(reader.read, size, Position(last.offset, None)))
+        error = classify(reader, Path("segment"), is_last=True)
+        assert error is None if size == last.offset else isinstance(error, TornWriteError)
+    assert list(Decoder(reader.read, last.end, Position(last.offset, None)))
+
+
+def test_a_large_segment_is_read_in_bounded_pieces() -> None:
+    def read(at: int, length: int) -> bytes:
+        assert length <= 1 << 18
+        return data[at : at + length]
+
+    data = segment([FIRST_HEAD], [[(ENTRY, bytes(30_000))]] * 40) + bytes(1 << 20)
+    assert len(list(reader := Decoder(read, len(data)))) == 41
+    assert classify(reader, Path("segment"), is_last=True) is None

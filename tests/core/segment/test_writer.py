@@ -11,9 +11,10 @@ import wal
 from support.frames import ENTRY, FIRST_HEAD, Save, frames, segment
 from support.unsynced import Unsynced
 from wal import CommitState, CorruptionError, Entry
+from wal._core.engine.creation import seal
 from wal._core.segment.decoder import Decoder
 from wal._core.segment.encoder import MAX_ZEROS_AHEAD, ZEROS_AHEAD, Encoder, rewrite_unsynced
-from wal._disk.files import CREATE, READ_WRITE, File
+from wal._disk.files import CREATE, READ_WRITE, File, sync_directory
 from wal._disk.simulated import SimulatedDisk
 
 
@@ -100,3 +101,15 @@ def test_a_log_whose_last_bytes_vanish_from_the_cache_is_not_opened(tmp_path: Pa
         path.write_bytes(data[:last] + bytes(len(data) - last))  # as it is on disk
         with pytest.raises(CorruptionError, match="open it again"):
             rewrite_unsynced(file, reader)
+
+
+def test_a_segment_that_is_continued_after_sealing_gets_zeros_up_to_the_limit_and_a_durable_footer() -> None:
+    with File(disk := SimulatedDisk(), disk.top / "segment", CREATE) as file:
+        sync_directory(disk, disk.top)
+        writer = Encoder(file, 0, 0)
+        writer.write(save(100))
+        seal(writer)
+        writer.write(save(100), max_zeros=1000)
+        assert file.size() == writer.zeros_end == writer.offset + 1000
+        writer.write_footer()
+    assert b"wal ends" in disk.synced_files()["segment"]
