@@ -171,7 +171,6 @@ def test_a_failed_sync_while_reopening_an_emptied_log_loses_and_leaks_nothing(pa
         assert (log.state, log.first_index, has_secret(path)) == (CommitState(2), 3, False)
 
 
-@pytest.mark.slow(everywhere=True)
 @BOTH_FORMATS
 @pytest.mark.parametrize("error", [errno.ENOSPC, errno.EDQUOT])
 @pytest.mark.parametrize("call", ["create", "pwrite", "rename"])

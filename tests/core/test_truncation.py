@@ -10,6 +10,7 @@ import wal
 from support.formats import BOTH_FORMATS
 from support.frames import TRUNCATE, types
 from support.logs import SMALL, Disk, read, segments, untouched
+from support.machines import REGISTRY, Checkpoint
 from support.races import just_before
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, RecordType, SnapshotMarker, Truncation, WALReader
@@ -260,6 +261,10 @@ def test_a_segment_that_cannot_be_removed_does_not_fail_the_truncation(path, cap
 def test_an_older_snapshot_is_invalid_once_entries_after_it_are_gone(log):
     log.save_snap(SnapshotMarker(2))
     log.save_snap(SnapshotMarker(4))
+    log.truncate_before(3)
+    assert wal.valid_snapshots(log.path) == [SnapshotMarker(2), SnapshotMarker(4)]
+    log.truncate_before(4)
+    assert wal.valid_snapshots(log.path) == [SnapshotMarker(4)]
     log.truncate_before(8)
     assert wal.valid_snapshots(log.path) == [SnapshotMarker(4)]
     assert read(log.path, SnapshotMarker(4)).entries == entries(8, 10)
@@ -334,6 +339,7 @@ def test_erasing_that_is_overtaken_respects_the_new_first_index(log, monkeypatch
 
 @pytest.mark.parametrize("method", ["truncate_after", "truncate_before", "reset"])
 def test_a_log_that_starts_right_after_its_snapshot_can_be_emptied(log, method):
+    log.truncate_before(2)
     log.save_snap(marker := SnapshotMarker(10))
     log.close()
     with pytest.raises(wal.WALClosedError):
@@ -364,3 +370,11 @@ def test_reclaiming_reports_and_forgets_what_it_removes_and_keeps_two_segments(p
         assert len(log._backend._writer.unindexed.after(0, 0)) == 1
     wal.WAL.open(path).close()
     assert len(segments(path)) == 2
+
+
+def test_a_truncation_keeps_the_later_of_two_markers_at_one_index(path):
+    with wal.WAL.create(path, registry=REGISTRY) as log:
+        log.save_snap(Checkpoint(5, "cents"))
+        log.save_snap(Checkpoint(5, "euros"))
+        log.reset(9, erase=True)
+    assert wal.valid_snapshots(path, registry=REGISTRY) == [Checkpoint(5, "euros")]

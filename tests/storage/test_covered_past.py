@@ -4,7 +4,7 @@ import pytest
 
 import wal
 from support.costs import measure
-from support.damage import flip_bit
+from support.damage import flip_bit, overwrite
 from support.failing_store import FailingStore
 from support.formats import BOTH_FORMATS, ETCD_FORMAT
 from support.logs import segments, tree
@@ -113,9 +113,9 @@ def test_dropping_the_entries_after_a_snapshot_keeps_the_older_one(location):
 
 
 def test_dropping_all_after_a_snapshot_does_not_need_the_damaged_entry_that_it_covers(path):
-    grown(path, 12, 4, 8, **LARGE)
-    flip_bit(segments(path)[1], 8 * 3000)
-    with open_storage(path, **LARGE)[0] as storage:
+    with open_storage(grown(path, 12, 4, 8, **LARGE), **LARGE)[0] as storage:
+        assert storage.first_index == 1
+        overwrite(segments(path)[1], 3000, b"?")
         storage.truncate_after(8)
     assert reopened(path).entries == []
 

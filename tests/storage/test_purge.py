@@ -290,3 +290,10 @@ def test_a_purge_beside_a_writer_writes_nothing_and_starts_again_if_a_segment_va
         assert not disk.of("pwrite")
         disk.fail("open", number=disk.trace[: disk.trace.index("lock")].count("open"), error=errno.ENOENT)
         assert wal.purge(path, SnapshotMarker(3), fs=disk) == []
+
+
+def test_a_purge_says_that_it_waits_for_a_replica(path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level("INFO", logger="wal")
+    (path / f"copied-{0:016x}").write_text(names_in(path)[1])
+    assert len(wal.purge(path, SnapshotMarker(20))) == 1
+    assert caplog.records[0].wal_event == "segment_not_copied"

@@ -286,7 +286,9 @@ def test_a_stream_is_synced_at_intervals_and_ends_with_its_data(path: Path, monk
     with Snapshotter(path, fs=(fs := Disk()))._write(1, b"") as file:
         file.write(b"x" * size)
         assert len(fs.of("fdatasync")) == 2
-    assert snapshot_file(path, 1).read_bytes() == content(SnapshotData(1, b"x" * size))
+    loaded = Snapshotter(path, fs=fs).load()
+    assert not fs.open_descriptors
+    assert snapshot_file(path, 1).read_bytes() == content(loaded) == content(SnapshotData(1, b"x" * size))
 
 
 @pytest.mark.posix("signals")

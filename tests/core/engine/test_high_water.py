@@ -169,11 +169,12 @@ def test_what_it_means_that_a_log_ends_before_its_mark(path, name, rest, circums
 
 
 @pytest.mark.parametrize("size", range(100, 108))
-def test_a_cut_inside_the_last_record_is_repaired_whatever_its_padding(path, size):
+def test_a_cut_inside_the_last_record_is_recognized_whatever_its_padding(path, size):
     *_, mark = killed_log(path, "live", size)
     os.truncate(segments(path)[0], mark.end - 20)
-    with wal.WAL.open(path) as log:
-        assert log.last_index == 2
+    assert wal.inspect(path).damage is None
+    change_mark(path / "live", end=mark.end + 8)
+    assert isinstance(wal.inspect(path).damage, LOST)
 
 
 @pytest.mark.parametrize(
@@ -255,7 +256,7 @@ def test_statistics_outlive_a_writer_but_not_a_reboot(path):
 
 @pytest.mark.parametrize("change", [{"sequence": 1}, {"crc": 1}, {"end": 2000}, {"flags": FAILED}, "garbage", "gone"])
 def test_a_scan_is_skipped_only_if_the_footer_confirms_the_mark(path, change):
-    wal.WAL.create(path).close()
+    wal.WAL.create(path, b"node").close()
     closed_end = partial(findings.find_closed_end, OPERATING_SYSTEM, path, list_segments(OPERATING_SYSTEM, path))
     assert closed_end()
     if change == "garbage":

@@ -97,9 +97,9 @@ def test_a_writer_whose_segment_has_shrunk_stops(path, size):
         log.append(b"x" * 100)
         (segment,) = path.glob("*.wal")
         os.truncate(segment, size)
-        with pytest.raises(wal.WALFailedError, match="truncated"):
+        with pytest.raises(wal.WALFailedError, match="truncated") as caught:
             log.append(b"lost")
-    assert segment.stat().st_size == size
+    assert segment.stat().st_size == caught.value.__cause__.offset == size
 
 
 class Clocks:

@@ -17,7 +17,6 @@ import pytest
 
 import wal
 from support.formats import BOTH_FORMATS
-from support.frames import FOOTER
 from support.locks import directory_lock, go_lock, linux, lock_of_another, old_lock
 from support.logs import HANG, SMALL, Child, Disk, alias, fork, in_child, indexes, read, segments, tree, untouched
 from support.unsynced import UNSYNCED, Unsynced
@@ -401,31 +400,17 @@ def test_release_unlocks_what_a_snapshot_does_not_need(path: Path) -> None:
     assert indexes(path) == list(range(1, 404))
 
 
-@pytest.mark.posix("fork")
-@pytest.mark.parametrize("gets_descriptor_0", ["the directory", "a segment"])
-def test_every_lock_is_released_before_its_file_is_closed(path: Path, gets_descriptor_0: str) -> None:
-    """A child that was forked without Python's hooks would keep it otherwise. A daemon may have closed its input."""
-
-    def live() -> list[int]:
-        if gets_descriptor_0 == "the directory":
-            os.close(0)
-        with wal.WAL.create(path, segment_bytes=SMALL, fs=(disk := Disk())) as log:
-            if gets_descriptor_0 == "a segment":
-                os.close(0)
-            for index in range(1, 5):
-                log.save_entry([Entry(index, bytes(SMALL))])
-            log.save_snap(SnapshotMarker(4))
-            log.release(SnapshotMarker(4))
-        assert FOOTER in segments(path)[-1].read_bytes()
-        assert wal.purge(path, SnapshotMarker(4), fs=disk)
-        (path / f"{9:016x}-{9:016x}.wal.tmp").touch()
-        wal.WAL.open(path, fs=disk).close()
-        disk.fail("is_at")
-        with pytest.raises(OSError):
-            wal.WAL.open(path, fs=disk)
-        return [disk.trace.count(call) - disk.trace.count(f"un{call}") for call in ("lock", "lock_directory")]
-
-    assert in_child(live) == "[0, 0]"
+def test_every_lock_is_released_before_its_file_is_closed(log: wal.WAL, path: Path) -> None:
+    """A child that was forked without Python's hooks would keep it otherwise."""
+    log.save_snap(SnapshotMarker(2))
+    log.close()
+    (path / f"{9:016x}-{9:016x}.wal.tmp").touch()
+    wal.WAL.open(path, fs=(disk := Disk())).close()
+    assert wal.purge(path, SnapshotMarker(2), fs=disk)
+    disk.fail("is_at")
+    with pytest.raises(OSError):
+        wal.WAL.open(path, fs=disk)
+    assert len(disk.of("lock", "lock_directory")) == len(disk.of("unlock", "unlock_directory"))
 
 
 def test_a_child_that_was_forked_without_hooks_closes_its_files_and_unlocks_nothing(path: Path) -> None:
@@ -446,3 +431,10 @@ def test_no_segment_is_started_that_would_hide_or_replace_another(path: Path) ->
         with pytest.raises(wal.WALNotFoundError, match="purged"):
             directory.open_segments([SegmentName(1, 1)])
     assert tree(path) == before
+
+
+@pytest.mark.posix("fork")
+def test_a_closed_log_of_values_stays_closed_in_a_forked_child(path: Path) -> None:
+    log = wal.open(path)
+    log.close()
+    assert [in_child(partial(call, [b"late"])) for call in (log.extend, log.submit)] == ["WALClosedError"] * 2

@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 
 import wal
-from support.logs import SMALL, segments
+from support.damage import truncate
+from support.logs import SMALL, Disk, segments
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry
 from wal._core.engine.directory import list_segments
@@ -33,7 +34,12 @@ def test_another_reader_resumes_after_any_save(log: Path) -> None:
     for number, (name, end, _) in enumerate(places, 1):
         rest = SaveReader(UNSYNCED, log, names[names.index(name) :], start=end)
         assert list(rest) == [save for _, _, save in places[number:]]
+        rest.fs = Disk()
         assert list(rest) == []
+        assert not rest.fs.of("listdir")  # polling costs the same with any number of segments
+    truncate(reader.path, 8)
+    with pytest.raises(wal.CorruptionError, match="truncated after it was read"):
+        list(reader)
 
 
 def test_a_limit_is_kept(log: Path) -> None:

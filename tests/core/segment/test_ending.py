@@ -198,15 +198,15 @@ def test_a_footer_is_in_the_first_page_that_leaves_8_zeros(end: int, offset: int
 
 
 def test_a_flipped_bit_in_the_type_or_the_mark_of_the_last_record_is_damage() -> None:
-    for type, size in product((METADATA, ENTRY, STATE, SNAPSHOT), range(8)):
+    for type, size in product(range(1, 8), range(8)):
         data = segment([FIRST_HEAD], [[(type, b"x" * size)]])
         for bit in range(56, 80):
             assert ending(flipped(data, 8 * frames(data)[-1].offset + bit)) in ("corrupt", "clean 1"), (type, size, bit)
 
 
-@pytest.mark.parametrize("has_save_marks", [False, True])
-def test_what_a_writer_adds_after_the_size_was_taken_is_ignored(has_save_marks: bool) -> None:
-    data = segment([FIRST_HEAD], [ONE], [ONE], has_save_marks=has_save_marks)
+@pytest.mark.parametrize(("save", "has_save_marks"), [(ONE, False), (ONE, True), ([(STATE, b"")], True)])
+def test_what_a_writer_adds_after_the_size_was_taken_is_ignored(save: Save, has_save_marks: bool) -> None:
+    data = segment([FIRST_HEAD], [save], [save], has_save_marks=has_save_marks)
     last = frames(data)[-1]
     for size in range(last.offset, last.end):
         reader = Decoder(lambda at, length: data[at : at + max(length, 0)], size)

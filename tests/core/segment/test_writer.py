@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import wal
-from support.frames import ENTRY, FIRST_HEAD, Save, frames, segment
+from support.frames import ENTRY, FIRST_HEAD, STATE, Save, frames, segment, types
 from support.unsynced import Unsynced
 from wal import CommitState, CorruptionError, Entry
 from wal._core.engine.creation import seal
@@ -113,3 +113,15 @@ def test_a_segment_that_is_continued_after_sealing_gets_zeros_up_to_the_limit_an
         assert file.size() == writer.zeros_end == writer.offset + 1000
         writer.write_footer()
     assert b"wal ends" in disk.synced_files()["segment"]
+
+
+@pytest.mark.parametrize(("committed", "states"), [(0, 0), (1, 2)])
+def test_an_unchanged_state_is_repeated_with_entries_unless_it_is_empty(
+    path: Path, committed: int, states: int
+) -> None:
+    fs = Unsynced()
+    fs.pread = lambda fd, length, offset: Unsynced().pread(fd, min(length, 7), offset)  # short reads stop no save
+    with wal.WAL.create(path, fs=fs) as log:
+        for entries in [Entry(1)], [], [Entry(2)]:
+            log.save(CommitState(committed), entries)
+    assert types(next(path.glob("*.wal"))).count(STATE) == states
