@@ -343,7 +343,7 @@ def test_a_segment_that_cannot_be_started_is_closed_and_durably_removed(path: Pa
             log.reset(1, erase=True)
         assert (caught.value.errno, disk.calls[-1]) == (errno.ENOSPC, ("fsync", str(path)))
         assert (disk.open_descriptors, files_in(path)) == before
-        log.save_entry([Entry(1)])
+        assert bool(disk.of("truncate")) == (call == "rename")  # the old segment is sealed just before that call
 
 
 def test_neither_a_closed_log_nor_the_error_of_an_opening_keeps_a_file_open(path: Path) -> None:

@@ -11,6 +11,7 @@ import pytest
 
 import wal
 from support.formats import BOTH_FORMATS
+from support.frames import TRUNCATE, types
 from support.logs import SMALL, Disk, read, segments, tree
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, SnapshotMarker
@@ -187,3 +188,9 @@ def test_a_marker_at_0_does_not_undo_a_later_one(path: Path) -> None:
         log.save_snap(SnapshotMarker(0))
     with wal.WAL.open(path) as log:
         assert log.last_index == 5
+
+
+def test_a_restart_of_a_new_log_at_index_1_writes_only_records_that_go_reads(path: Path) -> None:
+    with wal.WAL.create(path) as log:
+        log.save_snap(SnapshotMarker(1), CommitState(1))
+    assert TRUNCATE not in types(path / f"{1:016x}-{1:016x}.wal")

@@ -54,6 +54,8 @@ def test_damage_that_the_snapshot_covers_does_not_matter(path, lazy, caplog):
         assert storage.entries(9, 13) == entries(9, 12)
         with pytest.raises(wal.CorruptionError):
             storage.entry(7)
+        with pytest.raises(wal.CompactedError):
+            storage.truncate_before(3)
         assert storage.first_index == 9
         storage.truncate_after(11)
         assert [record.wal_event for record in caplog.records].count("covered_unreadable") == 1
@@ -125,3 +127,4 @@ def test_entries_stay_readable_when_lookups_move_to_a_new_snapshot(path):
     with wal.WAL.open(grown(path, 12, 8)) as log:
         log._backend.read_from_snapshot(8)
         assert [log.entry(index) for index in range(1, 13)] == entries(1, 12)
+        assert log._backend.lazy_entries(7, 10) == entries(8, 10)

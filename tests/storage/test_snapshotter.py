@@ -279,13 +279,13 @@ def test_saving_and_removing_are_durable_after_a_killed_writer() -> None:
     assert disk.synced_files() == {"snap": None, f"snap/{2:016x}.snap": content(snapshot(2))}
 
 
-@pytest.mark.parametrize("size", [639, 640, 641])
+@pytest.mark.parametrize("size", [0, 639, 640, 641])
 def test_a_stream_is_synced_at_intervals_and_ends_with_its_data(path: Path, monkeypatch: Any, size: int) -> None:
     stream_in_chunks_of(64, monkeypatch)
     monkeypatch.setattr("wal._core.snapshots._SYNC_BYTES", 256)
     with Snapshotter(path, fs=(fs := Disk()))._write(1, b"") as file:
         file.write(b"x" * size)
-        assert len(fs.of("fdatasync")) == 2
+        assert len(fs.of("fdatasync")) == size // 256
     loaded = Snapshotter(path, fs=fs).load()
     assert not fs.open_descriptors
     assert snapshot_file(path, 1).read_bytes() == content(loaded) == content(SnapshotData(1, b"x" * size))
@@ -306,6 +306,7 @@ def test_a_timeout_from_a_signal_handler_is_not_taken_for_a_refused_lock(tmp_pat
                 call()
     finally:
         signal.signal(signal.SIGUSR1, previous)
+    assert list(tmp_path.glob("*.tmp"))  # without its lock, the file may be in use
 
 
 def test_a_child_that_was_forked_without_hooks_leaves_the_file_of_its_parent(path: Path, monkeypatch: Any) -> None:

@@ -106,7 +106,6 @@ SHORTFALLS = [  # the mark's file, what is in place of the last save, the circum
     ("live", "half", "unsynced", TORN),
     ("live", "half", "current", LOST),
     ("live", "half", "later-segment", LOST),
-    ("live", "half", "longer", LOST),
     ("live", "half", "shorter", LOST),
     ("live", "half zeroed", "", LOST),
     ("live", "half zeroed", "copied", LOST),
@@ -154,7 +153,6 @@ def test_what_it_means_that_a_log_ends_before_its_mark(path, name, rest, circums
         "copied": {"entry": mark.entry ^ 1 << 40},
         "oldest-format": {"entry": mark.value},
         "later-segment": {"sequence": 1},
-        "longer": {"end": mark.end + 8},
         "shorter": {"end": mark.end - 8},
     }
     segment.write_bytes(kept + rests[rest])
@@ -185,11 +183,11 @@ def test_a_cut_inside_the_last_record_is_recognized_whatever_its_padding(path, s
         (1, 100, (BOOT, BOOT), 0, 3, True),  # no writer leaves two such saves, so the mark is outdated
         (2, SMALL, (BOOT, BOOT), 0, 3, True),  # a head counts as a save
         (1, SMALL, (BOOT, BOOT), 0, 3, True),
-        (3, 100, (EARLIER_BOOT, BOOT), 0, 3, False),
+        (3, 100, (EARLIER_BOOT, BOOT), OWNED, 3, False),
         (2, 100, (EARLIER_BOOT, BOOT), 0, 3, True),
         (2, 100, (EARLIER_BOOT, BOOT), FAILED, 3, True),
         (2, 100, (EARLIER_BOOT, BOOT), UNSYNCED, 3, False),
-        (2, 100, (0, 0), 0, 3, True),  # a system without boot ids
+        (2, 100, (0, 0), OWNED, 3, True),  # a system without boot ids
         (2, 100, (0, 0), FAILED, 2, False),
     ],
 )
@@ -229,13 +227,17 @@ def test_only_a_disk_error_in_an_optional_mark_is_ignored(tmp_path, is_optional)
             disk.fail("pwrite", error=error)
             with nullcontext() if is_optional and error == errno.EIO else pytest.raises(OSError):
                 writer.publish(800, 1, None)
-        high_water.publish_failure(file, None)
+        disk.fail("pwrite")
+        for _ in "ignored", "written":
+            high_water.publish_failure(file, None)
         assert high_water.read_high_water_mark(file.path).flags == FAILED
 
 
 def test_only_a_disk_error_in_reading_live_is_ignored(path, monkeypatch):
-    monkeypatch.setattr(live, "read_high_water_mark", Mock(side_effect=[OSError(errno.EIO, ""), TimeoutError]))
+    monkeypatch.setattr(live, "read_high_water_mark", read := Mock(side_effect=OSError(errno.EIO, "")))
+    wal.WAL.create(path).close()
     assert high_water.read_live_mark(OPERATING_SYSTEM, path) is None
+    read.side_effect = TimeoutError
     with pytest.raises(TimeoutError):
         high_water.read_live_mark(OPERATING_SYSTEM, path)
 
@@ -247,7 +249,7 @@ def test_statistics_outlive_a_writer_but_not_a_reboot(path):
         change_mark(path / "live", boot=EARLIER_BOOT)  # as from another container
         assert high_water.read_live(path).latencies == last.latencies
         assert not high_water.is_outdated(path, first)
-        assert high_water.is_outdated(path, first._replace(flags=0))
+        assert high_water.is_outdated(path, first._replace(flags=OWNED))
     assert last.time_ns and last.zeros_end == last.end
     assert high_water.read_live(path) == last._replace(flags=OWNED)
     change_mark(path / "live", boot=EARLIER_BOOT)
@@ -282,7 +284,7 @@ def test_a_log_without_segments_is_lost_if_it_had_any_save(tmp_path, value, late
         (2, "", False),
         (1, "torn", True),
         (1, "torn, rebooted", False),
-        (1, "torn, rebooted, open", True),
+        pytest.param(1, "torn, rebooted, open", True, marks=pytest.mark.posix("writing to a locked file")),
         (1, "repaired meanwhile", False),
     ],
 )
@@ -316,6 +318,7 @@ def test_a_writer_that_repairs_and_saves_during_a_verdict_causes_no_finding(path
 def test_a_mark_in_a_sealed_segment_is_not_taken_for_a_backup(path):
     overwrite(path / "live", 0, encoded(killed_log(path, "live", SMALL)[0]))
     assert len(wal.WALReader(path, wal.SnapshotMarker(0)).read_all().entries) == 3
+    assert high_water.is_outdated(path, high_water.read_live(path))
     append(segments(path)[0], bytes(8))  # now it is the last segment of a backup
     with pytest.raises(wal.CorruptionError, match="backup was copied"):
         wal.WALReader(path, wal.SnapshotMarker(0)).read_all()

@@ -29,6 +29,8 @@ pytestmark = BOTH_FORMATS
 
 ACKNOWLEDGED = [Entry(index, b"acknowledged %d" % index) for index in range(1, 6)]
 LAST_SAVE = [Entry(index, b"torn %d" % index * 30) for index in range(6, 9)]
+HALF_A_HEAD = frames.segment([frames.FIRST_HEAD[:2]], has_save_marks=False)
+UNKNOWN_FRAME = (16).to_bytes(8, "little") + b"?" * 16
 
 
 class Torn(NamedTuple):
@@ -438,8 +440,8 @@ def test_only_opening_values_on_a_full_disk_truncates_without_a_copy(path: Path,
 
 @pytest.mark.parametrize(
     ("content", "is_removed"),
-    [(b"", True), (bytes(99), True), (b"\x10" + bytes(7) + b"?" * 15, True), (b"\x10" + bytes(7) + b"?" * 16, False)],
-    ids=["nothing", "zeros", "part of a frame", "a whole frame of an unknown kind"],
+    [(b"", True), (bytes(99), True), (HALF_A_HEAD, True), (UNKNOWN_FRAME[:-1], True), (UNKNOWN_FRAME, False)],
+    ids=["nothing", "zeros", "half a head", "part of a frame", "a whole frame"],
 )
 def test_force_durably_removes_a_segment_without_a_head_unless_it_has_a_frame(content: bytes, is_removed: bool) -> None:
     name = f"{0:016x}-{0:016x}.wal"

@@ -257,11 +257,8 @@ def test_all_agree(memory, kind, damage, effort):
         check_all_agree(memory / str(turn) / "log", kind, damage, killed=bool(turn % 2))
 
 
-@pytest.mark.parametrize(
-    ("kind", "damage"),
-    [("queue", "first segment deleted"), ("wal", "cut inside the head"), ("storage", "all segments deleted")],
-    indirect=["kind"],
-)
+@pytest.mark.parametrize("kind", ["queue"], indirect=True)
+@pytest.mark.parametrize("damage", ["first segment deleted", "cut inside the head", "all segments deleted"])
 def test_all_agree_on_a_lost_segment(memory, kind, damage):
     check_all_agree(memory / "log", kind, damage, killed=False)
 

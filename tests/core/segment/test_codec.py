@@ -51,6 +51,8 @@ def test_the_writer_writes_what_the_format_says_and_the_reader_reads_it() -> Non
         assert found == (saves if has_save_marks else [[record] for save in saves for record in save])
         assert reader.end == reader.stop == (len(data), end)
         assert (reader.last_sync is not None) == reader.has_save_marks == has_save_marks
+        *_, block = Decoder(reader.read, len(data) - 8, Position(0, crc)).blocks()
+        assert block.position(-1) == read(data[:-8], Position(0, crc))[1].end
 
 
 @pytest.mark.slow

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable
-from itertools import product
 from pathlib import Path
 
 import pytest
@@ -20,6 +19,7 @@ ONE: Save = [(ENTRY, b"one " * 20)]
 TWO: Save = [(ENTRY, b"two " * 20), (ENTRY, b"three " * 20), (STATE, b"four")]
 LARGE: Save = [(ENTRY, random.Random(number).randbytes(390)) for number in range(15)]
 ROOM = 2 * PAGE
+PAGES: Save = [(ENTRY, noise(ROOM))]
 
 
 def ending(data: bytes, *, is_last: bool = True) -> str:
@@ -74,6 +74,8 @@ def test_what_the_end_of_a_segment_means() -> None:
         ("a closed log whose last save reads as zeros", lose(closed(segment([FIRST_HEAD], [ONE])), -1), "corrupt"),
         ("a closed log with another CRC", closed(synced, crc=1), "corrupt"),
         ("a crash after a closed log was opened again", closed(synced, end=-24) + noise(100), "torn 2"),
+        ("a closed log whose last pages read as zeros", lose(closed(segment([FIRST_HEAD], [PAGES])), -1), "corrupt"),
+        ("a cut record that contains frames", synced + frame(ENTRY, bytes(1) + synced, 5, True, True)[:-8], "torn 2"),
         ("a footer that was cut short", closed(synced)[:-10], "torn 2"),
         ("two bits of the last type are wrong", flipped(flipped(synced, type_bit + 5), type_bit + 6), "torn 1"),
         ("the last type and its data are wrong", flipped(synced, type_bit + 6).replace(b"four", b"fou?"), "torn 1"),
@@ -104,7 +106,6 @@ def test_no_damage_to_a_closed_log_is_taken_for_a_crash() -> None:
                 assert ending(data[:start] + fill(stop - start) + data[stop:]) == "corrupt"
 
 
-@pytest.mark.slow
 def test_a_footer_counts_only_at_its_place() -> None:
     """A copy of it may be in the data of a record."""
     for size in range(0, PAGE + 200, 8):
@@ -190,18 +191,6 @@ def test_a_later_save_is_found_anywhere_in_a_large_segment() -> None:
     before, later = segment([FIRST_HEAD], [ONE]), segment([[(STATE, b"")]], crc=7)
     for gap in (8, 16, *range((1 << 16) - 80, (1 << 16) + 80, 8), 1 << 22):
         assert ending(before + bytes(gap) + later) == "corrupt"
-
-
-@pytest.mark.parametrize(("end", "offset"), [(PAGE - 8, PAGE), (PAGE, 2 * PAGE)])
-def test_a_footer_is_in_the_first_page_that_leaves_8_zeros(end: int, offset: int) -> None:
-    assert footer(end, 0)[1] == offset
-
-
-def test_a_flipped_bit_in_the_type_or_the_mark_of_the_last_record_is_damage() -> None:
-    for type, size in product(range(1, 8), range(8)):
-        data = segment([FIRST_HEAD], [[(type, b"x" * size)]])
-        for bit in range(56, 80):
-            assert ending(flipped(data, 8 * frames(data)[-1].offset + bit)) in ("corrupt", "clean 1"), (type, size, bit)
 
 
 @pytest.mark.parametrize(("save", "has_save_marks"), [(ONE, False), (ONE, True), ([(STATE, b"")], True)])

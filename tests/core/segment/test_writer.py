@@ -13,7 +13,7 @@ from support.unsynced import Unsynced
 from wal import CommitState, CorruptionError, Entry
 from wal._core.engine.creation import seal
 from wal._core.segment.decoder import Decoder
-from wal._core.segment.encoder import MAX_ZEROS_AHEAD, ZEROS_AHEAD, Encoder, rewrite_unsynced
+from wal._core.segment.encoder import MAX_ZEROS_AHEAD, PIECE_BYTES, ZEROS_AHEAD, Encoder, rewrite_unsynced
 from wal._disk.files import CREATE, READ_WRITE, File, sync_directory
 from wal._disk.simulated import SimulatedDisk
 
@@ -52,6 +52,8 @@ def test_zeros_do_not_multiply_the_work_of_a_large_save(tmp_path: Path) -> None:
         writer = Encoder(file, 0, 0)
         writer.write(save(MAX_ZEROS_AHEAD))
         assert sum(len(data) for _, data in fs.writes) == writer.offset + 8
+        writer.write_in_pieces([(ENTRY, [bytes(PIECE_BYTES // 4)] * 12)], 0)
+        assert max(len(data) for _, data in fs.writes) < 2 * PIECE_BYTES
 
 
 def test_a_closed_log_keeps_no_trace_of_its_footer_after_the_next_save(tmp_path: Path) -> None:
