@@ -46,13 +46,13 @@ class _Batch:
     The entries that are being saved.
 
     Attributes:
-        entries: Each entry, by the future that its caller awaits.
+        replies: For each entry, the future that its caller awaits.
         is_posted: Whether the worker has the batch, and will set ``results``.
         results: The index of each entry, or its error.
         saves: Its durable parts, until they have been passed to ``on_saved``.
     """
 
-    entries: dict[asyncio.Future[int], Any]
+    replies: list[asyncio.Future[int]]
     is_posted: bool = False
     results: list[int | BaseException] | None = None
     saves: list[Marshalled] | None = None
@@ -135,6 +135,7 @@ class Batcher(Closable, Generic[EntryT]):
                 self._schedule()
         reply: asyncio.Future[int] = asyncio.Future(loop=self._loop)
         self._waiting[reply] = entry
+        del entry  # so that it is freed once it is encoded. Otherwise each batch would trigger garbage collections
         try:
             return await reply
         except asyncio.CancelledError:
@@ -205,7 +206,7 @@ class Batcher(Closable, Generic[EntryT]):
                 if current_process() == self._process:
                     return
                 # A forked child is running the event loop of its parent, and has no worker.
-                results = [closed_error(self._log.log) for _ in batch.entries]
+                results = [closed_error(self._log.log) for _ in batch.replies]
             elif results is not None and not self._deliver(batch, results):
                 return
             _answer(batch, results)
@@ -213,9 +214,9 @@ class Batcher(Closable, Generic[EntryT]):
             self._schedule()
         elif self._waiting:
             Context().run(self._thaw)  # this callback has the context variables of one of the callers
-            batch = _Batch(self._waiting)
+            batch, entries = _Batch([*self._waiting]), [*self._waiting.values()]
             self._batch, self._waiting = batch, {}
-            Context().run(self._submit, batch)
+            Context().run(self._submit, batch, entries)
         else:
             for closed in self._closers:
                 if not closed.done():
@@ -224,14 +225,14 @@ class Batcher(Closable, Generic[EntryT]):
             if self._timer is not None:
                 self._timer.cancel()
 
-    def _submit(self, batch: _Batch) -> None:
+    def _submit(self, batch: _Batch, entries: list[Any]) -> None:
         try:
             self._worker.check_thread()
         except WALClosedError as error:
-            batch.results = [*for_each_caller(error, len(batch.entries))]
+            batch.results = [*for_each_caller(error, len(batch.replies))]
             self._schedule()
             return
-        parts = submit_in_parts(self._log._writes.save_with_request, [*batch.entries.values()], _is_rejection)
+        parts = submit_in_parts(self._log._writes.save_with_request, entries, _is_rejection)
         self._log._saves.flush()  # the worker must get all calls in the order in which they were submitted
         self._worker.post(partial(self._complete, batch, parts))
         batch.is_posted = True
@@ -291,8 +292,8 @@ def _is_rejection(error: BaseException) -> bool:
 def _answer(batch: _Batch, results: list[int | BaseException] | None) -> None:
     if results is None:
         reason = "a signal handler has interrupted the batch of this entry, which may or may not be saved"
-        results = [RuntimeError(reason) for _ in batch.entries]
-    for reply, result in zip(batch.entries, results, strict=True):
+        results = [RuntimeError(reason) for _ in batch.replies]
+    for reply, result in zip(batch.replies, results, strict=True):
         if reply.done():
             continue  # its task was cancelled, or this is a repetition
         if isinstance(result, BaseException):
