@@ -25,7 +25,7 @@ from statistics import median
 ROOT = Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(ROOT / "tests"))
 
-from benchmarks import ours, peers, report, services  # noqa: E402
+from benchmarks import ours, peers, report, services, snapshots  # noqa: E402
 from benchmarks.rows import HEADLINES, TABLES  # noqa: E402
 
 OURS = {
@@ -36,6 +36,8 @@ OURS = {
     "WAL, NEXT": ours.NumberedBlobs,
     "WAL, explicit": ours.ExplicitBlobs,
     "wal.open": ours.Log,
+    "marker": snapshots.InMarker,
+    "SnapshotData": snapshots.InData,
 }
 PEERS = {
     "sqlite3": peers.Sqlite,

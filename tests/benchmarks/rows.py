@@ -74,6 +74,11 @@ BYTES = [
     Row("peak memory to save 50 MB", "MB", "save_memory", 50, 1),
     Row("peak memory to replay 100 MB", "MB", "replay_memory", 100, 1),
 ]
+SNAPSHOTS = [
+    Row(f"{action} a state of 20,000 {style}", "ms", f"{action}_snapshot", style)
+    for style in ("dataclasses", "pydantic models")
+    for action in ("save", "recover")
+]
 QUEUES = [Row("put and take jobs, 64 threads", "jobs/s", "put_and_take", 64)]
 OVERHEADS = [
     Row("1,000 of `Put` and `Delete` in turn, relative to `Put`", "speed", "compare_union", 1000),
@@ -89,6 +94,7 @@ TABLES = {
     "classes": CLASSES,
     "blobs": BLOBS,
     "bytes": BYTES,
+    "snapshots": SNAPSHOTS,
     "queues": QUEUES,
     "overheads": OVERHEADS,
 }

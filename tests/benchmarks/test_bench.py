@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import wal
-from benchmarks import bench, ours, peers, records, report, rows, services, timing
+from benchmarks import bench, ours, peers, records, report, rows, services, snapshots, timing
 
 BENCH = Path(__file__).with_name("bench.py")
 
@@ -64,6 +64,16 @@ def test_both_services_have_every_payment_in_their_balances(memory, monkeypatch,
     with storage, closing(sqlite3.connect(memory / "db")) as database:
         assert sum(recovered.marker.cents.values()) + len(recovered.entries) == payments
         assert database.execute("SELECT sum(cents) FROM balances").fetchall() == [(payments,)]
+
+
+@pytest.mark.parametrize("subject", [snapshots.InMarker, snapshots.InData])
+@pytest.mark.parametrize("row", rows.SNAPSHOTS, ids=lambda row: row.title)
+def test_each_kind_of_snapshot_holds_the_whole_state(memory, monkeypatch, subject, row):
+    monkeypatch.setattr(snapshots, "ACCOUNTS", 3)
+    getattr(subject(memory), row.method)(row.argument)
+
+    bank = snapshots.new_bank(row.argument)
+    assert subject(memory)._recover(type(bank)).accounts == bank.accounts
 
 
 def test_every_figure_has_its_place_in_the_documents(tmp_path, monkeypatch):
