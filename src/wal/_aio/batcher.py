@@ -296,7 +296,7 @@ def _answer(batch: _Batch, results: list[int | BaseException] | None) -> None:
     for reply, result in zip(batch.replies, results, strict=True):
         if reply.done():
             continue  # its task was cancelled, or this is a repetition
-        if isinstance(result, BaseException):
-            fail(reply, result)
-        else:
+        if isinstance(result, int):
             reply.set_result(result)
+        else:
+            fail(reply, result)
