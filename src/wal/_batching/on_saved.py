@@ -34,7 +34,7 @@ class OnSaved:
 
     def __init__(self, log: WAL[Any, Any], function: Callable[[Any], object], last_index: int) -> None:
         if not callable(function) or _postpones_its_body(function):
-            raise _not_ordinary(function)
+            raise TypeError(f"on_saved must be an ordinary function, without async or yield, not {function!r:.80}")
         self.failure: BaseException | None = None
         self._log = log
         self._function = function
@@ -73,13 +73,13 @@ class OnSaved:
             result = function(entry)
             if result is not None and iscoroutine(result):  # as from a lambda that calls an ``async def``
                 result.close()
-                raise _not_ordinary(function)
+                raise TypeError("on_saved returned a coroutine, but must apply the entry before it returns")
             self._next_index += 1
 
     def _stop_error(self, failure: BaseException) -> WALFailedError:
         if isinstance(failure, _GapError):
             cause = str(failure)
-            advice = "Close the batcher before you add or drop entries in another way, and then create a new one"
+            advice = "To add or drop entries in another way, close the batcher, update your state, and create a new one"
         else:
             cause = f"on_saved has raised {failure!r:.200} for entry {self._next_index}"
             advice = "The function cannot refuse an entry, so check each one before you save it"
@@ -95,7 +95,3 @@ class OnSaved:
 def _postpones_its_body(function: Callable[..., object]) -> bool:
     """Return whether calling a function only creates a coroutine or a generator, and so would apply nothing."""
     return iscoroutinefunction(function) or isgeneratorfunction(function) or isasyncgenfunction(function)
-
-
-def _not_ordinary(function: object) -> TypeError:
-    return TypeError(f"on_saved must be an ordinary function, without async or yield, not {function!r:.80}")

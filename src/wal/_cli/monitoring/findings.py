@@ -50,8 +50,8 @@ def _of_disk(log: LogStatus) -> Iterator[Finding]:
         writer = process_names(log.processes) if log.processes else "the application"
         yield Finding(
             Severity.BLOCKED,
-            "A write or sync failed, and the log has stopped. Acknowledged data is safe.",
-            f"Check that the disk works and has free space, then restart {writer}.",
+            "A write or sync failed, or a batcher's on_saved did. The log has stopped. Acknowledged data is safe.",
+            f"Read the application's error, check that the disk works and has free space, then restart {writer}.",
         )
     minutes = log.free_bytes / log.bytes_per_s / 60 if log.bytes_per_s > 0 else 60
     is_low = _is_low(log)

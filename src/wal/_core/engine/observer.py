@@ -101,7 +101,7 @@ class Observer:
         """A torn write was truncated during recovery."""
 
     def failed(self, error: BaseException) -> None:
-        """A write or a sync failed or was interrupted. The log has stopped and must be reopened."""
+        """A write, a sync or ``on_saved`` failed or was interrupted. The log has stopped and must be reopened."""
 
     def purged(self, names: list[str]) -> None:
         """These segments were deleted, for example by retention, ``trim`` or ``FileStorage.release``."""
