@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import time
 import weakref
 from dataclasses import dataclass, field, make_dataclass, replace
 from uuid import UUID, uuid4
@@ -145,7 +146,6 @@ def test_only_the_unchanged_marker_can_be_saved_again(location, index, gained):
     storage, recovered = location(registry=tally_with(*gained)[0])
     with storage:
         marker, before = recovered.marker, location.stored()
-        storage.save_snap(marker)
         for changes in {"note": "new"}, {"items": []}, {"items": marker.items * 2}:
             with pytest.raises(wal.IndexOrderError, match="has snapshot"):
                 storage.save_snap(replace(marker, **changes))
@@ -153,6 +153,41 @@ def test_only_the_unchanged_marker_can_be_saved_again(location, index, gained):
         with pytest.raises(wal.IndexOrderError, match="has snapshot"):
             storage.save_snap(marker)
         assert location.stored() == before
+        marker.items[0].count -= 1
+        storage.save_snap(marker)
+        assert ID in gained or location.stored() == before
+    assert location.recover(registry=storage.registry).marker == marker
+
+
+class OwnFormat:
+    def marshal(self):
+        return json.dumps(vars(self)).encode()
+
+    @classmethod
+    def unmarshal(cls, data):
+        return cls(**json.loads(data))
+
+
+@pytest.mark.filterwarnings("ignore:.*whose default differs on each restart:RuntimeWarning")
+@pytest.mark.parametrize("base", [wal.JSONRecord, OwnFormat])
+@pytest.mark.parametrize("generate", [lambda: uuid4().time_low, lambda: int(time.time())], ids=["id", "seconds"])
+@pytest.mark.parametrize("later_entries", [0, 1])
+def test_another_generated_value_is_saved_or_refused_but_never_dropped(location, base, generate, later_entries):
+    old = make_dataclass("Mark", [("index", int, 0)], bases=(base, wal.Snapshot))
+    new = make_dataclass("Mark", [("stamp", int, field(default_factory=generate))], bases=(old,))
+    with location(registry=wal.RecordRegistry(snapshot=old))[0] as storage:
+        storage.save(None, [Entry(wal.NEXT)] * (1 + later_entries))
+        storage.save_snap(wal.SnapshotData(1, b"data"))
+    storage, recovered = location(registry=wal.RecordRegistry(snapshot=new))
+    with storage:
+        if not later_entries:
+            storage.save_snap(recovered.snapshot, marker=new(1, 7))
+            storage.release(recovered.snapshot)
+        with pytest.raises(wal.IndexOrderError, match="has snapshot"):
+            storage.save_snap(recovered.snapshot, marker=new(1, 8))
+    recovered = location.recover(registry=storage.registry)
+    assert (recovered.snapshot.data, len(recovered.entries)) == (b"data", later_entries)
+    assert later_entries or recovered.marker == new(1, 7)
 
 
 def test_asyncio_saves_the_unchanged_marker_again(location):

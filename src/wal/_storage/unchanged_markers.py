@@ -1,36 +1,60 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Recognizing a marker that a program has recovered and saves again, although its class now writes other bytes."""
+"""
+Recognizing a marker that a program has recovered and saves again, although its class now writes other bytes.
+
+Opening does not marshal the marker, which may be large. So the stored one is decoded again for the comparison. If its
+class has gained a default such as ``uuid4`` or the time, that gives another value than the program got, and nothing
+shows whether the program has changed it. Ignoring such a marker could lose a change, and refusing it could fail a
+correct shutdown, so a storage saves it again.
+"""
 
 from __future__ import annotations
 
+from enum import Enum, auto
 from typing import Any
 
 from .._core.records import RecordCodec
+from .._core.save.round_trip import attributes_of
 
 
-def is_unchanged(codec: RecordCodec, stored: bytes, new: bytes) -> bool:
-    """Return whether a marshalled marker equals a stored one, or what its class makes of the stored one today."""
+class Change(Enum):
+    """How a snapshot differs from the stored one."""
+
+    NONE = auto()
+    POSSIBLE = auto()
+    CERTAIN = auto()
+
+
+def compare_markers(codec: RecordCodec, stored: bytes, new: bytes) -> Change:
+    """Compare a marshalled marker with a stored one, and with what its class makes of the stored one today."""
     if new == stored:
-        return True
+        return Change.NONE
     rewritten = codec.marshal(codec.unmarshal(stored))
     if new == rewritten:
-        return True
-    if not codec.checks_round_trip:  # it is no ``JSONRecord``, so its fields cannot be compared
-        return False
-
-    import json
-
-    # The class may have gained a field with a default such as ``uuid4``, which gets another value in each decoding.
-    again = codec.marshal(codec.unmarshal(stored))
-    return again != rewritten and _has_common_values(json.loads(new), json.loads(rewritten), json.loads(again))
+        return Change.NONE
+    if rewritten != stored and _may_differ_only_in_generated_values(codec, stored, rewritten, new):
+        return Change.POSSIBLE
+    return Change.CERTAIN
 
 
-def _has_common_values(new: Any, one: Any, other: Any) -> bool:
-    """Return whether a JSON value equals two others wherever those equal each other."""
-    if one == other:
-        return bool(new == one)
-    if isinstance(one, dict) and isinstance(other, dict):
-        return isinstance(new, dict) and _has_common_values([*new.items()], [*one.items()], [*other.items()])
-    if isinstance(one, list | tuple) and type(other) is type(one):
-        return type(new) is type(one) and len(new) == len(one) and all(map(_has_common_values, new, one, other))
-    return True
+def _may_differ_only_in_generated_values(codec: RecordCodec, stored: bytes, rewritten: bytes, new: bytes) -> bool:
+    """A value counts as generated if it differs between two decodings, or looks like the current time."""
+    import json  # imported late, like ``drift``, so that opening a log without JSON loads neither
+
+    from .._codec.drift import is_now
+
+    def matches(value: Any, one: Any, other: Any) -> bool:
+        if value == one:
+            return True
+        if isinstance(one, dict) and isinstance(other, dict):
+            return isinstance(value, dict) and matches([*value.items()], [*one.items()], [*other.items()])
+        if isinstance(one, list | tuple) and type(other) is type(one):
+            return type(value) is type(one) and len(value) == len(one) and all(map(matches, value, one, other))
+        return one != other or is_now(one)
+
+    marker = codec.unmarshal(stored)
+    again = codec.marshal(marker)
+    if codec.checks_round_trip:  # it is a ``JSONRecord``, so it can be compared value by value
+        return matches(json.loads(new), json.loads(rewritten), json.loads(again))
+    attributes = attributes_of(marker) or {}
+    return again != rewritten or any(map(is_now, attributes.values()))
