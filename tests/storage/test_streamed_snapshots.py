@@ -8,8 +8,10 @@ import threading
 import zipfile
 from array import array
 from contextlib import suppress
+from functools import partial
 from itertools import count
 from random import Random
+from unittest.mock import patch
 
 import pytest
 
@@ -17,7 +19,7 @@ import wal
 from storage.test_growth import peak_bytes
 from support.damage import flip_bit
 from support.failing_store import FailingStore
-from support.logs import Disk, in_child, open_descriptors
+from support.logs import Disk, in_child, open_descriptors, refused_in_child
 from support.storages import entries, snapshot_file
 from support.unsynced import UNSYNCED
 from wal import CommitState, SnapshotData, SnapshotMarker
@@ -129,6 +131,9 @@ def test_a_failed_write_that_the_application_ignores_saves_nothing(path):
                 file.write(DATA)
             fs.faults.clear()
         assert not list(path.glob("*.snap*"))
+        with pytest.raises(OSError, match="error"), storage.write_snapshot(1):
+            fs.fail("rename", done=True)
+        stream(storage, 1)  # the file has no marker, so it does not count
 
 
 @pytest.mark.slow(everywhere=True)
@@ -183,10 +188,15 @@ def test_a_snapshot_is_validated_before_and_after_the_block(location):
         with pytest.raises(wal.IndexOrderError, match="has snapshot 3"), storage.write_snapshot(2) as file:
             file.write(DATA)
             for save in lambda: stream(storage, 2), lambda: storage.save_snap(SnapshotData(1)):
-                with pytest.raises(wal.IndexOrderError, match="being written"):
+                with pytest.raises(wal.IndexOrderError, match="being written") as caught:
                     save()
+                assert caught.value.expected == 3
             storage.save_snap(SnapshotData(3, b"newer"))
         assert len(location.snapshots()) == 1
+        for index in 0, 2:
+            with pytest.raises(wal.IndexOrderError) as caught:
+                stream(storage, index)
+            assert caught.value.expected == 4
         with pytest.raises(wal.WALClosedError), storage.write_snapshot(9, state=CommitState(9)):
             storage.close()
     assert location.recover().snapshot == SnapshotData(3, b"newer")
@@ -302,3 +312,12 @@ def test_a_forked_child_leaves_the_snapshot_of_its_parent_alone(memory, is_remot
     storage, recovered = wal.open_storage(place)
     with storage:
         assert recovered.snapshot == SnapshotData(1, DATA)
+
+
+@pytest.mark.posix("fork")
+def test_a_forked_child_does_not_wait_for_a_snapshot_of_another_thread(path):
+    with wal.open_storage(path)[0] as storage, (block := storage.write_snapshot(1)):
+        calls = [partial(method, SnapshotMarker(1)) for method in (storage.save_snap, storage.release)]
+        calls += [partial(storage.reset, 1), partial(stream, storage, 2), partial(block.__exit__, None, None, None)]
+        with patch.object(storage, "_snapshot_lock", None):  # that thread would hold it forever in the child
+            assert refused_in_child(calls, storage.close)
