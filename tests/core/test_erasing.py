@@ -19,8 +19,10 @@ from support.replicas import replicator
 from support.unsynced import UNSYNCED
 from support.waiting import wait_until
 from wal import NEXT, CommitState, Entry, SnapshotMarker
+from wal._core.engine.high_water import read_live
 from wal._disk.files import READ_WRITE, File
 from wal.stores import MemoryStore
+from wal.testing import SimulatedDisk
 
 pytestmark = BOTH_FORMATS
 
@@ -76,8 +78,9 @@ def test_a_log_that_is_empty_already_is_erased(path, empty, times):
         assert (log.first_index, log.last_index) == (last + 1, last)
 
 
-def test_a_repeat_starts_a_segment_only_if_the_newest_has_held_entries(path):
-    with create(path) as log:
+@pytest.mark.parametrize("is_packed", [False, True])
+def test_a_repeat_starts_a_segment_only_if_the_newest_has_held_entries(path, is_packed):
+    with create(path, packed=is_packed) as log:
         erase(log)
         first = segments(path)
         log.save_state(CommitState(0))
@@ -328,9 +331,36 @@ def test_a_repeat_after_many_hard_states_leaves_a_log_that_opens(path):
     assert wal.WALReader(path).read_all().entries == []
 
 
-def test_a_timeout_from_a_signal_handler_is_not_taken_for_a_file_that_must_stay(path):
+@pytest.mark.parametrize("call", ["listdir", "create", "unlink"])
+def test_a_timeout_from_a_signal_handler_is_not_taken_for_an_error_of_the_disk(path, call):
     with create(path, disk := Disk()) as log:
+        erase(log)
         fill(log)
-        disk.fail("unlink", error=TimeoutError())
+        log.reset(2)
+        assert log.first_index == 2  # so that erasing needs no lookup
+        disk.fail(call, error=TimeoutError())
         with pytest.raises(wal.WALFailedError, match="TimeoutError"):
             erase(log)
+
+
+def test_a_failure_after_the_new_segment_is_in_place_stops_the_log(path, monkeypatch):
+    monkeypatch.setattr("wal._core.engine.directory.NEWEST_LOCKED", 1)
+    with create(path, disk := Disk()) as log:
+        fill(log, 12)
+        disk.fail("unlock")
+        with pytest.raises(wal.WALFailedError):
+            erase(log)
+
+
+def test_a_repeat_makes_earlier_saves_durable():
+    with create(SimulatedDisk.top / "log", disk := SimulatedDisk(), sync=False) as log:
+        log.reset(5, erase=True)
+        log.save_state(CommitState(4))
+        erase(log)
+        assert wal.WALReader(log.path, fs=SimulatedDisk(disk.synced_files())).read_all().state == CommitState(4)
+
+
+def test_erasing_moves_the_high_water_mark(path):
+    with wal.WAL.create(path) as log:
+        erase(log)
+        assert [path / str(read_live(path).segment)] == segments(path)

@@ -6,6 +6,7 @@ import pytest
 
 import wal
 from support.formats import BOTH_FORMATS
+from support.frames import FOOTER
 from support.logs import segments
 
 pytestmark = BOTH_FORMATS
@@ -27,7 +28,7 @@ OPTIONS = {"registry": wal.RecordRegistry(state=Notes, snapshot=Checkpoint), "se
 LARGE, ENTRY = "x" * 10_000, wal.Entry(wal.NEXT, bytes(1000))
 
 
-@pytest.mark.parametrize("openings", [1, 30])
+@pytest.mark.parametrize("openings", [0, 1, 30])
 @pytest.mark.parametrize("large", ["metadata", "state", "marker"])
 def test_a_segment_grows_to_twice_the_size_of_its_head(path, large, openings):
     with wal.WAL.create(path, LARGE.encode() if large == "metadata" else b"", **OPTIONS) as log:
@@ -35,6 +36,8 @@ def test_a_segment_grows_to_twice_the_size_of_its_head(path, large, openings):
         if large == "marker":
             log.save_snap(Checkpoint(1, LARGE))
             log.truncate_before(2)
+        for _ in range(0 if openings else 30):
+            log.save(None, [ENTRY])
     for _ in range(openings):
         with wal.WAL.open(path, **OPTIONS) as log:
             for _ in range(30 // openings):
@@ -48,3 +51,14 @@ def test_the_file_size_limit_comes_first(path, monkeypatch):
         for _ in range(12):
             log.save(None, [ENTRY])
     assert [15_000 <= segment.stat().st_size < 17_000 for segment in segments(path)[:-1]] == [True, True]
+
+
+@pytest.mark.parametrize("limit", [20_000, 100_000])
+def test_neither_large_saves_nor_the_zeros_after_them_exceed_the_file_size_limit(path, monkeypatch, limit):
+    monkeypatch.setattr("wal._disk.system.file_size_limit", lambda: limit)
+    wal.WAL.create(path).close()
+    with wal.WAL.open(path) as log:
+        for percent in 1, 45, 55, 1:
+            log.save(None, [wal.Entry(wal.NEXT, bytes(limit * percent // 100))])
+            written = segments(path)[-1].read_bytes()
+            assert len(written) <= limit and FOOTER not in written

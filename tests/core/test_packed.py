@@ -4,7 +4,7 @@ import pytest
 
 import wal
 from support.damage import remove_footer
-from support.frames import BATCH, CRC, ENTRY, METADATA, SNAPSHOT, STATE, types
+from support.frames import BATCH, CRC, ENTRY, METADATA, SNAPSHOT, STATE, frames, types
 from support.logs import SMALL, read, segments, tree
 from wal import CommitState, Entry
 from wal._core.segment import decoder, layout
@@ -31,6 +31,13 @@ def test_a_log_keeps_the_format_that_it_was_created_with(path, choice):
         with wal.WAL.open(path, packed=not choice, segment_bytes=SMALL) as log:
             log.save(None, [Entry(index, bytes(SMALL))])
             assert (log.packed, types(segments(path)[-1])[-1]) == (choice, BATCH if choice else ENTRY)
+    with wal.WAL.open(path) as log:
+        log.save_snap(wal.SnapshotMarker(3))
+        for committed in range(200):  # more than recovery reads at first
+            log.submit(CommitState(committed), None)
+    with wal.WAL.open(path, save_marks=False) as log:
+        log.save(None, [Entry(4)])
+        assert log.packed == bool(frames(segments(path)[-1])[-1].ends_save) == choice
 
 
 def test_plain_entries_can_be_read_with_a_subclass(path):

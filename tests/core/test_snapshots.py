@@ -194,3 +194,11 @@ def test_a_restart_of_a_new_log_at_index_1_writes_only_records_that_go_reads(pat
     with wal.WAL.create(path) as log:
         log.save_snap(SnapshotMarker(1), CommitState(1))
     assert TRUNCATE not in types(path / f"{1:016x}-{1:016x}.wal")
+
+
+def test_a_restart_releases_the_earlier_segments_and_repeats_a_truncation(path: Path) -> None:
+    with create(path, 3, 3) as log:
+        log.truncate_before(2)
+        log.save_snap(SnapshotMarker(9), CommitState(9))
+        wal.purge(path, SnapshotMarker(9))
+        assert [TRUNCATE in types(segment) for segment in segments(path)] == [True]

@@ -2,7 +2,7 @@
 
 import random
 import threading
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -14,6 +14,8 @@ from support.machines import REGISTRY, Checkpoint
 from support.races import just_before
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, RecordType, SnapshotMarker, Truncation, WALReader
+from wal._core.engine.directory import list_segments
+from wal._core.recovery.head import read_truncation
 from wal.testing import SimulatedDisk
 
 pytestmark = [BOTH_FORMATS, pytest.mark.wine(repeats=True)]
@@ -378,3 +380,22 @@ def test_a_truncation_keeps_the_later_of_two_markers_at_one_index(path):
         log.save_snap(Checkpoint(5, "euros"))
         log.reset(9, erase=True)
     assert wal.valid_snapshots(path, registry=REGISTRY) == [Checkpoint(5, "euros")]
+
+
+def test_a_log_opens_whose_first_entry_is_in_a_segment_from_before_the_truncation(log):
+    for entry in entries(11, 14, SMALL):
+        log.save(None, [entry])
+    with patch.object(log._backend, "reclaim"):  # as if the process were killed first
+        log.truncate_before(13)
+    log.close()
+    wal.WAL.open(log.path).close()
+    assert read(log.path).entries == entries(13, 14, SMALL)
+
+
+def test_the_last_truncation_is_found_among_large_saves(path):
+    with wal.WAL.create(path) as log:
+        for index in 1, 2, 3:
+            log.save(None, entries(index, index, 300_000))
+            log.truncate_before(index)
+        log.save(None, entries(4, 4, 300_000))
+    assert read_truncation(UNSYNCED, path, list_segments(UNSYNCED, path)[-1]) == ((3, 3), SnapshotMarker(0).marshal())

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+import struct
 from collections.abc import Callable
 from itertools import count
 from pathlib import Path
@@ -12,6 +13,7 @@ from typing import Any
 import pytest
 
 import wal
+from core.test_costs import Number
 from support import frames
 from support.damage import append, remove_footer, truncate, zero
 from support.faults import FaultyFileSystem
@@ -355,6 +357,67 @@ def test_a_gap_between_entries_is_damage(path: Path) -> None:
         with pytest.raises(wal.CorruptionError, match=f"entry {index} follows index 3") as caught:
             wal.WALReader(path / f"{index}").read_all()
         assert caught.value.entries == numbered(1, 3)
+
+
+def marker_at(index):
+    return frames.SNAPSHOT, SnapshotMarker(index).marshal()
+
+
+def keep(first, last, snapshot=0):
+    return frames.TRUNCATE, struct.pack("<QQ", first, last) + SnapshotMarker(snapshot).marshal()
+
+
+def test_records_that_contradict_a_truncation_are_damage(path):
+    one, last, beyond = ((frames.ENTRY, b"%d" % index) for index in (1, 2**64 - 1, 2**64))
+    for number, records in enumerate([[keep(2, 2)], [keep(2, 1), one], [keep(2**64 - 1, 2**64 - 2), last, beyond]]):
+        forge(path / str(number), [one, *records], marks=True)
+        with pytest.raises(wal.CorruptionError, match="are missing"):
+            wal.WALReader(path / str(number), registry=wal.RecordRegistry(entry=Number)).read_all()
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "start", "expected"),
+    [
+        ([forged_entry(6), marker_at(5)], [], 5, [6]),
+        ([marker_at(5)], [marker_at(1), forged_entry(6)], 5, [6]),
+        ([marker_at(5)], [keep(1, 5, 5)], 0, [1]),
+        ([marker_at(5)], [keep(4, 5, 5)], 5, []),
+    ],
+)
+def test_a_marker_past_the_last_entry_hides_no_entry(path, first, second, start, expected):
+    forge(path, [forged_entry(1), *first], second, first_index=6, marks=True)
+    with wal.WAL.open(path, SnapshotMarker(start)) as log:
+        log._backend._writer._full_at = 0  # the next segment repeats the bounds
+        log.save_state(CommitState(5))
+    assert [entry.index for entry in wal.WALReader(path, SnapshotMarker(start)).read_all().entries] == expected
+
+
+@pytest.mark.parametrize("repeated", [2, 4])
+def test_markers_in_any_order_count_once(path, repeated):
+    records = [*map(forged_entry, range(1, 6)), *map(marker_at, [5, 2, 4, 3])]
+    forge(path, [], [*records, keep(1, 5, repeated)], marks=True)[0].unlink()
+    assert sorted(marker.index for marker in wal.valid_snapshots(path)) == [2, 3, 4, 5]
+    assert wal.WALReader(path).read_all().entries == numbered(3, 5)
+    with pytest.raises(wal.SnapshotNotFoundError, match="from snapshot 1 on"):
+        wal.WALReader(path, SnapshotMarker(1)).read_all()
+
+
+def test_a_reader_is_refused_at_once_if_its_first_segment_is_gone(path):
+    with create(path) as log:
+        log.save(None, numbered(1, 3))
+        log.truncate_before(2)
+        log.save(None, numbered(4, 5))
+        log.truncate_before(4)
+    segments(path)[0].unlink()
+    with pytest.raises(wal.SnapshotNotFoundError):
+        wal.WALReader(path, SnapshotMarker(0))
+
+
+def test_the_entries_before_damage_end_at_one_that_cannot_be_decoded(path):
+    forge(path, [forged_entry(1), (frames.ENTRY, b"\xff"), forged_entry(9)])
+    with pytest.raises(wal.CorruptionError) as caught:
+        wal.WALReader(path).read_all()
+    assert caught.value.entries == numbered(1, 1)
 
 
 def test_a_missing_segment_is_damage(path: Path) -> None:

@@ -3,6 +3,7 @@
 import logging
 import shutil
 import sqlite3
+import sys
 from collections import Counter
 from contextlib import suppress
 from types import SimpleNamespace
@@ -11,6 +12,8 @@ import pytest
 
 import wal
 from support.failing_store import FailingStore
+from wal._remote.floors import FloorsAbove
+from wal._remote.objects import LogObjects
 from wal.stores import MemoryStore, Series
 
 
@@ -377,3 +380,20 @@ def test_a_save_a_commit_and_an_idle_poll_take_one_request_each(monkeypatch):
             store.requests = 0
             call()
             assert store.requests == 1
+
+
+def test_a_floor_at_an_object_is_not_above_it():
+    wal.open(store := MemoryStore()).close()
+    floors = LogObjects(store).floors
+    for number in 1, 9:
+        floors.create(number, b"")
+    assert floors.above(1) == (above := FloorsAbove(leftovers=[9]))
+    assert [floors.around_fence(1, trimmed) for trimmed in (0, 1)] == [(1, above), (0, above)]
+
+
+def test_an_exception_from_a_signal_handler_is_not_taken_for_a_missing_series():
+    def handler(number, frame):
+        raise LookupError
+
+    with pytest.raises(LookupError):
+        wal.open(View(MemoryStore(), lambda name, _: name == "floor" and handler(2, sys._getframe())))

@@ -310,3 +310,11 @@ def test_a_marker_that_is_not_committed_covers_nothing(path: Path) -> None:
         storage.save_entry([entry(7)])
 
     assert reopened(path).entries == entries(4, 7)
+
+
+def test_opening_a_split_storage_removes_unfinished_snapshots(path: Path) -> None:
+    grown(path / "wal", 1)
+    (path / "snap").mkdir()
+    (unfinished := snapshot_file(path / "snap", 1).with_suffix(".snap.tmp")).touch()
+    reopened(path)
+    assert not unfinished.exists()

@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 from functools import partial
 from itertools import count
+from unittest.mock import patch
 
 import pytest
 
@@ -122,3 +123,10 @@ def test_a_reader_finds_a_first_snapshot_that_replaces_the_entries_meanwhile(tmp
         assert found in (20, 0)  # all entries, or none after the snapshot
         if fs.left > 0:
             break
+
+
+def test_a_reader_starts_over_only_if_a_segment_is_gone(path):
+    reopened(path)
+    failing = patch("wal._storage.recovery._decode_entries", side_effect=[wal.CompactedError(1, "gone"), 0])
+    with failing, pytest.raises(wal.CompactedError):
+        count_recovered(path, None)

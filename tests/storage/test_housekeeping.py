@@ -9,6 +9,7 @@ from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from itertools import count
 from traceback import walk_stack
+from unittest.mock import Mock
 
 import pytest
 
@@ -16,12 +17,15 @@ import wal
 from support.costs import measure
 from support.failing_store import FailingStore
 from support.formats import BOTH_FORMATS
+from support.interrupts import interrupted_after
 from support.logs import segments, tree
+from support.races import just_before
 from support.storages import Held, entries, first_indexes, grow, grown, open_storage, reopened, snapshot, snapshot_file
 from support.tasks import run
 from support.unsynced import UNSYNCED, Unsynced
 from wal import CommitState, Entry, Retention, SnapshotData
 from wal._storage.remote.snapshots import PART_BITS
+from wal.testing import SimulatedDisk
 
 
 @dataclass
@@ -63,6 +67,25 @@ def test_outdated_hard_states_are_freed(location, method, index):
     assert location.recover(registry=CURSORS).entries == entries(index + 1, index + 2)
 
 
+@pytest.mark.parametrize(("first", "later"), [(1, []), (7, []), (1, entries(7, 7))])
+def test_release_frees_hard_states_unless_an_entry_overtakes_it(path, monkeypatch, first, later):
+    observer = Mock(wal.Observer)
+    with open_storage(grown(path, 6, 6), observer=observer)[0] as storage:
+        storage.truncate_before(first)
+        for committed in range(500, 5, -1):
+            storage.save_state(CommitState(committed))
+        before = {segment.name for segment in segments(path)}
+        observer.reset_mock()
+        just_before(monkeypatch, storage._commits, "submit", lambda: storage.save(None, later))
+        storage.release(snapshot(6))
+        assert (len(segments(path)) == 2) == (not later)
+        assert storage._commits.state.first_entry in (0, 7)
+        storage.release(snapshot(6))
+    purged = [call.args[0] for call in observer.purged.call_args_list]
+    assert all(purged) and set().union(*purged) == before - {segment.name for segment in segments(path)}
+    assert Held.of(reopened(path)) == Held(snapshot(6), 6, tuple(later))
+
+
 def test_freeing_hard_states_spares_a_fallback_and_later_entries(location):
     with location(registry=CURSORS)[0] as storage:
         for index in 1, 2:
@@ -79,12 +102,13 @@ def test_freeing_hard_states_spares_a_fallback_and_later_entries(location):
 
 
 @BOTH_FORMATS
-def test_reopening_keeps_the_segment_that_a_truncation_has_spared_for_followers(path):
+@pytest.mark.parametrize("first", [2, 3])
+def test_reopening_keeps_the_segment_that_a_truncation_has_spared_for_followers(path, first):
     wal.WAL.create(path, fs=UNSYNCED).close()
     with wal.WALReader(path).follow(timeout_s=0) as follower:
         with wal.WAL.open(path, fs=UNSYNCED) as log:
             log.save(None, entries(1, 3))
-            log.truncate_before(2)  # starts a segment
+            log.truncate_before(first)  # starts a segment
             log.save(None, entries(4, 6))
             log.truncate_before(6)
         wal.WAL.open(path, fs=UNSYNCED).close()
@@ -335,3 +359,20 @@ def test_after_ctrl_c_in_save_snap_the_snapshot_can_be_saved_again_and_relied_on
             assert Held.of(location.recover()) == Held(snapshot(3), 5, tuple(entries(4, 5)))
         if is_done and next(calls) <= 0:
             break
+
+
+@pytest.mark.parametrize("sequel", ["save_snap", "write_snapshot", "truncate_before", "release"])
+def test_the_next_call_completes_a_snapshot_that_ctrl_c_has_interrupted_after_its_marker(sequel):
+    with open_storage(SimulatedDisk.top / "log", disk := SimulatedDisk(), sync=False, retention=Retention(1))[0] as log:
+        grow(log, 4, 1)
+        with interrupted_after(log._saver, "commit"):
+            log.save_snap(snapshot(3))
+        if sequel == "write_snapshot":
+            with pytest.raises(wal.IndexOrderError), log.write_snapshot(3):
+                pass
+        else:
+            getattr(log, sequel)(4 if sequel == "truncate_before" else snapshot(3))
+        assert reopened(log.path, SimulatedDisk(disk.synced_files())).snapshot == snapshot(3)
+        for _ in range(2):
+            log.release(snapshot(3))
+        assert log._valid_snapshots == {3}  # the deleted ones are forgotten

@@ -1,5 +1,6 @@
 """Recovery needs the classes of only the entries that it returns, and never guesses which those are."""
 
+from contextlib import nullcontext
 from dataclasses import dataclass
 from random import Random
 
@@ -44,7 +45,7 @@ class Binary(wal.LogEntry):
     def unmarshal(cls, data):
         index, version, is_old = map(int, data.split(b'"all":"')[1].split()[:3])
         if is_old and cls is not Binary:
-            raise ValueError("this format was retired")
+            raise ValueError(f"the format of number {index} was retired")
         return Binary(index, version, bool(is_old)) if cls is Binary else cls(index, version)
 
 
@@ -164,6 +165,43 @@ def test_an_entry_whose_index_follows_from_others_needs_no_class(path, saves):
             log.save_entry([Binary(index, is_old=index == 2 or (index == 3 and len(save) > 1)) for index in save])
         log.truncate_after(1)
     assert wal.WALReader(path, registry=RecordRegistry(entry=NewBinary)).read_all().entries == [NewBinary(1)]
+
+
+@pytest.mark.parametrize(
+    ("steps", "blamed"),
+    [
+        ("old 1, new 1", None),
+        ("old 1, new 2", None),
+        ("old 1, start 1", None),
+        ("old 1, before 2", None),
+        ("new 1, after 0, old 1, after 0", None),
+        ("old 1, old 1, new 2, new 3, before 2", None),
+        ("new 1, new 2, marker 1, new 3, old 4, new 5, after 1", None),
+        ("new 1, old 2, before 2", 2),
+        ("old 1, old 2, before 2", 2),
+        ("old 1, start 1, old 2, old 3, new 4", 2),
+        ("old 1, start 2, old 3, new 4", 3),
+        ("old 1, new 2, old 3, old 2", 3),
+        ("new 1, new 2, old 3, new 3, before 2", 3),
+        ("new 1, before 2, new 2, old 3, before 3, new 4", 3),
+        ("old 1, before 2, old 2, start 1, old 3", 2),
+        ("old 1, after 0, old 1, before 2, old 2, new 2, old 3", 3),
+    ],
+)
+def test_opening_blames_the_first_entry_whose_unknown_index_matters(path, steps, blamed):
+    """A step saves an entry or a marker, or truncates. The log is opened at the marker called ``start``."""
+    start = None
+    with wal.WAL.create(path, registry=RecordRegistry(entry=Binary)) as log, markers_anywhere():
+        for step, index in map(str.split, steps.split(",")):
+            if step in ("old", "new"):
+                log.save_entry([Binary(int(index), is_old=step == "old")])
+            elif step in ("before", "after"):
+                getattr(log, f"truncate_{step}")(int(index))
+            else:
+                log.save_snap(marker := SnapshotMarker(int(index)))
+                start = marker if step == "start" else start
+    with pytest.raises(wal.RecordDecodeError, match=f"number {blamed} was retired") if blamed else nullcontext():
+        wal.WAL.open(path, start, registry=RecordRegistry(entry=NewBinary)).close()
 
 
 @dataclass

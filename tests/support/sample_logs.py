@@ -56,7 +56,9 @@ def create_segments(path: Path, number: int) -> list[Entry]:
     return entries
 
 
-def forge(path: Path, *logs: frames.Save, metadata: tuple[bytes, ...] = (), first_index: int = 1) -> list[Path]:
+def forge(
+    path: Path, *logs: frames.Save, metadata: tuple[bytes, ...] = (), first_index: int = 1, marks: bool = False
+) -> list[Path]:
     """Write segments with intact heads and these records, which a writer would refuse."""
     path.mkdir(parents=True)
     crc = 0
@@ -64,7 +66,7 @@ def forge(path: Path, *logs: frames.Save, metadata: tuple[bytes, ...] = (), firs
         head = [(frames.CRC, b""), (frames.METADATA, metadata[number] if metadata else b"node")]
         if not number:
             head.append((frames.SNAPSHOT, b""))
-        data = frames.segment([[record] for record in [*head, *records]], crc=crc, has_save_marks=False)
+        data = frames.segment([head], [[record] for record in records], crc=crc, has_save_marks=marks)
         (path / f"{number:016x}-{first_index if number else 0:016x}.wal").write_bytes(data)
         crc = frames.frames(data)[-1].crc
     return segments(path)

@@ -168,6 +168,8 @@ def finish(kind, log, path, sequel, clock):
             save(kind, log, 1)
         elif sequel == "new segment":
             kind.start_segment(log)
+        elif sequel == "erase":
+            log.reset(log.last_index + 1, erase=True)
     left = {file: file.read_bytes() for file in path.iterdir() if file.is_file()}
     with suppress(wal.WALError):
         log.close()
@@ -258,13 +260,16 @@ def test_the_first_save_after_opening_is_refused_too(memory, kind, change):
     check_reported(kind, memory, change)
 
 
-def test_a_cut_in_the_last_record_is_no_torn_write_once_the_writer_has_seen_it(memory, clock):
+@pytest.mark.parametrize("sequel", ["prompt save", "erase", "close"])
+@pytest.mark.parametrize("change", ["cut inside a record", "replaced by a closed copy"])
+def test_losing_the_last_record_is_no_torn_write_once_the_writer_has_seen_it(memory, clock, change, sequel):
     old = begin(kind := KINDS["wal"], memory)
     log = kind.open(memory)
     save(kind, log, 1)
-    CHANGES["cut inside a record"](segments(memory)[-1], old)
-    finish(kind, log, memory, "prompt save", clock)
-    check_reported(kind, memory, "cut inside a record")
+    assert log.first_index == 1  # so that erasing needs no lookup
+    CHANGES[change](segments(memory)[-1], old)
+    finish(kind, log, memory, sequel, clock)
+    check_reported(kind, memory, change)
 
 
 @pytest.mark.parametrize(

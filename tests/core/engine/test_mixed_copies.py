@@ -150,3 +150,14 @@ def test_a_gap_after_a_sealed_or_damaged_segment_is_not_taken_for_leftovers(memo
     missing.unlink()
     with pytest.raises(wal.CorruptionError, match="segments between"):
         wal.WALReader(memory).entries()
+
+
+def test_a_backup_over_a_truncated_storage_is_refused(memory):
+    with wal.WAL.create(memory / "log") as log:
+        log.reset(5)
+    wal.WAL.open(memory / "log").close()
+    copy_over(memory / "log", memory / "backup")
+    day(small_storage, memory / "log", 1)
+    copy_over(memory / "backup", memory / "log")
+    with pytest.raises(wal.CorruptionError, match="backup"):
+        day(small_storage, memory / "log", 0)

@@ -71,6 +71,9 @@ def test_commits_and_rotations_are_reported_with_their_sizes_and_times(
         Rotation(path=new, bytes=old.stat().st_size, seconds=6.25),
         Commit(saves=1, records=1, bytes=first.end - first.offset, write_s=0.25, sync_s=0.5),
     ]
+    with wal.WAL.open(path, sync=False, observer=observer, fs=fs) as log:
+        log.save(None, [Entry(4)])
+        assert (observer.events[-1].write_s, observer.events[-1].sync_s) == (0.25, 0)
 
 
 def test_a_repair_is_reported(path: Path) -> None:

@@ -419,8 +419,7 @@ def test_the_cache_stays_within_its_budget(path, monkeypatch):
             tracemalloc.stop()
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("is_opened_at_a_snapshot", [False, True])
+@pytest.mark.parametrize("is_opened_at_a_snapshot", [pytest.param(False, marks=pytest.mark.slow), True])
 @pytest.mark.parametrize(("method", "index"), [("truncate_after", 2990), ("truncate_before", 10), ("entry", 1500)])
 def test_the_first_truncation_or_lookup_does_not_read_all_that_was_saved(path, is_opened_at_a_snapshot, method, index):
     with create(path) as log:
@@ -484,3 +483,13 @@ def test_a_writer_does_not_take_damage_for_the_end_of_its_log(path, looked_up_be
         for index in 2, log.last_index:
             with pytest.raises(wal.CorruptionError):
                 log.entry(index)
+
+
+def test_lookups_know_of_a_marker_among_the_saves_that_they_skip(path):
+    with wal.WAL.create(path) as log:
+        log.save(None, [Entry(1, bytes(2 * CHECKPOINT_BYTES))])
+        log.save_snap(SnapshotMarker(5))
+        log._backend._writer.unindexed.due = 0
+        log.save_state(CommitState(5))
+        log.save(None, [Entry(6)])
+        assert log.entry(6) == Entry(6)

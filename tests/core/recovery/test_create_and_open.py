@@ -25,6 +25,8 @@ from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, SnapshotMarker
 
 pytestmark = BOTH_FORMATS
+slow = partial(pytest.param, marks=pytest.mark.slow(everywhere=True))
+RARE_ERRORS = errno.EAGAIN, errno.ENOENT, KeyboardInterrupt(), MemoryError()
 
 FIRST = "0000000000000000-0000000000000000.wal"
 
@@ -214,9 +216,8 @@ def other_files(path: Path) -> None:
     (path / f"{FIRST}.tmp").write_bytes(b"left by a killed writer")
 
 
-@pytest.mark.slow(everywhere=True)
-@pytest.mark.parametrize("error", [errno.EIO, errno.EAGAIN, errno.ENOENT, KeyboardInterrupt(), MemoryError()], ids=repr)
-@pytest.mark.parametrize("scene", [nothing, other_files])
+@pytest.mark.parametrize("error", [errno.EIO, *map(slow, RARE_ERRORS)], ids=repr)
+@pytest.mark.parametrize("scene", [nothing, slow(other_files)])
 def test_a_create_that_fails_at_any_call_leaves_nothing(
     memory: Path, scene: Callable[[Path], None], error: int | BaseException
 ) -> None:

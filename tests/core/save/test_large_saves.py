@@ -107,3 +107,11 @@ def test_an_iterator_whose_place_is_taken_meanwhile_is_numbered_again(path):
     with wal.WAL.create(path) as log:
         assert log.save(wal.CommitState(wal.NEXT), entries()) == range(2, 4)
         assert ([entry.data for entry in log.entries()], log.state.committed) == ([b"between", b"first", b"second"], 3)
+
+
+def test_a_group_that_is_larger_than_a_piece_keeps_all_its_saves(path, monkeypatch):
+    write_in_pieces_above(1000, monkeypatch)
+    with wal.WAL.create(path) as log:
+        for index in 1, 2:
+            log.submit(None, [Entry(index, bytes(900))])
+    assert wal.WALReader(path).last_index == 2
