@@ -156,17 +156,17 @@ def test_a_full_store_deletes_and_then_gets_its_floor(caplog):
 
 @pytest.mark.parametrize("error", [wal.StoreRefusedError, wal.StoreUnavailableError, KeyError])
 @pytest.mark.parametrize("refused", [("create",), ("numbers",), ("create", "numbers")], ids="-".join)
-def test_each_owner_that_deletes_without_floors_warns_once(caplog, refused, error):
+def test_each_owner_that_takes_over_or_deletes_without_floors_warns_once(caplog, refused, error):
     def refuse(name, request):
         if name == "floor" and request in refused:
             raise error("access denied")
 
     store = View(MemoryStore(), refuse)
-    for _ in range(2):
+    for takes_over in False, True:
         caplog.clear()
         with wal.open(store) as log:
             log.append(b"value")
-            assert not no_floor_warnings(caplog)
+            assert bool(no_floor_warnings(caplog)) == (takes_over and "numbers" in refused)
             append_and_trim(log, 5)
         assert [(each.levelname, each.wal_path) for each in no_floor_warnings(caplog)] == [("WARNING", store.name)]
 

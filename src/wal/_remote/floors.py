@@ -24,7 +24,7 @@ A floor by itself never causes an error. These details ensure that, and keep the
 3.  A busy owner could create floors faster than a distant reader checks them. So a reader that starts again accepts
     any object but a fence at or above the highest floor that it saw first. That object is not older than its call.
 4.  If the store refuses floors, or lacks their series, the log works without them and is not protected. A full store
-    must still be able to delete. An owner that deletes without this protection logs ``no_floor``, once.
+    must still be able to delete. An owner that takes over or deletes without this protection logs ``no_floor``, once.
 5.  A user's store may report a missing series like an outage. So if a kind of request for floors has never been
     answered, and fails five times while the log does answer, it gets a single attempt each time, until one is answered.
     An owner pauses between the first five, in case the store is only throttling. A reader does not, because opening

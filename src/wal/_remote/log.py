@@ -116,7 +116,10 @@ def open_log(store: Store, new: LogObject, check: Callable[[LogObject], object])
                 floor, above = objects.floors.around_fence(fence.number, fence.trimmed)
                 if not above.reached:
                     objects.floors.discard(above.leftovers)  # they cost every reader two listings
-                    return LogOwner(objects, fence, claim, Trimming(store, objects, fence, floor))
+                    trimming = Trimming(store, objects, fence, floor)
+                    if fence.number > 1 and not objects.floors.has_listed:
+                        trimming.warn_of_no_floor()
+                    return LogOwner(objects, fence, claim, trimming)
 
 
 def create_claim(objects: LogObjects, claims: list[int], last: LogObject | None, tried_s: float = 0.0) -> int:

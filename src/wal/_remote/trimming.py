@@ -58,7 +58,7 @@ class Trimming:
             self._create_floor(start)
         has_floor = self.done < self._floor
         if not (has_floor and self._objects.floors.has_listed):
-            self._warn_of_no_floor()
+            self.warn_of_no_floor()
         numbers = range(self.done, min(self.done + count, start, self._floor if has_floor else start))
         self._objects.requests.delete([number for number in numbers if number not in self._fences])
         self.done = numbers.stop
@@ -88,11 +88,12 @@ class Trimming:
         if self._objects.floors.create(number, LogObject(number, self._fence.owner).encode()):
             self._floor = number
 
-    def _warn_of_no_floor(self) -> None:
+    def warn_of_no_floor(self) -> None:
+        """Log, once, that this owner has taken the log over or deletes from it without the protection of floors."""
         if not self._has_warned:
             self._has_warned = True
             message = (
-                "deleting old saves without the protection of a floor, so a takeover at the same time could lose saves."
+                "working without the protection of floors, so a takeover during a trim could lose saves."
                 ' Check that the store has space, and lets this process create and list objects in the series "floor"'
             )
             log_warning("no_floor", self._objects.name, message)
