@@ -10,7 +10,8 @@ from wal._batching import writer
 
 @pytest.fixture(autouse=True)
 def _patient_join(monkeypatch):
-    """Make ``close`` wait for the end of the thread even on a machine that stalls."""
+    """Make ``close`` wait for the end of the thread even on a machine that stalls. No step may need the timer."""
+    monkeypatch.setattr("wal._aio.batcher.REPEAT_S", 2 * HANG)
     monkeypatch.setattr(writer, "MAX_JOIN_S", HANG)
 
 

@@ -168,6 +168,8 @@ def test_a_write_in_progress_neither_delays_the_stop_nor_hides_it_from_monitorin
     writes, state.hook = [], hook
     saving = callers.save(Put("a"))
     wait_until(lambda: repr(callers.blocking).endswith("failed>"), pause_s=0.001)
+    if not isinstance(callers, Threads):
+        callers.loop.call_soon_threadsafe(callers.batcher._advance)  # as the timer does
     assert outcome(callers.save(None)) is wal.RecordTypeError  # the event loop is still running
     assert (callers.gate.failures, saving.done()) == ([], False)
     may_continue.set()

@@ -195,6 +195,8 @@ def test_an_exception_after_the_write_saves_nothing_twice(callers):
     class Exit(BaseException):
         """The log ignores only an ``Exception`` from an observer."""
 
+        __reduce_ex__ = __reduce__ = None  # it cannot be copied
+
     def hook():
         if callers.gate.sizes == [1, 3]:
             raise Exit

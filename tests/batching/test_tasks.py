@@ -4,7 +4,6 @@ import asyncio
 import contextvars
 import itertools
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from dataclasses import dataclass, field
 
 import pytest
@@ -12,9 +11,14 @@ import pytest
 import wal
 from support.batchers import REGISTRY, Gate, Put, Tasks, open_async, outcome
 from support.failing_store import FailingStore
+from support.interrupts import interrupted_after, time_out_in_handler
 from support.logs import HANG, Interrupt, in_child
 from support.waiting import wait_until
 from wal._aio import batcher as module
+from wal._core.save.requests import NumberedRequest
+from wal._core.save.saving import Saver
+
+SWEEP = pytest.mark.slow(everywhere=True)
 
 
 @pytest.fixture
@@ -72,7 +76,7 @@ def test_the_entry_of_a_cancelled_task_is_saved_and_applied_as_it_was_then(opene
             order.items.clear()
     assert [outcome(futures[0]), outcome(futures[4]), outcome(tasks.save(Order("e")))] == [2, 5, 6]
     assert applied == tasks.blocking.entries()
-    assert applied[2:4] == [Order("b", ["tea"], 3), Order("c", [], 4)]
+    assert (len(applied), applied[2:4]) == (6, [Order("b", ["tea"], 3), Order("c", [], 4)])
 
 
 def test_the_entry_of_a_cancelled_task_is_encoded_without_its_context(opened):
@@ -84,7 +88,7 @@ def test_the_entry_of_a_cancelled_task_is_encoded_without_its_context(opened):
     async def main():
         tenant.set("a")
         asyncio.current_task().cancel()
-        with suppress(asyncio.CancelledError):
+        with pytest.raises(asyncio.CancelledError):
             await tasks.batcher.save(Labeled(wal.NEXT))
 
     seen, tenant = set(), contextvars.ContextVar("tenant")
@@ -184,6 +188,8 @@ def test_another_event_loop_is_a_runtime_error_and_changes_nothing(tasks):
         with pytest.raises(RuntimeError, match="another event loop"):
             asyncio.run(call)
     assert (outcome(tasks.save(Put("a"))), tasks.keys()) == (1, ["a"])
+    with tasks.one_batch([Put("b")]), pytest.raises(RuntimeError, match="another event loop"):
+        asyncio.run(tasks.batcher.save(Put("other")))
 
 
 def test_close_returns_after_the_event_loop_has_ended_during_a_save(location):
@@ -215,7 +221,9 @@ def test_a_batch_behind_a_truncation_gets_the_indexes_that_are_next_after_it(loo
     async def main():
         await log.save(None, [Put("one")])
         gate.is_open.clear()
-        earlier = log.save(None, [Put("two")]), log.truncate_after(index)
+        earlier = [log.save(None, [Put("two")])]
+        await asyncio.sleep(0)  # the worker is busy now, so the truncation waits in the event loop
+        earlier.append(log.truncate_after(index))
         async with wal.aio.Batcher(log) as batcher:
             saves = asyncio.gather(batcher.save(Put("a")), batcher.save(Put("b")))
             for _ in range(3):
@@ -247,7 +255,7 @@ def run_despite(error, loop, coroutine):
     return task
 
 
-@pytest.mark.slow(everywhere=True)
+@pytest.mark.parametrize("kind", ["wal", *(pytest.param(kind, marks=SWEEP) for kind in ("storage", "store"))])
 @pytest.mark.parametrize("error", [KeyboardInterrupt, TimeoutError])
 def test_an_exception_from_a_signal_handler_anywhere_leaves_no_call_waiting(loop, log, monkeypatch, error):
     async def use():
@@ -320,7 +328,37 @@ def test_a_forked_child_that_runs_the_event_loop_of_its_parent_is_refused(loop, 
     saving = loop.create_task(batcher.save(Put("parent")))
     loop.run_until_complete(asyncio.sleep(0))
     assert gate.is_reached.wait(HANG)
+    assert in_child(lambda: batcher._has_ended) == "True"
     refusal = in_child(lambda: loop.run_until_complete(asyncio.wait_for(batcher.save(Put("child")), HANG)))
     assert refusal == "WALClosedError"
     gate.is_open.set()
     assert (loop.run_until_complete(saving), keys(log)) == (1, ["parent"])
+
+
+def test_another_event_loop_is_refused_while_an_entry_waits_in_a_paused_one(loop, log):
+    saving = loop.create_task((batcher := wal.aio.Batcher(log)).save(Put("a")))
+    loop.stop()
+    loop.run_forever()  # for one step
+    with pytest.raises(RuntimeError, match="another event loop"):
+        asyncio.run(batcher.save(Put("other")))
+    assert (loop.run_until_complete(saving), keys(log)) == (1, ["a"])
+
+
+@pytest.mark.parametrize("call", [(Saver, "numbered_request"), (NumberedRequest, "entries_as_given")])
+def test_a_signal_handlers_error_is_not_taken_for_an_invalid_entry_of_a_cancelled_task(loop, log, monkeypatch, call):
+    batcher = wal.aio.Batcher(log)
+    batcher._waiting[reply := loop.create_future()] = Put("a")
+    monkeypatch.setattr(*call, time_out_in_handler)
+    with pytest.raises(TimeoutError):
+        batcher._freeze(reply)
+        batcher._thaw()
+
+
+def test_ctrl_c_just_after_a_batch_was_submitted_saves_nothing_twice(loop, log):
+    batcher = wal.aio.Batcher(log)
+    saves = asyncio.gather(*(loop.create_task(batcher.save(Put(key))) for key in "ab"), return_exceptions=True)
+    with interrupted_after(log._writes, "save_with_request"):
+        loop.run_until_complete(saves)
+    loop.run_until_complete(batcher.close())
+    log.log.sync()
+    assert ([*map(type, loop.run_until_complete(saves))], keys(log)) == ([RuntimeError] * 2, ["a", "b"])

@@ -4,17 +4,20 @@ import contextvars
 import gc
 import itertools
 import logging
+import os
 import sys
 import threading
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
+from unittest.mock import patch
 
 import pytest
 
 import wal
 from support.batchers import REGISTRY, Put, Threads, batcher_threads, in_thread, outcome
-from support.logs import HANG, Interrupt, interrupt
+from support.logs import HANG, Interrupt, in_child, interrupt
+from support.races import just_before
 from support.waiting import wait_until
 from wal import _calls
 from wal._batching import writer
@@ -246,3 +249,15 @@ def test_a_dropped_service_that_observes_its_own_log_leaves_no_thread(location):
 
     assert Service().batcher.save(Put("a")) == 1
     wait_until(lambda: gc.collect() >= 0 and not batcher_threads(), pause_s=0.001)
+
+
+def test_a_save_does_not_wait_for_a_thread_that_is_gone(threads, monkeypatch, caplog):
+    own = threads.batcher._writer
+    assert not hasattr(os, "fork") or in_child(lambda: own.is_gone) == "True"
+    with patch("sys.is_finalizing", lambda: True):
+        assert own.is_gone
+    own.log_records.append(logging.makeLogRecord({"msg": "left by an interrupted caller", "levelno": logging.ERROR}))
+    just_before(monkeypatch, own, "save", lambda: (threads.batcher.close(), seen.extend(caplog.messages)))
+    just_before(monkeypatch, own.thread, "join", lambda: seen.append("joined"))
+    seen = []
+    assert (outcome(threads.save(Put("a"))), seen) == (wal.WALClosedError, ["joined", "left by an interrupted caller"])

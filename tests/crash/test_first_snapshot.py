@@ -104,6 +104,8 @@ def test_another_seed_never_gets_the_marker_that_a_crash_has_left():
 @pytest.mark.parametrize(("state", "entries"), [(Setup(committed=1), []), (None, [wal.Entry(1)])])
 def test_repeating_the_seed_does_not_change_the_hard_state_of_a_storage_in_use(state, entries):
     with wal.open_storage(PATH, fs=save(SimulatedDisk(), None), **OPTIONS)[0] as storage:
+        with pytest.raises(wal.IndexOrderError):
+            storage.save_snap(DATA, Setup(True), marker=Stock(0, 41))
         storage.save(state, entries)
         with pytest.raises(wal.IndexOrderError):
             storage.save_snap(DATA, Setup(True), marker=SEED)

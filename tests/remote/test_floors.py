@@ -3,7 +3,6 @@
 import logging
 import shutil
 import sqlite3
-import sys
 from collections import Counter
 from contextlib import suppress
 from types import SimpleNamespace
@@ -12,6 +11,7 @@ import pytest
 
 import wal
 from support.failing_store import FailingStore
+from support.interrupts import time_out_in_handler
 from wal._remote.floors import FloorsAbove
 from wal._remote.objects import LogObjects
 from wal.stores import MemoryStore, Series
@@ -392,8 +392,5 @@ def test_a_floor_at_an_object_is_not_above_it():
 
 
 def test_an_exception_from_a_signal_handler_is_not_taken_for_a_missing_series():
-    def handler(number, frame):
-        raise LookupError
-
-    with pytest.raises(LookupError):
-        wal.open(View(MemoryStore(), lambda name, _: name == "floor" and handler(2, sys._getframe())))
+    with pytest.raises(TimeoutError):
+        wal.open(View(MemoryStore(), lambda name, _: name == "floor" and time_out_in_handler()))

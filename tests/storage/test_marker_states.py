@@ -123,7 +123,7 @@ def tally_with(*gained):
     item = make_dataclass(
         "Item", [("count", int), *((name, cls, field(default_factory=new)) for name, cls, new in gained)]
     )
-    declared = [("index", int, int), ("items", list[item], list), *gained]
+    declared = [("index", int, int), ("items", list[item | None] | None, list), *gained]
     fields = [(name, cls, field(default_factory=new)) for name, cls, new in declared]
     return wal.RecordRegistry(snapshot=make_dataclass("Tally", fields, bases=(wal.JSONRecord, wal.Snapshot))), item
 
@@ -146,7 +146,7 @@ def test_only_the_unchanged_marker_can_be_saved_again(location, index, gained):
     storage, recovered = location(registry=tally_with(*gained)[0])
     with storage:
         marker, before = recovered.marker, location.stored()
-        for changes in {"note": "new"}, {"items": []}, {"items": marker.items * 2}:
+        for changes in {"note": "new"}, *({"items": items} for items in ([], None, [None], marker.items * 2)):
             with pytest.raises(wal.IndexOrderError, match="has snapshot"):
                 storage.save_snap(replace(marker, **changes))
         marker.items[0].count += 1
@@ -181,13 +181,15 @@ def test_another_generated_value_is_saved_or_refused_but_never_dropped(location,
     storage, recovered = location(registry=wal.RecordRegistry(snapshot=new))
     with storage:
         if not later_entries:
-            storage.save_snap(recovered.snapshot, marker=new(1, 7))
+            with pytest.raises(wal.IndexOrderError, match="being written"), storage.write_snapshot(2):
+                storage.save_snap(recovered.snapshot, marker=new(1, 7))
+            storage.save_snap(recovered.snapshot, marker=(changed := new(1, generate() - 1)))
             storage.release(recovered.snapshot)
         with pytest.raises(wal.IndexOrderError, match="has snapshot"):
             storage.save_snap(recovered.snapshot, marker=new(1, 8))
     recovered = location.recover(registry=storage.registry)
     assert (recovered.snapshot.data, len(recovered.entries)) == (b"data", later_entries)
-    assert later_entries or recovered.marker == new(1, 7)
+    assert later_entries or recovered.marker == changed
 
 
 def test_asyncio_saves_the_unchanged_marker_again(location):

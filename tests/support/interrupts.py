@@ -1,5 +1,6 @@
 """Leave a caller in doubt about the outcome of a call."""
 
+import sys
 from contextlib import contextmanager
 
 import pytest
@@ -17,3 +18,12 @@ def interrupted_after(target, method):
     with pytest.MonkeyPatch.context() as patch, pytest.raises(KeyboardInterrupt):
         patch.setattr(target, method, interrupted)
         yield
+
+
+def time_out_in_handler(*_):
+    """Raise ``TimeoutError`` from a function that is called like a signal handler."""
+
+    def handler(number, frame):
+        raise TimeoutError
+
+    handler(0, sys._getframe())
