@@ -224,3 +224,21 @@ def test_a_cancelled_opening_leaves_nothing_open(
             pass
 
     run(main)
+
+
+def test_a_batcher_leaves_no_timers(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each timer starts another, so under steady load they would pile up and stall the loop."""
+
+    async def main() -> None:
+        loop, timers = asyncio.get_running_loop(), []
+
+        def call_later(delay: float, *call: object) -> asyncio.TimerHandle:
+            timers.append(loop.call_at(loop.time() + delay, *call))
+            return timers[-1]
+
+        async with await wal.aio.AsyncWAL.create(path) as log, wal.aio.Batcher(log) as batcher:
+            monkeypatch.setattr(loop, "call_later", call_later)
+            await batcher.save(wal.Entry(wal.NEXT, b""))
+        assert {timer.cancelled() for timer in timers} == {True}
+
+    run(main)

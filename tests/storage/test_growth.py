@@ -64,6 +64,14 @@ def test_reading_the_entries_of_one_object_takes_one_request():
         assert store.requests == 1
 
 
+def test_recovery_does_not_hold_the_entries_that_the_snapshot_covers(memory):
+    with wal.open_storage(memory, sync=False)[0] as storage:
+        for index in range(1, 61):
+            storage.save_entry([Entry(index, bytes(100_000))])
+        storage.save_snap(SnapshotData(59))  # recovery must read the segment, for its last entry
+    assert peak_bytes(lambda: wal.open_storage(memory)[0].close()) < 3_000_000
+
+
 @pytest.mark.slow(everywhere=True)
 def test_lazy_recovery_does_not_hold_the_entries(location):
     with location()[0] as storage:

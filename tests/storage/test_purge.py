@@ -137,6 +137,14 @@ def test_a_segment_in_use_ends_the_purge(original: Path, tmp_path: Path) -> None
         check(path, 28)
 
 
+def test_a_truncation_releases_nothing_that_its_first_entry_needs(tmp_path: Path) -> None:
+    with create(tmp_path / "wal") as log:
+        log.save_snap(SnapshotMarker(11))
+        log.truncate_before(11)  # the first entry of a segment
+        assert wal.purge(log.path, SnapshotMarker(11)) == []
+    assert wal.WALReader(log.path).read_all().entries == entries(11, 28)
+
+
 def test_a_writer_keeps_what_it_has_not_released(tmp_path: Path) -> None:
     path = tmp_path / "wal"
     with create(path) as log:

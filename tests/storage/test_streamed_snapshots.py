@@ -176,6 +176,12 @@ def test_other_threads_continue_during_the_block(location):
     assert (recovered.snapshot, recovered.entries) == (SnapshotData(2, DATA), entries(3, 4))
 
 
+def test_a_streamed_snapshot_does_not_replace_a_newer_one_that_ended_first(location):
+    with location()[0] as storage, pytest.raises(wal.IndexOrderError), storage.write_snapshot(1):
+        stream(storage, 2)
+    assert location.recover().snapshot == SnapshotData(2, DATA)
+
+
 def test_a_snapshot_is_validated_before_and_after_the_block(location):
     with location()[0] as storage:
         storage.save(CommitState(3), entries(1, 4))

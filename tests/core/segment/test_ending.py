@@ -11,8 +11,8 @@ import pytest
 from support.damage import PAGE, SECTOR, flipped, noise
 from support.frames import CRC, ENTRY, FIRST_HEAD, METADATA, SNAPSHOT, STATE, Save, frame, frames, segment
 from wal import TornWriteError
+from wal._core.segment.decoder import CHUNK_BYTES, Decoder, Position, read_frame
 from wal._core.segment.decoder import FIRST_HEAD as FIRST_HEAD_TYPES
-from wal._core.segment.decoder import Decoder, Position, read_frame
 from wal._core.segment.ending import classify, footer
 
 ONE: Save = [(ENTRY, b"one " * 20)]
@@ -52,6 +52,7 @@ def test_what_the_end_of_a_segment_means() -> None:
     synced = segment([FIRST_HEAD], [ONE], [TWO])  # a sync after each save
     group = segment([FIRST_HEAD], [ONE, TWO])  # one sync for both saves
     go = segment([FIRST_HEAD], [ONE], [TWO], has_save_marks=False)
+    long = segment([FIRST_HEAD], [[(ENTRY, bytes(CHUNK_BYTES - SECTOR))]])  # its footer starts the next chunk
     type_bit = 8 * (frames(synced)[-1].offset + 9)
     for what, data, expected in (
         ("nothing", b"", "corrupt"),
@@ -74,6 +75,7 @@ def test_what_the_end_of_a_segment_means() -> None:
         ("a closed log whose last save reads as zeros", lose(closed(segment([FIRST_HEAD], [ONE])), -1), "corrupt"),
         ("a closed log with another CRC", closed(synced, crc=1), "corrupt"),
         ("a crash after a closed log was opened again", closed(synced, end=-24) + noise(100), "torn 2"),
+        ("garbage in the chunk before a footer", flipped(closed(long), 8 * (CHUNK_BYTES - 1)), "torn 1"),
         ("a closed log whose last pages read as zeros", lose(closed(segment([FIRST_HEAD], [PAGES])), -1), "corrupt"),
         ("a cut record that contains frames", synced + frame(ENTRY, bytes(1) + synced, 5, True, True)[:-8], "torn 2"),
         ("a footer that was cut short", closed(synced)[:-10], "torn 2"),
