@@ -72,7 +72,7 @@ def test_the_entry_of_a_cancelled_task_is_saved_and_applied_as_it_was_then(opene
     with tasks.one_batch(orders) as futures:
         cancel(tasks, futures[1:4])
         for order in orders[1:4]:
-            order.key, order.index = "changed", 1
+            order.key, order.index = "changed", wal.NEXT if order.key == "invalid" else 1
             order.items.clear()
     assert [outcome(futures[0]), outcome(futures[4]), outcome(tasks.save(Order("e")))] == [2, 5, 6]
     assert applied == tasks.blocking.entries()

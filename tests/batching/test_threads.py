@@ -255,7 +255,7 @@ def test_a_save_does_not_wait_for_a_thread_that_is_gone(threads, monkeypatch, ca
     own = threads.batcher._writer
     assert not hasattr(os, "fork") or in_child(lambda: own.is_gone) == "True"
     with patch("sys.is_finalizing", lambda: True):
-        assert own.is_gone
+        assert own.is_gone and own.thread.daemon
     own.log_records.append(logging.makeLogRecord({"msg": "left by an interrupted caller", "levelno": logging.ERROR}))
     just_before(monkeypatch, own, "save", lambda: (threads.batcher.close(), seen.extend(caplog.messages)))
     just_before(monkeypatch, own.thread, "join", lambda: seen.append("joined"))

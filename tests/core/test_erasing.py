@@ -3,9 +3,9 @@
 import errno
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from itertools import count
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -19,6 +19,7 @@ from support.replicas import replicator
 from support.unsynced import UNSYNCED
 from support.waiting import wait_until
 from wal import NEXT, CommitState, Entry, SnapshotMarker
+from wal._core.engine import removal
 from wal._core.engine.high_water import read_live
 from wal._disk.files import READ_WRITE, File
 from wal.stores import MemoryStore
@@ -90,10 +91,12 @@ def test_a_repeat_starts_a_segment_only_if_the_newest_has_held_entries(path, is_
     with wal.WAL.open(path, fs=UNSYNCED) as log:
         erase(log)
         assert segments(path) == first
-        fill(log)
-        log.truncate_after(4)
-        log.reset(5, erase=True)
-        assert not holders(path)
+        for reading in nullcontext(), patch("wal._core.recovery.head.segments_after", side_effect=OSError(5, "I/O")):
+            fill(log)
+            log.truncate_after(4)
+            with reading:
+                log.reset(5, erase=True)
+            assert not holders(path)
 
 
 def test_erasing_removes_what_repairs_have_kept_and_no_other_file(path):
@@ -110,7 +113,10 @@ def test_erasing_removes_what_repairs_have_kept_and_no_other_file(path):
     for other in others:
         other.write_bytes(b"no entry")
     assert len(holders(path)) == 3
-    with wal.WAL.open(path, fs=UNSYNCED) as log:
+    with wal.WAL.open(path, fs=(disk := Disk())) as log:
+        for target, name in (disk, "unlink"), (removal, "list_backups"), (removal, "finish_deletions"):
+            with patch.object(target, name, side_effect=OSError(5, "I/O")), pytest.raises(wal.WALLockedError):
+                erase(log)
         erase(log)
     assert files_in(path) == sorted([segment, *others, *path.glob("live")])
 
@@ -312,11 +318,12 @@ def test_the_observer_learns_of_the_segments(path):
             events.append(names)
 
     events = []
-    with create(path, observer=Recorder()) as log:
+    with wal.WAL.create(path, observer=Recorder()) as log:
         fill(log)
         [old] = segments(path)
         erase(log)
         erase(log)  # this one removes nothing
+        assert [path / str(read_live(path).segment)] == segments(path)
         assert not log._backend._writer.unindexed.after(0, 0)
     assert events == [segments(path)[0].name, [old.name]]
 
@@ -358,9 +365,3 @@ def test_a_repeat_makes_earlier_saves_durable():
         log.save_state(CommitState(4))
         erase(log)
         assert wal.WALReader(log.path, fs=SimulatedDisk(disk.synced_files())).read_all().state == CommitState(4)
-
-
-def test_erasing_moves_the_high_water_mark(path):
-    with wal.WAL.create(path) as log:
-        erase(log)
-        assert [path / str(read_live(path).segment)] == segments(path)

@@ -59,6 +59,6 @@ def test_neither_large_saves_nor_the_zeros_after_them_exceed_the_file_size_limit
     wal.WAL.create(path).close()
     with wal.WAL.open(path) as log:
         for percent in 1, 45, 55, 1:
-            log.save(None, [wal.Entry(wal.NEXT, bytes(limit * percent // 100))])
+            log.submit(None, [wal.Entry(wal.NEXT, bytes(limit * percent // 100))]).wait()
             written = segments(path)[-1].read_bytes()
             assert len(written) <= limit and FOOTER not in written

@@ -385,9 +385,9 @@ def test_a_save_a_commit_and_an_idle_poll_take_one_request_each(monkeypatch):
 def test_a_floor_at_an_object_is_not_above_it():
     wal.open(store := MemoryStore()).close()
     floors = LogObjects(store).floors
-    for number in 1, 9:
+    for number in 1, 2:
         floors.create(number, b"")
-    assert floors.above(1) == (above := FloorsAbove(leftovers=[9]))
+    assert floors.above(1) == (above := FloorsAbove(leftovers=[2]))
     assert [floors.around_fence(1, trimmed) for trimmed in (0, 1)] == [(1, above), (0, above)]
 
 

@@ -79,7 +79,7 @@ def test_release_frees_hard_states_unless_an_entry_overtakes_it(path, monkeypatc
         just_before(monkeypatch, storage._commits, "submit", lambda: storage.save(None, later))
         storage.release(snapshot(6))
         assert (len(segments(path)) == 2) == (not later)
-        assert storage._commits.state.first_entry in (0, 7)
+        assert storage._commits.state.first_entry == (7 if first == 7 else 0)
         storage.release(snapshot(6))
     purged = [call.args[0] for call in observer.purged.call_args_list]
     assert all(purged) and set().union(*purged) == before - {segment.name for segment in segments(path)}
@@ -376,3 +376,13 @@ def test_the_next_call_completes_a_snapshot_that_ctrl_c_has_interrupted_after_it
         for _ in range(2):
             log.release(snapshot(3))
         assert log._valid_snapshots == {3}  # the deleted ones are forgotten
+
+
+def test_snapshots_releases_and_truncations_run_under_one_lock(path):
+    with open_storage(grown(path, 3))[0] as storage:
+        step = Mock(side_effect=lambda *_: storage._snapshot_lock._is_owned() or pytest.fail("the lock is not held"))
+        storage._adopt_interrupted_snapshot = storage._check_snapshot = storage.snapshotter.remove_before = step
+        with storage.write_snapshot(2):
+            storage.truncate_after(2)
+        storage.release(snapshot(2))
+    step.assert_called_with(2)
