@@ -369,7 +369,7 @@ def test_the_next_call_completes_a_snapshot_that_ctrl_c_has_interrupted_after_it
             log.save_snap(snapshot(3))
         if sequel == "write_snapshot":
             with pytest.raises(wal.IndexOrderError), log.write_snapshot(3):
-                pass
+                pytest.fail("the block has run")
         else:
             getattr(log, sequel)(4 if sequel == "truncate_before" else snapshot(3))
         assert reopened(log.path, SimulatedDisk(disk.synced_files())).snapshot == snapshot(3)

@@ -19,6 +19,7 @@ import wal
 from storage.test_growth import peak_bytes
 from support.damage import flip_bit
 from support.failing_store import FailingStore
+from support.interrupts import interrupted_after
 from support.logs import Disk, in_child, open_descriptors, refused_in_child
 from support.storages import entries, snapshot_file
 from support.unsynced import UNSYNCED
@@ -180,6 +181,9 @@ def test_a_streamed_snapshot_does_not_replace_a_newer_one_that_ended_first(locat
     with location()[0] as storage, pytest.raises(wal.IndexOrderError), storage.write_snapshot(1):
         stream(storage, 2)
     assert location.recover().snapshot == SnapshotData(2, DATA)
+    with location()[0] as storage, pytest.raises(wal.IndexOrderError), storage.write_snapshot(3):
+        with interrupted_after(storage._saver, "commit"):
+            storage.save_snap(SnapshotData(4))
 
 
 def test_a_snapshot_is_validated_before_and_after_the_block(location):
