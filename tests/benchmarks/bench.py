@@ -131,7 +131,7 @@ def write_documents(medians, tables):
 
 def main():
     parser = argparse.ArgumentParser(description="Measure durable saves, reads and queues beside other libraries.")
-    parser.add_argument("--rounds", type=int, help="default: from 1 to 7, depending on the row")
+    parser.add_argument("--rounds", type=int, help="default: from 1 to 21, depending on the row")
     parser.add_argument("--tables", nargs="+", choices=TABLES, default=[*TABLES], help="only these tables")
     parser.add_argument("--only", nargs="+", help="only rows whose title contains one of these texts")
     parser.add_argument("--subjects", nargs="+", choices=SUBJECTS, help="only these columns")

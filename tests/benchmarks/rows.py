@@ -37,8 +37,8 @@ HEADLINES = [
     Row("replay 20,000 single saves", "ms", "replay_single_saves", 20_000, 5),
 ]
 SERVICES = [
-    Row("payments from 64 threads", "saves/s", "pay_in_threads", 64, 7),
-    Row("payments from 256 asyncio tasks", "saves/s", "pay_in_tasks", 256, 7),
+    Row("payments from 64 threads", "saves/s", "pay_in_threads", 64, 21),
+    Row("payments from 256 asyncio tasks", "saves/s", "pay_in_tasks", 256, 21),
 ]
 RECORDS = [
     Row("save 1 `Put`", "µs", "save_puts", 1, 5),
