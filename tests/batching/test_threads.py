@@ -261,3 +261,11 @@ def test_a_save_does_not_wait_for_a_thread_that_is_gone(threads, monkeypatch, ca
     just_before(monkeypatch, own.thread, "join", lambda: seen.append("joined"))
     seen = []
     assert (outcome(threads.save(Put("a"))), seen) == (wal.WALClosedError, ["joined", "left by an interrupted caller"])
+
+
+def test_the_callers_of_a_batch_are_woken_without_any_timeout(threads, monkeypatch):
+    monkeypatch.setattr(writer, "MAX_SLEEP_S", 2 * HANG)
+    monkeypatch.setattr(writer, "MAX_WAKING_S", 2 * HANG)
+    with threads.one_batch(map(Put, "abc")) as futures:
+        pass
+    assert [*map(outcome, futures)] == [2, 3, 4]

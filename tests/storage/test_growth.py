@@ -111,3 +111,12 @@ def test_a_local_storage_imports_no_remote_code(path):
     code = "import sys, wal; wal.open_storage(sys.argv[1])[0].close(); wal.exists(sys.argv[1]); print(*sys.modules)"
     modules = subprocess.check_output([sys.executable, "-c", code, str(path)], text=True).split()
     assert [name for name in modules if name.startswith("wal.") and "remote" in name] == []
+
+
+def test_repair_does_not_hold_a_long_torn_write(memory):
+    wal.WAL.create(memory, save_marks=False).close()
+    with max(memory.glob("*.wal")).open("r+b") as segment:
+        segment.seek(12_000_000)
+        segment.write(b"torn")
+    assert peak_bytes(lambda: wal.repair(memory, force=True)) < 6_000_000
+    assert max(memory.glob("*.broken")).read_bytes().rstrip(b"\0").endswith(b"torn")

@@ -305,3 +305,13 @@ def test_a_purge_says_that_it_waits_for_a_replica(path: Path, caplog: pytest.Log
     (path / f"copied-{0:016x}").write_text(names_in(path)[1])
     assert len(wal.purge(path, SnapshotMarker(20))) == 1
     assert caplog.records[0].wal_event == "segment_not_copied"
+
+
+def test_release_deletes_a_snapshot_that_a_truncation_has_made_useless(memory):
+    with wal.open_storage(memory / "storage")[0] as storage:
+        for index in 1, 2:
+            storage.save_entry([wal.Entry(index)])
+            storage.save_snap(wal.SnapshotData(index))
+        storage.truncate_before(3)
+        storage.release(wal.SnapshotMarker(2))
+        assert storage.snapshotter.indexes() == [2]

@@ -406,3 +406,19 @@ def test_entries_default_to_those_that_exist_if_a_snapshot_is_ahead_of_them(path
         assert log.entries() == wal.WALReader(path).entries()
         log.save(None, [wal.Entry(wal.NEXT)])
         assert log.entries() == [wal.Entry(6)]
+
+
+def test_a_snapshot_just_before_a_skipped_index_is_not_valid(path):
+    with wal.WAL.create(path) as log:
+        for index in 4, 5:
+            log.save_snap(SnapshotMarker(index))
+        log.save_entry([Entry(6)])
+    assert wal.valid_snapshots(path) == [SnapshotMarker(5)]
+
+
+@ETCD_FORMAT
+def test_the_first_save_with_marks_starts_a_segment_so_that_it_can_be_found_torn(path):
+    wal.WAL.create(path, bytes(1000), save_marks=False).close()
+    with wal.WAL.open(path) as log:
+        log.save_entry([Entry(1)])
+    assert len(segments(path)) == 2
