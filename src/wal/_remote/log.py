@@ -117,7 +117,7 @@ def open_log(store: Store, new: LogObject, check: Callable[[LogObject], object])
                 if not above.reached:
                     objects.floors.discard(above.leftovers)  # they cost every reader two listings
                     trimming = Trimming(store, objects, fence, floor)
-                    if fence.number > 1 and not objects.floors.has_listed:
+                    if fence.number > 1 and not objects.floors.has_listed:  # a new log has no previous owner
                         trimming.warn_of_no_floor()
                     return LogOwner(objects, fence, claim, trimming)
 
