@@ -2,9 +2,11 @@
 
 import asyncio
 import json
+import pickle
 import time
 import weakref
 from dataclasses import dataclass, field, make_dataclass, replace
+from types import SimpleNamespace
 from uuid import UUID, uuid4
 
 import pytest
@@ -190,6 +192,31 @@ def test_another_generated_value_is_saved_or_refused_but_never_dropped(location,
     recovered = location.recover(registry=storage.registry)
     assert (recovered.snapshot.data, len(recovered.entries)) == (b"data", later_entries)
     assert later_entries or recovered.marker == changed
+
+
+@pytest.mark.parametrize("is_cyclic", [False, True])
+@pytest.mark.parametrize("generate", [str, uuid4, time.time])
+def test_another_state_is_refused_even_if_the_bytes_of_its_class_always_vary(location, generate, is_cyclic):
+    class Encrypted(wal.Snapshot):
+        def __init__(self, index=0, cents=0):
+            self.index, self.account = index, SimpleNamespace(bank=self if is_cyclic else None, cents=cents)
+
+        def marshal(self):
+            return uuid4().bytes + pickle.dumps((self.index, self.account.cents))
+
+        @classmethod
+        def unmarshal(cls, data):
+            marker = cls(*pickle.loads(data[16:]))
+            marker.account.stamp = generate()
+            return marker
+
+    with location(registry=wal.RecordRegistry(snapshot=Encrypted))[0] as storage:
+        storage.save(None, [Entry(1)])
+        for _ in range(2):
+            storage.save_snap(Encrypted(1, 5))
+        with pytest.raises(wal.IndexOrderError, match="has snapshot"):
+            storage.save_snap(Encrypted(1, 0))
+    assert location.recover(registry=storage.registry).marker.account.cents == 5
 
 
 def test_asyncio_saves_the_unchanged_marker_again(location):

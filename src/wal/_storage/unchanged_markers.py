@@ -11,14 +11,15 @@ correct shutdown, so a storage saves it again.
 from __future__ import annotations
 
 from enum import Enum, auto
+from functools import partial
 from typing import Any
 
 from .._core.records import RecordCodec
-from .._core.save.round_trip import attributes_of
+from .._core.save.round_trip import attributes_of, find_loss
 
 
 class Change(Enum):
-    """How a snapshot differs from the stored one."""
+    """Whether a marker differs from the stored one."""
 
     NONE = auto()
     POSSIBLE = auto()
@@ -32,29 +33,39 @@ def compare_markers(codec: RecordCodec, stored: bytes, new: bytes) -> Change:
     rewritten = codec.marshal(codec.unmarshal(stored))
     if new == rewritten:
         return Change.NONE
-    if rewritten != stored and _may_differ_only_in_generated_values(codec, stored, rewritten, new):
-        return Change.POSSIBLE
-    return Change.CERTAIN
+    if rewritten == stored:
+        return Change.CERTAIN
+    if codec.checks_round_trip:  # a ``JSONRecord`` is compared as JSON, which has exactly the stored values
+        import json  # imported late, so that logs without JSON never load it
+
+        again = codec.marshal(codec.unmarshal(stored))
+        value, one, other = json.loads(new), json.loads(rewritten), json.loads(again)
+    else:  # its bytes say nothing, since they may differ in each call, as with encryption
+        value, one, other = codec.unmarshal(new), codec.unmarshal(stored), codec.unmarshal(stored)
+    return Change.POSSIBLE if _matches(value, one, other, {}) else Change.CERTAIN
 
 
-def _may_differ_only_in_generated_values(codec: RecordCodec, stored: bytes, rewritten: bytes, new: bytes) -> bool:
-    """A value counts as generated if it differs between two decodings, or looks like the current time."""
-    import json  # imported late, like ``drift``, so that opening a log without JSON loads neither
+def _matches(value: Any, one: Any, other: Any, seen: dict[tuple[int, int], Any]) -> bool:
+    """
+    Return whether a value equals two decodings of a stored one, apart from generated parts.
 
-    from .._codec.drift import is_now
+    A part counts as generated if it differs between the decodings, or looks like the current time. ``seen`` holds the
+    pairs that were already visited, since a state can refer to itself.
+    """
+    if (pair := (id(value), id(one))) in seen:
+        return True
+    seen[pair] = value, one  # keeps them alive, so that their ids are not reused
+    if isinstance(one, dict) and isinstance(other, dict):
+        return isinstance(value, dict) and _matches([*value.items()], [*one.items()], [*other.items()], seen)
+    if isinstance(one, list | tuple) and type(other) is type(one):
+        if type(value) is not type(one) or len(value) != len(one):
+            return False
+        return all(map(partial(_matches, seen=seen), value, one, other))
+    if find_loss(one, value, {}) is None:
+        return True
+    if attributes := attributes_of(one):
+        return type(value) is type(one) and _matches(attributes_of(value), attributes, attributes_of(other), seen)
 
-    def matches(value: Any, one: Any, other: Any) -> bool:
-        if value == one:
-            return True
-        if isinstance(one, dict) and isinstance(other, dict):
-            return isinstance(value, dict) and matches([*value.items()], [*one.items()], [*other.items()])
-        if isinstance(one, list | tuple) and type(other) is type(one):
-            return type(value) is type(one) and len(value) == len(one) and all(map(matches, value, one, other))
-        return one != other or is_now(one)
+    from .._codec.drift import is_now  # imported late, like ``json``
 
-    marker = codec.unmarshal(stored)
-    again = codec.marshal(marker)
-    if codec.checks_round_trip:  # it is a ``JSONRecord``, so it can be compared value by value
-        return matches(json.loads(new), json.loads(rewritten), json.loads(again))
-    attributes = attributes_of(marker) or {}
-    return again != rewritten or any(map(is_now, attributes.values()))
+    return find_loss(one, other, {}) is not None or is_now(one)

@@ -44,7 +44,7 @@ def _judge_difference(record: Any, decoded: Any, data: bytes, codec: RecordCodec
         is_equal = _is_equal(record, decoded)
         # Accept a record that cannot be compared at all: it has no ``==``, and its bytes differ on every call.
         is_accepted = is_equal or codec.marshal(decoded) == data or (is_equal is None and codec.marshal(record) != data)
-        loss = None if is_accepted else _find_loss(record, decoded, {})
+        loss = None if is_accepted else find_loss(record, decoded, {})
         if (before := getattr(record, codec.key, 0)) != (after := getattr(decoded, codec.key, 0)):
             loss = Difference(f".{codec.key}", before, after)
     except Exception as error:
@@ -58,7 +58,7 @@ def _judge_difference(record: Any, decoded: Any, data: bytes, codec: RecordCodec
         )
     elif not is_equal:  # for compatibility, this loss is not an error
         with suppress(Exception):
-            loss = _find_loss(record, decoded, {})
+            loss = find_loss(record, decoded, {})
         # Without ``==``, ignore a difference in a private attribute, which may be just a cache.
         if loss and (is_equal is False or "._" not in loss.path):
             warn_once(
@@ -80,7 +80,7 @@ def _is_equal(record: Any, decoded: Any) -> bool | None:
         return None
 
 
-def _find_loss(value: Any, back: Any, seen: dict[int, Any]) -> Difference | None:
+def find_loss(value: Any, back: Any, seen: dict[int, Any]) -> Difference | None:
     """
     Return the first difference between a value and its decoded copy.
 
@@ -99,7 +99,7 @@ def _find_loss(value: Any, back: Any, seen: dict[int, Any]) -> Difference | None
         return _find_loss_in_c_object(value, back, seen)
     seen[id(value)] = value
     for step, one, other in pairs:
-        if loss := _find_loss(one, other, seen):
+        if loss := find_loss(one, other, seen):
             return loss.below(step)
     return None
 
@@ -126,7 +126,7 @@ def _has_same_members(value: Set[Any], back: Set[Any], seen: dict[int, Any]) -> 
     if len(value) != len(back):
         return False
     for item in value - back:  # noqa: SIM110  # a generator would take one more frame for each level of nesting
-        if all(_find_loss(item, other, {**seen}) for other in back - value):
+        if all(find_loss(item, other, {**seen}) for other in back - value):
             return False
     return True
 
@@ -143,7 +143,7 @@ def _pair_attributes(value: Any, back: Any) -> _Pairs | None:
 def _find_loss_in_c_object(value: Any, back: Any, seen: dict[int, Any]) -> Difference | None:
     """Compare two objects without Python attributes, such as arrays, by what pickle would store of them."""
     with suppress(TypeError):
-        if _find_loss(value.__reduce_ex__(4)[1:3], back.__reduce_ex__(4)[1:3], seen):
+        if find_loss(value.__reduce_ex__(4)[1:3], back.__reduce_ex__(4)[1:3], seen):
             return Difference("", value, back)
     return None
 
