@@ -4,17 +4,16 @@ import inspect
 import json
 import pkgutil
 import re
-import tarfile
 from contextlib import chdir, contextmanager, redirect_stdout
 from enum import EnumType
 from functools import cache
 from io import StringIO
-from itertools import dropwhile, takewhile
 from pathlib import Path
 
 import pytest
 
 import wal
+from support.archives import extract
 from support.directories import in_memory
 from wal.__main__ import main
 
@@ -32,13 +31,7 @@ def written_since(release):
 
 def unpack(sample, directory, folder=""):
     """Extract an archive, or one of its folders."""
-
-    def is_wanted(member):
-        return member.name.startswith(folder)
-
-    with tarfile.open(DATA / sample) as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)
-        archive.extractall(directory, takewhile(is_wanted, dropwhile(lambda each: not is_wanted(each), archive)))
+    extract(DATA / sample, directory, folder)
 
 
 @contextmanager

@@ -8,7 +8,6 @@ import json
 import logging
 import shutil
 import signal
-import tarfile
 import tracemalloc
 from contextlib import suppress
 from itertools import count
@@ -21,6 +20,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import wal
+from support.archives import extract
 from support.damage import truncate
 from support.formats import stream_in_chunks_of
 from support.logs import Disk, tree, untouched
@@ -63,8 +63,7 @@ def content(snapshot: SnapshotData) -> bytes:
 @pytest.fixture
 def original(tmp_path: Path) -> Path:
     """A directory of snapshots that a Go program has written."""
-    with tarfile.open(DATA / "dirs.tar.xz") as tar:
-        tar.extractall(tmp_path, [m for m in tar.getmembers() if m.name.startswith("snap/")], filter="data")
+    extract(DATA / "dirs.tar.xz", tmp_path, "snap/")
     return tmp_path / "snap"
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 import json
 import shutil
-import tarfile
 from collections.abc import Callable, Iterator
 from itertools import groupby
 from pathlib import Path
@@ -15,6 +14,7 @@ import pytest
 
 import wal
 from support import frames
+from support.archives import extract
 from support.logs import segments, untouched
 from support.unsynced import UNSYNCED
 
@@ -28,8 +28,7 @@ def unpacked(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """All directories of the archives. No test changes them."""
     directory = tmp_path_factory.mktemp("unpacked")
     for archive in DATA.glob("*/dirs.tar.xz"):
-        with tarfile.open(archive) as tar:
-            tar.extractall(directory, filter="data")
+        extract(archive, directory)
     return directory
 
 

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import random
-import tarfile
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from support import frames
+from support.archives import extract
 from support.frames import CRC, ENTRY, METADATA, SNAPSHOT, STATE, Save
 from wal._core.segment.decoder import CHUNK_BYTES, START, Decoder, Position, parse_frame
 from wal._core.segment.encoder import encode
@@ -143,8 +143,7 @@ def test_both_encodings_of_empty_data_and_of_a_zero_crc_are_read() -> None:
 
 
 def test_segments_of_go_programs_are_read_and_written_byte_for_byte(tmp_path: Path) -> None:
-    with tarfile.open(DATA / "original" / "dirs.tar.xz") as archive:
-        archive.extractall(tmp_path, filter="data")
+    extract(DATA / "original" / "dirs.tar.xz", tmp_path)
     segments = sorted(tmp_path.glob("*/*.wal"))
     assert len(segments) > 5
     for segment in segments:
