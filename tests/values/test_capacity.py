@@ -11,6 +11,10 @@ from typing import Any
 import pytest
 
 import wal
+from support.logs import HANG
+from support.waiting import wait_until
+from wal._values.capacity import Capacity
+from wal._values.local.backend import LocalLogBackend
 
 
 def test_values_that_fill_the_log_are_saved_even_if_nobody_waits_for_them(backend) -> None:
@@ -74,6 +78,48 @@ def test_an_append_blocks_until_a_commit_or_a_close(backend) -> None:
         log.close()
         with pytest.raises(wal.WALClosedError):
             appending.result()
+
+
+def test_one_thread_checks_the_limit_for_all(path, monkeypatch):
+    """Each check lists the directory and reads the consumers, and all appends wait for it."""
+    threads, checks, take_credit, reclaim = set(), [], Capacity._take_credit, LocalLogBackend.reclaim
+
+    def note_thread(*arguments):
+        has_credit = take_credit(*arguments)
+        threads.add(threading.get_ident())
+        return has_credit
+
+    def check(*arguments):
+        checks.append(threading.get_ident())
+        wait_until(lambda: len(threads) == 8, pause_s=0.001)
+        return reclaim(*arguments)
+
+    monkeypatch.setattr(Capacity, "_take_credit", note_thread)
+    monkeypatch.setattr(LocalLogBackend, "reclaim", check)
+    with wal.open(path, keep=wal.Keep(consumed=True, bytes=1_000_000)) as log, ThreadPoolExecutor(8) as pool:
+        assert sorted(pool.map(log.append, [b"value"] * 8)) == list(range(1, 9))
+    assert len(checks) == 1
+
+
+def test_an_observer_that_appends_does_not_wait_for_the_thread_that_checks_the_limit(path):
+    """That thread is waiting for the leader, which has called the observer."""
+    large, appending, errors = bytes(20_000), [], []
+
+    class Appending(wal.Observer):
+        def committed(self, commit):
+            if not appending:
+                appending.append(pool.submit(log.append, large))
+                wait_until(lambda: len(log._commits._leaders) == 2, pause_s=0.001)
+                try:
+                    log.append(large)
+                except RuntimeError as error:
+                    errors.append(str(error))
+
+    keep = wal.Keep(consumed=True, bytes=1_000_000)
+    with wal.open(path, keep=keep, observer=Appending()) as log, ThreadPoolExecutor(2) as pool:
+        assert pool.submit(log.append, b"value").result(HANG) == 1
+        assert appending[0].result(HANG) == 2
+    assert len(errors) == 1 and "in the middle of another call" in errors[0]
 
 
 def test_what_to_keep_is_checked_before_anything_is_written(path: Path) -> None:
