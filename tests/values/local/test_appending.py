@@ -9,6 +9,7 @@ import threading
 import time
 from contextlib import suppress
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -113,6 +114,23 @@ def test_two_writers_see_each_other(path: Path) -> None:
     first.close()
     second.close()
     wal.verify(path)
+
+
+@pytest.mark.parametrize(("owned", "expected"), [(False, [3, 6, 9]), (True, [])], ids=["shared", "owned"])
+def test_a_busy_writer_leaves_the_lock_to_others_whenever_its_syncs_add_up(path, monkeypatch, owned, expected):
+    syncs, pauses = [], []
+
+    class Disk(OperatingSystem):
+        def fdatasync(self, fd):
+            syncs.append(0.004)
+
+    with log_module.Log(path, None, owned=owned, fs=Disk()) as log:
+        syncs.clear()
+        monkeypatch.setattr(shared_writer, "perf_counter", lambda: sum(syncs))
+        monkeypatch.setattr(shared_writer, "time", Mock(wraps=time, sleep=lambda _: pauses.append(len(syncs))))
+        for _ in range(10):
+            log.append(b"value")
+    assert pauses == expected
 
 
 def test_a_busy_writer_leaves_the_lock_to_others_after_a_slow_sync(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

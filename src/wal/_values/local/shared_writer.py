@@ -89,13 +89,13 @@ from ..._errors import CorruptionError, EntryTooLargeError, IndexOrderError, WAL
 from ..._logger import log_warning
 from .active_segment import ZEROS, ActiveSegment
 
-LONG_SYNC_S = 0.01
+TURN_S = 0.01
 FREE_PART = 0.02
 """
-After a sync that took longer than ``LONG_SYNC_S``, leave the log unlocked for this part of its time.
+Whenever a writer's syncs add up to ``TURN_S``, it leaves the log unlocked for this part of their time.
 
-A writer that has its next values ready would take the lock again within microseconds. On a fast disk, the others still
-get it soon, since it is free so often. On a slow one, they would wait for minutes.
+A writer that has its next values ready would take the lock again within microseconds. The others poll for the lock, and
+would miss that moment for seconds. A writer that owns its log never pauses.
 """
 
 RETRY_S = 1.0
@@ -154,6 +154,7 @@ class SharedWriter:
         self._max_zeros = min(segment_bytes, MAX_ZEROS_AHEAD, max_file // 128 * 8)
         self._max_offset = max_file - self._max_zeros - _HEAD_AND_FOOTER_BYTES
         self._free_until = self._create_at = self._check_at = 0.0
+        self._sync_s = 0.0  # the time of this writer's syncs since its last pause
         if fs.is_directory(path):
             check_appendable(fs, path, metadata)  # also before the lock, which a WAL would never release
         make_directories(fs, path / CONSUMERS)  # rule 13 needs it, and later, a full disk may have no room for it
@@ -295,8 +296,9 @@ class SharedWriter:
             if not is_from_handler(error):
                 active.publish_failure(active.mirrored)
             raise
-        if synced - written > LONG_SYNC_S:
-            self._free_until = monotonic() + FREE_PART * (synced - written)
+        self._sync_s += synced - written
+        if self._sync_s > TURN_S and not self._owned:
+            self._free_until, self._sync_s = monotonic() + FREE_PART * self._sync_s, 0.0
         return first, encoder.offset - start, written - started, synced - written
 
     def _catch_up(self) -> None:
