@@ -36,6 +36,7 @@ class ViewCounter:
     def __init__(self, path: str) -> None:
         self._storage, recovered = wal.open_storage(path, registry=REGISTRY, replace=False)
         self._counts = recovered.marker or Counts()
+        self._covered = self._counts.index  # by the newest snapshot
         self._lock = threading.Lock()  # guards the counts. Never hold it while you call the batcher
         for view in recovered.entries:
             self._apply(view)
@@ -60,8 +61,10 @@ class ViewCounter:
     def take_snapshot(self) -> None:
         """Save the state, and delete the views that are no longer needed. Call this from one thread."""
         snapshot = self.counts()
-        if snapshot.index:
+        # Skip it if nothing was applied. Index 0 would be refused once the first view is saved, but not yet applied.
+        if snapshot.index > self._covered:
             self._storage.save_snap(snapshot)
+            self._covered = snapshot.index
             self._storage.release(snapshot)
 
     def close(self) -> None:

@@ -12,6 +12,7 @@ from __future__ import annotations
 import doctest
 import importlib
 import inspect
+import json
 import os
 import re
 import shlex
@@ -20,6 +21,7 @@ import sys
 import textwrap
 from pathlib import Path
 
+import msgspec
 import pytest
 from sybil import Document, Example
 from sybil.parsers.markdown import CodeBlockParser
@@ -69,62 +71,89 @@ def test_examples_run(path: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatc
         example.evaluate()
 
 
+def python_blocks(name: str) -> list[str]:
+    return re.findall(r"```python\n(.*?)```", (ROOT / name).read_text("utf-8"), re.DOTALL)
+
+
+def output_of(code: str, directory: Path) -> list[str]:
+    done = subprocess.run([sys.executable, "-W", "error", "-c", code], cwd=directory, capture_output=True, text=True)
+    assert done.returncode == 0, done.stderr
+    return done.stdout.splitlines()
+
+
 def test_the_first_example_of_the_readme_recovers_its_previous_run(tmp_path):
-    code = re.search(r"```python\n(.*?)```", (ROOT / "README.md").read_text("utf-8"), re.DOTALL)[1]
     for recovered in "[]", "[Put(key='color', value='blue', index=1)]":
-        done = subprocess.run([sys.executable, "-W", "error", "-c", code], cwd=tmp_path, capture_output=True, text=True)
-        assert (done.returncode, done.stdout) == (0, f"recovered: {recovered}\n"), done.stderr
+        assert output_of(python_blocks("README.md")[0], tmp_path) == [f"recovered: {recovered}"]
 
 
-def test_the_program_with_three_classes_recovers_from_its_snapshot_and_the_later_entries(tmp_path):
-    readme = (ROOT / "README.md").read_text("utf-8")
-    code = re.findall(r"```python\n(.*?)```", readme, re.DOTALL)[1]
-    outputs = "{} 0", "{'tea': 2, 'cake': 1} 900", "{'tea': 4, 'cake': 2} 1800"
-    for recovered in outputs:
-        done = subprocess.run([sys.executable, "-W", "error", "-c", code], cwd=tmp_path, capture_output=True, text=True)
-        assert (done.returncode, done.stdout) == (0, f"recovered: {recovered}\n"), done.stderr
-    assert f"`recovered: {outputs[1]}`" in readme
-    assert wal.Snapshotter(tmp_path / "shop").indexes() == [8, 6]
+def test_the_machine_of_the_readme_continues_the_log_of_the_first_example(tmp_path):
+    first, machine, _ = python_blocks("README.md")
+    _, state = output_of(first + machine, tmp_path)
+    assert state == "{'color': 'blue', 'size': 'large'}"
+    assert f"# {state}" in machine
 
 
-def test_the_shop_of_the_readme_moves_to_a_machine_and_back_as_the_manual_says(tmp_path, monkeypatch):
+def test_the_program_with_three_classes_recovers_from_its_snapshot(tmp_path):
+    code = "".join(python_blocks("README.md")) + "print(recovered.state.requests, recovered.marker, recovered.entries)"
+    outputs = [output_of(code, tmp_path)[-1] for _ in range(3)]
+    assert outputs == [
+        "0 None []",
+        "1 Checkpoint(index=1, settings={'color': 'red'}) []",
+        "2 Checkpoint(index=2, settings={'color': 'red'}) []",
+    ]
+    assert wal.Snapshotter(tmp_path / "by-hand").indexes() == [3, 2]
+
+
+def test_a_storage_moves_to_a_machine_and_back_as_the_manual_says(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    shop = {"__name__": __name__}
-    for path, number in (ROOT / "README.md", 1), (ROOT / "docs" / "storage.md", 2):
-        code = re.findall(r"```python\n(.*?)```", path.read_text("utf-8"), re.DOTALL)[number]
-        exec(compile(code, path, "exec", dont_inherit=True), shop)
+    small, large, _ = python_blocks("docs/storage.md")
+    loader = large.partition("\n\n\n[applied]")[0].replace("json.loads", "msgspec.msgpack.decode")
+    page = {"__name__": __name__, "msgspec": msgspec}
+    exec(compile(small + loader, "storage.md", "exec", dont_inherit=True), page)
+    page["storage"].close()
 
-    def apply(sold, sale):
-        sold[sale.item] = sold.get(sale.item, 0) + 1
+    def apply(values, put):
+        values[put.key] = put.value
 
     def recover():
-        storage, recovered = wal.open_storage("shop", registry=shop["registry"])
+        storage, recovered = wal.open_storage("settings", registry=page["registry"])
         storage.close()
-        sold = shop["load_sold"](recovered)
-        for sale in recovered.entries:
-            apply(sold, sale)
-        return sold
+        values = page["load"](recovered)
+        for put in recovered.entries:
+            apply(values, put)
+        return values
 
-    assert recover() == {"tea": 2, "cake": 1}
-    with wal.StateMachine("shop", apply, {}, registry=shop["registry"]) as machine:
-        machine.update(shop["Sale"]("cake"))
+    assert recover() == {"color": "blue"}
+    with wal.StateMachine("settings", apply, {}, registry=page["registry"]) as machine:
+        machine.update(page["Put"]("size", "large"))
         machine.snapshot()
-        machine.update(shop["Sale"]("tea"))
-    assert recover() == {"tea": 3, "cake": 2}
+        machine.update(page["Put"]("shape", "round"))
+    assert recover() == {"color": "blue", "size": "large", "shape": "round"}
+
+
+def test_the_snapshot_that_a_task_streams_counts_no_view_twice(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    classes, *_, tasks = python_blocks("docs/concurrency.md")
+    page = {"__name__": __name__}
+    exec(compile(classes + "storage.close()\n" + tasks, "concurrency.md", "exec", dont_inherit=True), page)
+
+    storage, recovered = wal.open_storage("tasks", registry=page["REGISTRY"])
+    storage.close()
+    assert json.loads(recovered.snapshot.data) == {"/home": 1}  # /cart was applied while the block was entered
+    assert [view.page for view in recovered.entries] == ["/cart"]
 
 
 @pytest.mark.slow
 def test_the_readme_passes_strict_type_checking(tmp_path):
     pytest.importorskip("mypy")
-    first, second = re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text("utf-8"), re.DOTALL)
-    programs = {
-        tmp_path / "first.py": f"{first}import typing\ntyping.assert_type(log, wal.WAL[Put, wal.CommitState])",
-        tmp_path / "second.py": f"{second}import typing\ntyping.assert_type(recovered.marker, Tally | typing.Any)",
-    }
-    for program, code in programs.items():
-        program.write_text(code)
-    command = [sys.executable, "-m", "mypy", "--strict", *programs]
-    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
+    program = tmp_path / "readme.py"
+    program.write_text(
+        "".join(python_blocks("README.md"))
+        + "import typing\n"
+        + "typing.assert_type(log, wal.WAL[Put, wal.CommitState])\n"
+        + "typing.assert_type(recovered.marker, Checkpoint | typing.Any)\n"
+    )
+    done = subprocess.run([sys.executable, "-m", "mypy", "--strict", program], cwd=ROOT, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
 
 
@@ -151,17 +180,25 @@ def test_examples_in_heads_of_modules_run(tmp_path: Path, monkeypatch: pytest.Mo
             log.close()
 
 
-def test_links_lead_to_files() -> None:
+def prose_of(path: Path) -> str:
+    return re.sub(r"```.*?```", "", path.read_text("utf-8"), flags=re.DOTALL)
+
+
+def test_links_lead_to_files_and_headings() -> None:
     """Also those of README.md, which the documentation site does not check."""
     for path in DOCUMENTS:
-        prose = re.sub(r"```.*?```", "", path.read_text("utf-8"), flags=re.DOTALL)
-        for link in re.findall(r"\]\((?!https?:|#)([^)#\s]+)", prose):
-            assert (path.parent / link).exists(), f"{path}: {link}"
+        for name, anchor in re.findall(r"\]\((?!https?:)([^)#\s]*)#?([^)\s]*)\)", prose_of(path)):
+            target = path.parent / name if name else path
+            assert target.exists(), f"{path}: {name}"
+            if anchor:
+                headings = re.findall(r"^#+ (.*)", prose_of(target), re.MULTILINE)
+                anchors = [re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings]
+                assert anchor in anchors, f"{path}: {name}#{anchor}"
 
 
 def test_the_index_of_the_examples_lists_them_all() -> None:
     index = (ROOT / "examples" / "README.md").read_text("utf-8")
-    assert [path.name for path in (ROOT / "examples").glob("*.py") if f"]({path.name})" not in index] == []
+    assert [path.name for path in (ROOT / "examples").glob("*.py") if f"](./{path.name})" not in index] == []
 
 
 def test_documents_name_tests_that_exist() -> None:
@@ -173,7 +210,7 @@ def test_documents_name_tests_that_exist() -> None:
 
 def test_every_log_record_is_documented() -> None:
     source = "".join(path.read_text("utf-8") for path in (ROOT / "src").rglob("*.py"))
-    table = (ROOT / "docs" / "operations.md").read_text("utf-8").partition("## Log records")[2]
+    table = (ROOT / "docs" / "log-records.md").read_text("utf-8")
     events = re.findall(r"^\| `(\w+)` \| \w+ \|", table, re.MULTILINE)
     named = r'(?:"wal_event": |\b(?:attributes|log_info|log_warning|log_error)\(\s*)"(\w+)"'
     assert sorted(events) == sorted({*re.findall(named, source)})
