@@ -1,14 +1,16 @@
-"""``file://``: finding the end of a log without listing it."""
+"""``file://``: finding the end of a log without listing it, and deleting durably."""
 
 import errno
 import os
 import random
+from unittest.mock import Mock
 
 import pytest
 
 import wal
 from support.costs import measure
 from wal._disk.files import OPERATING_SYSTEM
+from wal._remote.requests import RepeatedRequests
 from wal._remote.stores.directory import MAX_PASSES, DirectorySeries
 from wal.stores import DirectoryStore
 
@@ -197,3 +199,77 @@ def test_a_listing_of_consumers_does_not_outlive_its_log(memory):
     for name in "ship", "Ship":
         DirectoryStore(memory).series(f"consumers/{name}").create(1, name.encode())
     assert store.series("consumers/Ship").read(1) == b"Ship"
+
+
+# ------------------------------------------------------------------------------------------------------ deleting
+
+
+@pytest.fixture
+def unsynced(monkeypatch):
+    """The deleted files that a power cut could bring back. No object may be created while there are any."""
+    deleted, system = [], type(OPERATING_SYSTEM)
+
+    def unlink(path, real=OPERATING_SYSTEM.unlink):
+        real(path)
+        deleted.append(path)
+
+    def fsync(fd):
+        deleted[:] = [path for path in deleted if not OPERATING_SYSTEM.is_at(fd, path.parent)]
+
+    def create(*arguments, real=DirectorySeries.create):
+        assert not deleted
+        return real(*arguments)
+
+    monkeypatch.setattr(system, "unlink", staticmethod(unlink))
+    monkeypatch.setattr(system, "fsync", staticmethod(fsync))
+    monkeypatch.setattr(DirectorySeries, "create", create)
+    return deleted
+
+
+@pytest.mark.posix("descriptors of directories")
+def test_a_power_cut_brings_back_nothing_that_a_trim_has_erased(url, unsynced):
+    with wal.open(url) as log:
+        append(log, 5)
+        for index in 3, 6:
+            log.trim(index)
+            assert not unsynced
+
+
+@pytest.mark.posix("descriptors of directories")
+def test_a_power_cut_brings_back_no_temporary_file_that_a_reset_has_erased(url, memory, unsynced):
+    with wal.open_storage(url)[0] as storage:
+        storage.save(None, [wal.Entry(1, b"secret")])
+        for _ in range(2):
+            (left := memory / "log" / f"{2:020}.0.tmp").write_bytes(b"secret")
+            storage.reset(2, erase=True)
+            assert not unsynced and not left.exists()
+
+
+@pytest.mark.posix("descriptors of directories")
+def test_a_power_cut_brings_back_no_released_snapshot(url, memory, unsynced):
+    with wal.open_storage(url)[0] as storage:
+        for index in range(1, 5):
+            storage.save(None, [wal.Entry(index)])
+            storage.save_snap(wal.SnapshotData(index, b"state"))
+            storage.release(wal.SnapshotMarker(index))
+            assert not unsynced
+    assert len(os.listdir(memory / "snapshots")) == 2
+
+
+@pytest.mark.posix("descriptors of directories")
+def test_a_repeated_deletion_syncs_what_a_killed_process_has_deleted(memory, unsynced):
+    series = DirectoryStore(memory).series("log")
+    series.create(1, b"object")
+    OPERATING_SYSTEM.unlink(memory / "log" / f"{1:020}")
+    series.delete([1])
+    assert not unsynced
+
+
+def test_a_failed_sync_of_a_deletion_is_raised_and_not_retried(memory, monkeypatch):
+    requests, fsync = RepeatedRequests(DirectoryStore(memory).series("log"), 30), Mock()
+    requests.delete([1])  # there is no directory to sync yet
+    requests.create(1, b"object")
+    fsync.side_effect = [OSError(errno.EIO, "I/O error"), None]
+    monkeypatch.setattr(type(OPERATING_SYSTEM), "fsync", fsync)
+    with pytest.raises(wal.StoreRefusedError, match="could not be synced"):
+        requests.delete([1])

@@ -54,7 +54,7 @@ class Series(Protocol):
                 yield number, data
 
     def delete(self, numbers: Sequence[int]) -> None:
-        """Delete objects, ignoring those that do not exist."""
+        """Delete objects durably, ignoring those that do not exist."""
 
 
 class ProbedSeries(Series):

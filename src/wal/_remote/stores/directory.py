@@ -25,6 +25,7 @@ from ..._disk.files import (
     finish_deletions,
     list_if_present,
     make_directories,
+    open_directory,
     sync_directory,
 )
 from ..._disk.names import to_file_name
@@ -39,9 +40,11 @@ DIGITS = 20
 MAX_PASSES = 20
 """How often a listing reads a directory that keeps changing, before it fails like an unanswered request."""
 
+_NO_HARD_LINKS = {errno.EPERM, errno.ENOSYS, errno.EOPNOTSUPP, errno.ENOTSUP}  # the last two are equal only on Linux
+
 _REFUSALS = {
+    *_NO_HARD_LINKS,
     errno.EACCES,
-    errno.EPERM,
     errno.EROFS,
     errno.ENOTDIR,
     errno.EISDIR,
@@ -50,9 +53,6 @@ _REFUSALS = {
     errno.EINVAL,
     errno.ENOSPC,
     errno.EDQUOT,
-    errno.EOPNOTSUPP,
-    errno.ENOTSUP,  # the same number only on Linux
-    errno.ENOSYS,
 }
 
 
@@ -115,6 +115,9 @@ class DirectorySeries(ProbedSeries):
                 # The link may have succeeded before the error. The caller compares the object with its own.
                 if isinstance(error, FileExistsError) or self.has(number):
                     return False
+                if error.errno in _NO_HARD_LINKS:
+                    reason = "A file:// store needs hard links, which FAT and exFAT lack. Use another file system"
+                    raise StoreRefusedError(f"{self._file(number)}: {error.strerror}. {reason}") from error
                 raise
         return True
 
@@ -176,14 +179,26 @@ class DirectorySeries(ProbedSeries):
             self._deletes_until_sweep -= len(numbers)
             if numbers and self._deletes_until_sweep < 0:
                 self._remove_temporary_files(max(numbers))
+        if numbers:  # even if they were gone already: whoever deleted them may have died before its sync
+            self._sync_deletions()
 
     def sweep(self, last: int) -> None:
         """Remove the temporary files of objects up to ``last``, and what remains of deleted ones, or raise."""
         self._remove_temporary_files(last)
         with _translated_errors(self._path):
             left = finish_deletions(OPERATING_SYSTEM, self._path)
+        self._sync_deletions()
         if left:
             raise StoreRefusedError(f"{self._path / left[0]}: it is deleted, but another program still has it open")
+
+    def _sync_deletions(self) -> None:
+        """Make deletions durable. The log then records them as done, and never deletes those objects again."""
+        path = self._path
+        with _translated_errors(path), suppress(FileNotFoundError), open_directory(OPERATING_SYSTEM, path) as directory:
+            try:
+                OPERATING_SYSTEM.fsync(directory.fd)
+            except OSError as error:  # unlike an outage, a refusal is not retried
+                raise StoreRefusedError(f"{path}: the deletions could not be synced: {error.strerror}") from error
 
     def _remove_temporary_files(self, last: int) -> None:
         """Remove the temporary files that killed writers left for objects up to ``last``."""
