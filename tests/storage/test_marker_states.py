@@ -69,6 +69,27 @@ def test_opening_decodes_the_newest_marker_once_and_never_marshals_it(
     assert [call for call, at in registry.snapshot.calls if at == index] == ["unmarshal"]
 
 
+@pytest.mark.parametrize("runs", [[3], [1, 1, 1]], ids=["one run", "a snapshot at each shutdown"])
+@pytest.mark.parametrize("text", ["", "x" * 5000], ids=["small", "large"])
+def test_opening_decodes_no_older_marker_if_snapshots_are_behind_the_last_entry(location, registry, runs, text):
+    for count in runs:
+        with location(registry=registry)[0] as storage:
+            index = take_snapshots(storage, count, text, later_entries=2)
+    registry.snapshot.calls.clear()
+    assert len(location.recover(registry=registry).entries) == 2
+    assert [at for call, at in registry.snapshot.calls if call == "unmarshal" and at] == [index]
+
+
+def test_opening_decodes_no_older_marker_if_that_found_its_segment_full(location, registry):
+    with location(registry=registry)[0] as storage:
+        storage.save(None, [Entry(1), Entry(2, bytes(5000))])
+        storage.save_snap(registry.snapshot(1))
+        index = take_snapshots(storage, 1, later_entries=2)
+    registry.snapshot.calls.clear()
+    assert location.recover(registry=registry).marker.index == index
+    assert ("unmarshal", 1) not in registry.snapshot.calls
+
+
 def test_opening_does_not_marshal_a_snapshot_at_index_0(location, registry):
     with location(registry=registry)[0] as storage:
         storage.save_snap(registry.snapshot(0, "state"))

@@ -9,7 +9,8 @@ Appending saves to the newest segment of a ``WAL``, and starting new segments.
 3. writes the saves, and syncs;
 4. publishes the new end to lookups, and to other processes in the file ``live`` (see ``engine.high_water``).
 
-The log rotates when its segment is full, before the marker of a snapshot, and for a restart or some truncations.
+The log rotates when its segment is full, for a restart or some truncations, and at the marker of a snapshot. If
+entries follow the snapshot, it rotates after step 3 instead (see ``_ends_segment``).
 
 If a write or a sync fails, memory and disk may disagree. The log then stops, and never retries the sync. The
 exception is a segment that is started only to erase entries: if that cannot be written, the log continues without it.
@@ -99,14 +100,16 @@ class SegmentWriter:
 
         try:
             self._directory.check_newest(self._encoder)
-            rotation, unwritten = None, saves
+            rotation, unwritten, rotates_after = None, saves, False
             if after.generation != before.generation:  # entries are replaced or dropped
                 rotation = self._rotate_with(saves[0][-1], before, after)
             if rotation is not None:
                 unwritten = []  # the save was written as part of the new segment's head
             elif saves:
                 is_full = self._encoder.offset >= self._full_at or size > self._large_write
-                if is_full or (after.last_snapshot > before.last_snapshot and self._ends_segment(before, after)):
+                ends_segment = after.last_snapshot > before.last_snapshot and self._ends_segment(before, after)
+                rotates_after = ends_segment and after.last_snapshot < before.last_entry
+                if is_full or (ends_segment and not rotates_after):
                     rotation = self._rotate_to_next_index(before)
 
             encoder = self._encoder
@@ -125,7 +128,11 @@ class SegmentWriter:
             self._state, self.readable_end = after, (self.readable_end[0], encoder.offset)
             if encoder.offset >= self.unindexed.due:
                 self._note_end(after)
-            self._live.publish(encoder.offset, after.last_index, synced - written if saves else None)
+            if rotates_after and rotation is None:  # now, since a program may close the log after each snapshot
+                rotation = self._rotate_to_next_index(after)
+            elif rotates_after:  # this write has rotated already, so leave it to the next one
+                self._full_at = 0
+            self._live.publish(self._encoder.offset, after.last_index, synced - written if saves else None)
         except BaseException as error:
             self.report_failure(error)
             raise
@@ -138,11 +145,11 @@ class SegmentWriter:
 
     def _ends_segment(self, before: LogState, after: LogState) -> bool:
         """
-        Return whether to rotate before the marker of a new snapshot: with save marks, if the log has reached its index.
+        Return whether to rotate at the marker of a new snapshot: with save marks, if the log has reached its index.
 
-        The covered entries then all lie in earlier segments. Recovery can skip those if the snapshot covers them
-        entirely, and ``release`` can free them without waiting for a segment to fill up. Unlike in a restart, the
-        marker is not part of the new head, but the first save after it.
+        ``release`` can then free the covered entries without waiting for a segment to fill up. If the snapshot covers
+        all entries, its marker is the first save after the new head, and recovery skips the old segment. Otherwise
+        recovery needs that segment anyway, so the marker ends it, and recovery from the next snapshot skips the marker.
         """
         return self.settings.save_marks and after.last_snapshot <= before.last_entry
 
