@@ -194,7 +194,7 @@ class Cut:
         return is_late_here and self.segment != name
 
     def apply(self) -> None:
-        """Remove what follows the cut from the directory, and close the log."""
+        """Remove what follows the cut from the directory, and close the log durably."""
         for name in map(str, list_segments(_FS, self._directory)):
             if name > self.segment:
                 _FS.unlink(self._directory / name)
@@ -202,6 +202,7 @@ class Cut:
             _FS.truncate(file.fd, self.end.offset)
             encoder = Encoder(file, self.end.offset, self.end.crc or 0, has_save_marks=self._has_save_marks)
             encoder.write([self.rest])
+            file.sync()  # a log without save marks gets no footer, whose write would sync it
             encoder.write_footer()
 
     def _is_late(self, save: list[Frame]) -> bool:
