@@ -27,6 +27,7 @@ from ..._disk.files import (
     make_directories,
     open_directory,
     sync_directory,
+    sync_parent,
 )
 from ..._disk.names import to_file_name
 from ..._disk.system import rename_exclusive, status
@@ -68,10 +69,23 @@ def _translated_errors(path: Path) -> Iterator[None]:
         raise kind(f"{path}: {error.strerror}") from error
 
 
+def _make_durable_directory(path: Path) -> None:
+    """
+    Create a directory and its parents, or sync its name if it exists: its creator may have died before doing so.
+
+    Nothing is created in a directory until its name is durable, so only the innermost one that exists needs that sync.
+    """
+    if path.parent != path and not OPERATING_SYSTEM.is_directory(path):
+        _make_durable_directory(path.parent)
+    if not make_directories(OPERATING_SYSTEM, path):
+        sync_parent(OPERATING_SYSTEM, path)
+
+
 class DirectorySeries(ProbedSeries):
     """The objects of one kind: files whose names are numbers."""
 
     max_bytes = 16 << 20
+    _has_durable_name = False
 
     def __init__(self, root: Path, name: str, poll_s: float) -> None:
         self._root = root
@@ -90,7 +104,7 @@ class DirectorySeries(ProbedSeries):
         temporary = target.with_name(f"{target.name}.{secrets.token_hex(8)}.tmp")
         try:
             try:
-                make_directories(OPERATING_SYSTEM, self._path)
+                self._make_directory()
                 with _translated_errors(target):
                     file = File(OPERATING_SYSTEM, temporary, CREATE)
                 with file:
@@ -106,6 +120,11 @@ class DirectorySeries(ProbedSeries):
                 OPERATING_SYSTEM.unlink(temporary)
         sync_directory(OPERATING_SYSTEM, self._path)  # also for another's object: it may have died before its sync
         return created
+
+    def _make_directory(self) -> None:
+        if not (self._has_durable_name and OPERATING_SYSTEM.is_directory(self._path)):
+            _make_durable_directory(self._path)
+            self._has_durable_name = True
 
     def _publish(self, temporary: Path, number: int) -> bool:
         with _translated_errors(self._file(number)):
