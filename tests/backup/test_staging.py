@@ -1,15 +1,19 @@
 """The target of a restore, copy or salvage is complete or unusable, also if it is a mount point."""
 
 import errno
+import itertools
 import shutil
+from contextlib import suppress
 
 import pytest
 
 import wal
 from support.commands import run
+from support.faults import FaultyFileSystem
 from support.logs import SMALL, files_in
 from support.replicas import open_log, values
 from support.volumes import Memory, why_not
+from wal._backup import staging
 from wal._backup.staging import new_directory
 from wal._disk.files import OPERATING_SYSTEM
 
@@ -64,11 +68,39 @@ def test_a_failure_leaves_the_target_as_it_was(memory):
 
 
 def test_two_writers_cannot_share_a_target(memory):
-    with new_directory(memory) as staging:
-        (staging / "1.snap").touch()
+    with new_directory(memory) as directory:
+        (directory / "1.snap").touch()
         with pytest.raises(wal.WALLockedError), new_directory(memory):
             pass
     assert files_in(memory) == [memory / "1.snap"]
+
+
+@pytest.mark.posix("deleting an open file")
+@pytest.mark.parametrize("is_resumed", [False, True])
+def test_of_two_writers_one_gets_the_target_whenever_the_second_comes(memory, monkeypatch, is_resumed):
+    class Disk(FaultyFileSystem):
+        def _run(self, name, *arguments):
+            if len(self.trace) == step and not started:
+                started.append(name)
+                fill("2.snap")
+            return super()._run(name, *arguments)
+
+    def fill(name):
+        with suppress(wal.WALLockedError, wal.WALExistsError):
+            with new_directory(target) as directory:
+                (directory / name).touch()
+            succeeded.append(target / name)
+
+    for step in itertools.count():
+        (target := memory / str(step)).mkdir()
+        if is_resumed:
+            (target / staging._GUARD).touch()
+        started, succeeded = [], []
+        monkeypatch.setattr(staging, "_FS", Disk())
+        fill("1.snap")
+        assert len(succeeded) == 1 and files_in(target) == succeeded, started
+        if not started:
+            break
 
 
 @pytest.mark.posix("file modes")
