@@ -12,7 +12,7 @@ unexport PYTHONPATH PYTHONHOME PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL = help
 .NOTPARALLEL:
-.PHONY: help demo demo-cluster test test-slow check proof bench bench-stores docs package format lock clean
+.PHONY: help demo demo-cluster test test-slow check check-api proof bench bench-stores docs package format lock clean
 
 help:  ## Show this list.
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' Makefile | expand -t 21
@@ -32,9 +32,11 @@ test-slow: $(VENV)/.dev  ## Run the other tests: with servers, repeated in the p
 check: $(VENV)/.dev  ## Check format, style and types only.
 	$(BIN)/ruff format --check
 	$(BIN)/ruff check
-	@# The two type checkers run side by side, and either can fail the target.
-	$(BIN)/basedpyright --pythonpath $(BIN)/python & \
-	    $(BIN)/mypy && $(BIN)/mypy tests/typed; status=$$?; wait $$! && exit $$status
+	$(BIN)/mypy
+	$(BIN)/mypy tests/typed
+
+check-api: $(VENV)/.pyright  ## Check the types of the public API with a second checker, basedpyright.
+	$(BIN)/basedpyright --pythonpath $(BIN)/python
 
 proof: $(VENV)/.dev  ## Run the long tests in full: crashes, power cuts, kills, fuzzing, Go and etcd. Takes hours. OPTIONS='--effort quick'
 	$(PYTEST) --effort full -m proof --numprocesses auto --dist worksteal --timeout 0 $(OPTIONS)
@@ -97,7 +99,7 @@ $(VENV)/.installed: pyproject.toml constraints.txt $(VENV)/.made
 	@touch $@
 
 # The same with the tools to develop it, to compare it with other libraries, or to build its documentation or package.
-$(VENV)/.dev $(VENV)/.bench $(VENV)/.docs $(VENV)/.package: $(VENV)/.%: $(VENV)/.installed
+$(VENV)/.dev $(VENV)/.pyright $(VENV)/.bench $(VENV)/.docs $(VENV)/.package: $(VENV)/.%: $(VENV)/.installed
 	@$(INSTALL) --group $* $(DRIVERS)
 	@touch $@
 

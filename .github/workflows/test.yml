@@ -73,7 +73,7 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
-      - run: make check docs package
+      - run: make check check-api docs package
       - uses: actions/upload-artifact@v4
         with:
           name: dist
