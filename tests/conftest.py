@@ -155,6 +155,14 @@ def _build_the_parser_once():
         yield
 
 
+@pytest.fixture(scope="module", autouse=True)
+def _hide_what_a_module_leaves() -> Iterator[None]:
+    """As in ``pytest_collection``. Collecting first reports a forgotten ``close`` in the module that forgot it."""
+    yield
+    gc.collect()
+    gc.freeze()
+
+
 @pytest.fixture(autouse=True)
 def _restore_default_registry() -> Iterator[None]:
     """Undo what a test registers for the whole process."""

@@ -10,7 +10,7 @@ import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import closing, suppress
 
 import pytest
 
@@ -155,10 +155,14 @@ def test_clients_race_to_create_the_table(postgres, effort):
         for _ in range(effort(quick=10, full=200, deep=2000)):
             admin.execute("DROP SCHEMA IF EXISTS race CASCADE; CREATE SCHEMA race")
             assert all(pool.map(lambda store: store.series("log").create(1, b""), stores))
+    for store in stores:
+        store.close()
 
 
 def test_a_copy_of_a_store_has_its_own_connections(postgres):
-    store, query = postgres.store("copied"), "SELECT pg_backend_pid()"
-    session = store.run(query)
-    assert copy.deepcopy(store).run(query) != session
-    assert store.run(query) == session
+    query = "SELECT pg_backend_pid()"
+    with closing(postgres.store("copied")) as store:
+        session = store.run(query)
+        with closing(copy.deepcopy(store)) as copied:
+            assert copied.run(query) != session
+        assert store.run(query) == session

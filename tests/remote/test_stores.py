@@ -208,10 +208,12 @@ class TestOnDirectory(RemoteConformance):
     kind = "directory"
 
 
+@pytest.mark.slow
 class TestOnEtcd(RemoteConformance):
     kind = "etcd"
 
 
+@pytest.mark.slow
 class TestOnPostgres(RemoteConformance):
     kind = "postgres"
 
