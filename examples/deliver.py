@@ -1,4 +1,8 @@
-"""Deliver logged orders to two systems: ``python deliver.py database`` and ``python deliver.py warehouse URL``."""
+"""
+Deliver logged orders to two systems: ``python deliver.py database`` and ``python deliver.py warehouse URL``.
+
+On an error the program exits. When it is restarted, it resumes at the same order.
+"""
 
 import sqlite3
 import sys

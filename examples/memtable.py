@@ -38,6 +38,7 @@ class Store:
     def flush(self) -> None:
         if self.memtable:
             name = f"{self.log.last_index}.table"
+            # The table comes first, or a power cut could lose it after its entries were deleted.
             write_durably(self.path / name, json.dumps(self.memtable, sort_keys=True))
             manifest = Manifest(self.log.last_index, (*self.manifest.tables, name))
             self.log.save_snap(manifest)

@@ -1,4 +1,9 @@
-"""Ship a log to another service in batches, and resume after a restart: ``python ship.py URL``."""
+"""
+Ship a log to another service in batches, and resume after a restart: ``python ship.py URL``.
+
+A batch has up to 500 values, and a value may be repeated in a larger batch. A poll returns as soon as one value is
+available, so for larger batches, sleep after the commit whenever ``Consumer.lag`` is 0.
+"""
 
 import sys
 import time

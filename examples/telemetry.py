@@ -1,4 +1,10 @@
-"""Buffer OpenTelemetry spans on disk. ``python telemetry.py URL`` forwards them to a collector."""
+"""
+Buffer OpenTelemetry spans on disk. ``python telemetry.py URL`` forwards them to a collector.
+
+Add ``BatchSpanProcessor(DiskExporter("spans"))`` to the tracer provider of each process, and pass a URL such as
+``http://localhost:4318/v1/traces``. The buffer holds up to 100 MB. After a crash or a timeout, the collector may
+receive a span twice.
+"""
 
 import sys
 import time

@@ -1,4 +1,8 @@
-"""Serve with ``uvicorn web_jobs:app --workers 3``, and run the worker with ``python web_jobs.py``."""
+"""
+Serve with ``uvicorn web_jobs:app --workers 3``, and run the worker with ``python web_jobs.py``.
+
+A crash or a retried request can send an email twice.
+"""
 
 import signal
 from dataclasses import dataclass
