@@ -32,9 +32,9 @@ from .._core.save.requests import NumberedRequest, SaveRequest
 from .._disk.forks import call_in_child, current_process
 from .._errors import WALClosedError
 from .awaitable import Closable
-from .grouping import fail
 from .ordering import Write
 from .wal import AsyncWAL
+from .worker import fail
 
 REPEAT_S = 0.1
 """The interval of the timer."""

@@ -11,6 +11,7 @@ from typing import Self, TypeVar
 from .._deprecation import legacy
 from .awaitable import Closable
 from .waiting import Waiting
+from .worker import for_future
 
 T = TypeVar("T")
 
@@ -63,7 +64,7 @@ class AsyncFollower(AsyncIterator[T], Closable):
             return iter(())
         try:
             if self._polling is None:
-                self._polling = asyncio.get_running_loop().run_in_executor(None, self._poll)
+                self._polling = asyncio.get_running_loop().run_in_executor(None, for_future, self._poll)
             batch = await asyncio.shield(self._polling)
         except Exception:
             await self.close()

@@ -19,7 +19,7 @@ from typing import Any, Generic, Protocol, TypeVar
 
 from .._values.encoding import save_size
 from .._values.log import Log
-from .worker import Worker
+from .worker import Worker, fail
 
 _T = TypeVar("_T")
 _Item = TypeVar("_Item")
@@ -99,13 +99,6 @@ class Grouper(Generic[_Item]):
                 fail(future, result)
             else:
                 future.set_result(result)
-
-
-def fail(future: asyncio.Future[Any], error: BaseException) -> None:
-    """Make a future raise an error."""
-    if isinstance(error, StopIteration):  # a future cannot carry it
-        error, error.__cause__ = RuntimeError("a codec, a transaction or apply raised StopIteration"), error
-    future.set_exception(error)
 
 
 async def _result(future: asyncio.Future[Any]) -> Any:

@@ -21,7 +21,7 @@ from .._values.retention import Keep
 from .async_reader import LogReader
 from .awaitable import Opening
 from .grouping import Append, Grouper, append_group
-from .worker import Worker
+from .worker import Worker, for_future
 
 V = TypeVar("V")
 
@@ -67,7 +67,7 @@ class Log(LogReader[V]):
     async def trim(self, before: int) -> int:
         """Remove the values before an index, and return the new ``first_index``. See ``wal.Log.trim``."""
         self._worker.check()
-        return await asyncio.to_thread(self.log.trim, before)  # the worker may be waiting for the space that this frees
+        return await asyncio.to_thread(for_future, self.log.trim, before)  # the worker may be waiting for this space
 
     async def close(self) -> None:
         """

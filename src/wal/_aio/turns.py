@@ -12,6 +12,8 @@ from contextvars import copy_context
 from functools import partial
 from typing import Any
 
+from .worker import fail
+
 Start = Callable[[], asyncio.Future[Any]]
 """Starts a call in the event loop, and returns the future of its result."""
 
@@ -71,7 +73,7 @@ class Turns:
                 start().add_done_callback(partial(_pass_on, outcome))
             except Exception as error:
                 if not outcome.cancelled():
-                    outcome.set_exception(error)
+                    fail(outcome, error)
             except BaseException:  # such as KeyboardInterrupt
                 outcome.cancel()
                 self._wake()
@@ -94,4 +96,4 @@ def _pass_on(outcome: asyncio.Future[Any], done: asyncio.Future[Any]) -> None:
     if error is None:
         outcome.set_result(done.result())
     else:
-        outcome.set_exception(error)
+        fail(outcome, error)

@@ -244,9 +244,24 @@ def _resolve(future: asyncio.Future[_T], job: Job[_T]) -> None:
     if future.done():
         return  # it was cancelled
     if (error := job.exception()) is not None:
-        future.set_exception(error)
+        fail(future, error)
     else:
         future.set_result(job.result())
+
+
+def fail(future: asyncio.Future[Any], error: BaseException) -> None:
+    """Make a future raise an error."""
+    if isinstance(error, StopIteration):  # a future cannot carry it
+        error, error.__cause__ = RuntimeError("a codec, a transaction or apply raised StopIteration"), error
+    future.set_exception(error)
+
+
+def for_future(function: Callable[..., _T], *arguments: Any) -> _T:
+    """Make a call in an executor, whose future would never finish after a ``StopIteration``."""
+    try:
+        return function(*arguments)
+    except StopIteration as error:
+        raise RuntimeError("a codec or a store raised StopIteration") from error
 
 
 def refuse_in_loop(call: str) -> None:

@@ -153,7 +153,7 @@ class RecordCodec:
         """Deserialize several records. Raise what ``unmarshal`` raises for the first one that it rejects."""
         if self.checks_round_trip:
             return json_codec(*self.classes).decode_many(datas)
-        return [*map(self.unmarshal, datas)]
+        return [self.unmarshal(data) for data in datas]  # ``map`` would end silently at a ``StopIteration``
 
     def explain(self, data: bytes, error: Exception) -> str:
         """Say why ``unmarshal`` has rejected a record, and what to do about it."""

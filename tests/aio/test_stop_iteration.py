@@ -1,0 +1,115 @@
+"""A ``StopIteration`` from the program's code, as from ``next`` without a default, is an error like any other."""
+
+import asyncio
+from dataclasses import dataclass
+
+import pytest
+
+import wal
+import wal.aio
+from support.tasks import run
+from wal.stores import MemoryStore
+
+
+class Counter:
+    """An ``apply`` that can stop finding what it looks for."""
+
+    is_broken = False
+
+    def __call__(self, count, event):
+        return next(iter(())) if self.is_broken else count + 1
+
+
+def stopped():
+    return pytest.raises(RuntimeError, check=lambda error: type(error.__cause__) is StopIteration)
+
+
+@pytest.fixture(params=["directory", "store"])
+def location(request, memory):
+    return memory if request.param == "directory" else MemoryStore()
+
+
+def test_opening_a_machine_raises(location):
+    async def main():
+        with stopped():
+            await wal.aio.StateMachine(location, apply, 0)
+
+    with wal.StateMachine(location, apply := Counter(), 0) as machine:
+        machine.update(b"event")
+    apply.is_broken = True
+    run(main)
+
+
+def test_the_snapshot_of_a_large_state_raises(location, monkeypatch):
+    async def main():
+        async with wal.aio.StateMachine(location, apply := Counter(), 1000) as machine:
+            for _ in range(2):  # the first snapshot shows that the state is large, so the second replays the log
+                await machine.update(b"event")
+                await machine.snapshot()
+            await machine.update(b"event")
+            apply.is_broken = True
+            with stopped():
+                await machine.snapshot()
+            apply.is_broken = False
+
+    monkeypatch.setattr("wal._machine.snapshots.LARGE_BYTES", 1)
+    run(main)
+
+
+def test_a_transaction_that_has_waited_for_its_turn_raises(memory):
+    async def main():
+        async with wal.aio.StateMachine(memory, Counter(), 0) as machine:
+            verifying = asyncio.ensure_future(machine.verify())
+            await asyncio.sleep(0)
+            with stopped():
+                await machine.transact(lambda tx: next(iter(())))
+            await verifying
+
+    run(main)
+
+
+def test_a_read_from_a_faulty_store_raises(monkeypatch):
+    async def main():
+        async with wal.aio.open(store, "r") as log:
+            with monkeypatch.context() as patch:
+                for name in "read", "numbers", "objects":
+                    patch.setattr(type(store.series("log")), name, lambda *_: next(iter(())))
+                for read in (
+                    lambda: log[1],
+                    lambda: log.index_at(0),
+                    lambda: anext(log.read()),
+                    lambda: anext(log.follow()),
+                ):
+                    with stopped():
+                        await read()
+
+    with wal.open(store := MemoryStore()) as log:
+        log.append(b"value")
+    run(main)
+
+
+def test_a_run_of_records_does_not_end_early():
+    class Picky(wal.JSON):
+        def encode(self, value):
+            return next(iter(())) if value == 2 else super().encode(value)
+
+        def decode(self, data):
+            return next(iter(())) if super().decode(data) == 2 else 1
+
+    @dataclass
+    class Own(wal.LogEntry):
+        index: int
+
+        def marshal(self):
+            return b"%d" % self.index
+
+        @classmethod
+        def unmarshal(cls, data):
+            return next(iter(())) if data == b"2" else cls(int(data))
+
+    with pytest.raises(StopIteration):
+        Picky(int).encode_many([1, 2, 3])
+    with pytest.raises(StopIteration):
+        Picky(int).decode_many(wal.JSON(int).encode_many([1, 2, 3]))
+    with pytest.raises(StopIteration):
+        wal.RecordRegistry(entry=Own).entry_codec.unmarshal_many([b"1", b"2", b"3"])
