@@ -25,6 +25,11 @@ class Hall:
     notes: Any = None
 
 
+@dataclass
+class Tally:
+    counts: Counter[str] | None = None
+
+
 def twice(hall):
     hall.notes = [hall.counts]
 
@@ -40,6 +45,7 @@ CASES = [
     ([], lambda seats: seats.append((1, 2)), r"list\[0\] .* annotated field of a dataclass"),
     (Hall(), lambda hall: setattr(hall, "at", LOCAL), r"Hall\.at .* Convert it to UTC"),
     (Hall(), lambda hall: setattr(hall, "counts", Counter("a")), r"Hall\.counts .* Use a plain dict"),
+    (Tally(), lambda tally: setattr(tally, "counts", Counter("a")), r"\$\.counts.* Use a plain dict"),
     (Hall(), lambda hall: setattr(hall, "notes", {1}), r"Hall\.notes .* annotation of that field"),
     (Hall(), lambda hall: hall.counts.update(a="b"), r"\$\.counts.* annotation of that field"),
     (Hall(), lambda hall: hall.counts.update(a=2**70), r"at Hall\.counts\['a'\]\. .*state_codec="),

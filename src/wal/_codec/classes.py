@@ -6,7 +6,7 @@ from __future__ import annotations
 import dataclasses
 import sys
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from functools import lru_cache
 from typing import Any
 
@@ -110,6 +110,12 @@ def why_unsupported(cls: type) -> str | None:
         return f"{cls.__name__} cannot be stored: {str(error).rstrip('.')}. {advice}"
     advice = "Use a dict" if issubclass(cls, dict) else "Make it a dataclass or a msgspec Struct"
     return f"{cls.__name__} cannot be stored. {advice}" if isinstance(info, inspect.CustomType) else None
+
+
+def use_plain(classes: Iterable[Any]) -> str | None:
+    """Return the advice for a subclass of ``dict`` or ``list`` among some classes, such as ``Counter``."""
+    bases = (base for cls in classes for base in getattr(cls, "__mro__", ())[1:] if base in (dict, list))
+    return next((f"Use a plain {base.__name__}" for base in bases), None)
 
 
 def check_not_a_class(value: object) -> None:

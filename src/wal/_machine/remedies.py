@@ -9,7 +9,7 @@ from datetime import datetime
 from typing import Any
 
 from .._calls import raise_interrupt
-from .._codec.classes import field_names, import_msgspec, is_model, parts
+from .._codec.classes import field_names, import_msgspec, is_model, parts, use_plain
 from .._codec.messages import LOST, Difference, describe, hidden_values, is_redefined, mask, undecorated_attrs_class
 
 
@@ -18,12 +18,8 @@ def explain_change(state: Any, difference: Difference) -> str:
     _, value, back = difference
     if back is LOST or is_redefined(type(value), type(back)):  # these come with their own advice
         return difference.explain(state)
-    if isinstance(value, datetime) and isinstance(back, datetime):
-        remedy = "Convert it to UTC"
-    elif type(back) in (dict, list) and isinstance(value, type(back)) and type(value) is not type(back):
-        remedy = f"Use a plain {type(back).__name__}"
-    else:
-        remedy = _how_to_declare(state)
+    is_time = isinstance(value, datetime) and isinstance(back, datetime)
+    remedy = "Convert it to UTC" if is_time else use_plain([type(value)]) or _how_to_declare(state)
     return f"{difference.explain(state)}. {remedy}, or pass state_codec="
 
 
@@ -40,7 +36,8 @@ def explain_sharing(state: Any, shared: Any) -> str:
 def explain_failure(state: Any, error: Exception, encode: Callable[[Any], bytes]) -> str:
     """Explain an exception from encoding the state, or from decoding it again."""
     if isinstance(error, import_msgspec().ValidationError):  # it names the field
-        return f"{error}. {_how_to_declare(state)}, or pass state_codec="
+        remedy = use_plain(type(part) for _, part in _walk(state)) or _how_to_declare(state)
+        return f"{error}. {remedy}, or pass state_codec="
     for path, part in _walk(state):
         if (advice := undecorated_attrs_class(type(part))) and not _can_encode(part, encode):
             return f"{error}, at {_place(state, path)}. {advice}"

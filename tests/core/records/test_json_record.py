@@ -3,8 +3,9 @@
 import pickle
 import types
 import zlib
+from collections import Counter, OrderedDict, defaultdict
 from dataclasses import dataclass
-from typing import Union
+from typing import Any, Union
 
 import attrs
 import msgspec
@@ -220,3 +221,13 @@ def test_a_save_decodes_each_record_only_once(path):
     with wal.WAL.create(path, registry=wal.RecordRegistry(entry=Counted)) as log:
         log.save_entry([Counted(1, "a"), Counted(2, "b")])
     assert built == [1, 2, 1, 2]
+
+
+@pytest.mark.parametrize("value", [Counter("a"), defaultdict(int), OrderedDict()], ids=repr)
+def test_the_refusal_of_a_special_dict_says_to_use_a_plain_one(define, value):
+    for annotation in dict[str, int], Any, type(value)[str, int]:
+        record = define("Tally", wal.Snapshot, {"index": int, "counts": annotation})(index=1, counts=value)
+        if isinstance(record, pydantic.BaseModel) and annotation is not Any:
+            continue  # pydantic converts the value to the annotated class, and can read each of them
+        with pytest.raises(wal.RecordTypeError, match=r"counts.*\. Use a plain dict$"):
+            record.marshal()
