@@ -126,6 +126,32 @@ def test_dump_selects_records(log: Path, tmp_path: Path) -> None:
         assert dump(log, "--last", str(last)) == everything[-last:]
 
 
+def test_dump_gives_empty_bytes_their_key(tmp_path: Path) -> None:
+    def texts(name: str, *types: str) -> list[str | None]:
+        rows = map(json.loads, run("dump", tmp_path / name, "--json")[1].splitlines())
+        return [row.get("text") for row in rows if row["type"] in types]
+
+    with wal.WAL.create(tmp_path / "log", sync=False) as log:
+        log.save(wal.CommitState(1), [wal.Entry(1, b"")])
+    assert texts("log", "ENTRY", "STATE") == ["", None]
+    with wal.WAL.create(tmp_path / "etcd", registry=wal.etcd.registry(), sync=False) as log:
+        log.save(None, [wal.etcd.Entry(index=1, term=1)])
+        log.save_snap(wal.etcd.Snapshot(index=1, term=1))
+    assert texts("etcd", "ENTRY", "SNAPSHOT")[-2:] == ["", ""]
+    with wal.Queue(tmp_path / "queue", attempts=1) as queue:
+        queue.put(b"")
+        with pytest.raises(KeyError), queue.take():
+            raise KeyError
+    assert texts("queue", "JOB", "FAIL") == ["", ""]
+
+
+def test_syncs_are_counted_once_in_any_byte_order(memory: Path) -> None:
+    with wal.open(memory) as log:
+        for _ in range(5):
+            log.append(b"value")
+    assert sum(json.loads(run("ls", memory, "--json")[1])["latencies"]) == 5
+
+
 def test_lines_of_several_logs_name_their_log(tmp_path: Path) -> None:
     paths = [tmp_path / "events", tmp_path / "orders"]
     for path in paths:

@@ -2,12 +2,14 @@
 
 import asyncio
 import math
+import os
 import threading
 from contextlib import closing
 
 import pytest
 
-from support.logs import in_child
+import wal
+from support.logs import HANG, in_child
 from wal._disk import watch
 from wal._disk.watch import Watch
 
@@ -20,6 +22,18 @@ def test_without_inotify_no_wait_exceeds_50_ms(tmp_path, monkeypatch):
         for timeout_s in math.inf, 1, 0.001, -1:
             watched.wait(timeout_s)
     assert waits == [0.02, 0.02, 0.001, 0]
+
+
+def test_without_eventfd_a_queue_polls(memory, monkeypatch):
+    for name in "eventfd", "eventfd_write", "EFD_CLOEXEC", "EFD_NONBLOCK":
+        monkeypatch.delattr(os, name, raising=False)
+    with wal.Queue(memory) as queue:
+        queue.put(b"job")
+        with queue.take(timeout_s=HANG) as job:
+            assert job == b"job"
+    with closing(Watch(memory)) as watched:
+        watched.wait(0)
+        watched.notify()
 
 
 def test_closing_ends_an_endless_wait():

@@ -4,9 +4,11 @@ import copy
 import dataclasses
 import io
 import pickle
+import sys
 import threading
 import zipfile
 from array import array
+from collections import defaultdict
 from contextlib import suppress
 from functools import partial
 from itertools import count
@@ -26,6 +28,7 @@ from support.unsynced import UNSYNCED
 from wal import CommitState, SnapshotData, SnapshotMarker
 from wal._core.segment.checksum import extend
 from wal._core.segment.protobuf import data_field, varint
+from wal._core.snapshot_streams import PartReader
 from wal.stores import DirectoryStore
 
 PART = 1000
@@ -331,3 +334,19 @@ def test_a_forked_child_does_not_wait_for_a_snapshot_of_another_thread(path):
         calls += [partial(storage.reset, 1), partial(stream, storage, 2), partial(block.__exit__, None, None, None)]
         with patch.object(storage, "_snapshot_lock", None):  # that thread would hold it forever in the child
             assert refused_in_child(calls, storage.close)
+
+
+def test_a_snapshot_that_is_too_large_for_len_can_be_read(path, monkeypatch):
+    """On 32 bits, that is one of 2 GiB."""
+
+    def check_snapshot(file, index):
+        window = range(7, 7 + size)
+        return window, range(0), partial(PartReader, path, lambda _: b"part", 4, defaultdict(int), window)
+
+    size, snapshotter = sys.maxsize + 2, wal.Snapshotter(path, fs=UNSYNCED)
+    snapshotter.save(wal.SnapshotData(1))
+    monkeypatch.setattr("wal._core.snapshots.check_snapshot", check_snapshot)
+    monkeypatch.setattr("wal._core.snapshot_streams.extend", lambda crc, part: 0)
+    file = snapshotter._read(1, lazy=True)._open()
+    assert (file.seek(-1, io.SEEK_END), len(file.read(4))) == (size - 1, 1)
+    file.close()

@@ -75,10 +75,10 @@ def _decode(row: Row) -> tuple[str, dict[str, Any]]:
 
 def _known_fields(record: Any) -> dict[str, Any]:
     fields = asdict(record)
-    data = fields.pop("data", fields.pop("conf_state", b""))
+    data = fields.pop("data", fields.pop("conf_state", None))
     if entry_type := fields.pop("type", 0):
         fields["entry_type"] = entry_type
-    return fields | text_or_hex(data) if data else fields
+    return fields if data is None else fields | text_or_hex(data)
 
 
 def _job(record: bytes) -> tuple[str, dict[str, Any]]:
@@ -91,7 +91,7 @@ def _job(record: bytes) -> tuple[str, dict[str, Any]]:
     found: dict[str, Any] = {"job": replaces} if replaces else {}
     if error:
         found["error"] = error
-    return kind.decode().strip().upper(), found | text_or_hex(data) if data or kind == jobs.JOB else found
+    return kind.decode().strip().upper(), found if kind == jobs.DONE else found | text_or_hex(data)
 
 
 def shorten(text: str, is_hex: bool, start: int, *, full: bool) -> str:

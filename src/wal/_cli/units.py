@@ -14,7 +14,7 @@ def plural(number: int, noun: str) -> str:
 
 def index_range(indexes: range) -> str:
     """Format a nonempty range of indexes."""
-    return f"{indexes[0]:,}" if len(indexes) == 1 else f"{indexes[0]:,} to {indexes[-1]:,}"
+    return f"{indexes[0]:,}" if indexes[0] == indexes[-1] else f"{indexes[0]:,} to {indexes[-1]:,}"
 
 
 def size(count: float) -> str:

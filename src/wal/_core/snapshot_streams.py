@@ -105,7 +105,7 @@ class PartReader(io.RawIOBase):
         return True
 
     def seek(self, offset: int, whence: int = io.SEEK_SET) -> int:
-        offset += (0, self._offset, len(self._window))[whence]
+        offset += (0, self._offset, self._window.stop - self._window.start)[whence]  # too large for ``len``
         if offset < 0:
             raise OSError(errno.EINVAL, "cannot seek before the start of the snapshot")
         self._offset = offset

@@ -248,7 +248,7 @@ class Snapshotter:
         with ExitStack() as reading:
             file = reading.enter_context(File(self._fs, self._file(index), READ))
             data, metadata, open_data = check_snapshot(file, index)
-            if lazy and len(data) > CHUNK_BYTES:
+            if lazy and data.stop - data.start > CHUNK_BYTES:  # on 32 bits, ``len`` overflows at 2 GiB
                 snapshot = unloaded_snapshot(index, open_data, _read(file, metadata))
                 reading.pop_all()  # keep the file open, even after a ``release``, until nothing refers to it
                 return snapshot

@@ -12,6 +12,7 @@ from collections import deque
 from contextlib import suppress
 from itertools import pairwise
 from pathlib import Path
+from struct import iter_unpack
 from typing import NamedTuple
 
 from ..._core.engine.directory import ATTEMPTS, CONSUMERS, SegmentName, list_segments, segment_size
@@ -211,7 +212,7 @@ def _snapshot_bytes(path: Path) -> int:
 
 
 def _counts(tail: HighWaterMark) -> list[int]:
-    return list(memoryview(tail.latencies).cast("Q"))
+    return [count for (count,) in iter_unpack("<Q", tail.latencies)]
 
 
 def _latency(before: HighWaterMark | None, after: HighWaterMark | None) -> float | None:
