@@ -7,6 +7,7 @@ import time
 import weakref
 from dataclasses import dataclass, field, make_dataclass, replace
 from types import SimpleNamespace
+from unittest.mock import patch
 from uuid import UUID, uuid4
 
 import pytest
@@ -90,6 +91,20 @@ def test_opening_decodes_no_older_marker_if_that_found_its_segment_full(location
     assert ("unmarshal", 1) not in registry.snapshot.calls
 
 
+def test_asyncio_marshals_a_marker_once_at_the_call_and_decodes_it_only_for_the_check(location, registry):
+    async def main():
+        async with (await wal.aio.open_storage(location.path, registry=registry))[0] as storage:
+            await storage.save(None, [Entry(1)])
+            registry.snapshot.calls.clear()
+            saving = storage.save_snap(marker := registry.snapshot(1, "at the call"))
+            in_call, marker.index, marker.text = [*registry.snapshot.calls], 2, "later"
+            await saving
+            assert registry.snapshot.calls == in_call and in_call.count(("unmarshal", 1)) == 1
+
+    asyncio.run(main())
+    assert location.recover(registry=registry).marker.text == "at the call"
+
+
 def test_opening_does_not_marshal_a_snapshot_at_index_0(location, registry):
     with location(registry=registry)[0] as storage:
         storage.save_snap(registry.snapshot(0, "state"))
@@ -138,6 +153,18 @@ def test_lookups_keep_no_marker_alive(location, registry):
         assert not registry.snapshot.decoded
 
 
+def test_the_recovered_marker_can_be_deleted_and_patched(location, registry):
+    with location(registry=registry)[0] as storage:
+        take_snapshots(storage, 1)
+    storage, recovered = location(registry=registry)
+    with storage:
+        with patch.object(recovered, "marker", "patched"):
+            assert recovered.marker == "patched"
+        assert recovered.marker.index == 1
+        del recovered.marker
+        assert recovered.marker is None and not registry.snapshot.decoded
+
+
 # ------------------------------------------------------------------------------------- a class that gains a field
 
 
@@ -164,22 +191,23 @@ def save_old_tally(location, index):
 @pytest.mark.filterwarnings("ignore:.*whose default differs on each restart:RuntimeWarning")
 @pytest.mark.parametrize("index", [0, 1])
 @pytest.mark.parametrize("gained", [[NOTE], [NOTE, ID]], ids=["constant", "generated"])
-def test_only_the_unchanged_marker_can_be_saved_again(location, index, gained):
+def test_the_recovered_marker_can_be_saved_again_and_so_can_a_changed_one(location, index, gained):
     save_old_tally(location, index)
     storage, recovered = location(registry=tally_with(*gained)[0])
     with storage:
-        marker, before = recovered.marker, location.stored()
-        for changes in {"note": "new"}, *({"items": items} for items in ([], None, [None], marker.items * 2)):
-            with pytest.raises(wal.IndexOrderError, match="has snapshot"):
-                storage.save_snap(replace(marker, **changes))
-        marker.items[0].count += 1
-        with pytest.raises(wal.IndexOrderError, match="has snapshot"):
-            storage.save_snap(marker)
-        assert location.stored() == before
-        marker.items[0].count -= 1
-        storage.save_snap(marker)
+        before = location.stored()
+        storage.save_snap(recovered.marker)
         assert ID in gained or location.stored() == before
-    assert location.recover(registry=storage.registry).marker == marker
+    assert location.recover(registry=storage.registry).marker == recovered.marker
+
+    changed = replace(recovered.marker, note="new")
+    with location(registry=storage.registry)[0] as storage:
+        if ID not in gained:  # the stored marker still has the old format
+            storage.save_snap(changed)
+            recovered.marker = changed
+        with pytest.raises(wal.IndexOrderError, match="has snapshot"):
+            storage.save_snap(replace(changed, items=[]))
+    assert location.recover(registry=storage.registry).marker == recovered.marker
 
 
 class OwnFormat:
@@ -217,7 +245,7 @@ def test_another_generated_value_is_saved_or_refused_but_never_dropped(location,
 
 @pytest.mark.parametrize("is_cyclic", [False, True])
 @pytest.mark.parametrize("generate", [str, uuid4, time.time])
-def test_another_state_is_refused_even_if_the_bytes_of_its_class_always_vary(location, generate, is_cyclic):
+def test_another_state_is_saved_if_the_bytes_of_its_class_always_vary(location, generate, is_cyclic):
     class Encrypted(wal.Snapshot):
         def __init__(self, index=0, cents=0):
             self.index, self.account = index, SimpleNamespace(bank=self if is_cyclic else None, cents=cents)
@@ -235,9 +263,11 @@ def test_another_state_is_refused_even_if_the_bytes_of_its_class_always_vary(loc
         storage.save(None, [Entry(1)])
         for _ in range(2):
             storage.save_snap(Encrypted(1, 5))
+        storage.save_snap(Encrypted(1, 6))
+        storage.save(None, [Entry(2)])
         with pytest.raises(wal.IndexOrderError, match="has snapshot"):
             storage.save_snap(Encrypted(1, 0))
-    assert location.recover(registry=storage.registry).marker.account.cents == 5
+    assert location.recover(registry=storage.registry).marker.account.cents == 6
 
 
 def test_asyncio_saves_the_unchanged_marker_again(location):

@@ -241,12 +241,11 @@ def _is_volatile(field: Field) -> bool:
     with suppress(TypeError):  # it depends on other fields
         if field.default:
             value = field.default()
-            return not same(value, field.default()) or any(map(is_now, leaves(value)))
+            return not same(value, field.default()) or any(map(_is_now, leaves(value)))
     return False
 
 
-def is_now(value: Any) -> bool:
-    """Return whether a value looks like the current date or time."""
+def _is_now(value: Any) -> bool:
     if isinstance(value, date):
         return abs(value.toordinal() - date.today().toordinal()) <= 1
     if isinstance(value, str):

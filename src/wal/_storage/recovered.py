@@ -53,6 +53,10 @@ class Recovered(_RecoveredItems[EntryT, StateT, EntriesT, MarkerT]):
     def marker(self, marker: Any) -> None:
         vars(self)["marker"] = marker  # stored pickles have it under this name
 
+    @marker.deleter
+    def marker(self) -> None:
+        vars(self).pop("marker", None)
+
     @property
     def _marker(self) -> Any:
         """The marker, without the warning."""

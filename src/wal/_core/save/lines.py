@@ -91,7 +91,8 @@ class BulkJSONMarshaller:
     def _explicit(self, first: int, entries: list[Any]) -> list[bytes] | None:
         found = [entry.index for entry in entries]
         is_in_order = countOf(map(type, found), int) == len(found) and found == [*range(first, first + len(found))]
-        return self._codec._encode_bulk(entries) if is_in_order else None
+        lines = self._codec._encode_bulk(entries) if is_in_order else None
+        return lines if found == [entry.index for entry in entries] else None  # another thread may have changed one
 
     def _numbered(self, first: int, entries: list[Any]) -> list[bytes]:
         classes = [*map(type, entries)]
@@ -102,5 +103,6 @@ class BulkJSONMarshaller:
         ):
             next_index = partial(next, iter(range(first, first + len(entries))))  # msgspec calls it for each NEXT
             bodies = dump_run(import_msgspec().json.Encoder(enc_hook=next_index).encode, entries)
-            return [*map(bytes.join, bodies, map(self._ends.__getitem__, classes))]
+            if next_index(None) is None:  # otherwise another thread has given an entry an index
+                return [*map(bytes.join, bodies, map(self._ends.__getitem__, classes))]
         return self._codec._encode_bulk([*numbered(entries, first)])

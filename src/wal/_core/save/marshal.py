@@ -132,14 +132,14 @@ class Marshaller:
                 raise _index_error(entry, last)
 
             if not are_plain:
-                data = self._marshal_record(entry, codec)
+                data = self._marshal_record(entry, codec, index)
             elif cls is Entry and entry.type == 0 and type(entry.data) is bytes and len(entry.data) <= max_plain:
                 data = entry.data
             else:  # this is the first entry that is not plain, so marshal the earlier ones in full, too
                 are_plain = False
                 values = encode_plain(index - len(values), values)
                 size = sum(map(len, values))
-                data = self._marshal_record(entry, codec)
+                data = self._marshal_record(entry, codec, index)
 
             size += len(data)
             if size > MAX_SAVE_BYTES:
@@ -164,14 +164,15 @@ class Marshaller:
             records = [(_ENTRY, encode_plain(first, values) if are_plain else values)]
         return records, size, range(first, last + 1)
 
-    def _marshal_state_at(self, state: HardState, last_index: int) -> tuple[bytes, int]:
+    def _marshal_state_at(self, state: HardState, last_index: int) -> tuple[bytes, int | None]:
         """Marshal a hard state in which ``NEXT`` stands for this index. Also return the index that it commits."""
         if is_next(state, "committed"):
             state = copy_with(state, "committed", last_index)
         codec = self.registry.state_codec
         if type(state) not in codec.classes:
             codec.check(state)
-        return self._marshal_record(state, codec), getattr(state, "committed", 0)
+        committed, data = getattr(state, "committed", 0), self._marshal_record(state, codec)
+        return data, committed if getattr(state, "committed", 0) == committed else None  # threads may share a state
 
     def save_overhead(self, state_data: bytes | None) -> int:
         """Return how many bytes of a save's ``size`` do not belong to its entries. ``RemoteMarshaller`` has some."""
@@ -193,7 +194,7 @@ class Marshaller:
             else:
                 values += [data] if type == _ENTRY else batch_records(data)
         codec = self.registry.entry_codec
-        return codec.unmarshal_many(values) if len(values) > 1 else [*map(codec.unmarshal, values)]
+        return codec.unmarshal_many(values) if len(values) > 1 else [codec.unmarshal(each) for each in values]
 
     # ---------------------------------------------------------------------------------------- single records
 
@@ -204,10 +205,10 @@ class Marshaller:
         self.registry.state_codec.check(state)
         return self._marshal_record(state, self.registry.state_codec)
 
-    def marshal_snapshot(self, snapshot: Snapshot) -> Payload:
+    def marshal_snapshot(self, snapshot: Snapshot, index: int) -> Payload:
         self.registry.snapshot_codec.check(snapshot)
         try:
-            data = self._marshal_record(snapshot, self.registry.snapshot_codec)
+            data = self._marshal_record(snapshot, self.registry.snapshot_codec, index)
         except EntryTooLargeError as error:
             raise marker_too_large(error, f"max_record_bytes={error.limit:,}") from None
         if type(snapshot.index) is not int or not 0 <= snapshot.index <= MAX_INDEX:
@@ -215,10 +216,12 @@ class Marshaller:
             raise IndexOrderError(snapshot.index, MAX_INDEX, reason)
         return _SNAPSHOT, data
 
-    def _marshal_record(self, record: Any, codec: RecordCodec) -> bytes:
-        """Marshal a record of a registered class, and check that it fits and can be read back."""
+    def _marshal_record(self, record: Any, codec: RecordCodec, index: int | None = None) -> bytes:
+        """Marshal a record of a registered class. It must fit, be read back, and still have an index read earlier."""
         is_json = codec.checks_round_trip
         data: bytes = codec.marshal(record) if is_json else record.marshal()
+        if index is not None and record.index != index:  # the bytes may have either index
+            raise RuntimeError(f"{type(record).__name__}.index changed during the call. Pass a copy, made under a lock")
         if type(data) is not bytes or len(data) > self.max_record_bytes:
             data = self.check_bytes(f"the result of {type(record).__name__}.marshal", data)
         if not is_json and type(record) not in _DEFAULT_CLASSES:
