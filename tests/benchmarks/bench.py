@@ -3,7 +3,7 @@ Measure this library beside etcd's log in Go, sqlite3, LMDB, RocksDB, persist-qu
 
 Each measurement runs in a new process and a new directory. In each round the subjects take turns at each row, so a
 slow spell of the machine affects them all. Every subject is warmed up first; see ``timing.py``. The figures are medians
-of the rounds.
+of the rounds. The services, which keep running, are measured by ``sustained.py``.
 """
 
 import argparse
@@ -25,14 +25,12 @@ from statistics import median
 ROOT = Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(ROOT / "tests"))
 
-from benchmarks import ours, peers, report, services, snapshots  # noqa: E402
+from benchmarks import ours, peers, report, services, snapshots, sustained  # noqa: E402
 from benchmarks.rows import HEADLINES, TABLES  # noqa: E402
 
 OURS = {
     "WAL": ours.WAL,
     "WAL, packed": ours.PackedWAL,
-    "WAL, batched": ours.BatchedWAL,
-    "WAL, on_saved": services.InMemory,
     "WAL, NEXT": ours.NumberedBlobs,
     "WAL, explicit": ours.ExplicitBlobs,
     "wal.open": ours.Log,
@@ -41,14 +39,11 @@ OURS = {
 }
 PEERS = {
     "sqlite3": peers.Sqlite,
-    "sqlite3, grouped": peers.GroupedSqlite,
-    "sqlite3, upserts": services.InSqlite,
     "Go": peers.Go,
     "LMDB": peers.LMDB,
     "RocksDB": peers.RocksDB,
 }
-SUBJECTS = OURS | PEERS | {"disk": peers.Disk, "persist-queue": peers.PersistQueue}
-IN_README = "WAL", "sqlite3", "WAL, batched", "sqlite3, grouped"
+SUBJECTS = OURS | PEERS | {"disk": peers.Disk}
 OTHER = "other "
 
 
@@ -88,7 +83,7 @@ def measure(name, row, server, directory):
 
 def measure_all(checkouts, names_by_row, fixed_rounds, directory):
     """Return the medians by row and subject."""
-    figures, rounds = defaultdict(list), fixed_rounds or max(row.rounds for row in names_by_row)
+    figures, rounds = defaultdict(list), fixed_rounds or max((row.rounds for row in names_by_row), default=0)
     for round in range(rounds):
         print(f"round {round + 1} of {rounds}", file=sys.stderr)
         with ExitStack() as stack:  # new servers each round, so that none keeps a lucky memory layout
@@ -112,29 +107,64 @@ def installed_subjects():
     }
     if missing := [name for name, found in needs.items() if not found]:
         print(f"not installed, so left out: {', '.join(missing)}", file=sys.stderr)
-    return [name for name in SUBJECTS if name not in missing]
+    return [name for name in [*SUBJECTS, *services.SERVICES] if name not in missing]
 
 
-def write_documents(medians, tables):
+def readme_table(medians, of_services):
+    """Return the rates of the services, and the times of the headlines."""
+    lines = [[title, "calls/s", *map(report.cell, rates)] for title, *rates in sustained.headline_rows(of_services)]
+    lines += [
+        [row.title, row.unit, *(report.cell(medians[row, name]) for name in ("WAL", "sqlite3")), ""]
+        for row in HEADLINES
+    ]
+    return report.markdown(["workload", "unit", "wal", "sqlite3", "sqlite3, grouped"], lines)
+
+
+def write_documents(medians, of_services, tables):
     system = f"{platform.system()} {platform.release().partition('-')[0]}, {os.cpu_count()} {platform.machine()} cores"
-    method = f"Measured on {system}, Python {platform.python_version()}."
     for name in tables:
-        rows = TABLES[name]
-        table = report.class_table(medians, rows) if name == "classes" else report.figure_table(medians, SUBJECTS, rows)
-        text = method if name == "headlines" else table  # the chart has their figures
+        if name == "services":
+            text = sustained.figure_table(of_services)
+        elif name == "headlines":  # the chart has their figures
+            text = f"Measured on {system}, Python {platform.python_version()}."
+            report.draw_chart(medians, OURS, PEERS, HEADLINES, ROOT / "docs" / "performance.svg")
+        elif name == "classes":
+            text = report.class_table(medians, TABLES[name])
+        else:
+            text = report.figure_table(medians, SUBJECTS, TABLES[name])
         page = "tests/README.md" if name == "overheads" else "docs/performance.md"
         report.write(ROOT / page, text, report.START.replace(": -->", f" ({name}): -->"))
-    if "headlines" in tables:
-        report.write(ROOT / "README.md", report.figure_table(medians, IN_README, HEADLINES))
-        report.draw_chart(medians, OURS, PEERS, HEADLINES, ROOT / "docs" / "performance.svg")
+    if "headlines" in tables and "services" in tables:
+        report.write(ROOT / "README.md", readme_table(medians, of_services))
+
+
+def is_wanted(title, texts):
+    return any(text in title.replace("`", "") for text in texts or [""])
+
+
+def measure_services(options, names, directory):
+    """Measure and print the services among these subjects."""
+    subjects = {name: (name, ROOT) for name in services.SERVICES if name in names}
+    if options.against:
+        subjects |= {
+            OTHER + name: (name, options.against.resolve()) for name in subjects if services.SERVICES[name].is_ours
+        }
+    settings = [each for each in sustained.SETTINGS if is_wanted(f"{each.who}, {each.machine}", options.only)]
+    if "services" not in options.tables or not subjects or not settings:
+        return {}
+    found = sustained.measure_all(subjects, settings, directory)
+    print("Calls per second (calls per sync; p99 in ms):", sustained.figure_table(found), sep="\n\n", end="\n\n")
+    print("Calls per sync, last window / first:", sustained.sharing_table(found), sep="\n\n", end="\n\n")
+    return found
 
 
 def main():
     parser = argparse.ArgumentParser(description="Measure durable saves, reads and queues beside other libraries.")
-    parser.add_argument("--rounds", type=int, help="default: from 1 to 21, depending on the row")
-    parser.add_argument("--tables", nargs="+", choices=TABLES, default=[*TABLES], help="only these tables")
+    tables, subjects = ["services", *TABLES], [*SUBJECTS, *services.SERVICES]
+    parser.add_argument("--rounds", type=int, help="default: from 1 to 7, depending on the row")
+    parser.add_argument("--tables", nargs="+", choices=tables, default=tables, help="only these tables")
     parser.add_argument("--only", nargs="+", help="only rows whose title contains one of these texts")
-    parser.add_argument("--subjects", nargs="+", choices=SUBJECTS, help="only these columns")
+    parser.add_argument("--subjects", nargs="+", choices=subjects, help="only these columns or services")
     parser.add_argument("--against", type=Path, metavar="PATH", help="also measure another checkout")
     parser.add_argument("--directory", type=Path, default=ROOT, help="where to write; must be on a real disk")
     parser.add_argument("--write", action="store_true", help="update docs/performance.md, its chart, and both READMEs")
@@ -145,13 +175,13 @@ def main():
         return
     if options.write and (options.only or options.subjects or options.rounds):
         parser.error("--write needs whole tables, so it excludes --only, --subjects and --rounds")
-    checkouts = dict.fromkeys(options.subjects or installed_subjects(), ROOT)
+    names = options.subjects or installed_subjects()
+    checkouts = {name: ROOT for name in names if name in SUBJECTS}
     baselines = [name for name in PEERS if name in checkouts]
     if options.against:
         checkouts |= {OTHER + name: options.against.resolve() for name in OURS if name in checkouts}
         baselines.append(OTHER + "{}")
-    rows = [row for name in options.tables for row in TABLES[name]]
-    rows = [row for row in rows if any(text in row.title.replace("`", "") for text in options.only or [""])]
+    rows = [row for name in options.tables for row in TABLES.get(name, []) if is_wanted(row.title, options.only)]
     names_by_row = {
         row: [
             name
@@ -162,10 +192,13 @@ def main():
         for row in rows
     }
     with tempfile.TemporaryDirectory(prefix=".bench-", dir=options.directory) as directory:
+        of_services = measure_services(options, names, Path(directory))
         medians = measure_all(checkouts, names_by_row, options.rounds, Path(directory))
-    print(report.figure_table(medians, checkouts, rows), report.ratio_table(medians, OURS, baselines, rows), sep="\n\n")
+    if medians:
+        print(report.figure_table(medians, checkouts, rows), end="\n\n")
+        print(report.ratio_table(medians, OURS, baselines, rows))
     if options.write:
-        write_documents(medians, options.tables)
+        write_documents(medians, of_services, options.tables)
 
 
 if __name__ == "__main__":

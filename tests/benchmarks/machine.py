@@ -1,39 +1,30 @@
 """
-One ledger as a ``StateMachine``, beside the same in sqlite3 and by hand; and ``transact`` beside ``update``.
+One ledger as a ``StateMachine``, beside the same by hand; and the CPU time of ``transact`` beside that of ``update``.
 
-Run ``python -m benchmarks.machine`` in ``tests/``; it needs Linux and a C compiler. All subjects of a row stay open and
-take turns, so each round compares them under the same conditions. The warm-up takes sqlite3 past 1,000 pages of its
-write-ahead file, after which it overwrites that file instead of extending it.
+Run ``python -m benchmarks.machine`` in ``tests/``. All subjects of a row stay open and take turns, so each round
+compares them under the same conditions. A ratio is the median of the rounds' ratios.
 """
 
 import argparse
 import asyncio
 import json
-import random
-import sqlite3
 import tempfile
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AsyncExitStack, ExitStack, closing
+from contextlib import AsyncExitStack, ExitStack
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from statistics import median
 from time import perf_counter, process_time
 
-import msgspec
 import pydantic
 
 import wal
-from benchmarks import grouping, report, syncs
+from benchmarks import report
 from benchmarks.timing import rate_of_tasks, rate_of_threads
 
-ROOT = Path(__file__).resolve().parents[2]
-START = "<!-- Written by `python -m benchmarks.machine --write`: -->"
 THREADS, TASKS, SNAPSHOT_EVERY = 16, 64, 10_000
-SERVICE_THREADS, SERVICE_TASKS = 64, 256
-MINIMUM_SYNCS_MS = 0, 1
-ACCOUNTS = [f"user:{number:06}" for number in range(1000)]
 
 
 @dataclass
@@ -62,13 +53,6 @@ def apply(balances, entry):
     if balance < 0:
         raise ValueError("insufficient funds")
     balances[entry.account] = balance
-
-
-def pay(tx, account, cents):
-    if tx.state.get(account, 0) + cents < 0:
-        raise ValueError("insufficient funds")
-    tx.update(Payment(wal.NEXT, account, cents))
-    return tx.state[account]
 
 
 class ByHand:
@@ -102,44 +86,6 @@ class ByHand:
             await self.storage.release(snapshot)
 
 
-class Database:
-    """What ``pay`` does, in sqlite3: read, check and write a balance, and log the payment."""
-
-    def __init__(self, path):
-        self.connection = sqlite3.connect(path, isolation_level=None, check_same_thread=False)
-        self.close, self.lock = self.connection.close, threading.Lock()
-        self.connection.executescript(
-            "PRAGMA journal_mode=WAL; PRAGMA synchronous=FULL;"
-            "CREATE TABLE payments (number INTEGER PRIMARY KEY, payment BLOB);"
-            "CREATE TABLE balances (account PRIMARY KEY, cents) WITHOUT ROWID"
-        )
-        for account in ACCOUNTS[:600]:  # two pages each
-            self.pay((account, 1))
-        assert Path(f"{path}-wal").stat().st_size > 1000 * 4096
-
-    def pay(self, request):
-        with self.lock:
-            return self.pay_all([request])[0]
-
-    def pay_all(self, requests):
-        """Return the new balance or the refusal for each request, after one transaction for all."""
-        execute, results, payments = self.connection.execute, [], []
-        execute("BEGIN IMMEDIATE")
-        for account, cents in requests:
-            row = execute("SELECT cents FROM balances WHERE account = ?", (account,)).fetchone()
-            balance = (row[0] if row else 0) + cents
-            if balance < 0:
-                results.append(ValueError("insufficient funds"))
-                continue
-            execute("INSERT OR REPLACE INTO balances VALUES (?, ?)", (account, balance))
-            payments.append(msgspec.json.encode(Payment(0, account, cents)))
-            results.append(balance)
-        if payments:
-            execute("INSERT INTO payments (payment) VALUES (?)" + ",(?)" * (len(payments) - 1), payments)
-        execute("COMMIT")
-        return results
-
-
 def rounds_for(seconds):
     """Yield for the warm-up, for one round, and for more until the time is over."""
     deadline = perf_counter() + seconds
@@ -148,64 +94,9 @@ def rounds_for(seconds):
         yield
 
 
-def new_request():
-    return random.choice(ACCOUNTS), 1
-
-
-def compare_services(calls, rate, seconds, number):
-    """
-    Return the cells of a row for each speed of the disk: the time of the machine's syncs, three rates, and a ratio.
-
-    ``calls`` are those of the machine, of sqlite3, and of sqlite3 with grouping. ``rate(call, number)`` measures one.
-    """
-    ours, ungrouped, grouped = calls
-
-    def sample(minimum_ms):
-        syncs.restart(minimum_ms)
-        our_rate, our_sync_ms = rate(ours, number), syncs.mean_ms()
-        syncs.restart(minimum_ms)
-        grouped_rate = rate(grouped, number)
-        assert syncs.mean_ms() >= minimum_ms, "the syncs of sqlite3 were not lengthened"
-        ungrouped_rate = rate(ungrouped, max(number // 20, SERVICE_TASKS))
-        return our_sync_ms, our_rate, ungrouped_rate, grouped_rate, grouped_rate / our_rate
-
-    rounds = [[sample(minimum_ms) for minimum_ms in MINIMUM_SYNCS_MS] for _ in rounds_for(seconds)]
-    return [median_cells(samples) for samples in zip(*rounds, strict=True)]
-
-
 def median_cells(rounds):
     """Return the median of each figure over the rounds after the first, which is the warm-up."""
     return [report.cell(median(figures)) for figures in zip(*rounds[1:], strict=True)]
-
-
-def services_in_threads(path, seconds, number):
-    def rate(call, number):
-        return rate_of_threads(lambda: call(new_request()), SERVICE_THREADS, number)
-
-    with (
-        wal.StateMachine(path / "machine", apply, {}, registry=wal.RecordRegistry(entry=Payment)) as machine,
-        closing(Database(path / "db")) as database,
-        grouping.for_threads(database.pay_all) as grouped,
-    ):
-        calls = (lambda request: machine.transact(pay, *request)), database.pay, grouped
-        return compare_services(calls, rate, seconds, number)
-
-
-async def services_in_tasks(path, seconds, number):
-    loop, registry = asyncio.get_running_loop(), wal.RecordRegistry(entry=Payment)
-
-    def rate(call, number):
-        tasks = rate_of_tasks(lambda: call(new_request()), SERVICE_TASKS, number)
-        return asyncio.run_coroutine_threadsafe(tasks, loop).result()
-
-    with closing(Database(path / "db")) as database, ThreadPoolExecutor(1) as thread:
-        async with (
-            wal.aio.StateMachine(path / "machine", apply, {}, registry=registry) as machine,
-            grouping.for_tasks(database.pay_all) as grouped,
-        ):
-            ungrouped = partial(loop.run_in_executor, thread, database.pay)
-            calls = (lambda request: machine.transact(pay, *request)), ungrouped, grouped
-            return await asyncio.to_thread(compare_services, calls, rate, seconds, number)
 
 
 def compare_rates(rounds):
@@ -306,15 +197,6 @@ def new_directory(parent):
     return Path(tempfile.mkdtemp(dir=parent))
 
 
-def services_table(parent, seconds, number):
-    in_threads = services_in_threads(new_directory(parent), seconds, number)
-    in_tasks = asyncio.run(services_in_tasks(new_directory(parent), seconds, number))
-    lines = [[f"{SERVICE_THREADS} threads", *cells] for cells in in_threads]
-    lines += [[f"{SERVICE_TASKS} asyncio tasks", *cells] for cells in in_tasks]
-    head = ["transactions per second", "sync, ms", "`transact`", "sqlite3", "sqlite3, grouped", "grouped / `transact`"]
-    return report.markdown(head, lines, labels=1)
-
-
 def rates_table(parent, seconds, number):
     lines = []
     for name, cls in ("dataclasses", Payment), ("pydantic", Model):
@@ -343,31 +225,21 @@ def calls_table(parent, seconds):
 
 
 def measure_all(parent, seconds, number=10_240):
-    """Return the tables by name. A round of the first two has enough events for one snapshot."""
+    """Return the tables by name. A round of the first has enough events for one snapshot."""
     with tempfile.TemporaryDirectory(prefix=".bench-", dir=parent) as directory:
         return {
-            "sqlite3": syncs.run(directory, services_table, directory, 20 * seconds, number),
             "by hand": rates_table(directory, 3 * seconds, number),
             "calls": calls_table(directory, seconds),
         }
 
 
-def write_documents(tables):
-    for name, table in tables.items():
-        page = "docs/performance.md" if name == "sqlite3" else "tests/README.md"
-        report.write(ROOT / page, table, START.replace(": -->", f" ({name}): -->"))
-
-
 def main():
     parser = argparse.ArgumentParser(description="Measure state machines.")
     parser.add_argument("directory", nargs="?", default=".", help="where to write; must be on a real disk")
-    parser.add_argument("--seconds", type=float, default=2, help="per row of the last table; the others take longer")
-    parser.add_argument("--write", action="store_true", help="update docs/performance.md and tests/README.md")
+    parser.add_argument("--seconds", type=float, default=2, help="per row of the last table; the other takes longer")
     options = parser.parse_args()
     tables = measure_all(options.directory, options.seconds)
     print(*tables.values(), sep="\n\n")
-    if options.write:
-        write_documents(tables)
 
 
 if __name__ == "__main__":

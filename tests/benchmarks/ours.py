@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import tracemalloc
 from contextlib import contextmanager
@@ -12,7 +11,7 @@ from itertools import count, repeat
 
 import wal
 from benchmarks.peers import Disk
-from benchmarks.records import Blob, Delete, Progress, Put, batches, blob_batches, put
+from benchmarks.records import Blob, Delete, Progress, Put, batches, blob_batches
 from benchmarks.timing import (
     VALUE,
     BlobWriter,
@@ -22,8 +21,6 @@ from benchmarks.timing import (
     relative_speed,
     second_run_ms,
     seconds,
-    steady_rate_of_tasks,
-    steady_rate_of_threads,
 )
 
 
@@ -133,10 +130,6 @@ class WAL(Subject):
         with self.create_for(Put | Delete) as log, self.create_for(Put, "baseline") as baseline:
             return relative_speed(saves(log, Put | Delete), saves(baseline, Put))
 
-    def save_in_threads(self, threads):
-        with self.create_for(Put) as log:
-            return steady_rate_of_threads(partial(log.save, None, [put(wal.NEXT)]), threads, 12_800)
-
     def truncate(self, values):
         with self.create(sync=False) as log:
             for save in self.saves(log, [VALUE] * 1000, values // 1000):
@@ -157,13 +150,6 @@ class WAL(Subject):
 
         with self.create_for(Blob, sync=False) as log, self.create_for(Blob, "baseline", sync=False) as baseline:
             return relative_speed(saves(log, wal.NEXT), saves(baseline, None))
-
-    def save_in_tasks(self, tasks):
-        async def measure():
-            async with await wal.aio.AsyncWAL.create(self._path, registry=registry(Put), **self.options()) as log:
-                return await steady_rate_of_tasks(partial(log.save, None, [put(wal.NEXT)]), tasks, 25_600)
-
-        return asyncio.run(measure())
 
     def read_all(self):
         wal.read_wal(self._path).wal.close()
@@ -206,27 +192,8 @@ class ExplicitBlobs(NumberedBlobs):
     index = None
 
 
-class BatchedWAL:
-    """A packed ``wal.WAL`` behind ``wal.Batcher`` or ``wal.aio.Batcher``."""
-
-    def __init__(self, path):
-        self._path = path
-
-    def save_in_threads(self, threads):
-        with wal.WAL.create(self._path, registry=registry(Put), packed=True) as log, wal.Batcher(log) as batcher:
-            return steady_rate_of_threads(partial(batcher.save, put(wal.NEXT)), threads, 12_800)
-
-    def save_in_tasks(self, tasks):
-        async def measure():
-            opening = wal.aio.AsyncWAL.create(self._path, registry=registry(Put), packed=True)
-            async with opening as log, wal.aio.Batcher(log) as batcher:
-                return await steady_rate_of_tasks(partial(batcher.save, put(wal.NEXT)), tasks, 25_600)
-
-        return asyncio.run(measure())
-
-
 class Log(Subject):
-    """``wal.open`` and ``wal.Queue``."""
+    """``wal.open``."""
 
     frame_bytes = 152
 
@@ -250,17 +217,6 @@ class Log(Subject):
         with self.create(codec=wal.JSON(Put)) as log:
             yield log.__getitem__
 
-    def save_in_threads(self, threads):
-        with self.create(codec=wal.JSON(Put)) as log:
-            return steady_rate_of_threads(partial(log.append, put(1)), threads, 12_800)
-
-    def save_in_tasks(self, tasks):
-        async def measure():
-            async with wal.aio.open(self._path, codec=wal.JSON(Put)) as log:
-                return await steady_rate_of_tasks(partial(log.append, put(1)), tasks, 25_600)
-
-        return asyncio.run(measure())
-
     def read_all(self):
         list(wal.open(self._path, "r"))
 
@@ -271,13 +227,3 @@ class Log(Subject):
     def open(self, values: int) -> float:
         self.fill(values)
         return second_run_ms(lambda: wal.open(self._path).close())
-
-    def put_and_take(self, threads: int) -> float:
-        with wal.Queue(self._path) as queue:
-
-            def put_and_take() -> None:
-                queue.put(VALUE)
-                with queue.take():
-                    pass
-
-            return steady_rate_of_threads(put_and_take, threads, 3200)

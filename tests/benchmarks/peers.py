@@ -2,22 +2,16 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 import sqlite3
-import threading
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from functools import partial
-from itertools import count, repeat
+from itertools import repeat
 from operator import itemgetter
 from pathlib import Path
 
-from benchmarks import grouping
-from benchmarks.records import Blob, Progress, Put, batches, blob_batches, decoder, encoder, put
+from benchmarks.records import Blob, Progress, Put, batches, blob_batches, decoder, encoder
 from benchmarks.timing import (
-    SAVES,
-    VALUE,
     BlobWriter,
     Lookups,
     PutWriter,
@@ -25,8 +19,6 @@ from benchmarks.timing import (
     Writer,
     second_run_ms,
     seconds,
-    steady_rate_of_tasks,
-    steady_rate_of_threads,
 )
 
 
@@ -85,27 +77,6 @@ class Database(Writer, RecordWriter, BlobWriter):
         self.close()
         return times
 
-    def _single_saver(self):
-        encode, record, indexes, lock = encoder(Put), put(1), count(1), threading.Lock()
-
-        def save():
-            with lock:  # the entries of a log are committed in the order of their indexes
-                self.commit([next(indexes)], [encode(record)], None)
-
-        self.connect()
-        return save
-
-    def save_in_threads(self, threads):
-        return steady_rate_of_threads(self._single_saver(), threads, 1280)
-
-    def save_in_tasks(self, tasks):
-        async def measure():
-            with ThreadPoolExecutor(1) as worker:
-                save = partial(asyncio.get_running_loop().run_in_executor, worker, self._single_saver())
-                return await steady_rate_of_tasks(save, tasks, 1280)
-
-        return asyncio.run(measure())
-
     def _read_all(self, collect):
         self.connect()
         found = collect(self.values())
@@ -154,37 +125,6 @@ class Sqlite(Database, Lookups):
         self.connect()
         execute, decode = self._database.execute, decoder(Put)
         yield lambda index: decode(execute("SELECT value FROM log WHERE number = ?", (index,)).fetchone()[0])
-
-
-class GroupedSqlite:
-    """The same sqlite3 with a group commit."""
-
-    def __init__(self, path):
-        self._sqlite, self._encode, self._record = Sqlite(path), encoder(Put), put(1)
-        self._sqlite.connect()
-
-    def _commit(self, values):
-        self._sqlite.commit(None, values, None)
-        return values
-
-    def save_in_threads(self, threads):
-        with closing(self._sqlite), grouping.for_threads(self._commit) as save:
-            self._fill_write_ahead_file()
-            return steady_rate_of_threads(lambda: save(self._encode(self._record)), threads, 12_800)
-
-    def save_in_tasks(self, tasks):
-        async def measure():
-            async with grouping.for_tasks(self._commit) as save:
-                return await steady_rate_of_tasks(lambda: save(self._encode(self._record)), tasks, 25_600)
-
-        with closing(self._sqlite):
-            self._fill_write_ahead_file()
-            return asyncio.run(measure())
-
-    def _fill_write_ahead_file(self):
-        """The grouped warm-up has too few transactions to bring that file to its full size."""
-        for _ in range(SAVES[1000][0]):
-            self._sqlite.commit(None, [VALUE] * 1000, None)
 
 
 STATE_KEY, FIRST_KEY = bytes(8), (1).to_bytes(8)
@@ -255,12 +195,6 @@ class Go(Writer, PutWriter):
     def time_records(self, cls, size, number, state=False, explicit=False, sync=True):
         return self._go.measure_saves(self._path, saves=number, puts=size, threads=1, state=state, sync=sync)["Seconds"]
 
-    def save_in_threads(self, threads):
-        saves = self._go.measure_saves(self._path, saves=3072, puts=1, threads=threads)["Seconds"][SAVES[1][0] :]
-        return len(saves) / sum(saves)  # the goroutines save one at a time
-
-    save_in_tasks = save_in_threads
-
     def read(self, values):
         self.fill(values)
         return self.read_ms(None, 0)
@@ -270,19 +204,3 @@ class Go(Writer, PutWriter):
     def read_ms(self, cls, number):
         self._go.measure_reading(self._path, puts=number)
         return self._go.measure_reading(self._path, puts=number) * 1e3
-
-
-class PersistQueue:
-    """The queue of persist-queue that has acknowledgements. It is based on sqlite3."""
-
-    def __init__(self, path: Path) -> None:
-        import persistqueue
-
-        self._queue = persistqueue.SQLiteAckQueue(str(path), multithreading=True)
-
-    def put_and_take(self, threads: int) -> float:
-        def put_and_take() -> None:
-            self._queue.put(VALUE)
-            self._queue.ack(self._queue.get(raw=True))
-
-        return steady_rate_of_threads(put_and_take, threads, 640)

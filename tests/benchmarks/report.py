@@ -50,8 +50,8 @@ def draw_chart(medians, ours, peers, rows, path):
     from matplotlib.figure import Figure
 
     matplotlib.rcParams.update({"svg.fonttype": "none", "svg.hashsalt": "wal", "font.size": 9})
-    figure = Figure(figsize=(8, 6.6), layout="constrained")
-    for axes, row in zip(figure.subplots(3, 2).flat, rows, strict=True):
+    figure = Figure(figsize=(8, 4.4), layout="constrained")
+    for axes, row in zip(figure.subplots(2, 2).flat, rows, strict=True):
         names = [name for name in [*ours, *peers] if (row, name) in medians]
         figures = [medians[row, name] for name in names]
         bars = axes.barh(names, figures, color=["#2563eb" if name in ours else "#9ca3af" for name in names])
@@ -60,7 +60,7 @@ def draw_chart(medians, ours, peers, rows, path):
         axes.set(xlim=(0, max(figures) * 1.45), xticks=[])
         axes.invert_yaxis()
         axes.spines[["top", "right", "bottom"]].set_visible(False)
-    figure.supxlabel("Times: shorter is faster. Rates: longer is faster.", fontsize=9)
+    figure.supxlabel("Shorter is faster.", fontsize=9)
     figure.savefig(path, metadata={"Date": None})
 
 

@@ -32,13 +32,7 @@ HEADLINES = [
     Row("save 1 `Put` and a hard state", "µs", "save_with_state", 1, 7),
     Row("save 1,000 `Put`", "µs", "save_puts", 1000, 5),
     Row("save 1,000 nested `Order`", "µs", "save_class", "Order"),
-    Row("64 threads, 1 `Put` each", "saves/s", "save_in_threads", 64, 7),
-    Row("256 asyncio tasks, 1 `Put` each", "saves/s", "save_in_tasks", 256, 7),
     Row("replay 20,000 single saves", "ms", "replay_single_saves", 20_000, 5),
-]
-SERVICES = [
-    Row("payments from 64 threads", "saves/s", "pay_in_threads", 64, 21),
-    Row("payments from 256 asyncio tasks", "saves/s", "pay_in_tasks", 256, 21),
 ]
 RECORDS = [
     Row("save 1 `Put`", "µs", "save_puts", 1, 5),
@@ -79,7 +73,6 @@ SNAPSHOTS = [
     for style in ("dataclasses", "pydantic models")
     for action in ("save", "recover")
 ]
-QUEUES = [Row("put and take jobs, 64 threads", "jobs/s", "put_and_take", 64)]
 OVERHEADS = [
     Row("1,000 of `Put` and `Delete` in turn, relative to `Put`", "speed", "compare_union", 1000),
     Row("single save, relative to a bare write", "speed", "compare_with_write", 2000),
@@ -89,12 +82,10 @@ OVERHEADS = [
 
 TABLES = {
     "headlines": HEADLINES,
-    "services": SERVICES,
     "records": RECORDS,
     "classes": CLASSES,
     "blobs": BLOBS,
     "bytes": BYTES,
     "snapshots": SNAPSHOTS,
-    "queues": QUEUES,
     "overheads": OVERHEADS,
 }

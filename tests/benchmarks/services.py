@@ -1,20 +1,30 @@
-"""A service that logs payments and keeps 1,000 balances: in memory behind a batcher, or in sqlite3."""
+"""
+Services as users run them, with their housekeeping, and the same jobs in sqlite3. ``sustained`` measures them.
+
+Each is a context manager that takes a path and yields one call: a function for threads, or for asyncio tasks.
+"""
 
 import asyncio
 import random
 import sqlite3
 import threading
-from contextlib import closing
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import asynccontextmanager, closing, contextmanager, suppress
 from dataclasses import dataclass, field
+from functools import partial
+from typing import NamedTuple
+
+import msgspec
 
 import wal
 from benchmarks import grouping
-from benchmarks.records import encoder, key
-from benchmarks.timing import steady_rate_of_tasks, steady_rate_of_threads
 
-ACCOUNTS = [key(number) for number in range(1000)]
-PAYMENTS, SNAPSHOT_EVERY = 51_200, 10_000
-WARM_UP_COMMITS = 100
+ACCOUNTS = [f"user:{number:06}" for number in range(1000)]
+VALUE = random.Random(1).randbytes(400)
+SNAPSHOT_EVERY = 5000
+KEEP = wal.Keep(consumed=True, bytes=2_500_000, wait_s=None)
+WARM_UP_COMMITS = 600
 
 
 @dataclass
@@ -29,97 +39,309 @@ class Balances(wal.JSONRecord, wal.Snapshot):
     index: int = 0
     cents: dict[str, int] = field(default_factory=dict)
 
-    def apply(self, payment):
-        self.cents[payment.account] = self.cents.get(payment.account, 0) + payment.cents
-        self.index = payment.index
-
 
 REGISTRY = wal.RecordRegistry(entry=Payment, snapshot=Balances)
 
 
-def payment(index=wal.NEXT):
-    return Payment(random.choice(ACCOUNTS), 1, index)
+def new_payment():
+    return Payment(random.choice(ACCOUNTS), 1)
 
 
-class InMemory:
-    """A storage in the default format. ``on_saved`` keeps the balances, and snapshots hold them in their marker."""
+def apply(balances, payment):
+    balances[payment.account] = balances.get(payment.account, 0) + payment.cents
+
+
+class Ledger:
+    """Balances in memory. Concurrent saves return in any order, so a payment waits here for those before it."""
+
+    def __init__(self):
+        self._index, self._cents, self._waiting, self._lock = 0, {}, {}, threading.Lock()
+
+    def add(self, index, payment):
+        with self._lock:
+            self._waiting[index] = payment
+            while self._index + 1 in self._waiting:
+                self._index += 1
+                apply(self._cents, self._waiting.pop(self._index))
+
+    def add_next(self, payment):
+        with self._lock:
+            self._index = payment.index
+            apply(self._cents, payment)
+
+    def copy(self):
+        with self._lock:
+            return Balances(self._index, dict(self._cents))
+
+
+# ------------------------------------------------------------------------------------------------------- payments
+
+
+def take_snapshot(storage, snapshot):
+    storage.save_snap(snapshot)
+    storage.release(snapshot)
+
+
+async def take_snapshot_in_task(storage, snapshot):
+    await storage.save_snap(snapshot)
+    await storage.release(snapshot)
+
+
+@contextmanager
+def save_in_threads(path):
+    def pay():
+        [index] = storage.save(None, [payment := new_payment()])
+        ledger.add(index, payment)
+        if index % SNAPSHOT_EVERY == 0:
+            take_snapshot(storage, ledger.copy())
+
+    ledger, (storage, _) = Ledger(), wal.open_storage(path, registry=REGISTRY, replace=False)
+    with storage:
+        yield pay
+
+
+@asynccontextmanager
+async def save_in_tasks(path):
+    async def pay():
+        [index] = await storage.save(None, [payment := new_payment()])
+        ledger.add(index, payment)
+        if index % SNAPSHOT_EVERY == 0:
+            await take_snapshot_in_task(storage, ledger.copy())
+
+    ledger, (storage, _) = Ledger(), await wal.aio.open_storage(path, registry=REGISTRY, replace=False)
+    async with storage:
+        yield pay
+
+
+@contextmanager
+def batch_in_threads(path):
+    def pay():
+        if batcher.save(new_payment()) % SNAPSHOT_EVERY == 0:
+            take_snapshot(storage, ledger.copy())
+
+    ledger, (storage, _) = Ledger(), wal.open_storage(path, registry=REGISTRY, replace=False)
+    with storage, wal.Batcher(storage, on_saved=ledger.add_next) as batcher:
+        yield pay
+
+
+@asynccontextmanager
+async def batch_in_tasks(path):
+    async def pay():
+        if await batcher.save(new_payment()) % SNAPSHOT_EVERY == 0:
+            await take_snapshot_in_task(storage, ledger.copy())
+
+    ledger, (storage, _) = Ledger(), await wal.aio.open_storage(path, registry=REGISTRY, replace=False)
+    async with storage, wal.aio.Batcher(storage, on_saved=ledger.add_next) as batcher:
+        yield pay
+
+
+def check_and_pay(tx, payment):
+    if tx.state.get(payment.account, 0) + payment.cents < 0:
+        raise ValueError("insufficient funds")
+    tx.update(payment)
+    return tx.state[payment.account]
+
+
+@contextmanager
+def transact_in_threads(path):
+    with wal.StateMachine(path, apply, {}, registry=REGISTRY, snapshot_every=SNAPSHOT_EVERY) as machine:
+        yield lambda: machine.transact(check_and_pay, new_payment())
+
+
+@asynccontextmanager
+async def transact_in_tasks(path):
+    async with wal.aio.StateMachine(path, apply, {}, registry=REGISTRY, snapshot_every=SNAPSHOT_EVERY) as machine:
+        yield lambda: machine.transact(check_and_pay, new_payment())
+
+
+# ------------------------------------------------------------------------------------------------ values and jobs
+
+
+@contextmanager
+def append_in_threads(path):
+    def consume():
+        with suppress(wal.WALClosedError):
+            while True:
+                consumer.poll()
+                consumer.commit()
+
+    with wal.open(path, keep=KEEP) as log, ThreadPoolExecutor(1) as thread, wal.consumer(path, "mailer") as consumer:
+        thread.submit(consume)
+        yield partial(log.append, VALUE)
+
+
+@asynccontextmanager
+async def append_in_tasks(path):
+    async def consume():
+        with suppress(wal.WALClosedError):
+            while True:
+                await consumer.poll()
+                await consumer.commit()
+
+    async with wal.aio.open(path, keep=KEEP) as log:
+        async with asyncio.TaskGroup() as tasks, wal.aio.consumer(path, "mailer") as consumer:
+            tasks.create_task(consume())
+            yield partial(log.append, VALUE)
+
+
+@contextmanager
+def queue_in_threads(path):
+    def put_and_take():
+        queue.put(VALUE)
+        with queue.take():
+            pass
+
+    with wal.Queue(path) as queue:
+        yield put_and_take
+
+
+@asynccontextmanager
+async def queue_in_tasks(path):
+    async def put_and_take():
+        await queue.put(VALUE)
+        async with queue.take():
+            pass
+
+    async with wal.aio.Queue(path) as queue:
+        yield put_and_take
+
+
+# -------------------------------------------------------------------------------------------------------- sqlite3
+
+
+class Database:
+    """A table of payments and one of balances. Each method is one transaction for any number of payments."""
 
     def __init__(self, path):
-        self._path = path
-        self._balances = Balances()
-
-    def _copy(self):
-        return Balances(self._balances.index, dict(self._balances.cents))
-
-    def pay_in_threads(self, threads):
-        def apply(payment):
-            with lock:
-                self._balances.apply(payment)
-
-        def pay():
-            if batcher.save(payment()) % SNAPSHOT_EVERY == 0:
-                with lock:
-                    snapshot = self._copy()
-                storage.save_snap(snapshot)
-                storage.release(snapshot)
-
-        lock = threading.Lock()
-        storage, _ = wal.open_storage(self._path, registry=REGISTRY, replace=False)
-        with storage, wal.Batcher(storage, on_saved=apply) as batcher:
-            return steady_rate_of_threads(pay, threads, PAYMENTS)
-
-    def pay_in_tasks(self, tasks):
-        async def measure():
-            async def pay():
-                if await batcher.save(payment()) % SNAPSHOT_EVERY == 0:
-                    snapshot = self._copy()
-                    await storage.save_snap(snapshot)
-                    await storage.release(snapshot)
-
-            storage, _ = await wal.aio.open_storage(self._path, registry=REGISTRY, replace=False)
-            async with storage, wal.aio.Batcher(storage, on_saved=self._balances.apply) as batcher:
-                return await steady_rate_of_tasks(pay, tasks, PAYMENTS)
-
-        return asyncio.run(measure())
-
-
-class InSqlite:
-    """One transaction for all waiting payments: one statement logs them, and one upserts their balances."""
-
-    def __init__(self, path):
-        self._encode = encoder(Payment)
-        self._database = sqlite3.connect(path, isolation_level=None, check_same_thread=False)
-        self._database.executescript(
-            "PRAGMA journal_mode=WAL; PRAGMA synchronous=FULL;"
-            "CREATE TABLE log (number INTEGER PRIMARY KEY, value BLOB);"
+        self.connection = sqlite3.connect(path, isolation_level=None, check_same_thread=False)
+        self.close, self._encode = self.connection.close, msgspec.json.Encoder().encode
+        self.connection.executescript(
+            "PRAGMA journal_mode=WAL; PRAGMA synchronous=OFF;"
+            "CREATE TABLE payments (number INTEGER PRIMARY KEY, payment BLOB);"
             "CREATE TABLE balances (account PRIMARY KEY, cents) WITHOUT ROWID"
         )
-        for _ in range(WARM_UP_COMMITS):  # brings the write-ahead file to its full size
-            self._commit([payment(0) for _ in range(500)])
+        for _ in range(WARM_UP_COMMITS):  # brings the write-ahead file to its full size, so that it is overwritten
+            self.upsert([new_payment()])
+        self.connection.executescript("PRAGMA synchronous=FULL; PRAGMA wal_checkpoint")
 
-    def _commit(self, payments):
-        execute, more = self._database.execute, len(payments) - 1
-        execute("BEGIN")
-        execute("INSERT INTO log (value) VALUES (?)" + ",(?)" * more, [*map(self._encode, payments)])
-        execute(
-            f"INSERT INTO balances VALUES (?,?){',(?,?)' * more}"
+    def upsert(self, payments):
+        """Add to all balances in one statement."""
+        self.connection.execute("BEGIN")
+        self.connection.execute(
+            f"INSERT INTO balances VALUES (?,?){',(?,?)' * (len(payments) - 1)}"
             " ON CONFLICT (account) DO UPDATE SET cents = cents + excluded.cents",
-            [value for each in payments for value in (each.account, each.cents)],
+            [value for payment in payments for value in (payment.account, payment.cents)],
         )
-        execute("COMMIT")
+        self._log_and_commit(payments)
         return payments
 
-    def pay_in_threads(self, threads):
-        with closing(self._database), grouping.for_threads(self._commit) as save:
-            return steady_rate_of_threads(lambda: save(payment(0)), threads, PAYMENTS)
+    def check_and_pay(self, payments):
+        """Read, check and write each balance in turn. Return the new balance or the refusal for each payment."""
+        execute, results, accepted = self.connection.execute, [], []
+        execute("BEGIN IMMEDIATE")
+        for payment in payments:
+            row = execute("SELECT cents FROM balances WHERE account = ?", (payment.account,)).fetchone()
+            balance = (row[0] if row else 0) + payment.cents
+            if balance < 0:
+                results.append(ValueError("insufficient funds"))
+                continue
+            execute("INSERT OR REPLACE INTO balances VALUES (?, ?)", (payment.account, balance))
+            accepted.append(payment)
+            results.append(balance)
+        self._log_and_commit(accepted)
+        return results
 
-    def pay_in_tasks(self, tasks):
-        async def measure():
-            async def pay():
-                await save(payment(0))
+    def _log_and_commit(self, payments):
+        if payments:
+            rows = [self._encode({"account": payment.account, "cents": payment.cents}) for payment in payments]
+            self.connection.execute("INSERT INTO payments (payment) VALUES (?)" + ",(?)" * (len(rows) - 1), rows)
+        self.connection.execute("COMMIT")
 
-            async with grouping.for_tasks(self._commit) as save:
-                return await steady_rate_of_tasks(pay, tasks, PAYMENTS)
 
-        with closing(self._database):
-            return asyncio.run(measure())
+@contextmanager
+def sqlite_in_threads(method, path):
+    def pay():
+        payment = new_payment()
+        with lock:
+            method(database, [payment])
+
+    lock = threading.Lock()
+    with closing(Database(path)) as database:
+        yield pay
+
+
+@contextmanager
+def grouped_sqlite_in_threads(method, path):
+    with closing(Database(path)) as database, grouping.for_threads(partial(method, database)) as pay:
+        yield lambda: pay(new_payment())
+
+
+@asynccontextmanager
+async def grouped_sqlite_in_tasks(method, path):
+    with closing(Database(path)) as database:
+        async with grouping.for_tasks(partial(method, database)) as pay:
+            yield lambda: pay(new_payment())
+
+
+@contextmanager
+def persist_queue_in_threads(path):
+    """The queue of persist-queue that has acknowledgements. It is based on sqlite3."""
+    import persistqueue
+
+    def put_and_take():
+        queue.put(VALUE)
+        queue.ack(queue.get(raw=True))
+
+    with closing(persistqueue.SQLiteAckQueue(str(path), multithreading=True)) as queue:
+        yield put_and_take
+
+
+@asynccontextmanager
+async def in_one_worker(in_threads, path):
+    """Let tasks share one thread that makes the blocking calls of a service."""
+    with in_threads(path) as call, ThreadPoolExecutor(1) as worker:
+        yield partial(asyncio.get_running_loop().run_in_executor, worker, call)
+
+
+# --------------------------------------------------------------------------------------------------- all services
+
+
+class Service(NamedTuple):
+    """A service for threads and for tasks. ``calls`` take it through at least three cycles of its housekeeping."""
+
+    in_threads: Callable
+    in_tasks: Callable
+    calls: int = 0
+
+    @property
+    def is_ours(self):
+        return self.calls > 0
+
+
+def blocking(in_threads):
+    return Service(in_threads, partial(in_one_worker, in_threads))
+
+
+def grouped_sqlite(method):
+    return Service(partial(grouped_sqlite_in_threads, method), partial(grouped_sqlite_in_tasks, method))
+
+
+SERVICES = {
+    "save": Service(save_in_threads, save_in_tasks, 4 * SNAPSHOT_EVERY),
+    "Batcher": Service(batch_in_threads, batch_in_tasks, 4 * SNAPSHOT_EVERY),
+    "sqlite3 upserts": blocking(partial(sqlite_in_threads, Database.upsert)),
+    "grouped upserts": grouped_sqlite(Database.upsert),
+    "transact": Service(transact_in_threads, transact_in_tasks, 4 * SNAPSHOT_EVERY),  # the second one releases
+    "sqlite3 transactions": blocking(partial(sqlite_in_threads, Database.check_and_pay)),
+    "grouped transactions": grouped_sqlite(Database.check_and_pay),
+    "append": Service(append_in_threads, append_in_tasks, 3 * KEEP.bytes // len(VALUE)),
+    "Queue": Service(queue_in_threads, queue_in_tasks, 16_000),  # three segments of 2 MB are filled and removed
+    "persist-queue": blocking(persist_queue_in_threads),
+}
+
+IN_SQLITE = {
+    "save": ("sqlite3 upserts", "grouped upserts"),
+    "Batcher": ("sqlite3 upserts", "grouped upserts"),
+    "transact": ("sqlite3 transactions", "grouped transactions"),
+}
+"""The plain and the grouped service that do the same job."""

@@ -80,16 +80,6 @@ def relative_speed(calls, baselines):
     return median(theirs) / median(ours)
 
 
-def steady_rate_of_threads(call: Callable[[], object], threads: int, number: int) -> float:
-    rate_of_threads(call, threads, SAVES[1][0])
-    return rate_of_threads(call, threads, number)
-
-
-async def steady_rate_of_tasks(call: Callable[[], Awaitable[object]], tasks: int, number: int) -> float:
-    await rate_of_tasks(call, tasks, SAVES[1][0] + tasks)
-    return await rate_of_tasks(call, tasks, number)
-
-
 class Writer:
     """The workloads that save bytes, for a subclass whose ``time_saves(values, number)`` returns seconds per save."""
 
