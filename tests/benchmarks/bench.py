@@ -26,7 +26,7 @@ ROOT = Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(ROOT / "tests"))
 
 from benchmarks import ours, peers, report, services, snapshots, sustained  # noqa: E402
-from benchmarks.rows import HEADLINES, TABLES  # noqa: E402
+from benchmarks.rows import CLASS_STYLES, HEADLINES, TABLES  # noqa: E402
 
 OURS = {
     "WAL": ours.WAL,
@@ -113,10 +113,8 @@ def installed_subjects():
 def readme_table(medians, of_services):
     """Return the rates of the services, and the times of the headlines."""
     lines = [[title, "calls/s", *map(report.cell, rates)] for title, *rates in sustained.headline_rows(of_services)]
-    lines += [
-        [row.title, row.unit, *(report.cell(medians[row, name]) for name in ("WAL", "sqlite3")), ""]
-        for row in HEADLINES
-    ]
+    for row in HEADLINES:
+        lines.append([row.title, row.unit, report.cell(medians[row, "WAL"]), report.cell(medians[row, "sqlite3"]), ""])
     return report.markdown(["workload", "unit", "wal", "sqlite3", "sqlite3, grouped"], lines)
 
 
@@ -129,7 +127,7 @@ def write_documents(medians, of_services, tables):
             text = f"Measured on {system}, Python {platform.python_version()}."
             report.draw_chart(medians, OURS, PEERS, HEADLINES, ROOT / "docs" / "performance.svg")
         elif name == "classes":
-            text = report.class_table(medians, TABLES[name])
+            text = report.class_table(medians, TABLES[name], CLASS_STYLES)
         else:
             text = report.figure_table(medians, SUBJECTS, TABLES[name])
         page = "tests/README.md" if name == "overheads" else "docs/performance.md"

@@ -15,19 +15,15 @@ def cell(figure):
 def figure_table(medians, names, rows):
     """Return the figures, with a column for each subject that has any."""
     names = [name for name in names if any((row, name) in medians for row in rows)]
-    lines = [
-        [row.title, row.unit, "lower" if row.is_cost else "higher", *(cell(medians.get((row, name))) for name in names)]
-        for row in rows
-    ]
-    return markdown(["workload", "unit", "better", *names], lines, labels=3)
+    lines = [[row.title, row.unit, *(cell(medians.get((row, name))) for name in names)] for row in rows]
+    return markdown(["workload", "unit", *names], lines)
 
 
-def class_table(medians, rows):
-    """Return the figures of the record classes, with one line for each class. The chart has the missing ones."""
+def class_table(medians, rows, styles):
+    """Return the figures of the record classes, with one line for each class."""
     cells = {(row.argument, row.method, name): cell(figure) for (row, name), figure in medians.items() if row in rows}
     columns = [(method, name) for method in ("save_class", "replay_class") for name in ("WAL", "sqlite3")]
-    classes = [row.argument for row in rows if row.method == "replay_class"]
-    lines = [[f"`{cls}`", *(cells.get((cls, *column), "see chart") for column in columns)] for cls in classes]
+    lines = [[style, *(cells[cls, *column] for column in columns)] for cls, style in styles.items()]
     return markdown(["class", "save 1,000, µs", "in sqlite3", "replay 20,000, ms", "in sqlite3"], lines, labels=1)
 
 

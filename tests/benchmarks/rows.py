@@ -41,16 +41,24 @@ RECORDS = [
     Row("look up one of the last 1,000 `Put`", "µs", "look_up_recent", 300_000),
     Row("look up any of 300,000 `Put`", "µs", "look_up_any", 300_000),
 ]
-_CLASS_NAMES = "Put", "Order", "Model", "Event", "Customer", "Upload", "Kit", "Stock", "Signup"
+CLASS_STYLES = {
+    "Put": "`Put`",
+    "Order": "`Order`",
+    "Model": "`Put` as a pydantic model",
+    "Event": "model with a discriminated union of three",
+    "Customer": "model with nested models and unset defaults",
+    "Upload": "attrs class with three converters",
+    "Kit": "attrs class with three nested instances that convert",
+    "Stock": "pydantic dataclass with a constraint",
+    "Signup": "pydantic dataclass with a validator",
+}
 CLASSES = [
-    *(
-        Row(f"encode and save 1,000 `{name}`", "µs", "save_class", name, subjects=("WAL", "sqlite3"))
-        for name in _CLASS_NAMES[2:]  # the first two are among the headlines
-    ),
-    *(
-        Row(f"replay and decode 20,000 `{name}`", "ms", "replay_class", name, subjects=("WAL", "sqlite3"))
-        for name in _CLASS_NAMES
-    ),
+    Row(f"{action} `{name}`", unit, method, name, subjects=("WAL", "sqlite3"))
+    for action, unit, method in [
+        ("encode and save 1,000", "µs", "save_class"),
+        ("replay and decode 20,000", "ms", "replay_class"),
+    ]
+    for name in CLASS_STYLES
 ]
 BLOBS = [
     Row("save 1,000 of 100 B", "µs", "save_blobs", (1000, 100), 5),

@@ -57,6 +57,8 @@ SETTINGS = [
         [(8, "threads"), (64, "threads"), (256, "tasks")], ["one core", "all cores"], [0, 1]
     )
 ]
+HEADLINE = Setting(64, "threads", "one core", 1)
+"""The setting whose figures the README shows."""
 
 
 class Figures(NamedTuple):
@@ -239,7 +241,10 @@ def table(found, cell):
     for (setting, title), figures in found.items():
         label = f"`{title}`" if title in SERVICES and SERVICES[title].is_ours else title
         lines.setdefault((setting.who, label), {})[setting.machine] = cell(figures)
-    rows = [[*labels, *(cells.get(machine, "") for machine in machines)] for labels, cells in lines.items()]
+    rows, previous = [], None
+    for (who, label), cells in lines.items():
+        rows.append(["" if who == previous else who, label, *(cells.get(machine, "") for machine in machines)])
+        previous = who
     return report.markdown(["callers", "service", *machines], rows)
 
 
@@ -258,9 +263,7 @@ def sharing_table(found):
 def headline_rows(found):
     """Return the README's rows: a title, and calls per second in this library, and in plain and grouped sqlite3."""
     return [
-        [f"`{name}`, {setting.who}", *(found[setting, title].calls_per_s for title in (name, *peers))]
-        for setting in SETTINGS
-        if setting.callers >= 64 and setting.machine == "one core, 1 ms"
+        [f"`{name}`, {HEADLINE.who}", *(found[HEADLINE, title].calls_per_s for title in (name, *peers))]
         for name, peers in IN_SQLITE.items()
     ]
 
