@@ -6,7 +6,7 @@ import pytest
 
 import wal
 from crash.shadow import plain_crashes, shadowed, syncs_replaced, write_out
-from crash.workloads import entries, state
+from crash.workloads import state
 from support.failing_store import FailingStore
 from support.logs import SMALL
 from wal._backup.replica_writer import ReplicaWriter
@@ -37,9 +37,8 @@ def test_a_replica_has_only_what_is_durable_in_its_log(tmp_path, interrupted):
         if (newest := max(store.series("log").numbers(), default=0)) > 1 and newest not in points:
             points[newest] = store.clone(), disk.synced_files()
 
-    def save():
-        index = storage.last_index + 1
-        storage.save(wal.CommitState(index), entries(index, index))
+    def save(size=0):
+        storage.save(wal.CommitState(wal.NEXT), [wal.Entry(wal.NEXT, bytes(size))])
 
     with shadowed(top, disk, moment):
         wal.open_storage(top / "wal")[0].close()
@@ -48,7 +47,7 @@ def test_a_replica_has_only_what_is_durable_in_its_log(tmp_path, interrupted):
             others.append(replicator.copy if interrupted == "the writer" else save)
             for index in range(1, 4):
                 if interrupted == "the writer":
-                    save()
+                    save(SMALL // 2)  # every other one starts a segment
                     storage.save_snap(state(index))
                 else:
                     replicator.copy()

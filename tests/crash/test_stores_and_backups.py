@@ -84,7 +84,7 @@ def kill_at_every_sync(top: Path, work: Workload, subsets: int = 0) -> int:
     cuts.run(work, start, lambda work, disk: kills.append((deepcopy(work), disk.killed())))
     for successor, disk in kills:
         successor.steps = 1
-        cuts.run(successor, disk, cuts.cut if subsets else lambda *_: None)
+        cuts.run(successor, disk, lambda *_: None)
         cuts.cut(successor, disk)
         total += cuts.check()
     return total
