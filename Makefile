@@ -6,6 +6,9 @@ VENV ?= .venv
 BIN = $(VENV)/bin
 # Most installed modules are never imported, and Python compiles the others on first use.
 INSTALL = $(BIN)/python -m pip install --quiet --no-compile --constraint constraints.txt
+# One more than there are cores, because some tests wait.
+WORKERS = $(shell expr $$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1)
+BESIDE_MYPY = true
 
 export PIP_DISABLE_PIP_VERSION_CHECK = 1
 unexport PYTHONPATH PYTHONHOME PYTHONDONTWRITEBYTECODE
@@ -23,8 +26,10 @@ demo: $(VENV)/.installed  ## Kill a small key-value store while it writes, and r
 demo-cluster: $(VENV)/.dev  ## Kill the leader of three etcd members while a log is written to them. Needs etcd.
 	@$(BIN)/python examples/etcd_cluster.py
 
+# Without its cache, mypy keeps one core busy for a while. Another compiles the tests, or each worker would do that.
+test: BESIDE_MYPY = $(if $(wildcard .mypy_cache),true,$(PYTEST) --collect-only >/dev/null 2>&1)
 test: check  ## Check format, style and types, and run all but the slow tests. OPTIONS='-k torn'
-	$(PYTEST) -m 'not slow' --numprocesses auto --dist worksteal $(OPTIONS)
+	$(PYTEST) -m 'not slow' --numprocesses $(WORKERS) --dist worksteal $(OPTIONS)
 
 test-slow: $(VENV)/.dev  ## Run the other tests: with servers, repeated in the packed format, and the proofs in brief.
 	$(PYTEST) -m slow --numprocesses auto --dist worksteal $(OPTIONS)
@@ -32,8 +37,7 @@ test-slow: $(VENV)/.dev  ## Run the other tests: with servers, repeated in the p
 check: $(VENV)/.dev  ## Check format, style and types only.
 	$(BIN)/ruff format --check
 	$(BIN)/ruff check
-	$(BIN)/mypy
-	$(BIN)/mypy tests/typed
+	$(BESIDE_MYPY) & $(BIN)/mypy && $(BIN)/mypy tests/typed; status=$$?; wait; exit $$status
 
 check-api: $(VENV)/.pyright  ## Check the types of the public API with a second checker, basedpyright.
 	$(BIN)/basedpyright --pythonpath $(BIN)/python
