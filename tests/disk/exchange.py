@@ -1,7 +1,7 @@
 """
 Check what earlier rounds have written to a directory, and add to it: python exchange.py DIRECTORY ROUND
 
-``.ci/windows`` alternates between Linux and Windows from round to round.
+From round to round, ``.ci/windows`` alternates between two systems, and ``.ci/foreign`` between two processors.
 """
 
 import sys
@@ -13,13 +13,23 @@ directory, number = Path(sys.argv[1]), int(sys.argv[2])
 values = [(index, b"\r\n\x1a\n%d" % index * 1000) for index in range(1, number + 1)]  # text mode would mangle these
 *earlier, (_, new) = values
 
-storage, recovered = wal.open_storage(directory / "storage", segment_bytes=4096, retention=None)
+for name, is_packed in ("storage", False), ("packed", True):
+    storage, recovered = wal.open_storage(directory / name, segment_bytes=4096, retention=None, packed=is_packed)
+    with storage:
+        if earlier:
+            assert (recovered.snapshot.index, recovered.snapshot.data) == earlier[-1]
+        storage.save(wal.CommitState(number), [wal.Entry(number, new)])
+        storage.save_snap(wal.SnapshotData(number, new))
+    assert wal.WALReader(directory / name).read_all().entries == [wal.Entry(*each) for each in values]
+
+storage, recovered = wal.open_storage(directory / "streamed", lazy=True)
 with storage:
     if earlier:
-        assert (recovered.snapshot.index, recovered.snapshot.data) == earlier[-1]
+        with recovered.snapshot.open() as file:
+            assert file.read() == earlier[-1][1]
     storage.save(wal.CommitState(number), [wal.Entry(number, new)])
-    storage.save_snap(wal.SnapshotData(number, new))
-assert wal.WALReader(directory / "storage").read_all().entries == [wal.Entry(*each) for each in values]
+    with storage.write_snapshot(number) as file:
+        file.write(new)
 
 for location in directory / "log", (directory / "store").as_uri():
     with wal.open(location) as log:
@@ -36,4 +46,4 @@ with wal.Queue(directory / "queue") as queue:
         with queue.take(10) as job:
             assert job == earlier[-1][1]
 
-print(f"round {number} passed on {sys.platform}")
+print(f"round {number} passed on {sys.platform}, {sys.byteorder}-endian, {sys.maxsize.bit_length() + 1} bits")
