@@ -25,7 +25,8 @@ def connect(server, random, patch):
         replaced = {"OPERATING_SYSTEM": files, "File": files.open, "status": files.status}
         for name, value in (replaced | {"rename_exclusive": files.rename_exclusive}).items():
             patch(directory, name, value)
-        for name in "make_directories", "sync_directory", "check_not_a_local_log", "list_if_present":
+        patch(directory, "open_directory", lambda *_: FakeFile())
+        for name in "_make_durable_directory", "sync_directory", "check_not_a_local_log", "list_if_present":
             patch(directory, name, lambda *_: [])
         return lambda: FakeDirectoryStore(POLL_S)
     if server.kind.driver == "bucket":
@@ -214,6 +215,9 @@ class FakeFiles:
         elif not path.endswith(".tmp"):
             series, number = split_key(path)
             answer(io_error, self._server.delete, series, [number], can_be_late=False)
+
+    def is_directory(self, path):
+        return True
 
     def listdir(self, path):
         return [f"{number:020}" for page in each_page(io_error, self._server.pages(str(path), 1)) for number in page]
