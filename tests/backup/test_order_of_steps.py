@@ -122,7 +122,10 @@ def test_a_copy_has_nothing_that_is_ahead_of_its_events(memory, at_reading, with
     check_nothing_is_ahead(memory / "copy", wal.Snapshotter(memory / "copy"))
 
 
-@pytest.mark.parametrize("change", ["entry", "release", "restart", "replacement"])
+@pytest.mark.parametrize(
+    "change",
+    ["entry", "release", "restart", pytest.param("replacement", marks=pytest.mark.posix("replacing an open file"))],
+)
 def test_a_point_has_the_snapshot_that_belongs_to_its_log(memory, at_reading, change):
     def act():
         storage.save(wal.CommitState(3), [wal.Entry(3)])
