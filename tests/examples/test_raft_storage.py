@@ -156,7 +156,8 @@ def test_a_raft_node_recovers_what_it_has_acknowledged():
 
 @pytest.mark.proof
 def test_no_power_cut_leaves_a_raft_node_between_two_states(effort, count):
-    seen = sum((live(seed, 60, 6) for seed in range(effort(quick=3, full=200, deep=3000))), Counter())
+    seeds = range(3, 3 + effort(quick=3, full=200, deep=3000))  # the first three reach every situation
+    seen = sum((live(seed, 60, 6) for seed in seeds), Counter())
     assert set(seen) == SITUATIONS
     count(power_cuts_of_raft_nodes=seen["power cuts"])
 

@@ -9,8 +9,7 @@ Appending saves to the newest segment of a ``WAL``, and starting new segments.
 3. writes the saves, and syncs;
 4. publishes the new end to lookups, and to other processes in the file ``live`` (see ``engine.high_water``).
 
-The log rotates when its segment is full, for a restart or some truncations, and at the marker of a snapshot. If
-entries follow the snapshot, it rotates after step 3 instead (see ``_ends_segment``).
+The log rotates when its segment is full, at the marker of a snapshot, and for a restart or some truncations.
 
 If a write or a sync fails, memory and disk may disagree. The log then stops, and never retries the sync. The
 exception is a segment that is started only to erase entries: if that cannot be written, the log continues without it.
@@ -100,7 +99,7 @@ class SegmentWriter:
 
         try:
             self._directory.check_newest(self._encoder)
-            rotation, unwritten, rotates_after = None, saves, False
+            rotation, unwritten = None, saves
             if after.generation != before.generation:  # entries are replaced or dropped
                 rotation = self._rotate_with(saves[0][-1], before, after)
             if rotation is not None:
@@ -108,9 +107,10 @@ class SegmentWriter:
             elif saves:
                 is_full = self._encoder.offset >= self._full_at or size > self._large_write
                 ends_segment = after.last_snapshot > before.last_snapshot and self._ends_segment(before, after)
-                rotates_after = ends_segment and after.last_snapshot < before.last_entry
-                if is_full or (ends_segment and not rotates_after):
+                if is_full or (ends_segment and after.last_snapshot == before.last_entry):
                     rotation = self._rotate_to_next_index(before)
+                if ends_segment and after.last_snapshot < before.last_entry:
+                    self._full_at = 0  # the next save rotates, even after reopening (see ``Opened``)
 
             encoder = self._encoder
             start = encoder.offset
@@ -128,11 +128,7 @@ class SegmentWriter:
             self._state, self.readable_end = after, (self.readable_end[0], encoder.offset)
             if encoder.offset >= self.unindexed.due:
                 self._note_end(after)
-            if rotates_after and rotation is None:  # now, since a program may close the log after each snapshot
-                rotation = self._rotate_to_next_index(after)
-            elif rotates_after:  # this write has rotated already, so leave it to the next one
-                self._full_at = 0
-            self._live.publish(self._encoder.offset, after.last_index, synced - written if saves else None)
+            self._live.publish(encoder.offset, after.last_index, synced - written if saves else None)
         except BaseException as error:
             self.report_failure(error)
             raise
