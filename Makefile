@@ -27,7 +27,7 @@ demo-cluster: $(VENV)/.dev  ## Kill the leader of three etcd members while a log
 	@$(BIN)/python examples/etcd_cluster.py
 
 # Without its cache, mypy keeps one core busy for a while. Another compiles the tests, or each worker would do that.
-test: BESIDE_MYPY = $(if $(wildcard .mypy_cache),true,$(PYTEST) --collect-only >/dev/null 2>&1)
+test: BESIDE_MYPY = $(if $(wildcard .mypy_cache),true,$(PYTEST) --collect-only -qq >/dev/null 2>&1)
 test: check  ## Check format, style and types, and run all but the slow tests. OPTIONS='-k torn'
 	$(PYTEST) -m 'not slow' --numprocesses $(WORKERS) --dist worksteal $(OPTIONS)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import os
 import shutil
 import signal
 import sys
@@ -26,6 +27,7 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # as in a shell's backgro
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
 _COUNTED = "counted"
+_CRASH_TESTS = f"{Path(__file__).with_name('crash')}{os.sep}"
 _MARKERS = [
     "repeat: runs a test again in the packed format; added to those runs",
     "newest_python: CI runs it on the newest Python too, although it is slow",
@@ -72,7 +74,7 @@ def pytest_itemcollected(item):
     fixtures = {*item.fixturenames, *(value for value in parameters if isinstance(value, str))}
     if fixtures & {"azure", "cluster", "etcd", "pgbouncer", "postgres", "s3"}:
         item.add_marker("server")
-    if Path(__file__).with_name("crash") in item.path.parents:  # their plans restart logs over any entries
+    if str(item.path).startswith(_CRASH_TESTS):  # their plans restart logs over any entries
         item.add_marker(pytest.mark.filterwarnings("ignore:a snapshot that is saved with a state:RuntimeWarning"))
     is_repeat = hasattr(item, "callspec") and item.callspec.params.get("packed") is True
     if is_repeat or any(isinstance(value, str) and value == "packed" for value in parameters):

@@ -29,12 +29,15 @@ def handle(release, name):
 
 
 def cases(kind):
-    posix = pytest.mark.posix("PosixPath")
-    return [
-        pytest.param(release, name, marks=[posix] if "Path(" in name else [])
-        for release in PICKLES
-        for name in PICKLES[release][kind]
-    ]
+    """Parameters for the pickles of one kind. One that repeats an earlier release's byte for byte is slow."""
+    seen = []
+    for release in PICKLES:
+        for name, text in PICKLES[release][kind].items():
+            marks = [pytest.mark.posix("PosixPath")] if "Path(" in name else []
+            if (name, text) in seen:
+                marks.append(pytest.mark.slow(everywhere=True))
+            seen.append((name, text))
+            yield pytest.param(release, name, marks=marks)
 
 
 def describe(error):
@@ -56,20 +59,20 @@ def test_classes_and_functions_load_before_wal_is_imported(release):
     assert output.split() == [name.rpartition(".")[2] for name in names]
 
 
-@pytest.mark.parametrize(("release", "expression"), cases("values"))
+@pytest.mark.parametrize(("release", "expression"), list(cases("values")))
 def test_value_loads(release, expression):
     loaded, expected = load(PICKLES[release]["values"][expression]), eval(expression)
     assert (type(loaded), loaded) == (type(expected), expected)
 
 
-@pytest.mark.parametrize(("release", "expression"), cases("errors"))
+@pytest.mark.parametrize(("release", "expression"), list(cases("errors")))
 def test_error_loads(release, expression):
     loaded, expected = load(PICKLES[release]["errors"][expression]), eval(expression)
     assert (type(loaded), describe(loaded)) == (type(expected), describe(expected))
 
 
 @pytest.mark.posix("PosixPath")
-@pytest.mark.parametrize(("release", "name"), cases("private errors"))
+@pytest.mark.parametrize(("release", "name"), list(cases("private errors")))
 def test_error_of_a_private_class_loads(release, name):
     text, public = PICKLES[release]["private errors"][name]
     loaded, expected = load(text), eval(public)
