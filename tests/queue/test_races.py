@@ -262,3 +262,18 @@ def test_a_close_stops_a_dispatcher_that_is_opened_as_the_close_begins(monkeypat
         queue.close()
         with pytest.raises(wal.WALClosedError):
             opened[0].poll()
+
+
+def test_a_worker_that_polls_while_ctrl_c_closes_the_queue_costs_no_attempt(turns):
+    def poll():
+        with suppress(wal.WALClosedError):
+            dispatcher.poll()
+
+    turns.stop_at(Dispatcher, "stop")
+    for _ in turns:
+        queue = wal.Queue(PATH, attempts=1, fs=(disk := SimulatedDisk()))
+        queue.put(b"job")
+        dispatcher = queue._session.open_dispatcher()
+        turns.run(queue._session.abort, poll)
+        with wal.Queue(PATH, attempts=1, fs=disk) as queue:
+            assert take(queue, 0) == b"job"

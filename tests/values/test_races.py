@@ -2,6 +2,7 @@
 
 from contextlib import ExitStack, suppress
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
@@ -9,6 +10,7 @@ import wal
 from support.races import just_before
 from support.turns import Turns
 from wal._core.engine.commit import GroupCommit
+from wal._core.engine.high_water import FULL, read_high_water_mark
 from wal._disk.watch import Watch
 from wal._remote.stores.memory import MemorySeries
 from wal._values.capacity import Capacity
@@ -239,3 +241,22 @@ def test_a_follower_that_starts_while_its_log_is_closed_ends(interrupted):
     log = wal.open(SimulatedDisk.top / "log", fs=SimulatedDisk())
     log._followers = Followers()
     follow() if interrupted == "follow" else log.close()
+
+
+def test_an_append_that_waits_for_space_saves_what_others_submit(monkeypatch):
+    """Consumers could not commit those values otherwise. The log stays marked as full after the first of them."""
+
+    def sleep(_):
+        seen.append((log.last_index, bool(read_high_water_mark(log.path / "tail", disk).flags & FULL)))
+        if len(seen) == 1:
+            log.submit([b"small"])
+        else:
+            log._capacity.may_wait = False
+
+    disk, seen = SimulatedDisk(), []
+    monkeypatch.setattr("wal._values.capacity.time", SimpleNamespace(sleep=sleep))
+    with wal.open(disk.top / "log", keep=wal.Keep(consumed=True, bytes=1_000_000, wait_s=None), fs=disk) as log:
+        log.submit([bytes(300_000)])
+        with pytest.raises(wal.LogFullError):
+            log.submit([bytes(700_000)])
+    assert seen[0] == (1, True) and seen[1][0] == 2

@@ -245,6 +245,7 @@ def test_no_crash_makes_damage_of_values_that_are_synced_later(call):
     }
     with open_log(disk, sync=False) as log:
         log.append(b"one")
+        log._backend.mark_full(log._commits)  # this publishes the end without a commit
         sync_tail(disk)
         moments = moments_of(disk, calls[call])
         assert read(after_power_cut(disk)) == [b"one"]
@@ -253,6 +254,17 @@ def test_no_crash_makes_damage_of_values_that_are_synced_later(call):
     for crashed in power_cuts(moments):
         with open_log(crashed) as log:
             assert [value for _, value in log] in ([], [b"one"])
+
+
+def test_readers_see_all_values_while_the_first_writer_recovers_from_a_power_cut():
+    def check():
+        assert read(disk) == [b"one"]
+
+    with open_log(before := SimulatedDisk()) as log:
+        sync_tail(before)
+        log.append(b"one")
+        disk = after_power_cut(before)
+    moments_of(disk, lambda: open_log(disk).close(), check)
 
 
 def test_the_last_writer_syncs_what_another_has_not_and_records_the_end():

@@ -65,9 +65,9 @@ def test_a_writer_with_a_deleted_tail_file_notices_a_failure_in_the_new_one():
 
 
 def test_a_failure_is_published_in_a_new_tail_file_if_the_old_one_is_deleted():
-    """A writer that has not appended yet makes its check, and then ignores the old file."""
     with open_writer(disk := SimulatedDisk()) as log, wal.open(PATH, fs=disk) as watchful:
         fail_append(log, disk, lambda: disk.unlink(PATH / "tail"))
+        watchful._backend._writer._check_at = 0.0  # it finds that its file is deleted, and ignores it
         check_has_stopped(watchful)
 
 
