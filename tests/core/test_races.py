@@ -39,7 +39,7 @@ def test_a_save_that_races_with_close_is_refused_or_durable(turns, is_submitted)
             return [Entry(1)]
         return []
 
-    turns.stop_at(Entry, "marshal")
+    turns.stop_at(wal.PendingSave, "__init__")  # the save is accepted, and not queued yet
     for _ in turns:
         log = wal.WAL.create(PATH, segment_bytes=SMALL, fs=(disk := turns.disk(points=["fsync"])))
         acknowledged, _ = turns.run(save, log.close)

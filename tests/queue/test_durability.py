@@ -1,5 +1,6 @@
 """What a crash leaves right after a call of a queue, or in the middle of one."""
 
+import errno
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from itertools import count
@@ -9,10 +10,11 @@ import pytest
 import wal
 from support.failing_store import FailingStore
 from support.interrupts import interrupted_after
-from support.logs import Interrupt
+from support.logs import Interrupt, interrupt
 from support.queues import fail, is_empty, take
+from support.races import just_before
 from wal._disk import processes
-from wal._queue import dispatcher
+from wal._queue import dispatcher, schedule
 from wal.testing import SimulatedDisk
 
 PATH = SimulatedDisk.top / "jobs"
@@ -143,19 +145,16 @@ def test_no_crash_during_compaction_loses_a_job_or_its_attempts(place):
 
 
 def test_a_job_is_not_delivered_again_if_its_killed_worker_had_written_that_it_is_done(monkeypatch):
-    def interrupt(_):
-        raise KeyboardInterrupt
-
     place = OnDisk()
     with place.open() as standby:
         with place.open() as queue, monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
             queue.put(b"job")
             with queue.take():
-                patch.setattr(place.disk, "fdatasync", interrupt)
+                patch.setattr(place.disk, "fdatasync", lambda _: interrupt())
         assert is_empty(standby)
 
 
-@pytest.mark.parametrize("late", ["retry", "retry before a restart", "move", "interrupted move"])
+@pytest.mark.parametrize("late", ["retry", "retry before a restart", "move", "move and Ctrl-C", "interrupted move"])
 def test_a_discarded_job_does_not_return_when_the_discard_is_trimmed(monkeypatch, late):
     """A record of the job may follow the discard, if its writer had not seen that yet."""
     monkeypatch.setattr(wal.Queue, "_segment_bytes", 1_000_000)
@@ -170,6 +169,11 @@ def test_a_discarded_job_does_not_return_when_the_discard_is_trimmed(monkeypatch
         late_index, compactor = queue._log.last_index + 1, queue._session._dispatcher.compactor
         if late == "move":
             compactor._move({failed._record})
+        elif late == "move and Ctrl-C":
+            compactor._move({failed._record})
+            just_before(monkeypatch, queue._log, "append", interrupt)
+            with pytest.raises(KeyboardInterrupt):
+                is_empty(queue)
         elif late == "interrupted move":
             with interrupted_after(queue._log, "extend"):
                 compactor._move({failed._record})
@@ -185,10 +189,12 @@ def test_a_discarded_job_does_not_return_when_the_discard_is_trimmed(monkeypatch
 
 
 class InterruptBetweenSteps(Interrupt):
-    """Arrives only where ``Queue`` or its dispatcher calls a function, and so never in the middle of a write."""
+    """Arrives only where one of these modules calls a function, and so never in the middle of a write."""
+
+    CALLERS = "wal._queue.queue", "wal._queue.dispatcher", "wal._queue.backlog"
 
     def _profile(self, frame, event, argument):
-        if event == "call" and frame.f_back.f_globals["__name__"] in ("wal._queue.queue", "wal._queue.dispatcher"):
+        if event == "call" and frame.f_back.f_globals["__name__"] in self.CALLERS:
             super()._profile(frame, event, argument)
 
 
@@ -199,15 +205,16 @@ def test_ctrl_c_between_the_steps_of_a_take_loses_no_job(monkeypatch, error):
     with OnDisk().open(attempts=1) as queue:
         assert is_empty(queue)
         for number in count(1):
-            queue.put(b"job")
-            with suppress(KeyboardInterrupt, ValueError), InterruptBetweenSteps(number) as interrupt:
+            queue.put(b"one", b"two")
+            with suppress(KeyboardInterrupt, ValueError), InterruptBetweenSteps(number) as ctrl_c:
                 with queue.take(timeout_s=0):
                     if error:
                         raise error
-            is_empty(queue)  # finishes the job if it is still there
+            for _ in range(2):
+                is_empty(queue)  # finishes a job if there is one
             queue.put()  # saves an acknowledgement that was only submitted
-            assert is_empty(queue) and len(queue) == 0, interrupt.places[-1]
-            if interrupt.missed:
+            assert is_empty(queue) and len(queue) == 0, ctrl_c.places[-1]
+            if ctrl_c.missed:
                 break
     assert number > 10
 
@@ -219,3 +226,17 @@ def test_a_kill_is_not_blamed_on_a_job_whose_attempt_has_ended(error):
         fail(queue, error)
         with place.killed().open(attempts=1) as restarted:
             assert take(restarted, 0) == b"job"
+
+
+def test_a_retry_that_cannot_be_read_now_stays_scheduled(monkeypatch):
+    def refuse():
+        raise OSError(errno.EMFILE, "too many open files")
+
+    monkeypatch.setattr(schedule, "MAX_CACHED_JOB_BYTES", 0)
+    with OnDisk().open() as queue:
+        queue.put(b"job")
+        fail(queue, ValueError())
+        just_before(monkeypatch, queue._log, "_cursor", refuse)
+        with pytest.raises(OSError):
+            queue._session.open_dispatcher().poll()  # as a worker of ``run`` does, which then tries again
+        assert take(queue, 0) == b"job"

@@ -1,5 +1,6 @@
 """Each race between two threads of a queue."""
 
+import signal
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -9,13 +10,15 @@ from functools import partial
 import pytest
 
 import wal
-from support.logs import HANG
+from support.interrupts import interrupted_after
+from support.logs import HANG, in_child
 from support.queues import fail, is_empty, take
 from support.races import just_before
 from support.turns import Turns
 from wal._queue.attempts import AttemptsFile
 from wal._queue.backlog import Backlog
 from wal._queue.dispatcher import Dispatcher
+from wal._queue.jobs import JobCounts
 from wal._queue.schedule import Schedule
 from wal._queue.session import Session
 from wal.testing import SimulatedDisk
@@ -67,10 +70,11 @@ def test_a_job_that_ends_while_it_is_moved_does_not_come_back(turns, error, is_c
         with wal.Queue(PATH, attempts=1, fs=(disk := SimulatedDisk())) as queue:
             queue.put(b"slow", LARGE)
             end_slow, compact = partial(start(queue), error), start(queue)
+            queue.put(b"next")  # so that a copy is not trimmed at once
             turns.run(*((compact, end_slow) if is_compaction_first else (end_slow, compact)))
-            assert after_power_cut(disk) == (0, bool(error))
-            assert contents(queue) == ([], [b"slow"] if error else [])
-            was_moved.add(queue._log.last_index > 5)
+            was_moved.add(queue._log.last_index > 6)
+            assert after_power_cut(disk) == (1, bool(error))
+            assert contents(queue) == ([b"next"], [b"slow"] if error else [])
     assert True in was_moved
 
 
@@ -277,3 +281,57 @@ def test_a_worker_that_polls_while_ctrl_c_closes_the_queue_costs_no_attempt(turn
         turns.run(queue._session.abort, poll)
         with wal.Queue(PATH, attempts=1, fs=disk) as queue:
             assert take(queue, 0) == b"job"
+
+
+def test_the_job_of_an_interrupted_take_returns_although_another_thread_polls_meanwhile():
+    class Users(dict):
+        def pop(self, *arguments):
+            assert dispatcher.poll() is None
+            return super().pop(*arguments)
+
+    with wal.Queue(PATH, fs=SimulatedDisk()) as queue:
+        queue.put(b"job")
+        dispatcher = queue._session.open_dispatcher()
+        queue._session._users = dispatcher._users = Users()
+        with interrupted_after(dispatcher, "wait"):
+            take(queue, 0)
+        assert take(queue, 0) == b"job"
+
+
+def test_an_interrupted_len_counts_no_job_twice():
+    with wal.Queue(PATH, fs=SimulatedDisk()) as queue:
+        assert len(queue) == 0
+        queue.put(b"job")
+        with interrupted_after(JobCounts, "add"):
+            len(queue)
+        assert len(queue) == 1
+
+
+def test_a_run_that_is_interrupted_stops_its_other_workers_and_waits_for_them(path, monkeypatch):
+    def work(job):
+        both_started.wait(HANG)
+        if job == b"interrupted":
+            raise KeyboardInterrupt
+        done.append(is_joining.wait(HANG))
+
+    both_started, is_joining, done = threading.Barrier(2), threading.Event(), []
+    with wal.Queue(path) as queue:
+        queue.put(b"interrupted", b"slow")
+        just_before(monkeypatch, threading.Thread, "join", is_joining.set)
+        with pytest.raises(KeyboardInterrupt):
+            queue.run(work, workers=2)
+        has_waited = done == [True]
+        is_joining.set()
+    assert has_waited
+
+
+@pytest.mark.posix("fork")
+def test_a_child_that_is_forked_while_a_thread_counts_the_jobs_can_count_them(path):
+    def count_in_child():
+        signal.alarm(HANG)
+        return len(queue)
+
+    with wal.Queue(path) as queue, ThreadPoolExecutor(1) as pool:
+        queue.put(b"job")
+        pool.submit(queue._counts._lock.acquire).result()
+        assert in_child(count_in_child) == "1"

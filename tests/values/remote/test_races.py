@@ -10,6 +10,7 @@ from support.failing_store import FailingStore
 from support.turns import Turns
 from wal._remote.stores.memory import MemorySeries
 from wal._values.remote import source, versions
+from wal._values.remote.backend import RemoteLogBackend
 from wal.stores import MemoryStore
 
 
@@ -121,3 +122,21 @@ def test_one_thread_at_a_time_deletes_trimmed_objects(turns, monkeypatch):
         with wal.open(MemoryStore()) as log:
             fill(log, 2)
             turns.run(partial(log.trim, 2), partial(log.trim, 1))
+
+
+@pytest.mark.parametrize("consumed", [False, True])
+def test_threads_that_need_space_at_once_share_one_removal(turns, monkeypatch, consumed):
+    def remove(*arguments, remove=RemoteLogBackend._remove):
+        turns.point()
+        removals.append(remove(*arguments))
+
+    monkeypatch.setattr(RemoteLogBackend, "_remove", remove)
+    removals = []
+    for _ in turns:
+        with wal.open(store := MemoryStore(), keep=wal.Keep(consumed=consumed, bytes=1_000_000)) as log:
+            for _ in range(2):
+                log.append(bytes(450_000))
+            wal.consumer(store, "shipper", start="newest").close()
+            removals.clear()
+            turns.run(*[partial(log.append, bytes(200_000))] * 2)
+            assert len(removals) == 1
