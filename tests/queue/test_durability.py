@@ -240,3 +240,12 @@ def test_a_retry_that_cannot_be_read_now_stays_scheduled(monkeypatch):
         with pytest.raises(OSError):
             queue._session.open_dispatcher().poll()  # as a worker of ``run`` does, which then tries again
         assert take(queue, 0) == b"job"
+
+
+def test_a_kill_before_the_acknowledgement_is_saved_is_not_blamed_on_the_job():
+    with (place := OnDisk()).open() as queue:
+        queue.put(b"job")
+        dispatcher = queue._session.open_dispatcher()
+        dispatcher.finish(dispatcher.poll())
+        with place.killed().open(attempts=1) as restarted:
+            assert take(restarted, 0) == b"job"

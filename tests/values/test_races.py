@@ -260,3 +260,16 @@ def test_an_append_that_waits_for_space_saves_what_others_submit(monkeypatch):
         with pytest.raises(wal.LogFullError):
             log.submit([bytes(700_000)])
     assert seen[0] == (1, True) and seen[1][0] == 2
+
+
+@pytest.mark.usefixtures("_no_waiting")
+def test_a_close_that_fails_ends_the_followers():
+    log = wal.open(SimulatedDisk.top / "log", fs=(disk := SimulatedDisk()))
+    log.append(b"one")
+    follower = log.follow()
+    next(follower)
+    log.submit([b"two"])
+    disk.fail_syncs = True
+    with pytest.raises(wal.WALFailedError):
+        log.close()
+    assert list(follower) == []

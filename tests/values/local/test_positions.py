@@ -271,3 +271,10 @@ def test_no_file_is_open_after_a_close(path: Path) -> None:
     with wal.Consumer[bytes](path, "shipper", None, "oldest", fs=fs) as events:
         assert indexes(events.poll(1)) == [1]
     assert not fs.open_descriptors
+
+
+def test_a_consumer_leaves_no_position_in_a_queue(path: Path) -> None:
+    wal.Queue(path).close()
+    with pytest.raises(wal.WALExistsError, match="this is a queue"):
+        wal.consumer(path, "shipper")
+    assert slowest_consumer(path) is None
