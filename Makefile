@@ -9,6 +9,7 @@ INSTALL = $(BIN)/python -m pip install --quiet --no-compile --constraint constra
 # One more than there are cores, because some tests wait.
 WORKERS = $(shell expr $$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1)
 BESIDE_MYPY = true
+IMPORT_TESTS = $(PYTEST) --collect-only -o python_functions= -o python_classes=
 
 export PIP_DISABLE_PIP_VERSION_CHECK = 1
 unexport PYTHONPATH PYTHONHOME PYTHONDONTWRITEBYTECODE
@@ -27,7 +28,7 @@ demo-cluster: $(VENV)/.dev  ## Kill the leader of three etcd members while a log
 	@$(BIN)/python examples/etcd_cluster.py
 
 # Without its cache, mypy keeps one core busy for a while. Another compiles the tests, or each worker would do that.
-test: BESIDE_MYPY = $(if $(wildcard .mypy_cache),true,$(PYTEST) --collect-only -qq >/dev/null 2>&1)
+test: BESIDE_MYPY = $(if $(wildcard .mypy_cache),true,$(IMPORT_TESTS) >/dev/null 2>&1)
 test: check  ## Check format, style and types, and run all but the slow tests. OPTIONS='-k torn'
 	$(PYTEST) -m 'not slow' --numprocesses $(WORKERS) --dist worksteal $(OPTIONS)
 

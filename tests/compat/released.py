@@ -24,9 +24,10 @@ _FLAGS_OF_OTHER_PROGRAMS = {"$ wal dump -r", "$ wal follow -f"}  # the help ment
 
 
 def written_since(release):
-    """Parameters for the samples that a release has introduced. Those of later releases are repeats, and so slow."""
-    later = RELEASES[RELEASES.index(release) + 1 :]
-    return [release, *(pytest.param(each, marks=pytest.mark.slow(everywhere=True)) for each in later)]
+    """Parameters for the samples that a release has introduced. Only those of the newest release are quick."""
+    samples = RELEASES[RELEASES.index(release) :]
+    is_newest = release == RELEASES[-1]
+    return samples if is_newest else [pytest.param(each, marks=pytest.mark.slow(everywhere=True)) for each in samples]
 
 
 def unpack(sample, directory, folder=""):

@@ -14,7 +14,7 @@ import wal
 from compat.released import DATA, allow_deprecated, api, flip_bit, orders, recover, snapshot
 from wal.__main__ import main
 
-pytestmark = [allow_deprecated, pytest.mark.usefixtures("samples")]
+pytestmark = [allow_deprecated, pytest.mark.usefixtures("samples"), pytest.mark.slow(everywhere=True)]
 
 UNSUPPORTED = (
     "wal.FileSystem.allocate",

@@ -11,7 +11,7 @@ import wal.archive
 from compat.released import allow_deprecated, flip_bit, orders, recover, snapshot, tree
 from wal.__main__ import main
 
-pytestmark = pytest.mark.usefixtures("samples")
+pytestmark = [pytest.mark.usefixtures("samples"), pytest.mark.slow(everywhere=True)]
 
 
 def url(name):

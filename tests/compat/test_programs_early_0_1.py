@@ -14,7 +14,7 @@ import wal
 from compat.released import allow_deprecated
 from support.histories import OPAQUE, Opaque
 
-pytestmark = [allow_deprecated, pytest.mark.usefixtures("samples")]
+pytestmark = [allow_deprecated, pytest.mark.usefixtures("samples"), pytest.mark.slow(everywhere=True)]
 
 
 @pytest.fixture
