@@ -225,7 +225,7 @@ def test_a_save_decodes_each_record_only_once(path):
 
 @pytest.mark.parametrize("value", [Counter("a"), defaultdict(int), OrderedDict()], ids=repr)
 def test_the_refusal_of_a_special_dict_says_to_use_a_plain_one(define, value):
-    for annotation in dict[str, int], Any, type(value)[str, int]:
+    for annotation in dict[str, int], Any, Counter[str] if isinstance(value, Counter) else type(value)[str, int]:
         record = define("Tally", wal.Snapshot, {"index": int, "counts": annotation})(index=1, counts=value)
         if isinstance(record, pydantic.BaseModel) and annotation is not Any:
             continue  # pydantic converts the value to the annotated class, and can read each of them
