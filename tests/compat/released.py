@@ -24,10 +24,16 @@ _FLAGS_OF_OTHER_PROGRAMS = {"$ wal dump -r", "$ wal follow -f"}  # the help ment
 
 
 def written_since(release):
-    """Parameters for the samples that a release has introduced. Only those of the newest release are quick."""
-    samples = RELEASES[RELEASES.index(release) :]
-    is_newest = release == RELEASES[-1]
-    return samples if is_newest else [pytest.param(each, marks=pytest.mark.slow(everywhere=True)) for each in samples]
+    """
+    Parameters for the samples that a release has introduced, and that each later one has written again.
+
+    Only what the newest release has introduced is quick. Every platform opens the first and the last of each kind.
+    """
+    if release == RELEASES[-1]:
+        return [release]
+    first, *between, last = RELEASES[RELEASES.index(release) :]
+    everywhere = [pytest.param(each, marks=pytest.mark.slow(everywhere=True)) for each in (first, last)]
+    return [*everywhere, *(pytest.param(each, marks=pytest.mark.slow) for each in between)]
 
 
 def unpack(sample, directory, folder=""):
