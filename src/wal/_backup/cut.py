@@ -202,8 +202,10 @@ class Cut:
             _FS.truncate(file.fd, self.end.offset)
             encoder = Encoder(file, self.end.offset, self.end.crc or 0, has_save_marks=self._has_save_marks)
             encoder.write([self.rest])
-            file.sync()  # a log without save marks gets no footer, whose write would sync it
-            encoder.write_footer()
+            if self._has_save_marks:
+                encoder.write_footer()  # this syncs the file
+            else:
+                file.sync()
 
     def _is_late(self, save: list[Frame]) -> bool:
         time = self._limit.time

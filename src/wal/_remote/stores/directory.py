@@ -73,12 +73,14 @@ def _make_durable_directory(path: Path) -> None:
     """
     Create a directory and its parents, or sync its name if it exists: its creator may have died before doing so.
 
-    Nothing is created in a directory until its name is durable, so only the innermost one that exists needs that sync.
+    Nothing is created in a directory until its name is durable, so only an empty one needs that sync.
     """
     if path.parent != path and not OPERATING_SYSTEM.is_directory(path):
         _make_durable_directory(path.parent)
     if not make_directories(OPERATING_SYSTEM, path):
-        sync_parent(OPERATING_SYSTEM, path)
+        with suppress(PermissionError):  # a directory that cannot be listed was made by someone else
+            if not OPERATING_SYSTEM.listdir(path):
+                sync_parent(OPERATING_SYSTEM, path)
 
 
 class DirectorySeries(ProbedSeries):
