@@ -1,13 +1,16 @@
 """Tasks that are resumed together behave like any others."""
 
 import asyncio
+from collections import deque
 from contextvars import ContextVar
+from unittest.mock import Mock
 
 import pytest
 
 import wal.aio
 from support.logs import in_child
 from support.tasks import run
+from wal._aio.grouping import Grouper
 
 
 def test_each_task_resumes_as_itself(memory):
@@ -85,3 +88,36 @@ def test_a_forked_child_gets_an_error_instead_of_waiting_for_a_thread(memory):
         assert in_child(lambda: loop.run_until_complete(append())) == "WALClosedError"
         assert runner.run(append()) == 1
         runner.run(log.close())
+
+
+def test_groups_join_again_after_other_calls_have_flushed_them():
+    """Each ``release`` flushes. If those groups stayed apart, a busy service would share fewer and fewer syncs."""
+    posted, sizes = deque(), []
+
+    def write(items):
+        sizes.append(len(items))
+        return items
+
+    async def save_forever(grouper):
+        while True:
+            await grouper.save(int, 1)
+
+    async def settle():
+        for _ in range(4):
+            await asyncio.sleep(0)
+
+    async def main():
+        grouper, tasks = Grouper(Mock(post=posted.append, is_closed=False), write), []
+        for _ in range(8):
+            tasks.append(asyncio.create_task(save_forever(grouper)))
+            await settle()
+            grouper.flush()
+        assert len(posted) == 8
+        for _ in range(20):
+            posted.popleft()()
+            await settle()
+        for task in tasks:
+            task.cancel()
+
+    run(main)
+    assert sum(sizes[-2:]) == 8

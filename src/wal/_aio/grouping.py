@@ -4,6 +4,9 @@ Collecting the saves of many tasks into groups, and committing those.
 
 Saves that arrive while the worker is busy form the next group. A group costs one hand-off to the worker, and one
 callback in the event loop that wakes all of its tasks.
+
+A call such as ``release`` hands the waiting saves over early, so the worker can have several groups. Only the newest of
+them starts the next one. If each did, the tasks would stay in separate groups, and every such call would add another.
 """
 
 from __future__ import annotations
@@ -41,6 +44,7 @@ class Grouper(Generic[_Item]):
         self._items: list[_Item] = []
         self._futures: list[asyncio.Future[Any]] = []
         self._is_busy = False  # whether a flush is already certain to follow
+        self._newest: list[asyncio.Future[Any]] | None = None  # the futures of the last flush
 
     def save(self, prepare: Callable[[_T], _Item], argument: _T) -> Coroutine[Any, Any, Any]:
         """Queue ``prepare(argument)`` now, and return a coroutine for its result. Errors are raised by ``await``."""
@@ -78,7 +82,7 @@ class Grouper(Generic[_Item]):
         """Hand the queued saves to the worker."""
         items, self._items = self._items, []
         futures, self._futures = self._futures, []
-        self._is_busy = bool(items)
+        self._is_busy, self._newest = bool(items), futures
         if items:
             self._worker.post(partial(self._write_group, items, futures))
 
@@ -91,7 +95,8 @@ class Grouper(Generic[_Item]):
             self._loop.call_soon_threadsafe(self._resolve, futures, results)
 
     def _resolve(self, futures: list[asyncio.Future[Any]], results: Sequence[Any]) -> None:
-        self.flush()  # first, so that the disk works while the tasks run
+        if futures is self._newest:
+            self.flush()  # first, so that the disk works while the tasks run
         for future, result in zip(futures, results, strict=True):
             if future.done():
                 continue  # its task was cancelled
