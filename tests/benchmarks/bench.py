@@ -26,7 +26,7 @@ ROOT = Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(ROOT / "tests"))
 
 from benchmarks import ours, peers, report, services, snapshots, sustained  # noqa: E402
-from benchmarks.rows import CLASS_STYLES, HEADLINES, TABLES  # noqa: E402
+from benchmarks.rows import CLASS_ROWS, HEADLINES, TABLES  # noqa: E402
 
 OURS = {
     "WAL": ours.WAL,
@@ -127,11 +127,12 @@ def write_documents(medians, of_services, tables):
             text = f"Measured on {system}, Python {platform.python_version()}."
             report.draw_chart(medians, OURS, PEERS, HEADLINES, ROOT / "docs" / "performance.svg")
         elif name == "classes":
-            text = report.class_table(medians, TABLES[name], CLASS_STYLES)
+            text = report.class_table(medians, CLASS_ROWS)
+        elif name == "overheads":  # these are for developers, who run them
+            continue
         else:
             text = report.figure_table(medians, SUBJECTS, TABLES[name])
-        page = "tests/README.md" if name == "overheads" else "docs/performance.md"
-        report.write(ROOT / page, text, report.START.replace(": -->", f" ({name}): -->"))
+        report.write(ROOT / "docs/performance.md", text, report.START.replace(": -->", f" ({name}): -->"))
     if "headlines" in tables and "services" in tables:
         report.write(ROOT / "README.md", readme_table(medians, of_services))
 
@@ -165,7 +166,7 @@ def main():
     parser.add_argument("--subjects", nargs="+", choices=subjects, help="only these columns or services")
     parser.add_argument("--against", type=Path, metavar="PATH", help="also measure another checkout")
     parser.add_argument("--directory", type=Path, default=ROOT, help="where to write; must be on a real disk")
-    parser.add_argument("--write", action="store_true", help="update docs/performance.md, its chart, and both READMEs")
+    parser.add_argument("--write", action="store_true", help="update docs/performance.md, its chart, and the README")
     parser.add_argument("--serve", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
     if options.serve:
@@ -180,6 +181,7 @@ def main():
         checkouts |= {OTHER + name: options.against.resolve() for name in OURS if name in checkouts}
         baselines.append(OTHER + "{}")
     rows = [row for name in options.tables for row in TABLES.get(name, []) if is_wanted(row.title, options.only)]
+    rows = list(dict.fromkeys(rows))  # two of the headlines are also among the classes
     names_by_row = {
         row: [
             name

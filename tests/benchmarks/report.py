@@ -5,7 +5,8 @@ START, END = "<!-- Written by `make bench OPTIONS=--write`: -->", "<!-- End of t
 
 def markdown(head, lines, labels=2):
     rule = ["---"] * labels + ["---:"] * (len(head) - labels)
-    return "\n".join(f"| {' | '.join(line)} |" for line in [head, rule, *lines])
+    first, *rest = (f"| {' | '.join(line)} |" for line in [head, *lines])
+    return "\n".join([first, f"|{'|'.join(rule)}|", *rest])
 
 
 def cell(figure):
@@ -19,11 +20,12 @@ def figure_table(medians, names, rows):
     return markdown(["workload", "unit", *names], lines)
 
 
-def class_table(medians, rows, styles):
+def class_table(medians, rows_by_style):
     """Return the figures of the record classes, with one line for each class."""
-    cells = {(row.argument, row.method, name): cell(figure) for (row, name), figure in medians.items() if row in rows}
-    columns = [(method, name) for method in ("save_class", "replay_class") for name in ("WAL", "sqlite3")]
-    lines = [[style, *(cells[cls, *column] for column in columns)] for cls, style in styles.items()]
+    lines = [
+        [style, *(cell(medians[row, name]) for row in rows for name in ("WAL", "sqlite3"))]
+        for style, rows in rows_by_style.items()
+    ]
     return markdown(["class", "save 1,000, µs", "in sqlite3", "replay 20,000, ms", "in sqlite3"], lines, labels=1)
 
 

@@ -35,13 +35,12 @@ HEADLINES = [
     Row("replay 20,000 single saves", "ms", "replay_single_saves", 20_000, 5),
 ]
 RECORDS = [
-    Row("save 1 `Put`", "µs", "save_puts", 1, 5),
     Row("save 100 `Put`", "µs", "save_puts", 100),
     Row("replay 100 saves of 1,000 `Put`", "ms", "replay_batches", 100_000),
     Row("look up one of the last 1,000 `Put`", "µs", "look_up_recent", 300_000),
     Row("look up any of 300,000 `Put`", "µs", "look_up_any", 300_000),
 ]
-CLASS_STYLES = {
+_STYLES = {
     "Put": "`Put`",
     "Order": "`Order`",
     "Model": "`Put` as a pydantic model",
@@ -52,14 +51,16 @@ CLASS_STYLES = {
     "Stock": "pydantic dataclass with a constraint",
     "Signup": "pydantic dataclass with a validator",
 }
-CLASSES = [
-    Row(f"{action} `{name}`", unit, method, name, subjects=("WAL", "sqlite3"))
-    for action, unit, method in [
-        ("encode and save 1,000", "µs", "save_class"),
-        ("replay and decode 20,000", "ms", "replay_class"),
-    ]
-    for name in CLASS_STYLES
-]
+_SAVES = {"Put": HEADLINES[1], "Order": HEADLINES[2]}
+CLASS_ROWS = {
+    style: (
+        _SAVES.get(name)
+        or Row(f"encode and save 1,000 `{name}`", "µs", "save_class", name, subjects=("WAL", "sqlite3")),
+        Row(f"replay and decode 20,000 `{name}`", "ms", "replay_class", name, subjects=("WAL", "sqlite3")),
+    )
+    for name, style in _STYLES.items()
+}
+CLASSES = [row for rows in CLASS_ROWS.values() for row in rows]
 BLOBS = [
     Row("save 1,000 of 100 B", "µs", "save_blobs", (1000, 100), 5),
     Row("save 64 of 4 KB", "µs", "save_blobs", (64, 4000), 5),
@@ -67,7 +68,6 @@ BLOBS = [
 ]
 BYTES = [
     Row("save 1 `Entry`", "µs", "save", 1),
-    Row("save 100 `Entry`", "µs", "save", 100),
     Row("save 1,000 `Entry`", "µs", "save", 1000),
     Row("replay 100 saves of 1,000 `Entry`", "ms", "read", 100_000),
     Row("open a log of 300,000", "ms", "open", 300_000),
@@ -81,7 +81,7 @@ SNAPSHOTS = [
     for style in ("dataclasses", "pydantic models")
     for action in ("save", "recover")
 ]
-OVERHEADS = [
+OVERHEADS = [  # each alternates two calls in one process, and 1 means equal speed
     Row("1,000 of `Put` and `Delete` in turn, relative to `Put`", "speed", "compare_union", 1000),
     Row("single save, relative to a bare write", "speed", "compare_with_write", 2000),
     Row("own `marshal`, relative to its round trip", "speed", "save_custom", 1000),

@@ -16,7 +16,7 @@ BENCH = Path(__file__).with_name("bench.py")
 @pytest.mark.linux("the baseline is pwrite and fdatasync")
 @pytest.mark.slow
 def test_the_benchmark_prints_figures_and_their_ratios(tmp_path):
-    options = ["--only=save 100 Entry", "--rounds=1", f"--directory={tmp_path}", f"--against={BENCH.parents[2]}"]
+    options = ["--only=save 100 Put", "--rounds=1", f"--directory={tmp_path}", f"--against={BENCH.parents[2]}"]
     command = [sys.executable, BENCH, *options, "--subjects", "WAL", "sqlite3"]
     done = subprocess.run(command, capture_output=True, text=True, check=True)
 
@@ -39,13 +39,13 @@ def test_each_kind_of_snapshot_holds_the_whole_state(memory, monkeypatch, subjec
 
 
 def test_every_figure_has_its_place_in_the_documents(tmp_path, monkeypatch):
-    pages = "README.md", "docs/performance.md", "tests/README.md"
+    pages = "README.md", "docs/performance.md"
     for page in pages:
         (tmp_path / page).parent.mkdir(exist_ok=True)
         shutil.copy(bench.ROOT / page, tmp_path / page)
     monkeypatch.setattr(bench, "ROOT", tmp_path)
     monkeypatch.setattr(report, "draw_chart", lambda *_: None)  # needs matplotlib
-    every_row = [row for table in rows.TABLES.values() for row in table]
+    every_row = {row for table in rows.TABLES.values() for row in table} - {*rows.OVERHEADS}
     numbers = count(7_000_000)
     medians = {(row, name): next(numbers) for row in every_row for name in ("WAL", "sqlite3")}
     of_services = {
@@ -53,9 +53,10 @@ def test_every_figure_has_its_place_in_the_documents(tmp_path, monkeypatch):
     }
     bench.write_documents(medians, of_services, ["services", *rows.TABLES])
 
-    readme, *others = ((tmp_path / page).read_text("utf-8") for page in pages)
+    readme, page = ((tmp_path / name).read_text("utf-8") for name in pages)
     for (row, _), figure in medians.items():
-        assert "".join([readme, *others]).count(f"{figure:,}") == 1, row.title
+        expected = row in rows.HEADLINES, row not in rows.HEADLINES or row in rows.CLASSES
+        assert (readme.count(f"{figure:,}"), page.count(f"{figure:,}")) == expected, row.title
     for key, figures in of_services.items():
-        assert "".join(others).count(f"{figures.calls_per_s:,}") == 1, key
+        assert page.count(f"{figures.calls_per_s:,}") == 1, key
     assert f"{of_services[sustained.HEADLINE, 'transact'].calls_per_s:,}" in readme
