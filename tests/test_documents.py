@@ -86,6 +86,7 @@ def test_the_first_example_of_the_readme_recovers_its_previous_run(tmp_path):
         assert output_of(python_blocks("README.md")[0], tmp_path) == [f"recovered: {recovered}"]
 
 
+@pytest.mark.slow(everywhere=True)
 def test_the_machine_of_the_readme_continues_the_log_of_the_first_example(tmp_path):
     first, machine, _ = python_blocks("README.md")
     _, state = output_of(first + machine, tmp_path)
@@ -93,6 +94,7 @@ def test_the_machine_of_the_readme_continues_the_log_of_the_first_example(tmp_pa
     assert f"# {state}" in machine
 
 
+@pytest.mark.slow(everywhere=True)
 def test_the_program_with_three_classes_recovers_from_its_snapshot(tmp_path):
     code = "".join(python_blocks("README.md")) + "print(recovered.state.requests, recovered.marker, recovered.entries)"
     outputs = [output_of(code, tmp_path)[-1] for _ in range(3)]

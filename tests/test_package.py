@@ -25,6 +25,7 @@ for name in "aio", "etcd", "prometheus", "stores", "testing":
 """
 
 
+@pytest.mark.slow(everywhere=True)
 def test_import_is_cheap_and_public_modules_are_attributes() -> None:
     optional = ["asyncio", "grpc", "obstore", "prometheus_client", "psycopg", "pytest", "rich", "typer"]
     done = subprocess.run([sys.executable, "-c", IMPORT, *optional], capture_output=True, text=True)

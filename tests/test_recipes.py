@@ -192,6 +192,7 @@ def test_an_absent_collector_costs_no_spans() -> None:
         assert names() == [f"order {number}" for number in range(100)]
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_log_is_read_after_its_types_have_changed() -> None:
     for program, output in ("bank.py", ""), ("bank_later.py", "{'ada': 350, 'bob': 50}\n"):
         assert subprocess.check_output([sys.executable, EXAMPLES / program], text=True) == output

@@ -201,6 +201,7 @@ def test_both_versions_agree_on_jumps_across_a_rollback(machine):
     assert shared.delay() == 3 * DAY
 
 
+@pytest.mark.slow(everywhere=True)
 def test_freezegun_ages_values(place):
     with freeze_time("2026-01-01") as frozen:
         assert day_of_removal(place, lambda day: frozen.tick(timedelta(days=1))) == 8
