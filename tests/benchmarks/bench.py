@@ -152,7 +152,9 @@ def measure_services(options, names, directory):
     if "services" not in options.tables or not subjects or not settings:
         return {}
     found = sustained.measure_all(subjects, settings, directory)
-    print("Calls per second (calls per sync; p99 in ms):", sustained.figure_table(found), sep="\n\n", end="\n\n")
+    print(
+        "Calls per second, and then calls per sync; p99 in ms:", sustained.figure_table(found), sep="\n\n", end="\n\n"
+    )
     print("Calls per sync, last window / first:", sustained.sharing_table(found), sep="\n\n", end="\n\n")
     return found
 

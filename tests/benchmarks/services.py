@@ -329,10 +329,10 @@ def grouped_sqlite(method):
 SERVICES = {
     "save": Service(save_in_threads, save_in_tasks, 4 * SNAPSHOT_EVERY),
     "Batcher": Service(batch_in_threads, batch_in_tasks, 4 * SNAPSHOT_EVERY),
-    "upserts": blocking(partial(sqlite_in_threads, Database.upsert)),
+    "sqlite3 upserts": blocking(partial(sqlite_in_threads, Database.upsert)),
     "grouped upserts": grouped_sqlite(Database.upsert),
     "transact": Service(transact_in_threads, transact_in_tasks, 4 * SNAPSHOT_EVERY),  # the second one releases
-    "transactions": blocking(partial(sqlite_in_threads, Database.check_and_pay)),
+    "sqlite3 transactions": blocking(partial(sqlite_in_threads, Database.check_and_pay)),
     "grouped transactions": grouped_sqlite(Database.check_and_pay),
     "append": Service(append_in_threads, append_in_tasks, 3 * KEEP.bytes // len(VALUE)),
     "Queue": Service(queue_in_threads, queue_in_tasks, 16_000),  # three segments of 2 MB are filled and removed
@@ -340,8 +340,8 @@ SERVICES = {
 }
 
 IN_SQLITE = {
-    "save": ("upserts", "grouped upserts"),
-    "Batcher": ("upserts", "grouped upserts"),
-    "transact": ("transactions", "grouped transactions"),
+    "save": ("sqlite3 upserts", "grouped upserts"),
+    "Batcher": ("sqlite3 upserts", "grouped upserts"),
+    "transact": ("sqlite3 transactions", "grouped transactions"),
 }
 """The plain and the grouped service that do the same job."""

@@ -251,7 +251,7 @@ def table(found, cell):
 def figure_table(found):
     def cell(figures):
         sharing, p99 = (f"{figure:,.{0 if figure >= 10 else 1}f}" for figure in figures[1:3])
-        return f"{figures.calls_per_s:,.0f} ({sharing}; {p99})"
+        return f"**{figures.calls_per_s:,.0f}**<br>{sharing}; {p99}"
 
     return table(found, cell)
 

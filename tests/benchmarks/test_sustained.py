@@ -104,10 +104,10 @@ def test_neither_the_warm_up_nor_the_time_between_windows_is_counted():
 def test_the_syncs_of_each_service_are_counted_and_lengthened(memory, monkeypatch):
     monkeypatch.setattr(sustained, "MIN_WINDOWS", 3)
     monkeypatch.setitem(SERVICES, "save", SERVICES["save"]._replace(calls=1))
-    subjects = {name: (name, bench.ROOT) for name in ("save", "upserts")}
+    subjects = {name: (name, bench.ROOT) for name in ("save", "sqlite3 upserts")}
     settings = [Setting(8, "threads", "one core", 1), Setting(8, "tasks", "all cores", 1)]
     found = sustained.measure_all(subjects, settings, memory)
 
     for setting in settings:
-        assert found[setting, "save"].calls_per_sync > 1.1 > found[setting, "upserts"].calls_per_sync > 0.8
-        assert found[setting, "upserts"].p99_ms >= 1
+        assert found[setting, "save"].calls_per_sync > 1.1 > found[setting, "sqlite3 upserts"].calls_per_sync > 0.8
+        assert found[setting, "sqlite3 upserts"].p99_ms >= 1
