@@ -1,0 +1,83 @@
+# SPDX-License-Identifier: Apache-2.0
+"""What a pickled snapshot records of each class, and how that is compared with today's class."""
+
+from __future__ import annotations
+
+import sys
+from inspect import ismemberdescriptor, signature
+from typing import Any, ClassVar, NamedTuple, get_origin
+
+from .._codec.classes import field_names, is_model, own_annotations
+from .._errors import RecordTypeError
+
+_POSITIONAL = {"tuple", "arguments", "list"}
+_KEEP_OLD_CLASS = "For an upgrade, keep the old class unchanged, and give the new one another name"
+
+
+class Layout(NamedTuple):
+    form: str
+    """How pickle stores an instance. See ``_form_of``."""
+    fields: list[str] | None
+    """``None`` for a plain class without declarations."""
+
+
+def layout_of(cls: Any) -> Layout:
+    names = list(cls._fields) if _is_named_tuple(cls) else field_names(cls)
+    return Layout(_form_of(cls), _declared_attributes(cls) if names is None else names)
+
+
+def compare_layouts(name: str, old: Layout, new: Layout) -> list[str]:
+    """
+    Describe each field that only one of two layouts has.
+
+    Raises:
+        RecordTypeError: The stored values would go to other fields, or be lost.
+    """
+    before, after = old.fields or [], new.fields or []
+    if _POSITIONAL & {old.form, new.form} and (old.form != new.form or after[: len(before)] != before):
+        raise RecordTypeError(
+            f"{name} has changed, and would get wrong values, because it is stored or restored by position."
+            f" {_KEEP_OLD_CLASS}"
+        )
+    if old.form != new.form:
+        raise RecordTypeError(f"{name} has changed to or from a pydantic model, and would be empty. {_KEEP_OLD_CLASS}")
+    if old.fields is None or new.fields is None:
+        return []
+    gone = [f"{name}.{field} is gone" for field in before if field not in after]
+    return gone + [f"{name}.{field} is new" for field in after if field not in before]
+
+
+def _is_named_tuple(cls: type) -> bool:
+    return issubclass(cls, tuple) and hasattr(cls, "_fields")
+
+
+def _form_of(cls: type) -> str:
+    if _is_named_tuple(cls):
+        return "tuple"
+    if is_model(cls):
+        return "model"
+    if hasattr(cls, "__struct_fields__"):
+        has_keywords = any(each.kind is each.KEYWORD_ONLY for each in signature(cls).parameters.values())
+        return "names" if has_keywords else "arguments"
+    # A dataclass gets this method if it is frozen and has slots.
+    if getattr(getattr(cls, "__setstate__", None), "__module__", None) == "dataclasses":
+        return "list"
+    return "names"
+
+
+def _declared_attributes(cls: type) -> list[str] | None:
+    """Return the slots and the annotated attributes of a plain class, unless it decides itself what is pickled."""
+    if any(getattr(cls, hook) is not getattr(object, hook) for hook in ("__reduce_ex__", "__reduce__", "__getstate__")):
+        return None
+    names: set[str] = set()
+    for base in cls.__mro__:
+        if base.__module__.partition(".")[0] not in sys.stdlib_module_names:  # those vary with the version of Python
+            names.update(name for name, each in vars(base).items() if ismemberdescriptor(each))
+            names.update(name for name, hint in own_annotations(base).items() if not _is_class_variable(hint))
+    return sorted(names) or None
+
+
+def _is_class_variable(hint: Any) -> bool:
+    if isinstance(hint, str):
+        return hint.partition("[")[0].endswith("ClassVar")
+    return hint is ClassVar or get_origin(hint) is ClassVar

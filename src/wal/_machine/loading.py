@@ -1,0 +1,34 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+What a machine and ``Pickle`` tell each other while a snapshot is decoded.
+
+A codec of the user's may stand between them, as for encryption, so this passes through a context variable.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+
+
+@dataclass
+class Loading:
+    is_upgrade: bool
+    """Whether the snapshot has another version, and goes to an upgrade."""
+    changes: list[str] = field(default_factory=list)
+    """The fields in which it differs from today's classes."""
+
+
+current_loading: ContextVar[Loading | None] = ContextVar("current_loading", default=None)
+
+
+@contextmanager
+def loading(*, is_upgrade: bool = False) -> Iterator[Loading]:
+    current = Loading(is_upgrade)
+    token = current_loading.set(current)
+    try:
+        yield current
+    finally:
+        current_loading.reset(token)
