@@ -190,10 +190,10 @@ class Go(Writer, PutWriter):
         self._path = path
 
     def time_saves(self, values, number):
-        return self._go.measure_saves(self._path, saves=number, sizes=list(map(len, values)), threads=1)["Seconds"]
+        return self._go.measure_saves(self._path, saves=number, sizes=list(map(len, values)))
 
     def time_records(self, cls, size, number, state=False, explicit=False, sync=True):
-        return self._go.measure_saves(self._path, saves=number, puts=size, threads=1, state=state, sync=sync)["Seconds"]
+        return self._go.measure_saves(self._path, saves=number, puts=size, state=state, sync=sync)
 
     def read(self, values):
         self.fill(values)

@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"os"
 	"strings"
-	"sync"
 	"time"
 
 	"go.etcd.io/etcd/raft/raftpb"
@@ -28,10 +27,10 @@ type command struct {
 	State        []byte   // to save; nil: none
 	Entries      [][]byte // to save
 
-	// To measure: the number of saves and goroutines, and the size of each entry of a save or its number of puts.
-	Saves, Threads, Puts int
-	Sizes                []int
-	WithState, Unsynced  bool
+	// To measure: the number of saves, and the size of each entry of a save or its number of puts.
+	Saves, Puts         int
+	Sizes               []int
+	WithState, Unsynced bool
 }
 
 // put is the benchmark's record class Put.
@@ -48,8 +47,8 @@ type answer struct {
 	Entries   [][]byte
 	Snapshots [][]byte
 	Repaired  bool
-	Seconds   []float64 // how long each save took, or reading
-	Total     float64   // how long all of it took
+	Seconds   []float64 // how long each save took
+	Total     float64   // how long reading took
 }
 
 type message interface{ Marshal() ([]byte, error) }
@@ -173,45 +172,32 @@ func (a *answer) measureSaves(c command) {
 		log.SetUnsafeNoFsync()
 	}
 	var (
-		done  sync.WaitGroup
-		mutex sync.Mutex // the caller of etcd's log must keep its saves in order
 		index uint64
 		data  = make([]byte, 1<<16)
 		text  = strings.Repeat("v", 80)
 	)
-	start := time.Now()
-	for thread := 0; thread < c.Threads; thread++ {
-		done.Add(1)
-		go func() {
-			defer done.Done()
-			for n := 0; n < c.Saves/c.Threads; n++ {
-				mutex.Lock()
-				entries := make([]raftpb.Entry, len(c.Sizes), len(c.Sizes)+c.Puts)
-				for i := range entries {
-					index++
-					entries[i] = raftpb.Entry{Term: 1, Index: index, Data: data[:c.Sizes[i]]}
-				}
-				puts := make([]put, c.Puts)
-				for i := range puts {
-					index++
-					puts[i] = put{index, fmt.Sprintf("user:%06d", index), text[:20+index*index%61]}
-				}
-				before := time.Now()
-				for i := range puts {
-					encoded, err := json.Marshal(&puts[i])
-					check(err)
-					entries = append(entries, raftpb.Entry{Term: 1, Index: puts[i].Index, Data: encoded})
-				}
-				var state raftpb.HardState
-				if c.WithState {
-					state = raftpb.HardState{Term: 1, Commit: index}
-				}
-				check(log.Save(state, entries))
-				a.Seconds = append(a.Seconds, time.Since(before).Seconds())
-				mutex.Unlock()
-			}
-		}()
+	for n := 0; n < c.Saves; n++ {
+		entries := make([]raftpb.Entry, len(c.Sizes), len(c.Sizes)+c.Puts)
+		for i := range entries {
+			index++
+			entries[i] = raftpb.Entry{Term: 1, Index: index, Data: data[:c.Sizes[i]]}
+		}
+		puts := make([]put, c.Puts)
+		for i := range puts {
+			index++
+			puts[i] = put{index, fmt.Sprintf("user:%06d", index), text[:20+index*index%61]}
+		}
+		before := time.Now()
+		for i := range puts {
+			encoded, err := json.Marshal(&puts[i])
+			check(err)
+			entries = append(entries, raftpb.Entry{Term: 1, Index: puts[i].Index, Data: encoded})
+		}
+		var state raftpb.HardState
+		if c.WithState {
+			state = raftpb.HardState{Term: 1, Commit: index}
+		}
+		check(log.Save(state, entries))
+		a.Seconds = append(a.Seconds, time.Since(before).Seconds())
 	}
-	done.Wait()
-	a.Total = time.Since(start).Seconds()
 }

@@ -104,27 +104,20 @@ class GoWAL:
         path: Path,
         *,
         saves: int,
-        threads: int,
         sizes: Iterable[int] = (),
         puts: int = 0,
         state: bool = False,
         sync: bool = True,
-    ) -> dict[str, Any]:
+    ) -> list[float]:
         """
-        Create a log and save to it. Return how many ``Seconds`` each save took, and the ``Total``.
+        Create a log and save to it. Return how many seconds each save took.
 
         A save has either entries of these sizes, or this many structs as JSON.
         """
-        return self._ask(
-            "measure_saves",
-            path,
-            Saves=saves,
-            Sizes=[*sizes],
-            Puts=puts,
-            Threads=threads,
-            WithState=state,
-            Unsynced=not sync,
+        answer = self._ask(
+            "measure_saves", path, Saves=saves, Sizes=[*sizes], Puts=puts, WithState=state, Unsynced=not sync
         )
+        return list(answer["Seconds"])
 
     def measure_reading(self, path: Path, *, puts: int = 0) -> float:
         """Return how many seconds it takes to open a log, read all of it, and decode this many structs."""
