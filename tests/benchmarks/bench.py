@@ -3,13 +3,13 @@ Measure this library beside etcd's log in Go, sqlite3, LMDB, RocksDB, persist-qu
 
 Each measurement runs in a new process and a new directory. In each round the subjects take turns at each row, so a
 slow spell of the machine affects them all. Every subject is warmed up first; see ``timing.py``. The figures are medians
-of the rounds. The services, which keep running, are measured by ``sustained.py``.
+of the rounds. The services, which keep running, are measured by ``sustained.py``, and large state machines by
+``states.py`` and ``pickles.py``.
 """
 
 import argparse
 import json
 import os
-import platform
 import re
 import shutil
 import subprocess
@@ -25,8 +25,8 @@ from statistics import median
 ROOT = Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(ROOT / "tests"))
 
-from benchmarks import ours, peers, report, services, snapshots, sustained  # noqa: E402
-from benchmarks.rows import CLASS_ROWS, HEADLINES, TABLES  # noqa: E402
+from benchmarks import ours, pages, peers, pickles, report, services, snapshots, states, sustained  # noqa: E402
+from benchmarks.rows import TABLES  # noqa: E402
 
 OURS = {
     "WAL": ours.WAL,
@@ -110,58 +110,51 @@ def installed_subjects():
     return [name for name in [*SUBJECTS, *services.SERVICES] if name not in missing]
 
 
-def readme_table(medians, of_services):
-    """Return the rates of the services, and the times of the headlines."""
-    lines = [[title, "calls/s", *map(report.cell, rates)] for title, *rates in sustained.headline_rows(of_services)]
-    for row in HEADLINES:
-        lines.append([row.title, row.unit, report.cell(medians[row, "WAL"]), report.cell(medians[row, "sqlite3"]), ""])
-    return report.markdown(["workload", "unit", "wal", "sqlite3", "sqlite3, grouped"], lines)
-
-
-def write_documents(medians, of_services, tables):
-    system = f"{platform.system()} {platform.release().partition('-')[0]}, {os.cpu_count()} {platform.machine()} cores"
-    for name in tables:
-        if name == "services":
-            text = sustained.figure_table(of_services)
-        elif name == "headlines":  # the chart has their figures
-            text = f"Measured on {system}, Python {platform.python_version()}."
-            report.draw_chart(medians, OURS, PEERS, HEADLINES, ROOT / "docs" / "performance.svg")
-        elif name == "classes":
-            text = report.class_table(medians, CLASS_ROWS)
-        elif name == "overheads":  # these are for developers, who run them
-            continue
-        else:
-            text = report.figure_table(medians, SUBJECTS, TABLES[name])
-        report.write(ROOT / "docs/performance.md", text, report.START.replace(": -->", f" ({name}): -->"))
-    if "headlines" in tables and "services" in tables:
-        report.write(ROOT / "README.md", readme_table(medians, of_services))
-
-
 def is_wanted(title, texts):
     return any(text in title.replace("`", "") for text in texts or [""])
 
 
-def measure_services(options, names, directory):
-    """Measure and print the services among these subjects."""
-    subjects = {name: (name, ROOT) for name in services.SERVICES if name in names}
+def run_services(table, options, names, directory):
+    """Measure and report the services of a table that are among these subjects."""
+    subjects = {name: (name, ROOT) for name in services.TABLES[table] if name in names}
     if options.against:
         subjects |= {
             OTHER + name: (name, options.against.resolve()) for name in subjects if services.SERVICES[name].is_ours
         }
-    settings = [each for each in sustained.SETTINGS if is_wanted(f"{each.who}, {each.machine}", options.only)]
-    if "services" not in options.tables or not subjects or not settings:
-        return {}
+    settings = pages.SETTINGS if options.write else sustained.SETTINGS
+    settings = [each for each in settings if is_wanted(f"{each.who}, {each.machine}", options.only)]
+    if not subjects or not settings:
+        return
     found = sustained.measure_all(subjects, settings, directory)
-    print(
-        "Calls per second, and then calls per sync; p99 in ms:", sustained.figure_table(found), sep="\n\n", end="\n\n"
-    )
+    print("Calls per second (calls per sync; p99 in ms):", sustained.figure_table(found), sep="\n\n", end="\n\n")
     print("Calls per sync, last window / first:", sustained.sharing_table(found), sep="\n\n", end="\n\n")
-    return found
+    if options.write and table == "reads":
+        pages.write_reads(found)
+    elif options.write:
+        pages.write_services(found)
+        pages.write_machine(sync_us=peers.Disk(directory / "disk").save(1))
+
+
+def run_states(options):
+    chosen = [state for state in states.STATES if is_wanted(state.title, options.only)]
+    if chosen and not options.subjects:
+        found = states.measure_all(chosen, states.BLOCKING, options.rounds, options.against)
+        print(states.figure_table(found), end="\n\n")
+        if options.write:
+            pages.write_states(found)
+
+
+def run_pickle(options):
+    if is_wanted(pickles.TITLE, options.only) and not options.subjects:
+        figures = pickles.measure(options.rounds or pickles.ROUNDS)
+        print(pickles.figure_table(figures), end="\n\n")
+        if options.write:
+            pages.write_pickle(figures)
 
 
 def main():
     parser = argparse.ArgumentParser(description="Measure durable saves, reads and queues beside other libraries.")
-    tables, subjects = ["services", *TABLES], [*SUBJECTS, *services.SERVICES]
+    tables, subjects = [*services.TABLES, "states", "pickle", *TABLES], [*SUBJECTS, *services.SERVICES]
     parser.add_argument("--rounds", type=int, help="default: from 1 to 7, depending on the row")
     parser.add_argument("--tables", nargs="+", choices=tables, default=tables, help="only these tables")
     parser.add_argument("--only", nargs="+", help="only rows whose title contains one of these texts")
@@ -183,7 +176,6 @@ def main():
         checkouts |= {OTHER + name: options.against.resolve() for name in OURS if name in checkouts}
         baselines.append(OTHER + "{}")
     rows = [row for name in options.tables for row in TABLES.get(name, []) if is_wanted(row.title, options.only)]
-    rows = list(dict.fromkeys(rows))  # two of the headlines are also among the classes
     names_by_row = {
         row: [
             name
@@ -194,13 +186,19 @@ def main():
         for row in rows
     }
     with tempfile.TemporaryDirectory(prefix=".bench-", dir=options.directory) as directory:
-        of_services = measure_services(options, names, Path(directory))
+        for table in services.TABLES:
+            if table in options.tables:
+                run_services(table, options, names, Path(directory))
         medians = measure_all(checkouts, names_by_row, options.rounds, Path(directory))
     if medians:
         print(report.figure_table(medians, checkouts, rows), end="\n\n")
         print(report.ratio_table(medians, OURS, baselines, rows))
     if options.write:
-        write_documents(medians, of_services, options.tables)
+        pages.write_rows(medians, options.tables, OURS, PEERS)
+    if "states" in options.tables:
+        run_states(options)
+    if "pickle" in options.tables:
+        run_pickle(options)
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
 """Tables and the chart. ``medians`` maps a row and the name of a subject to a figure."""
 
-START, END = "<!-- Written by `make bench OPTIONS=--write`: -->", "<!-- End of the tables. -->"
+import re
 
 
 def markdown(head, lines, labels=2):
@@ -16,8 +16,8 @@ def cell(figure):
 def figure_table(medians, names, rows):
     """Return the figures, with a column for each subject that has any."""
     names = [name for name in names if any((row, name) in medians for row in rows)]
-    lines = [[row.title, row.unit, *(cell(medians.get((row, name))) for name in names)] for row in rows]
-    return markdown(["workload", "unit", *names], lines)
+    lines = [[f"{row.title}, {row.unit}", *(cell(medians.get((row, name))) for name in names)] for row in rows]
+    return markdown(["workload", *names], lines, labels=1)
 
 
 def class_table(medians, rows_by_style):
@@ -62,7 +62,14 @@ def draw_chart(medians, ours, peers, rows, path):
     figure.savefig(path, metadata={"Date": None})
 
 
-def write(page, text, start=START):
-    """Replace the text between the marker comments of a page."""
-    before, rest = page.read_text(encoding="utf-8").split(start)
-    page.write_text(f"{before}{start}\n\n{text}\n\n{END}{rest.partition(END)[2]}", encoding="utf-8")
+def write_table(page, name, table):
+    fill(page, **{name: f"\n\n{table}\n\n"})
+
+
+def fill(page, **figures):
+    """Replace the figures of a page. Each stands between ``<!--bench:name-->`` and ``<!--/-->``."""
+    text = page.read_text(encoding="utf-8")
+    for name, figure in figures.items():
+        text, places = re.subn(f"(?<=<!--bench:{name}-->)[^<]*(?=<!--/-->)", figure, text)
+        assert places, f"{page} has no place for {name}"
+    page.write_text(text, encoding="utf-8")

@@ -37,12 +37,11 @@ HEADLINES = [
 RECORDS = [
     Row("save 100 `Put`", "µs", "save_puts", 100),
     Row("replay 100 saves of 1,000 `Put`", "ms", "replay_batches", 100_000),
+    Row("replay 20 saves of 1,000 `Order`", "ms", "replay_class", "Order", subjects=("WAL", "sqlite3")),
     Row("look up one of the last 1,000 `Put`", "µs", "look_up_recent", 300_000),
     Row("look up any of 300,000 `Put`", "µs", "look_up_any", 300_000),
 ]
 _STYLES = {
-    "Put": "`Put`",
-    "Order": "`Order`",
     "Model": "`Put` as a pydantic model",
     "Event": "model with a discriminated union of three",
     "Customer": "model with nested models and unset defaults",
@@ -51,16 +50,15 @@ _STYLES = {
     "Stock": "pydantic dataclass with a constraint",
     "Signup": "pydantic dataclass with a validator",
 }
-_SAVES = {"Put": HEADLINES[1], "Order": HEADLINES[2]}
 CLASS_ROWS = {
     style: (
-        _SAVES.get(name)
-        or Row(f"encode and save 1,000 `{name}`", "µs", "save_class", name, subjects=("WAL", "sqlite3")),
+        Row(f"encode and save 1,000 `{name}`", "µs", "save_class", name, subjects=("WAL", "sqlite3")),
         Row(f"replay and decode 20,000 `{name}`", "ms", "replay_class", name, subjects=("WAL", "sqlite3")),
     )
     for name, style in _STYLES.items()
 }
 CLASSES = [row for rows in CLASS_ROWS.values() for row in rows]
+MODEL_SAVES = [save for style, (save, _) in CLASS_ROWS.items() if "model" in style]
 BLOBS = [
     Row("save 1,000 of 100 B", "µs", "save_blobs", (1000, 100), 5),
     Row("save 64 of 4 KB", "µs", "save_blobs", (64, 4000), 5),

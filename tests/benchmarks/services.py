@@ -10,9 +10,10 @@ import sqlite3
 import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import asynccontextmanager, closing, contextmanager, suppress
+from contextlib import ExitStack, asynccontextmanager, closing, contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
+from queue import SimpleQueue
 from typing import NamedTuple
 
 import msgspec
@@ -25,6 +26,8 @@ VALUE = random.Random(1).randbytes(400)
 SNAPSHOT_EVERY = 5000
 KEEP = wal.Keep(consumed=True, bytes=2_500_000, wait_s=None)
 WARM_UP_COMMITS = 600
+CALLS_PER_WRITE = 20
+"""In the services that mostly read."""
 
 
 @dataclass
@@ -69,6 +72,13 @@ class Ledger:
             self._index = payment.index
             apply(self._cents, payment)
 
+    def submit(self, storage, payment):
+        with self._lock:
+            pending = storage.submit(None, [payment])
+            [self._index] = pending.indexes
+            apply(self._cents, payment)
+        return pending
+
     def copy(self):
         with self._lock:
             return Balances(self._index, dict(self._cents))
@@ -106,6 +116,32 @@ async def save_in_tasks(path):
         [index] = await storage.save(None, [payment := new_payment()])
         ledger.add(index, payment)
         if index % SNAPSHOT_EVERY == 0:
+            await take_snapshot_in_task(storage, ledger.copy())
+
+    ledger, (storage, _) = Ledger(), await wal.aio.open_storage(path, registry=REGISTRY, replace=False)
+    async with storage:
+        yield pay
+
+
+@contextmanager
+def submit_in_threads(path):
+    def pay():
+        pending = ledger.submit(storage, new_payment())
+        pending.wait()
+        if pending.indexes[0] % SNAPSHOT_EVERY == 0:
+            take_snapshot(storage, ledger.copy())
+
+    ledger, (storage, _) = Ledger(), wal.open_storage(path, registry=REGISTRY, replace=False)
+    with storage:
+        yield pay
+
+
+@asynccontextmanager
+async def submit_in_tasks(path):
+    async def pay():
+        pending = ledger.submit(storage, new_payment())
+        await pending
+        if pending.indexes[0] % SNAPSHOT_EVERY == 0:
             await take_snapshot_in_task(storage, ledger.copy())
 
     ledger, (storage, _) = Ledger(), await wal.aio.open_storage(path, registry=REGISTRY, replace=False)
@@ -303,11 +339,95 @@ async def in_one_worker(in_threads, path):
         yield partial(asyncio.get_running_loop().run_in_executor, worker, call)
 
 
+# --------------------------------------------------------------------------------------------------- mostly reads
+
+
+def read_or_pay(read, pay):
+    return pay(new_payment()) if random.random() * CALLS_PER_WRITE < 1 else read(random.choice(ACCOUNTS))
+
+
+def read_in_transaction(machine, account):
+    return machine.transact(lambda tx: tx.state.get(account, 0))
+
+
+def read_by_peek(machine, account):
+    return machine.peek(lambda balances: balances.get(account, 0))
+
+
+async def read_from_state(machine, account):
+    return machine.state.get(account, 0)
+
+
+@contextmanager
+def machine_reads_in_threads(read, path):
+    with wal.StateMachine(path, apply, {}, registry=REGISTRY, snapshot_every=SNAPSHOT_EVERY) as machine:
+        yield partial(read_or_pay, partial(read, machine), partial(machine.transact, check_and_pay))
+
+
+@asynccontextmanager
+async def machine_reads_in_tasks(read, path):
+    async with wal.aio.StateMachine(path, apply, {}, registry=REGISTRY, snapshot_every=SNAPSHOT_EVERY) as machine:
+        yield partial(read_or_pay, partial(read, machine), partial(machine.transact, check_and_pay))
+
+
+def select_balance(connection, account):
+    row = connection.execute("SELECT cents FROM balances WHERE account = ?", (account,)).fetchone()
+    return row[0] if row else 0
+
+
+@contextmanager
+def pool_of_readers(size, path):
+    """Yield a function that reads a balance with one of a few connections."""
+
+    def read(account):
+        connection = idle.get()
+        balance = select_balance(connection, account)
+        idle.put(connection)
+        return balance
+
+    idle = SimpleQueue()
+    with ExitStack() as stack:
+        for _ in range(size):
+            idle.put(stack.enter_context(closing(sqlite3.connect(path, check_same_thread=False))))
+        yield read
+
+
+@contextmanager
+def reader_per_thread(path):
+    """Yield a function that reads a balance with the connection of its thread."""
+
+    def read(account):
+        if not hasattr(own, "connection"):
+            own.connection = stack.enter_context(closing(sqlite3.connect(path, check_same_thread=False)))
+        return select_balance(own.connection, account)
+
+    own = threading.local()
+    with ExitStack() as stack:
+        yield read
+
+
+@contextmanager
+def sqlite_reads_in_threads(readers, path):
+    with closing(Database(path)) as database, readers(path) as read:
+        with grouping.for_threads(database.check_and_pay) as pay:
+            yield partial(read_or_pay, read, pay)
+
+
+@asynccontextmanager
+async def sqlite_reads_in_tasks(readers, path):
+    async def read_in_loop(account):  # a worker thread would cost more than the query
+        return read(account)
+
+    with closing(Database(path)) as database, readers(path) as read:
+        async with grouping.for_tasks(database.check_and_pay) as pay:
+            yield partial(read_or_pay, read_in_loop, pay)
+
+
 # --------------------------------------------------------------------------------------------------- all services
 
 
 class Service(NamedTuple):
-    """A service for threads and for tasks. ``calls`` take it through at least three cycles of its housekeeping."""
+    """A service for threads and for tasks. It is measured for at least ``calls``, to include its housekeeping."""
 
     in_threads: Callable
     in_tasks: Callable
@@ -326,8 +446,18 @@ def grouped_sqlite(method):
     return Service(partial(grouped_sqlite_in_threads, method), partial(grouped_sqlite_in_tasks, method))
 
 
-SERVICES = {
+def machine_reads(in_threads, in_tasks):
+    calls = (SNAPSHOT_EVERY + 500) * CALLS_PER_WRITE  # one snapshot, although the number of writes is random
+    return Service(partial(machine_reads_in_threads, in_threads), partial(machine_reads_in_tasks, in_tasks), calls)
+
+
+def sqlite_reads(readers):
+    return Service(partial(sqlite_reads_in_threads, readers), partial(sqlite_reads_in_tasks, readers))
+
+
+WRITING = {
     "save": Service(save_in_threads, save_in_tasks, 4 * SNAPSHOT_EVERY),
+    "submit": Service(submit_in_threads, submit_in_tasks, 4 * SNAPSHOT_EVERY),
     "Batcher": Service(batch_in_threads, batch_in_tasks, 4 * SNAPSHOT_EVERY),
     "sqlite3 upserts": blocking(partial(sqlite_in_threads, Database.upsert)),
     "grouped upserts": grouped_sqlite(Database.upsert),
@@ -338,6 +468,15 @@ SERVICES = {
     "Queue": Service(queue_in_threads, queue_in_tasks, 16_000),  # three segments of 2 MB are filled and removed
     "persist-queue": blocking(persist_queue_in_threads),
 }
+READING = {
+    "transact reads": machine_reads(read_in_transaction, read_in_transaction),
+    "peek": machine_reads(read_by_peek, read_from_state),
+    "sqlite3, connection per thread": sqlite_reads(reader_per_thread),
+    "sqlite3, pool of 4": sqlite_reads(partial(pool_of_readers, 4)),
+    "sqlite3, pool of 1": sqlite_reads(partial(pool_of_readers, 1)),
+}
+SERVICES = WRITING | READING
+TABLES = {"services": WRITING, "reads": READING}
 
 IN_SQLITE = {
     "save": ("sqlite3 upserts", "grouped upserts"),

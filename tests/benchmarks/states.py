@@ -1,43 +1,52 @@
 """
-What the size of its state costs a ``StateMachine``: CPU per update, pauses, memory, and the time to open and rebuild.
+What a large state costs a ``StateMachine``: pauses, memory and the time to restart.
 
-Run ``python -m benchmarks.states`` in ``tests/``. The state is a dict of accounts with three fields, and each update
-changes one account. The log is in memory (``/dev/shm``, where that exists), so that no figure depends on a disk.
-Each row is measured in a process of its own, with default options apart from ``background_snapshots``:
+``make bench OPTIONS='--tables states'`` measures the manual's table. For other sizes and for asyncio, run
+``python -m benchmarks.states`` in ``tests/``. Needs Linux.
 
-- One caller updates until two automatic snapshots are stored, or five for the 1,000 objects that are the baseline.
-  The CPU time of all threads is divided by the events that those snapshots cover.
-- The longest of these updates is compared with one ``snapshot()`` afterwards.
-- Peak memory is the growth of the process up to then, relative to its growth from building the state alone.
-- Opening at that snapshot takes turns with decoding it: by msgspec, or by ``model_validate_json`` for pydantic.
-- With ``--against``, this checkout and another take turns at rebuilding the state from all events of that log.
-  They also take turns at the updates, where the other checkout has its default for ``background_snapshots``.
+The state is a dict of accounts with three fields, and each update changes one account. The log is in memory, so that
+no figure depends on a disk. It has a snapshot, and lacks one event to the next one, at the default interval. The modes
+take turns, each with a copy of that log and in a process of its own:
+
+- Opening the log is the worst restart.
+- Two callers then update until the snapshot is stored. Either may be the one that takes it, so the longer of their
+  longest calls is the longest call, and the shorter is the wait of other callers.
+- Peak memory is the growth of the process. The state alone is the growth of a process that only builds it.
 """
 
 import argparse
 import asyncio
-import gc
 import json
+import logging
 import os
+import re
+import shutil
 import subprocess
 import sys
 import tempfile
+import threading
+from collections import defaultdict
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import partial
 from inspect import isawaitable
 from itertools import product
 from pathlib import Path
 from statistics import median
-from time import perf_counter, process_time
+from time import perf_counter, process_time, sleep
+from typing import NamedTuple
 
-import msgspec
 import pydantic
 
 import wal
+from benchmarks import report
+from wal._machine.snapshots import DEFAULT_EVENTS, LARGE_BYTES
 
-BASELINE, LARGE, MILLION = 1000, 100_000, 1_000_000
-CHUNK = 250
-"""The number of updates between two looks for a new snapshot."""
+ROOT = Path(__file__).parents[2]
+MEMORY = "/dev/shm"
+LARGE, MILLION = 100_000, 1_000_000
+REST_S = 0.01
+"""The time between two calls of a caller."""
 
 
 @dataclass
@@ -69,14 +78,38 @@ class BankModel(pydantic.BaseModel):
     accounts: dict[str, AccountModel] = {}
 
 
-CLASSES = {"dataclass": (Bank, Account), "pydantic": (BankModel, AccountModel)}
-MACHINES = {
-    "blocking": wal.StateMachine,
-    "blocking-background": wal.StateMachine,
-    "asyncio": wal.aio.StateMachine,
-    "asyncio-waiting": wal.aio.StateMachine,
+class State(NamedTuple):
+    size: int
+    classes: str
+
+    @property
+    def title(self):
+        return f"{self.size:,} {self.classes}"
+
+
+class Figures(NamedTuple):
+    state_mb: float
+    snapshot_mb: float
+    interval: int
+    longest_s: float
+    others_s: float
+    cpu_s: float
+    peak_mb: float
+    restart_s: float
+
+
+CLASSES = {"dataclasses": (Bank, Account), "pydantic models": (BankModel, AccountModel)}
+STATES = [State(LARGE, "dataclasses"), State(MILLION, "dataclasses"), State(LARGE, "pydantic models")]
+BLOCKING = {
+    "default": wal.StateMachine,
+    "background": partial(wal.StateMachine, background_snapshots=True),
+    "unaudited": partial(wal.StateMachine, audit_snapshots=False),
 }
-OPTIONS = {"blocking-background": {"background_snapshots": True}, "asyncio-waiting": {"background_snapshots": False}}
+MODES = BLOCKING | {
+    "asyncio": wal.aio.StateMachine,
+    "asyncio-waiting": partial(wal.aio.StateMachine, background_snapshots=False),
+    "asyncio-unaudited": partial(wal.aio.StateMachine, audit_snapshots=False),
+}
 REGISTRY = wal.RecordRegistry(entry=Payment)
 
 
@@ -96,163 +129,145 @@ async def finish(result):
     return await result if isawaitable(result) else result
 
 
-async def seconds(call):
-    """Return how long a call takes, and its result."""
-    gc.collect()
-    started = perf_counter()
-    result = await finish(call())
-    return perf_counter() - started, result
+def megabytes(name):
+    """Return the size of this process, or its peak. The peak of ``getrusage`` would include that of the parent."""
+    return int(re.search(rf"{name}:\s*(\d+)", Path("/proc/self/status").read_text())[1]) * 1024 / 1e6
 
 
-def peak_memory():
-    import resource
-
-    return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
-
-
-def rounds_for(size):
-    return 2 if size >= MILLION else 3
-
-
-async def run_updates(machine, size, snapshots):
-    """Start at a snapshot after event 1. Return the CPU time per update, and the longest update."""
-    stored, number, longest, cpu = set(), 0, 0.0, process_time()
-    is_async = isinstance(machine, wal.aio.StateMachine)
-    while len(stored) < snapshots:
-        for _ in range(CHUNK):
-            number += 1
-            event, started = payment(number, size), perf_counter()
-            result = machine.update(event)
-            if is_async:
-                await result
-            longest = max(longest, perf_counter() - started)
-        stored |= {int(file.stem, 16) for file in machine.path.glob("*.snap")} - {1}
-    return (process_time() - cpu) / (max(stored) - 1), longest
+def longest_call(call, done):
+    """Repeat a call until an event is set. Waking up late counts too, since a request would wait for the GIL then."""
+    times = []
+    while not times or not done.is_set():
+        due = perf_counter() + REST_S
+        sleep(REST_S)
+        call()
+        times.append(perf_counter() - due)
+    return max(times)
 
 
-async def time_opening(open_machine, decode, size):
-    opened, decoded = [], []
-    for _ in range(rounds_for(size)):
-        duration, machine = await seconds(open_machine)
-        assert len(machine.state.accounts) == size
-        await finish(machine.close())
-        del machine
-        opened.append(duration)
-        decoded.append((await seconds(decode))[0])
-    return median(opened), median(decoded)
+async def longest_call_in_task(call, done):
+    times = []
+    while not times or not done.is_set():
+        due = perf_counter() + REST_S
+        await asyncio.sleep(REST_S)
+        await call()
+        times.append(perf_counter() - due)
+    return max(times)
 
 
-async def measure(path, size, classes, api, options):
-    """Return the figures of one row, and leave its log behind."""
+async def run_two_callers(machine, size, done):
+    """Return the longest call of each."""
+
+    def update():
+        return machine.update(payment(0, size))
+
+    if isinstance(machine, wal.aio.StateMachine):
+        return await asyncio.gather(*(longest_call_in_task(update, done) for _ in range(2)))
+    with ThreadPoolExecutor(2) as threads:
+        return list(threads.map(lambda _: longest_call(update, done), range(2)))
+
+
+class Outcome(wal.Observer, logging.Handler):
+    """Sets ``done`` when an automatic snapshot is stored, or has logged an error."""
+
+    def __init__(self):
+        logging.Handler.__init__(self, logging.ERROR)
+        self.done, self.errors = threading.Event(), []
+
+    def saved_snapshot(self, snapshot):
+        self.done.set()
+
+    def emit(self, record):
+        self.errors.append(record.getMessage())
+        self.done.set()
+
+
+async def prepare(path, size, classes):
+    """Write the log, and return the figures that all modes share."""
     bank_class, account_class = CLASSES[classes]
     reducer = partial(apply, account_class, size)
-    open_machine = partial(MACHINES[api], path, reducer, bank_class(), registry=REGISTRY, **options)
-    empty = peak_memory()
-    reducer(bank_class(), payment(0, size))
-    state_memory = peak_memory() - empty
+    empty = megabytes("VmRSS")
+    reducer(bank := bank_class(), payment(0, size))
+    state_mb = megabytes("VmRSS") - empty
+    del bank
 
-    machine = await finish(open_machine())
-    await finish(machine.update(payment(0, size)))
-    await finish(machine.snapshot())
-    cpu, pause = await run_updates(machine, size, 5 if size == BASELINE else 2)
-    await finish(machine.update(payment(0, size)))
-    snapshot, _ = await seconds(machine.snapshot)
-    memory = (peak_memory() - empty) / state_memory if size >= LARGE else None
+    with wal.StateMachine(path, reducer, bank_class(), registry=REGISTRY, audit_snapshots=False) as machine:
+        machine.update(payment(0, size))
+        machine.snapshot()
+        length = len(wal.Snapshotter(path).load().data)
+        interval = max(DEFAULT_EVENTS, DEFAULT_EVENTS * length // LARGE_BYTES)
+        for number in range(1, interval):
+            machine.update(payment(number, size))
+    assert wal.Snapshotter(path).indexes() == [1]
+    return {"state_mb": state_mb, "snapshot_mb": length / 1e6, "interval": interval}
+
+
+async def measure(path, size, classes, mode):
+    """Open a log from ``prepare``, take it through its next snapshot, and return the other figures."""
+    bank_class, account_class = CLASSES[classes]
+    reducer = partial(apply, account_class, size)
+    logging.getLogger("wal").addHandler(outcome := Outcome())
+    # As in a service that has run for a while. CPython 3.11 oversizes instances until their class has been called.
+    apply(account_class, 400, bank_class(), payment(0, 400))
+
+    empty, started = megabytes("VmRSS"), perf_counter()
+    machine = await finish(MODES[mode](path, reducer, bank_class(), registry=REGISTRY, observer=outcome))
+    restart_s, cpu = perf_counter() - started, process_time()
+    others_s, longest_s = sorted(await run_two_callers(machine, size, outcome.done))
+    cpu_s, peak_mb = process_time() - cpu, megabytes("VmHWM") - empty
     await finish(machine.close())
-
-    data = wal.Snapshotter(path).load().data
-    if classes == "pydantic":
-        decode = partial(bank_class.model_validate_json, machine.state.model_dump_json())
-    else:
-        decode = partial(msgspec.msgpack.decode, data, type=bank_class)
-    del machine
-    opening, decoding = await time_opening(open_machine, decode, size)
-    times = {"cpu": cpu, "pause": pause, "snapshot": snapshot, "opening": opening, "decoding": decoding}
-    return {"bytes": len(data), "memory": memory, **times}
+    assert not outcome.errors, outcome.errors
+    return {"longest_s": longest_s, "others_s": others_s, "cpu_s": cpu_s, "peak_mb": peak_mb, "restart_s": restart_s}
 
 
-async def rebuild(path, size, classes):
-    """Return how long it takes to open a log with a version that has no snapshot."""
-    bank_class, account_class = CLASSES[classes]
-    reducer = partial(apply, account_class, size)
-    duration, machine = await seconds(
-        lambda: wal.StateMachine(path, reducer, bank_class(), registry=REGISTRY, version=1)
-    )
-    machine.close()
-    return duration
-
-
-def in_process(function, *arguments, checkout=None):
-    """Run one of the functions above in a new interpreter, with the package of this checkout or another."""
-    environment = dict(os.environ)
-    if checkout:
-        paths = [str(checkout / "src"), *filter(None, [environment.get("PYTHONPATH")])]
-        environment["PYTHONPATH"] = os.pathsep.join(paths)
-    command = [sys.executable, __file__, "--call", json.dumps([function.__name__, *arguments])]
+def in_process(checkout, function, *arguments):
+    """Run one of the two functions above in a new interpreter, with the package of a checkout."""
+    environment = {**os.environ, "PYTHONPATH": os.pathsep.join([str(checkout / "src"), str(ROOT / "tests")])}
+    command = [sys.executable, "-m", "benchmarks.states", "--call", json.dumps([function.__name__, *arguments])]
     return json.loads(subprocess.run(command, env=environment, stdout=subprocess.PIPE, check=True).stdout)
 
 
-def compare_rebuilds(path, size, classes, against):
-    checkouts = [None, against] * rounds_for(size)
-    times = [in_process(rebuild, path, size, classes, checkout=each) for each in checkouts]
-    return f"{median(times[::2]):.2f} | {median(times[::2]) / median(times[1::2]):.2f}"
+def measure_all(states, modes, rounds=None, against=None):
+    """Return the medians by state and mode. Another checkout takes part with the first mode."""
+    subjects, runs = [(mode, mode, ROOT) for mode in modes], defaultdict(list)
+    if against:
+        first, *_ = modes
+        subjects.append((f"other {first}", first, against))
+    for state in states:
+        print(f"states: {state.title}", file=sys.stderr)
+        with tempfile.TemporaryDirectory(dir=MEMORY) as directory:
+            shared = in_process(ROOT, prepare, f"{directory}/log", *state)
+            for title, mode, checkout in subjects * (rounds or (1 if state.size >= MILLION else 3)):
+                copy = shutil.copytree(f"{directory}/log", f"{directory}/copy")
+                runs[state, title].append(Figures(**shared, **in_process(checkout, measure, copy, *state, mode)))
+                shutil.rmtree(copy)
+    return {key: Figures(*map(median, zip(*figures, strict=True))) for key, figures in runs.items()}
 
 
-def compare_updates(directory, size, classes, api, options, against):
-    def row(checkout, options):
-        with tempfile.TemporaryDirectory(dir=directory) as path:
-            return in_process(measure, path, size, classes, api, options, checkout=checkout)
-
-    rows = [(row(None, options | OPTIONS.get(api, {})), row(against, options)) for _ in range(rounds_for(size))]
-    return " | ".join(f"{median(ours[name] / other[name] for ours, other in rows):.2f}" for name in ("cpu", "pause"))
-
-
-def format_row(row, baseline):
-    memory = f"{row['memory']:.1f}" if row["memory"] else ""
-    return (
-        f"{row['bytes'] / 1e6:.2f} | {row['cpu'] * 1e6:.0f} | {row['cpu'] / baseline['cpu']:.2f} | {row['pause']:.3f}"
-        f" | {row['snapshot']:.3f} | {row['pause'] / row['snapshot']:.2f} | {memory} | {row['opening']:.3f}"
-        f" | {row['opening'] / row['decoding']:.2f}"
-    )
+def figure_table(found):
+    head = ["state", "mode", "state alone, MB", "snapshot, MB", "interval", "longest call, s", "others wait, s"]
+    head += ["CPU per snapshot, s", "peak memory, MB", "worst restart, s"]
+    lines = [[state.title, mode, *map(report.cell, figures)] for (state, mode), figures in found.items()]
+    return report.markdown(head, lines)
 
 
 def main(arguments=None):
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--sizes", type=int, nargs="+", default=[LARGE], help="besides the baseline of 1,000")
-    parser.add_argument("--million", action="store_true", help="add 1,000,000 objects, which takes minutes per row")
+    parser.add_argument("--sizes", type=int, nargs="+", default=[LARGE], help="a million objects take minutes")
     parser.add_argument("--classes", choices=CLASSES, nargs="+", default=list(CLASSES))
-    parser.add_argument("--apis", choices=MACHINES, nargs="+", default=list(MACHINES))
-    parser.add_argument("--against", type=Path, metavar="CHECKOUT", help="to compare updates and a rebuild with")
-    parser.add_argument("--snapshot-every", type=int, help="instead of the default interval")
-    parser.add_argument("--directory", default="/dev/shm" if os.path.isdir("/dev/shm") else None)
+    parser.add_argument("--modes", choices=MODES, nargs="+", default=list(MODES))
+    parser.add_argument("--rounds", type=int, help="default: 3, or 1 from a million objects on")
+    parser.add_argument("--against", type=Path, metavar="CHECKOUT", help="also measure the first mode there")
     parser.add_argument("--call", type=json.loads, help=argparse.SUPPRESS)
     chosen = parser.parse_args(arguments)
     if chosen.call:
         name, *values = chosen.call
-        print(json.dumps(asyncio.run({"measure": measure, "rebuild": rebuild}[name](*values))))
+        print(json.dumps(asyncio.run({"prepare": prepare, "measure": measure}[name](*values))))
         return
     if chosen.against and not (chosen.against / "src" / "wal").is_dir():
         parser.error(f"{chosen.against} has no src/wal")
-    options = {"snapshot_every": chosen.snapshot_every} if chosen.snapshot_every else {}
-    sizes = dict.fromkeys([BASELINE, *chosen.sizes, *([MILLION] if chosen.million else [])])
-    print(
-        "| state | API | objects | snapshot, MB | CPU per update, µs | / 1,000 objects | longest update, s"
-        " | snapshot(), s | longest / snapshot() | peak memory / state | opening, s | / decoding"
-        " | rebuild, s | / other checkout | CPU per update / other | longest update / other |"
-    )
-    print("|---|---|" + "--:|" * 14)
-    for classes, api in product(chosen.classes, chosen.apis):
-        rows = {}
-        for size in sizes:
-            with tempfile.TemporaryDirectory(dir=chosen.directory) as path:
-                rows[size] = in_process(measure, path, size, classes, api, options | OPTIONS.get(api, {}))
-                is_compared = chosen.against and api == chosen.apis[0]  # both rebuild with the same code
-                rebuilds = compare_rebuilds(path, size, classes, chosen.against) if is_compared else " | "
-            updates = " | "
-            if chosen.against:
-                updates = compare_updates(chosen.directory, size, classes, api, options, chosen.against)
-            figures = format_row(rows[size], rows[BASELINE])
-            print(f"| {classes} | {api} | {size:,} | {figures} | {rebuilds} | {updates} |", flush=True)
+    states = [State(size, classes) for classes, size in product(chosen.classes, chosen.sizes)]
+    print(figure_table(measure_all(states, chosen.modes, chosen.rounds, chosen.against)))
 
 
 if __name__ == "__main__":

@@ -29,11 +29,10 @@ from wal.stores import DirectoryStore
 ROOT = Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(ROOT / "tests"))
 
-from benchmarks.report import write  # noqa: E402
+from benchmarks.report import write_table  # noqa: E402
 from benchmarks.timing import VALUE, median_us, rate_of_threads, seconds  # noqa: E402
 from support.servers import S3, Etcd, Postgres  # noqa: E402
 
-START = "<!-- Written by `make bench-stores OPTIONS=--write`: -->"
 SAVE_BYTES = 4_000_000
 
 
@@ -164,7 +163,7 @@ def main() -> None:
     table = "\n".join([head, "|---|---:|---:|---:|---:|", *lines])
     print(table)
     if options.write:
-        write(ROOT / "docs" / "performance.md", table, START)
+        write_table(ROOT / "docs" / "performance.md", "stores", table)
 
 
 if __name__ == "__main__":

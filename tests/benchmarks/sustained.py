@@ -26,7 +26,7 @@ from time import monotonic, sleep
 from typing import NamedTuple
 
 from benchmarks import report, syncs
-from benchmarks.services import IN_SQLITE, SERVICES
+from benchmarks.services import SERVICES
 
 WINDOW_S, MIN_WINDOWS = 0.4, 8
 
@@ -57,8 +57,6 @@ SETTINGS = [
         [(8, "threads"), (64, "threads"), (256, "tasks")], ["one core", "all cores"], [0, 1]
     )
 ]
-HEADLINE = Setting(64, "threads", "one core", 1)
-"""The setting whose figures the README shows."""
 
 
 class Figures(NamedTuple):
@@ -239,8 +237,7 @@ def table(found, cell):
     """Return a table with a line for each service and its callers, and a column for each machine."""
     machines, lines = list(dict.fromkeys(setting.machine for setting, _ in found)), {}
     for (setting, title), figures in found.items():
-        label = f"`{title}`" if title in SERVICES and SERVICES[title].is_ours else title
-        lines.setdefault((setting.who, label), {})[setting.machine] = cell(figures)
+        lines.setdefault((setting.who, title), {})[setting.machine] = cell(figures)
     rows, previous = [], None
     for (who, label), cells in lines.items():
         rows.append(["" if who == previous else who, label, *(cells.get(machine, "") for machine in machines)])
@@ -251,21 +248,13 @@ def table(found, cell):
 def figure_table(found):
     def cell(figures):
         sharing, p99 = (f"{figure:,.{0 if figure >= 10 else 1}f}" for figure in figures[1:3])
-        return f"**{figures.calls_per_s:,.0f}**<br>{sharing}; {p99}"
+        return f"{figures.calls_per_s:,.0f} ({sharing}; {p99})"
 
     return table(found, cell)
 
 
 def sharing_table(found):
     return table(found, lambda figures: f"{figures.sharing_kept:.2f}")
-
-
-def headline_rows(found):
-    """Return the README's rows: a title, and calls per second in this library, and in plain and grouped sqlite3."""
-    return [
-        [f"`{name}`, {HEADLINE.who}", *(found[HEADLINE, title].calls_per_s for title in (name, *peers))]
-        for name, peers in IN_SQLITE.items()
-    ]
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
 """The benchmark runs, and compares with another checkout."""
 
-import shutil
+import re
 import subprocess
 import sys
 from itertools import count, product
@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks import bench, report, rows, services, snapshots, sustained
+from benchmarks import bench, pages, pickles, report, rows, services, snapshots, states, sustained
 
 BENCH = Path(__file__).with_name("bench.py")
 
@@ -22,9 +22,9 @@ def test_the_benchmark_prints_figures_and_their_ratios(tmp_path):
 
     lines = [line.strip("| ").replace(",", "").split(" | ") for line in done.stdout.splitlines() if line]
     head, _, figures, ratio_head, _, ratios = lines
-    assert head == ["workload", "unit", "WAL", "sqlite3", "other WAL"]
+    assert head == ["workload", "WAL", "sqlite3", "other WAL"]
     assert ratio_head == ["workload", "speed of", "/ sqlite3", "/ other checkout"]
-    our, *theirs = map(float, figures[2:])
+    our, *theirs = map(float, figures[1:])
     assert list(map(float, ratios[2:])) == pytest.approx([figure / our for figure in theirs], rel=0.1, abs=0.01)
 
 
@@ -38,25 +38,42 @@ def test_each_kind_of_snapshot_holds_the_whole_state(memory, monkeypatch, subjec
     assert subject(memory)._recover(type(bank)).accounts == bank.accounts
 
 
-def test_every_figure_has_its_place_in_the_documents(tmp_path, monkeypatch):
-    pages = "README.md", "docs/performance.md"
-    for page in pages:
-        (tmp_path / page).parent.mkdir(exist_ok=True)
-        shutil.copy(bench.ROOT / page, tmp_path / page)
-    monkeypatch.setattr(bench, "ROOT", tmp_path)
+@pytest.fixture
+def blank_pages(tmp_path, monkeypatch):
+    """Let ``pages`` write to copies, which have BLANK in place of each table and figure."""
+    for name in "README", "PAGE":
+        text = getattr(pages, name).read_text("utf-8")
+        text = re.sub(r"(<!--bench:(?!stores)\w+-->)[^<]*", r"\1BLANK", text)
+        (tmp_path / name).write_text(text, "utf-8")
+        monkeypatch.setattr(pages, name, tmp_path / name)
     monkeypatch.setattr(report, "draw_chart", lambda *_: None)  # needs matplotlib
+
+
+def test_every_figure_has_one_place_in_the_documents_and_every_place_a_figure(blank_pages):
     every_row = {row for table in rows.TABLES.values() for row in table} - {*rows.OVERHEADS}
     numbers = count(7_000_000)
     medians = {(row, name): next(numbers) for row in every_row for name in ("WAL", "sqlite3")}
-    of_services = {
-        key: sustained.Figures(next(numbers), 1, 1, 1) for key in product(sustained.SETTINGS, services.SERVICES)
-    }
-    bench.write_documents(medians, of_services, ["services", *rows.TABLES])
+    of_services = {key: sustained.Figures(next(numbers), 1, 1, 1) for key in product(pages.SETTINGS, services.SERVICES)}
+    pages.write_rows(medians, rows.TABLES, bench.OURS, bench.PEERS)
+    pages.write_machine(sync_us=100)
+    pages.write_services(of_services)
+    pages.write_reads(of_services)
+    pages.write_states(dict.fromkeys(product(states.STATES, states.BLOCKING), states.Figures(*range(11, 19))))
+    pages.write_pickle(pickles.Figures(1, 2, 3, 4))
 
-    readme, page = ((tmp_path / name).read_text("utf-8") for name in pages)
-    for (row, _), figure in medians.items():
-        expected = row in rows.HEADLINES, row not in rows.HEADLINES or row in rows.CLASSES
-        assert (readme.count(f"{figure:,}"), page.count(f"{figure:,}")) == expected, row.title
-    for key, figures in of_services.items():
-        assert page.count(f"{figures.calls_per_s:,}") == 1, key
-    assert f"{of_services[sustained.HEADLINE, 'transact'].calls_per_s:,}" in readme
+    page = pages.PAGE.read_text("utf-8")
+    assert "BLANK" not in page + pages.README.read_text("utf-8")
+    assert "| 100,000 dataclasses, 11 MB | default | 14 | 15 | 17 | 18 |" in page
+    for key, figure in medians.items():
+        assert page.count(f"{figure:,}") == 1, key
+    slower_rivals = "sqlite3, connection per thread", "sqlite3, pool of 4"  # the numbers ascend
+    for (setting, name), figures in of_services.items():
+        assert page.count(f"{figures.calls_per_s:,}") == (name not in slower_rivals), (setting, name)
+
+
+def test_the_readme_shows_the_unaltered_machine_first(blank_pages):
+    found = dict.fromkeys(product(sustained.SETTINGS, services.WRITING), sustained.Figures(1000, 1, 1, 1))
+    for sync_ms, name, rate in (0, "save", 2040), (1, "save", 9990), (0, "grouped upserts", 4080):
+        found[sustained.Setting(64, "threads", "all cores", sync_ms), name] = sustained.Figures(rate, 1, 1, 1)
+    pages.write_services(found)
+    assert "| `save` | 2,000 | 2.0 (10) | 0.50 (10) |" in pages.README.read_text("utf-8")

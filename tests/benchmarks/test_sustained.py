@@ -38,7 +38,7 @@ both_kinds = pytest.mark.parametrize("run", [run_in_threads, run_in_tasks])
 
 @pytest.mark.slow
 @both_kinds
-@pytest.mark.parametrize("name", ["save", "Batcher"])
+@pytest.mark.parametrize("name", ["save", "submit", "Batcher"])
 def test_a_storage_has_every_payment_and_a_snapshot(memory, monkeypatch, run, name):
     monkeypatch.setattr(services, "SNAPSHOT_EVERY", 500)
     run(SERVICES[name], memory / "log", 800)
@@ -79,6 +79,25 @@ def test_finished_values_are_removed(memory, monkeypatch, run, name):
     run(SERVICES[name], memory / "log", 160)
 
     assert sum(segment.stat().st_size for segment in (memory / "log").glob("*.wal")) < 120 * 40_000
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", services.READING)
+def test_a_read_returns_what_was_paid(memory, monkeypatch, name):
+    def pay_and_read(call):
+        for calls_per_write in 1, 1, float("inf"):
+            monkeypatch.setattr(services, "CALLS_PER_WRITE", calls_per_write)
+            yield call()
+
+    async def in_task():
+        async with SERVICES[name].in_tasks(memory / "tasks") as call:
+            return [await balance for balance in pay_and_read(call)]
+
+    monkeypatch.setattr(services, "WARM_UP_COMMITS", 0)
+    monkeypatch.setattr(services, "ACCOUNTS", ["ada"])
+    with SERVICES[name].in_threads(memory / "threads") as call:
+        assert list(pay_and_read(call)) == [1, 2, 2]
+    assert asyncio.run(in_task()) == [1, 2, 2]
 
 
 def test_grouped_sqlite_answers_each_payment_and_commits_those_that_it_accepts(memory, monkeypatch):
