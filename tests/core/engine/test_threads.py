@@ -65,6 +65,19 @@ with wal.open("log"), wal.Replicator("log", MemoryStore()):
     time.sleep(0.02)
 """
 
+GREEN_TIMEOUT = """
+import wal
+from wal._values.local import shared_writer
+
+shared_writer.TURN_S = -1  # pause before each append
+with wal.open("log") as log:
+    last = log.append(b"value")
+    with eventlet.Timeout(0, False):
+        while True:
+            last = log.append(b"value")
+    assert log.append(b"value") == last + 1
+"""
+
 
 def run(program, directory):
     done = subprocess.run([sys.executable, "-c", program], cwd=directory, timeout=HANG, capture_output=True, text=True)
@@ -82,3 +95,9 @@ def test_timeouts_expire_while_the_clock_is_frozen(tmp_path, before):
 @pytest.mark.proof
 def test_waiting_yields_to_other_green_threads(tmp_path):
     run("import eventlet; eventlet.monkey_patch()" + TIMEOUTS + GREEN_THREADS, tmp_path)
+
+
+@pytest.mark.skipif(not find_spec("eventlet"), reason="eventlet is not installed")
+@pytest.mark.slow
+def test_the_timeout_of_a_green_thread_does_not_stop_a_busy_log(tmp_path):
+    run("import eventlet; eventlet.monkey_patch()" + GREEN_TIMEOUT, tmp_path)

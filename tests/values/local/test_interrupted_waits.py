@@ -1,0 +1,99 @@
+"""An exception that arrives while a writer waits for its turn, like a green thread's timeout, stops no log."""
+
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from unittest.mock import Mock
+
+import pytest
+
+import wal
+from support.logs import HANG
+from support.value_logs import values
+from support.waiting import wait_until
+from wal._core.engine import commit
+from wal._disk.files import OPERATING_SYSTEM, open_directory
+from wal._values.local import shared_writer
+
+
+class Killed(BaseException):
+    """Like the timeouts and kills of gevent and eventlet, this is not an ``Exception``."""
+
+
+@pytest.fixture(params=["in its pause", "waiting for the lock"])
+def interrupt(request, memory, monkeypatch):
+    """A function that makes the next commit wait, and raises an error in that wait."""
+    is_pause = request.param == "in its pause"
+    monkeypatch.setattr(shared_writer, "TURN_S", -1 if is_pause else HANG)
+
+    def interrupt(error, meanwhile=lambda: None):
+        def sleep(seconds):
+            monkeypatch.setattr(shared_writer, "time", time)
+            meanwhile()
+            if not is_pause:
+                OPERATING_SYSTEM.unlock_directory(other.fd)
+            raise error
+
+        if not is_pause:
+            OPERATING_SYSTEM.relock_directory(other.fd)
+        monkeypatch.setattr(shared_writer, "time", Mock(wraps=time, sleep=sleep))
+        return pytest.raises(error)
+
+    with closing(open_directory(OPERATING_SYSTEM, memory)) as other:
+        yield interrupt
+
+
+@pytest.mark.parametrize("error", [Killed, TimeoutError, KeyboardInterrupt])
+def test_an_interrupted_append_writes_nothing_and_reports_no_failure(memory, interrupt, error, caplog):
+    with wal.open(memory) as log:
+        log.append(b"first")
+        with interrupt(error):
+            log.append(b"interrupted")
+        log._commits.flush()  # must not wait for the dropped save
+        assert log.append(b"second") == 2
+        assert values(log) == [b"first", b"second"]
+    assert not [record for record in caplog.records if record.levelname == "ERROR"]
+
+
+def test_the_group_of_an_interrupted_leader_is_written_by_another_of_its_callers(memory, interrupt, monkeypatch):
+    monkeypatch.setattr(commit, "MAX_SLEEP_S", 2 * HANG)
+    waiting = []
+
+    def let_the_others_wait():
+        waiting.extend(pool.submit(each.wait) for each in others)
+        wait_until(lambda: len(log._commits._asleep) == 2)
+
+    with ThreadPoolExecutor(2) as pool, wal.open(memory) as log:
+        log.append(b"first")
+        leader, *others = [log.submit([value]) for value in (b"a", b"b", b"c")]
+        with interrupt(Killed, let_the_others_wait):
+            leader.wait()
+        assert [each.result(HANG) for each in waiting] == [range(3, 4), range(4, 5)]
+        assert leader.wait() == range(2, 3)
+        assert values(log) == [b"first", b"a", b"b", b"c"]
+
+
+def test_an_interrupted_close_acknowledges_nothing_and_releases_the_log(memory, interrupt):
+    log = wal.open(memory)
+    log.append(b"first")
+    pending = log.submit([b"unwritten"])
+    with interrupt(Killed):
+        log.close()
+    with pytest.raises(wal.WALFailedError):
+        pending.wait()
+    with wal.open(memory) as log:
+        assert log.append(b"second") == 2
+
+
+def test_a_queue_continues_after_an_interrupted_put_and_acknowledgement(memory, interrupt):
+    with wal.Queue(memory) as queue:
+        queue.put(b"first")
+        with interrupt(Killed):
+            queue.put(b"interrupted")
+        queue.put(b"second")
+        with pytest.raises(Killed), queue.take(timeout_s=HANG):
+            interrupt(Killed)
+        with queue.take(timeout_s=HANG) as job:
+            assert job == b"second"
+    with wal.Queue(memory) as queue, pytest.raises(TimeoutError), queue.take(timeout_s=0):
+        pass
