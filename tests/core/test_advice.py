@@ -1,6 +1,7 @@
 """The errors of first mistakes say what to change."""
 
 from dataclasses import dataclass
+from functools import partial
 
 import pydantic
 import pytest
@@ -109,3 +110,12 @@ def test_a_getter_beside_the_property_is_no_mistake(path):
 
     with wal.WAL.create(path, registry=wal.RecordRegistry(state=Both)) as log:
         assert log.save(Both(1), [Entry(1)]) == range(1, 2)
+
+
+@pytest.mark.parametrize("open_log", [partial(wal.read_wal, create=True), wal.open_storage], ids=["wal", "storage"])
+def test_a_record_that_is_too_large_names_the_option_that_admits_it(memory, open_log):
+    advice = "max_record_bytes=100;.*A WAL or a storage can also be opened with a higher limit"
+    with open_log(memory, max_record_bytes=100)[0] as log, pytest.raises(wal.EntryTooLargeError, match=advice):
+        log.save(None, [Entry(1, bytes(200))])
+    with open_log(memory, max_record_bytes=300)[0] as log:
+        assert log.save(None, [Entry(1, bytes(200))]) == range(1, 2)
