@@ -9,6 +9,7 @@ import pytest
 
 import wal
 from support.machines import EVENTS, Bank, Deposit, careless, count, deposit, nothing, tally
+from support.shops import order
 
 
 def test_the_state_survives(any_backend) -> None:
@@ -26,6 +27,25 @@ def test_apply_can_return_a_new_state(backend) -> None:
             for event in b"0", b"1", b"2":
                 counter.update(event)
             assert counter.state == total
+
+
+@pytest.mark.parametrize("unit", [1, [1]], ids=repr)
+def test_a_new_state_that_is_zero_or_empty_is_not_ignored(shops, unit):
+    def repeat(state, event):
+        return unit * event.cents
+
+    with shops(repeat, unit) as machine:
+        machine.update(order(0))
+        assert machine.state == unit * 0
+    assert shops.stored(repeat, unit) == unit * 0
+
+
+def test_an_event_that_is_too_large_gets_advice_that_a_machine_can_follow(shops):
+    advice = "split it.*a state machine cannot$" if shops.has_records else "split it$"
+    with shops() as shop:
+        with pytest.raises(wal.EntryTooLargeError, match=advice):
+            shop.update(order(account="x" * 10_000_000))
+        assert shop.update(order()) == 1
 
 
 def test_a_refused_event_is_not_logged(backend) -> None:

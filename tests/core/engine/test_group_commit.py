@@ -8,6 +8,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from queue import Queue
 from typing import Any
 
 import pytest
@@ -16,6 +17,7 @@ import wal
 from support.faults import FaultyFileSystem
 from support.formats import BOTH_FORMATS
 from support.logs import HANG, Disk, HeldDisk, in_child, read
+from support.waiting import wait_until
 from wal import CommitState, Entry, SnapshotMarker
 from wal._core.engine import commit
 from wal._core.engine.commit import GroupCommit, PendingSave
@@ -206,6 +208,34 @@ def test_a_thread_that_waits_sleeps_until_its_save_is_done(monkeypatch: pytest.M
     join(threads)
     assert groups == [1, 20]
     assert commits.state == 21
+
+
+def test_a_woken_thread_leads_even_if_the_previous_leader_stalls_after_waking_it(monkeypatch):
+    """If it still saw a leader, it would go back to sleep, and nobody would wake it again."""
+    monkeypatch.setattr(commit, "MAX_SLEEP_S", HANG)
+    threads, sleeps = [], []
+
+    class Waker(Queue):
+        def get(self, *arguments):
+            sleeps.append(self)
+            return super().get(*arguments)
+
+        def put(self, item):
+            super().put(item)
+            wait_until(lambda: commits.state == 2 or len(sleeps) > 1)
+
+    def write(group):
+        if not threads:
+            threads.extend(run(lambda: commits.submit(place(2, 1), True).wait()))
+            wait_until(lambda: sleeps)
+
+    commits = group_commit(write)
+    commits._new_waker = Waker
+    commits.submit(place(1, 1), True).wait()
+    written = commits.state
+    commits.flush()  # frees a thread that has gone back to sleep
+    join(threads)
+    assert written == 2
 
 
 def test_many_threads_lose_no_save_and_no_wake_up(monkeypatch: pytest.MonkeyPatch) -> None:
