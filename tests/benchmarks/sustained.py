@@ -208,7 +208,7 @@ def figures_of(windows, all_times):
         sum(window.calls for window in later) / sum(window.end - window.start for window in later),
         sum(window.calls for window in later) / sum(window.syncs for window in later),
         quantiles([running_time(end) - running_time(start) for start, end in calls], n=100)[-1] * 1e3,
-        later[-1].calls_per_sync / first.calls_per_sync,
+        later[-1].calls_per_sync / first.calls_per_sync if first.calls else float("nan"),
     )
 
 
