@@ -2,11 +2,13 @@
 
 import pickle
 import re
-from collections import Counter
-from dataclasses import dataclass, field
+from collections import Counter, defaultdict, deque
+from dataclasses import dataclass, field, make_dataclass
 from datetime import datetime, timedelta, timezone
+from enum import Enum
 from typing import Any
 
+import pydantic
 import pytest
 
 import wal
@@ -66,6 +68,75 @@ def test_the_warning_and_the_logged_error_name_the_field_and_the_remedy(
             machine.verify(rebuild=rebuild)
         with pytest.raises(wal.RecordTypeError, match=message):
             machine.snapshot()
+
+
+class Plain:
+    pass
+
+
+@dataclass(frozen=True)
+class Seat:
+    row: int = 1
+
+
+@dataclass(frozen=True)
+class Box(Seat):
+    pass
+
+
+@dataclass
+class Stock:
+    count: int = 0
+
+    def __post_init__(self):
+        assert self.count >= 0
+
+
+class Model(pydantic.BaseModel):
+    first: int = 0
+    second: Any = None
+
+
+def holding(annotation, value):
+    return make_dataclass("State", [("sound", dict[Seat, int]), ("held", annotation)])({Seat(): 1}, value)
+
+
+def changed(value, **attributes):
+    vars(value).update(attributes)
+    return value
+
+
+def all_linked():
+    halls = [Hall() for _ in range(30)]
+    return [changed(hall, notes=[*halls]) for hall in halls]
+
+
+REFUSED = [
+    (Plain, "Plain cannot be stored. Make it a dataclass"),
+    (deque, "deque cannot be stored. Use a list"),
+    (defaultdict, "defaultdict cannot be stored. Use a plain dict"),
+    (lambda: {Seat(): 1}, "has a Seat as a key.* annotated field of a dataclass"),
+    (lambda: holding(dict, {(Seat(), 1): 1}), r"State\.held has a Seat as a key.* annotation of that field"),
+    (lambda: holding(dict, {Plain(): 1}), r"State\.held\. Use strings"),
+    (lambda: holding(deque[int], deque()), r"State\.held\. Use a list"),
+    (lambda: holding(deque[int], deque([1])), r"State\.held\. Use a list"),
+    (lambda: holding(Plain, Plain()), r"State\.held\. Store it as a dataclass"),
+    (lambda: holding(list[Seat | Stock], []), r"State\.held has a union of classes. Keep each class in a field"),
+    (lambda: holding(list[Seat], [Box()]), r"State\.held\[0\] .* Keep each class in a field"),
+    (lambda: holding(str | datetime, ""), r"annotation of State\.held"),
+    (lambda: holding(Enum("Size", {"A4": (210, 297)}), None), r"enum in State\.held only strings"),
+    (lambda: holding(Stock, changed(Stock(), count=-1)), r"State\.held fails.* must accept the values"),
+    (lambda: holding(Stock, changed(Stock(), extra=1)), r"State\.held\.extra .* Give it an annotation"),
+    (lambda: holding(list[Stock], [Stock()] * 2), r"by key. It is at State\.held\[0\]"),
+    (lambda: holding(list[Hall], all_linked()), r"State\.held\[0\]\.notes\[0\] leads into a cycle.* by key"),
+    (lambda: Model(second=Plain()), r"Model\.second\. Store it as a dataclass"),
+]
+
+
+@pytest.mark.parametrize(("make", "message"), REFUSED)
+def test_a_refusal_names_the_field_the_plain_fix_and_pickle_with_its_condition(memory, make, message):
+    with pytest.raises(wal.RecordTypeError, match=rf"(?s){message}.*state_codec=wal\.Pickle\(\), if you trust"):
+        wal.StateMachine(memory, careless, make())
 
 
 def test_a_cycle_is_explained_too(memory):
