@@ -59,6 +59,18 @@ def blocking(path: Path) -> None:
         hall.update("A7")  # type: ignore[arg-type]
 
 
+def pickled(path: Path) -> None:
+    def is_full(hall: Hall, seats: int) -> bool:
+        return hall.taken >= seats
+
+    hall = wal.StateMachine(path, apply, Hall(), registry=REGISTRY, state_codec=wal.Pickle(), audit_snapshots=False)
+    assert_type(hall.state, Hall)
+    assert_type(hall.peek(lambda state: state.taken), int)
+    assert_type(hall.peek(is_full, seats=80), bool)
+    hall.peek(is_full, "80")  # type: ignore[arg-type]
+    assert_type(wal.aio.StateMachine(path, apply, Hall(), registry=REGISTRY, state_codec=wal.Pickle()).state, Hall)
+
+
 def on_values(path: Path) -> None:
     def add(total: int, amount: int) -> int:
         return total + amount

@@ -1,0 +1,127 @@
+"""``wal.Pickle`` reports a class that has changed or moved, and never shifts its values."""
+
+import sys
+from collections import namedtuple
+from dataclasses import make_dataclass
+from importlib import import_module
+from typing import ClassVar
+
+import attrs
+import msgspec
+import pydantic
+import pytest
+
+import wal
+from support.shops import order
+
+
+def plain(**namespace):
+    def initialize(self, **values):
+        for name, value in values.items():
+            setattr(self, name, value)
+
+    return type("Account", (), {"__init__": initialize, **namespace})
+
+
+BY_NAME = {
+    "dataclass": lambda names: make_dataclass("Account", names),
+    "attrs": lambda names: attrs.make_class("Account", names, slots=True),
+    "pydantic": lambda names: pydantic.create_model("Account", **dict.fromkeys(names, (int, 0))),
+    "keyword Struct": lambda names: msgspec.defstruct("Account", [(name, int, 0) for name in names], kw_only=True),
+    "annotations": lambda names: plain(__annotations__=dict.fromkeys(names, int)),
+    "slots": lambda names: plain(__slots__=names),
+}
+BY_POSITION = {
+    "frozen slots": lambda names: make_dataclass("Account", names, frozen=True, slots=True),
+    "named tuple": lambda names: namedtuple("Account", names, defaults=[0]),
+    "Struct": lambda names: msgspec.defstruct("Account", [(name, int, 0) for name in names]),
+}
+KINDS = BY_NAME | BY_POSITION | {"undeclared": lambda names: plain()}
+NAMES = ["cents", "limit"]
+
+
+@pytest.fixture
+def define(monkeypatch):
+    def define(cls):
+        cls.__module__ = __name__
+        monkeypatch.setitem(globals(), "Account", cls)
+        return cls
+
+    return define
+
+
+@pytest.fixture
+def change(define):
+    def change(old, new):
+        data = wal.Pickle().encode(define(old)(cents=500, limit=7))
+        define(new)
+        account = wal.Pickle().decode(data)
+        return account.cents, account.limit
+
+    return change
+
+
+@pytest.mark.parametrize("kind", BY_NAME | BY_POSITION)
+def test_a_new_field_causes_a_warning(change, kind):
+    with pytest.warns(RuntimeWarning, match="other fields: Account.fee is new$"):
+        assert change(KINDS[kind](NAMES), KINDS[kind]([*NAMES, "fee"])) == (500, 7)
+
+
+@pytest.mark.parametrize("kind", BY_NAME)
+def test_fields_that_are_stored_by_name_can_change_their_order(change, kind):
+    assert change(KINDS[kind](NAMES), KINDS[kind](NAMES[::-1])) == (500, 7)
+
+
+@pytest.mark.parametrize("kind", BY_POSITION)
+@pytest.mark.parametrize("names", [["limit"], ["limit", "cents"], ["fee", *NAMES]])
+def test_values_never_move_to_other_fields(change, kind, names):
+    with pytest.raises(wal.RecordTypeError, match="by position"):
+        change(KINDS[kind](NAMES), KINDS[kind](names))
+
+
+@pytest.mark.parametrize("kind", [*BY_POSITION, "pydantic"])
+def test_a_class_that_is_restored_in_another_way_is_refused(change, kind):
+    for other in KINDS.keys() - {kind}:
+        for old, new in (kind, other), (other, kind):
+            with pytest.raises(wal.RecordTypeError, match="Account has changed"):
+                change(KINDS[old](NAMES), KINDS[new](NAMES))
+
+
+def test_new_class_variables_and_first_declarations_cause_no_warning(change):
+    annotations = dict.fromkeys(NAMES, int) | {"one": ClassVar[int], "other": "typing.ClassVar[int]"}
+    assert change(KINDS["dataclass"](NAMES), plain(__annotations__=annotations)) == (500, 7)
+    assert change(plain(), KINDS["dataclass"](NAMES)) == (500, 7)
+
+
+def test_a_machine_warns_once_and_not_with_an_upgrade(shops, define):
+    old = define(make_dataclass("Account", ["dollars"]))
+    with shops(lambda *_: old(5), old(0), state_codec=wal.Pickle()) as machine:
+        machine.update(order())
+        machine.snapshot()
+    new = define(make_dataclass("Account", [("cents", int, 0)]))
+    with pytest.warns(RuntimeWarning, match="Account.dollars is gone, Account.cents is new.*version=") as warned:
+        with shops(None, new(), state_codec=wal.Pickle()) as machine:
+            machine.verify()
+    assert len(warned) == 1
+    upgrades = {0: lambda account: new(100 * account.dollars)}
+    assert shops.stored(None, new(), state_codec=wal.Pickle(), version=1, upgrades=upgrades) == new(500)
+
+
+def test_a_class_that_has_moved_is_named(define):
+    data = wal.Pickle().encode(define(plain())())
+    del globals()["Account"]
+    with pytest.raises(wal.RecordTypeError, match=r"Account cannot be imported.*under its old name"):
+        wal.Pickle().decode(data)
+
+
+def test_the_script_is_not_imported_a_second_time(tmp_path, monkeypatch):
+    script = tmp_path / "corner_shop.py"
+    script.write_text("class Shop: pass")
+    monkeypatch.syspath_prepend(tmp_path)
+    data = wal.Pickle().encode(import_module("corner_shop").Shop())
+    del sys.modules["corner_shop"]
+    assert type(wal.Pickle().decode(data)) is sys.modules.pop("corner_shop").Shop
+    monkeypatch.setattr(sys.modules["__main__"], "__file__", str(script), raising=False)
+    with pytest.raises(wal.RecordTypeError, match="now runs as a script"):
+        wal.Pickle().decode(data)
+    assert "corner_shop" not in sys.modules
