@@ -39,11 +39,18 @@ def check(entries: list[Payment], options: dict, disk: SimulatedDisk, first: int
         assert books.state == expected
 
 
-@pytest.mark.parametrize(("keep_events", "has_hard_state"), [(True, False), (False, True)])
-def test_after_any_crash_the_state_is_a_replay_of_the_entries(keep_events, has_hard_state, effort, count, caplog):
+@pytest.mark.parametrize(
+    ("keep_events", "has_hard_state", "audits"), [(True, False, True), (False, True, True), (False, True, False)]
+)
+def test_after_any_crash_the_state_is_a_replay_of_the_entries(
+    keep_events, has_hard_state, audits, effort, count, caplog, monkeypatch
+):
+    if not audits:
+        monkeypatch.setattr(snapshots, "LARGE_BYTES", 1)
     caplog.set_level(logging.CRITICAL, logger="wal")  # hundreds of repairs
     for seed in range(effort(quick=1, full=15, deep=150)):
         random, entries, options = Random(seed), [], {"keep_events": keep_events, "snapshot_every": 2 + seed % 3}
+        options["audit_snapshots"] = audits
         subsets = effort(quick=1, full=10, deep=50)
         with Watch(SimulatedDisk(), partial(check, entries, options), subsets=subsets, seed=seed) as watch:
             if has_hard_state:
@@ -74,8 +81,9 @@ def add(tx, count, *, fails=False):
         raise LookupError
 
 
-def open_counter(kind, disk, background=False):
+def open_counter(kind, disk, background=False, audits=True):
     options = {"fs": disk, "snapshot_every": 4, "keep_events": False, "background_snapshots": background}
+    options["audit_snapshots"] = audits
     if kind == "records":
         return wal.StateMachine(PATH, pay, Books(), registry=REGISTRY, **options)
     return wal.StateMachine(PATH, lambda indexes, _: indexes.append(len(indexes) + 1), [], **options)
@@ -90,9 +98,12 @@ def check_whole(kind, ends, disk, first, last):
 
 
 @pytest.mark.parametrize("kind", ["records", "values"])
-@pytest.mark.parametrize(("is_large", "background"), [(False, False), (True, False), (True, True)])
+@pytest.mark.parametrize(
+    ("is_large", "background", "audits"),
+    [(False, False, True), (True, False, True), (True, True, True), (True, False, False), (True, True, False)],
+)
 def test_after_any_crash_each_transaction_is_whole_or_absent(
-    kind, is_large, background, effort, count, caplog, monkeypatch
+    kind, is_large, background, audits, effort, count, caplog, monkeypatch
 ):
     caplog.set_level(logging.CRITICAL, logger="wal")
     if is_large:
@@ -100,7 +111,7 @@ def test_after_any_crash_each_transaction_is_whole_or_absent(
     for seed in range(effort(quick=1, full=10, deep=100)):
         random, ends, subsets = Random(seed), [0], effort(quick=2, full=10, deep=50)
         with Watch(SimulatedDisk(), partial(check_whole, kind, ends), subsets=subsets, seed=seed) as watch:
-            with open_counter(kind, watch.disk, background) as machine:
+            with open_counter(kind, watch.disk, background, audits) as machine:
                 for _ in range(effort(quick=5, full=8, deep=12)):
                     with suppress(LookupError):
                         machine.transact(add, 1, fails=True)

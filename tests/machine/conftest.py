@@ -14,3 +14,9 @@ from wal._values.log import Log
 @pytest.fixture
 def small_segments(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(state_machine, "Log", partial(Log, segment_bytes=4096))
+
+
+@pytest.fixture(autouse=True)
+def replays_take_no_time(monkeypatch):
+    """On a busy machine, a test that expects no log record would otherwise get ``slow_replay``."""
+    monkeypatch.setattr("wal._machine.slow_replays.perf_counter", lambda: 0.0)
