@@ -17,6 +17,8 @@ from dataclasses import dataclass, field
 class Loading:
     is_upgrade: bool
     """Whether the snapshot has another version, and goes to an upgrade."""
+    is_plain: bool = False
+    """Whether the default codec has saved it, so that it was decoded to plain data."""
     changes: list[str] = field(default_factory=list)
     """The fields in which it differs from today's classes."""
 
