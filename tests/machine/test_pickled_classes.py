@@ -3,6 +3,7 @@
 import sys
 from collections import namedtuple
 from dataclasses import make_dataclass
+from enum import Enum
 from importlib import import_module
 from typing import ClassVar
 
@@ -79,12 +80,21 @@ def test_values_never_move_to_other_fields(change, kind, names):
         change(KINDS[kind](NAMES), KINDS[kind](names))
 
 
-@pytest.mark.parametrize("kind", [*BY_POSITION, "pydantic"])
+@pytest.mark.parametrize("kind", [*BY_POSITION, "pydantic", "attrs"])
 def test_a_class_that_is_restored_in_another_way_is_refused(change, kind):
     for other in KINDS.keys() - {kind}:
         for old, new in (kind, other), (other, kind):
             with pytest.raises(wal.RecordTypeError, match="Account has changed"):
                 change(KINDS[old](NAMES), KINDS[new](NAMES))
+
+
+def test_an_enum_can_grow_but_its_members_never_turn_into_others(define):
+    data = wal.Pickle().encode(define(Enum("Account", "NEW PAID CLOSED")).PAID)
+    assert define(Enum("Account", "NEW PAID CLOSED HELD")).PAID is wal.Pickle().decode(data)
+    for members in "NEW HELD PAID CLOSED", "NEW CLOSED":
+        define(Enum("Account", members))
+        with pytest.raises(wal.RecordTypeError, match="their old values"):
+            wal.Pickle().decode(data)
 
 
 def test_new_class_variables_and_first_declarations_cause_no_warning(change):

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import sys
+from enum import Enum
 from inspect import ismemberdescriptor, signature
 from typing import Any, ClassVar, NamedTuple, get_origin
 
@@ -17,11 +18,14 @@ _KEEP_OLD_CLASS = "For an upgrade, keep the old class unchanged, and give the ne
 class Layout(NamedTuple):
     form: str
     """How pickle stores an instance. See ``_form_of``."""
-    fields: list[str] | None
-    """``None`` for a plain class without declarations."""
+    fields: list[str] | dict[str, int | str] | None
+    """For an enum, the values of its members. ``None`` for a plain class without declarations."""
 
 
 def layout_of(cls: Any) -> Layout:
+    if issubclass(cls, Enum):
+        members = cls.__members__.items()
+        return Layout("enum", {name: each.value for name, each in members if type(each.value) in (int, str)})
     names = list(cls._fields) if _is_named_tuple(cls) else field_names(cls)
     return Layout(_form_of(cls), _declared_attributes(cls) if names is None else names)
 
@@ -33,18 +37,32 @@ def compare_layouts(name: str, old: Layout, new: Layout) -> list[str]:
     Raises:
         RecordTypeError: The stored values would go to other fields, or be lost.
     """
-    before, after = old.fields or [], new.fields or []
+    if isinstance(old.fields, dict) and isinstance(new.fields, dict):
+        _check_members(name, old.fields, new.fields)
+        return []
+    before, after = list(old.fields or ()), list(new.fields or ())
     if _POSITIONAL & {old.form, new.form} and (old.form != new.form or after[: len(before)] != before):
         raise RecordTypeError(
             f"{name} has changed, and would get wrong values, because it is stored or restored by position."
             f" {_KEEP_OLD_CLASS}"
         )
     if old.form != new.form:
-        raise RecordTypeError(f"{name} has changed to or from a pydantic model, and would be empty. {_KEEP_OLD_CLASS}")
+        raise RecordTypeError(f"{name} has changed to a kind of class that is restored differently. {_KEEP_OLD_CLASS}")
     if old.fields is None or new.fields is None:
         return []
     gone = [f"{name}.{field} is gone" for field in before if field not in after]
     return gone + [f"{name}.{field} is new" for field in after if field not in before]
+
+
+def _check_members(name: str, old: dict[str, int | str], new: dict[str, int | str]) -> None:
+    """A member is stored as its value. With ``auto()``, adding or removing one renumbers those that follow it."""
+    for member, value in old.items():
+        now = new.get(member, value)
+        if now != value and (value in new.values() or now in old.values()):
+            raise RecordTypeError(
+                f"{name}.{member} has changed from {value!r} to {now!r}, so stored members would turn into others. Give"
+                " the members their old values"
+            )
 
 
 def _is_named_tuple(cls: type) -> bool:
@@ -59,10 +77,9 @@ def _form_of(cls: type) -> str:
     if hasattr(cls, "__struct_fields__"):
         has_keywords = any(each.kind is each.KEYWORD_ONLY for each in signature(cls).parameters.values())
         return "names" if has_keywords else "arguments"
-    # A dataclass gets this method if it is frozen and has slots.
-    if getattr(getattr(cls, "__setstate__", None), "__module__", None) == "dataclasses":
-        return "list"
-    return "names"
+    # A dataclass gets this method if it is frozen and has slots, and an attrs class if it has slots.
+    module = getattr(getattr(cls, "__setstate__", None), "__module__", None) or ""
+    return {"dataclasses": "list", "attr": "attrs"}.get(module.partition(".")[0], "names")
 
 
 def _declared_attributes(cls: type) -> list[str] | None:

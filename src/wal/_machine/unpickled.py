@@ -1,0 +1,84 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+Checking the objects that pickle can load wrongly without an error.
+
+Comparing a whole state with its copy would take several times as long as pickling it. But pickle restores most objects
+by setting their attributes, which cannot go wrong. It runs ordinary methods of the user's in only two cases:
+
+1.  It calls ``__hash__`` for the members of sets and the keys of dicts.
+2.  It rebuilds a subclass of a container or an exception through ``__init__``, ``__setitem__`` or ``extend``. Those may
+    evict items, or convert them a second time.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict, deque
+from collections.abc import Collection
+from enum import Enum
+from inspect import isfunction
+from itertools import chain
+from pickle import Pickler, Unpickler
+from typing import Any
+from uuid import UUID
+
+from .._codec.comparison import SIMPLE
+from .differences import describe_difference
+
+
+def check_unpickled(classes: Collection[type], pickler: Pickler, unpickler: Unpickler) -> None:
+    """Raise ``ValueError`` if a state with these classes has come back changed."""
+    if any(map(_is_hashed_by_attributes, classes)):
+        _check_hashes(unpickler.memo.copy().values())
+    if rebuilt := set(filter(_is_rebuilt, classes)):
+        originals, loaded = pickler.memo.copy(), unpickler.memo.copy()  # both give an object the same number
+        copies = {key: loaded[number] for key, (number, _) in originals.items()}
+        for _, original in originals.values():
+            if type(original) in rebuilt:
+                _check_rebuilt(original, copies)
+
+
+def _is_hashed_by_attributes(cls: type) -> bool:
+    """Enums and UUIDs do not count, because they are never part of a cycle."""
+    return isfunction(cls.__hash__) and not issubclass(cls, (Enum, UUID))
+
+
+def _check_hashes(loaded: Collection[Any]) -> None:
+    """In a cycle, an object can enter a set or a dict before it has its attributes, and so under a wrong hash."""
+    for each in loaded:
+        if isinstance(each, (dict, set, frozenset)) and not SIMPLE.issuperset(map(type, each)):
+            # A dict can find a key by chance, despite a wrong hash. A set cannot, and takes over the dict's hashes.
+            members = set(dict.copy(each)) if isinstance(each, dict) else each
+            for member in members:
+                if member not in members:
+                    raise ValueError(f"a {type(member).__name__} would be hashed before it has its attributes")
+
+
+def _is_rebuilt(cls: type) -> bool:
+    is_subclass = issubclass(cls, (dict, list, set, deque, BaseException))
+    return is_subclass and cls.__module__ not in ("builtins", "collections")
+
+
+def _check_rebuilt(original: Any, copies: dict[int, Any]) -> None:
+    """``copies`` has what was loaded for the id of each object. Those need no further comparison."""
+    name, copy = type(original).__name__, copies[id(original)]
+    if not isinstance(original, BaseException) and len(copy) != len(original):
+        raise ValueError(f"a {name} would have {len(copy)} items instead of {len(original)}")
+    before, after = _contents(original), _contents(copy)
+    pairs = [(part, back) for part, back in zip(before, after, strict=False) if copies.get(id(part), part) is not back]
+    if len(before) != len(after) or _differ([part for part, _ in pairs], [back for _, back in pairs]):
+        raise ValueError(f"a {name} would have other contents")
+    omits_attributes = original.__class__.__reduce__ in (Counter.__reduce__, defaultdict.__reduce__)
+    if omits_attributes and _differ(object.__getstate__(original), object.__getstate__(copy)):
+        raise ValueError(f"a {name} would lose its attributes")
+
+
+def _contents(value: Any) -> list[Any]:
+    if isinstance(value, BaseException):
+        return list(value.args)
+    if isinstance(value, dict):
+        return list(chain.from_iterable(value.items()))
+    return [] if isinstance(value, set) else list(value)  # a set has no order by which to pair its members
+
+
+def _differ(value: Any, back: Any) -> bool:
+    return describe_difference(value, back, None) is not None
