@@ -16,6 +16,7 @@ from collections import Counter, defaultdict, deque
 from collections.abc import Collection
 from enum import Enum
 from inspect import isfunction
+from io import BytesIO
 from itertools import chain
 from pickle import Pickler, Unpickler
 from typing import Any
@@ -24,12 +25,19 @@ from uuid import UUID
 from .._codec.comparison import SIMPLE
 from .differences import describe_difference
 
+PROTOCOL = 5
 
-def check_unpickled(classes: Collection[type], pickler: Pickler, unpickler: Unpickler) -> None:
+
+def check_unpickled(state: Any, classes: Collection[type], unpickler: Unpickler) -> None:
     """Raise ``ValueError`` if a state with these classes has come back changed."""
     if any(map(_is_hashed_by_attributes, classes)):
         _check_hashes(unpickler.memo.copy().values())
     if rebuilt := set(filter(_is_rebuilt, classes)):
+        # Only a pickler knows the originals. Keeping the first one would slow down the loading of every other state.
+        pickler = Pickler(file := BytesIO(), PROTOCOL)
+        pickler.dump(state)
+        unpickler = Unpickler(BytesIO(file.getvalue()))
+        unpickler.load()
         originals, loaded = pickler.memo.copy(), unpickler.memo.copy()  # both give an object the same number
         copies = {key: loaded[number] for key, (number, _) in originals.items()}
         for _, original in originals.values():
