@@ -3,17 +3,19 @@
 Checking the objects that pickle can load wrongly without an error.
 
 Comparing a whole state with its copy would take several times as long as pickling it. But pickle restores most objects
-by setting their attributes, which cannot go wrong. It runs ordinary methods of the user's in only two cases:
+by setting their attributes. These cases are checked, because there it runs methods that were not written for it:
 
 1.  It calls ``__hash__`` for the members of sets and the keys of dicts.
 2.  It rebuilds a subclass of a container or an exception through ``__init__``, ``__setitem__`` or ``extend``. Those may
     evict items, or convert them a second time.
+3.  It passes the value of an immutable subclass, as of ``int``, to ``__new__``, which may also convert it again.
 """
 
 from __future__ import annotations
 
 from collections import Counter, defaultdict, deque
 from collections.abc import Collection
+from decimal import Decimal
 from enum import Enum
 from inspect import isfunction
 from io import BytesIO
@@ -26,6 +28,8 @@ from .._codec.comparison import SIMPLE
 from .differences import describe_difference
 
 PROTOCOL = 5
+
+_SCALARS = int, float, str, bytes, Decimal
 
 
 def check_unpickled(state: Any, classes: Collection[type], unpickler: Unpickler) -> None:
@@ -62,6 +66,9 @@ def _check_hashes(loaded: Collection[Any]) -> None:
 
 
 def _is_rebuilt(cls: type) -> bool:
+    if issubclass(cls, (*_SCALARS, tuple, frozenset)):
+        is_generated = issubclass(cls, Enum) or "_fields" in vars(cls)  # the ``__new__`` of an enum or a named tuple
+        return isfunction(cls.__new__) and not is_generated
     is_subclass = issubclass(cls, (dict, list, set, deque, BaseException))
     return is_subclass and cls.__module__ not in ("builtins", "collections")
 
@@ -69,6 +76,10 @@ def _is_rebuilt(cls: type) -> bool:
 def _check_rebuilt(original: Any, copies: dict[int, Any]) -> None:
     """``copies`` has what was loaded for the id of each object. Those need no further comparison."""
     name, copy = type(original).__name__, copies[id(original)]
+    if isinstance(original, _SCALARS):
+        if _differ(original, copy):
+            raise ValueError(f"a {name} would have other contents")
+        return
     if not isinstance(original, BaseException) and len(copy) != len(original):
         raise ValueError(f"a {name} would have {len(copy)} items instead of {len(original)}")
     before, after = _contents(original), _contents(copy)
@@ -85,7 +96,9 @@ def _contents(value: Any) -> list[Any]:
         return list(value.args)
     if isinstance(value, dict):
         return list(chain.from_iterable(value.items()))
-    return [] if isinstance(value, set) else list(value)  # a set has no order by which to pair its members
+    if isinstance(value, (set, frozenset)):  # it has no order by which to pair its members
+        return []
+    return list(value)
 
 
 def _differ(value: Any, back: Any) -> bool:
