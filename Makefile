@@ -32,7 +32,7 @@ test: BESIDE_MYPY = $(if $(wildcard .mypy_cache),true,$(IMPORT_TESTS) >/dev/null
 test: check  ## Check format, style and types, and run all but the slow tests. OPTIONS='-k torn'
 	$(PYTEST) -m 'not slow' --numprocesses $(WORKERS) --dist worksteal $(OPTIONS)
 
-test-slow: $(VENV)/.dev  ## Run the other tests: with servers, repeated in the packed format, and the proofs in brief.
+test-slow: $(VENV)/.dev $(VENV)/.data  ## Run the other tests: with servers, repeated in the packed format, and the proofs in brief.
 	$(PYTEST) -m slow --numprocesses auto --dist worksteal $(OPTIONS)
 
 check: $(VENV)/.dev  ## Check format, style and types only.
@@ -104,7 +104,7 @@ $(VENV)/.installed: pyproject.toml constraints.txt $(VENV)/.made
 	@touch $@
 
 # The same with the tools to develop it, to compare it with other libraries, or to build its documentation or package.
-$(VENV)/.dev $(VENV)/.pyright $(VENV)/.bench $(VENV)/.docs $(VENV)/.package: $(VENV)/.%: $(VENV)/.installed
+$(VENV)/.dev $(VENV)/.data $(VENV)/.pyright $(VENV)/.bench $(VENV)/.docs $(VENV)/.package: $(VENV)/.%: $(VENV)/.installed
 	@$(INSTALL) --group $* $(DRIVERS)
 	@touch $@
 

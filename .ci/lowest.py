@@ -6,4 +6,5 @@ from pathlib import Path
 
 project = tomllib.loads(Path("pyproject.toml").read_text(encoding="utf-8"))["project"]
 for requirement in chain(project["dependencies"], *project["optional-dependencies"].values()):
-    print(requirement.partition(";")[0].replace(">=", "=="))
+    if "python_version >=" not in requirement:  # this runs on the oldest Python
+        print(requirement.partition(";")[0].replace(">=", "=="))
