@@ -7,6 +7,7 @@ Each figure depends on one of the ``--tables``, so these can be written separate
 import os
 import platform
 from pathlib import Path
+from statistics import median
 
 from benchmarks import report
 from benchmarks.rows import CLASS_ROWS, HEADLINES, MODEL_SAVES, TABLES
@@ -101,17 +102,17 @@ def write_reads(found):
     lines = [[title, *map(report.cell, rates(setting))] for setting, title in SETTINGS.items()]
     head = ["calls/s", "`transact`", "`peek`", "grouped sqlite3"]
     report.write_table(PAGE, "reads", report.markdown(head, lines, labels=1))
-    transact, peek, sqlite = rates(UNALTERED)
-    report.fill(README, transact_reads=rounded(transact / sqlite), peek=rounded(peek / sqlite))
 
 
 def write_states(found):
     lines = []
     for state in STATES:
+        restart = rounded(median(found[state, mode].restart_s for mode in BLOCKING))  # no mode affects a restart
         for mode in BLOCKING:
             row = found[state, mode]
-            title = f"{state.title}, {rounded(row.state_mb)} MB" if mode == "default" else ""
-            lines.append([title, mode, *map(rounded, [row.longest_s, row.others_s, row.peak_mb, row.restart_s])])
+            title = f"{state.title}, {rounded(row.state_mb)} MB"
+            figures = map(rounded, [row.longest_s, row.others_s, row.peak_mb])
+            lines.append([title, mode, *figures, restart] if mode == "default" else ["", mode, *figures, ""])
     head = ["state", "snapshots", "longest call, s", "others wait, s", "peak memory, MB", "worst restart, s"]
     report.write_table(PAGE, "states", report.markdown(head, lines))
     comfortable, million = (found[state, "default"] for state in STATES[:2])
@@ -124,27 +125,17 @@ def write_states(found):
 
 
 def write_pickle(figures):
-    report.fill(
-        PAGE,
-        pickle_time=rounded(figures.snapshot_s),
-        pickle_ratio=rounded(figures.ratio),
-        pickle_wait=rounded(figures.wait_s),
-    )
+    report.fill(PAGE, pickle_wait=rounded(figures.wait_s))
 
 
 def write_rows(medians, tables, ours, peers):
     """Write those of the tables that ``rows.py`` defines. The overheads are for developers, who run them."""
-
-    def lead_of_sqlite(rows):
-        return span(medians[row, "WAL"] / medians[row, "sqlite3"] for row in rows)
-
     for name in tables:
         if name == "headlines":
             report.write_table(PAGE, name, report.figure_table(medians, ["WAL", "sqlite3"], HEADLINES))
-            report.fill(README, one_caller=lead_of_sqlite(HEADLINES))
             report.draw_chart(medians, ours, peers, HEADLINES, PAGE.with_suffix(".svg"))
         elif name == "classes":
             report.write_table(PAGE, name, report.class_table(medians, CLASS_ROWS))
-            report.fill(README, models=lead_of_sqlite(MODEL_SAVES))
+            report.fill(README, models=span(medians[row, "sqlite3"] / medians[row, "WAL"] for row in MODEL_SAVES))
         elif name in TABLES and name != "overheads":
             report.write_table(PAGE, name, report.figure_table(medians, [*ours, *peers, "disk"], TABLES[name]))
