@@ -81,6 +81,17 @@ def test_peek_raises_after_a_failed_sync_and_after_closing(shops):
         shop.peek(orders)
 
 
+def test_an_error_about_the_function_gives_no_advice_for_transactions(shops):
+    async def later(state):
+        pass
+
+    with shops() as shop:
+        for mistake in "ada", later, lambda state: later(state):
+            with pytest.raises(TypeError, match="peek") as raised:
+                shop.peek(mistake)
+            assert "the transaction" not in str(raised.value) and "update()" not in str(raised.value)
+
+
 def test_the_function_follows_the_rules_of_a_transaction(shops):
     async def later(state):
         pass
