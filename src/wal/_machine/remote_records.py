@@ -134,5 +134,6 @@ def _find_starts(
         with suppress(CorruptionError, FileNotFoundError):
             yield snapshots._read_at(marker.number << PART_BITS, index=index), read_after(index)
     if not has_all_entries(extent, [*find_markers(values, extent)]):
+        values.look()  # raises FencedError if a new owner has removed them
         raise first_entries_missing(values.objects.path.parent)
     yield None, read_after(0)
