@@ -30,7 +30,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ..._disk.clock import monotonic
-from ..._disk.files import OPERATING_SYSTEM, READ, READ_WRITE, File, FileSystem, open_directory
+from ..._disk.files import OPERATING_SYSTEM, READ, READ_WRITE, File, FileSystem, is_from_handler, open_directory
 from ..._disk.probe import acquire, is_locked
 from ..._disk.processes import locking_pid, process_name
 from ..._errors import (
@@ -126,8 +126,17 @@ def check_not_moved(path: Path, file: File) -> None:
     Raise ``WALFailedError`` unless an open file or directory is still at its path.
 
     Otherwise a writer would go on saving to files that nobody can open, for example after a restore has replaced them.
+    And what it creates or deletes by path would change the log that is there now.
+
+    A file that is closed passes, even if another thread closes it during this call.
     """
-    if not file.fs.is_at(file.fd, file.path):
+    try:
+        is_moved = file.fd >= 0 and not file.fs.is_at(file.fd, file.path)
+    except OSError as error:
+        if file.fd >= 0 or is_from_handler(error):
+            raise
+        return
+    if is_moved and file.fd >= 0:
         reason = (
             "the log was moved, replaced, or deleted while it was open, so the last values may be missing here. Close"
             " and reopen it"
@@ -262,6 +271,14 @@ class LogDirectory:
             check_not_moved(self.path, encoder.file)
             self._check_at = now + CHECK_S
 
+    def check_in_place(self) -> None:
+        """Raise ``WALFailedError`` if the path no longer leads to this log. Any thread can call this."""
+        try:
+            check_not_moved(self.path, self.newest[1])
+        except WALFailedError:
+            self._check_at = 0.0  # so that the next save stops the log
+            raise
+
     def remove_temporary_files(self) -> None:
         """Remove segments that a crashed writer has not completed."""
         for name in list_unfinished(self.fs, self.path):
@@ -279,7 +296,8 @@ class LogDirectory:
                 self.segments.insert(0, (oldest, self._open_locked(oldest)))
 
     def unlock_before(self, index: int) -> None:
-        """Unlock the segments that are not needed to read entries after ``index``."""
+        """Unlock the segments that are not needed to read entries after ``index``. This precedes each removal."""
+        self.check_in_place()
         names = list_segments(self.fs, self.path)
         oldest = names[first_needed(names, index) or 0]
         if oldest > self.segments[0][0] and oldest not in dict(self.segments):

@@ -132,7 +132,7 @@ class ActiveSegment:
         self.mirrored = None
         publish_failure(self.tail_file.file, last)
         with suppress(OSError, WALFailedError):
-            check_not_moved(self.path, self.directory)
+            self.check_same_log()
             self.tail_file.reopen()  # rule 8
             publish_failure(self.tail_file.file, last)
 
@@ -145,6 +145,20 @@ class ActiveSegment:
             except WALFailedError:
                 self._publish_loss()
                 raise
+
+    def check_same_log(self) -> None:
+        """
+        Raise ``WALFailedError`` if the path leads to another log (rule 15). Any thread can call this, without the lock.
+
+        The directory may have been emptied and used again, so the segment must be there too, unless it was trimmed.
+        """
+        check_not_moved(self.path, self.directory)
+        if file := self._file:
+            try:
+                check_not_moved(self.path, file)
+            except WALFailedError:
+                if list_segments(self.fs, self.path)[:1] <= [SegmentName.parse(file.path.name)]:
+                    raise
 
     def _publish_loss(self) -> None:
         """Stop all writers of a segment that was cut or replaced (rule 17)."""
@@ -195,6 +209,8 @@ class ActiveSegment:
     def resync_tail(self) -> None:
         """Find out why no zeros follow the published end, or whether there still is a published end."""
         check_not_moved(self.path, self.directory)
+        if self.tail_file.was_deleted():
+            self.check_same_log()
         self.tail_file.reopen()  # rule 11
         tail = self.follow_tail()
         if tail is None:

@@ -85,6 +85,7 @@ class LocalPosition:
         self._file.write(data, _SECTOR_BYTES - offset)
 
     def seek(self, start: Start) -> None:
+        self.check()
         with retention_lock(self._path, fs=self._fs):
             self.save(self._resolve(start), 0)
 
