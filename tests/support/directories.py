@@ -25,3 +25,14 @@ def in_memory(otherwise=None):
 def copy_directory(source, target):
     """Copy a log that may be open. On Windows, its lock file cannot be read then."""
     return Path(shutil.copytree(source, target, ignore=shutil.ignore_patterns(".lock")))
+
+
+def take_away(path: Path, how: str) -> None:
+    """Make room for a new log at the path of an open one: ``how`` is ``deleted``, ``moved`` or ``emptied``."""
+    if how == "deleted":
+        shutil.rmtree(path)
+    elif how == "moved":
+        path.rename(path.with_name("moved"))
+    else:
+        for each in path.iterdir():
+            shutil.rmtree(each) if each.is_dir() else each.unlink()
