@@ -375,7 +375,7 @@ def test_the_next_call_completes_a_snapshot_that_ctrl_c_has_interrupted_after_it
         assert reopened(log.path, SimulatedDisk(disk.synced_files())).snapshot == snapshot(3)
         for _ in range(2):
             log.release(snapshot(3))
-        assert log._valid_snapshots == {3}  # the deleted ones are forgotten
+        assert log._fallbacks.valid == {3}  # the deleted ones are forgotten
 
 
 def test_snapshots_releases_and_truncations_run_under_one_lock(path):

@@ -22,10 +22,9 @@ from typing import Any, NamedTuple
 from .._core.engine.directory import SegmentName, first_needed, list_segments
 from .._core.engine.saves import SaveReader, retry_if_purged
 from .._core.local import LocalBackend
-from .._core.lookup.entries import EntryReader, Writer
+from .._core.lookup.entries import EntryReader
 from .._core.recovery.replay import Replay
 from .._core.recovery.rules import ReplayState
-from .._core.recovery.unindexed import UnindexedRanges
 from .._core.segment.decoder import Position, find_frames
 from .._core.segment.format import ALIGNMENT
 from .._core.segment.index import CHECKPOINT_BYTES
@@ -34,6 +33,7 @@ from .._disk.files import READ, File
 from .._disk.forks import call_in_child
 from .._disk.threads import RLock
 from .._errors import CorruptionError, RecordDecodeError
+from .._storage.recovery import reader_up_to
 from .events import Page
 
 
@@ -164,7 +164,7 @@ class LocalHistory:
             last = min(max(markers, default=0), replay.index.last_index)
             if is_genuine and first <= last:
                 replay.index.truncate(max(first, self._backend.commits.state.first_entry), last)
-                parts.append(_Source(self._reader_of(replay), first if number else 1, last + 1))
+                parts.append(_Source(reader_up_to(replay, self._registry), first if number else 1, last + 1))
         return parts
 
     def _scan_around_damage(self) -> Iterator[tuple[Replay, bool]]:
@@ -185,12 +185,6 @@ class LocalHistory:
                 return
             start = self._position_after(reader.name, reader.segment.stop.offset)
             names = [name for name in names if name > reader.name or (start and name == reader.name)]
-
-    def _reader_of(self, replay: Replay) -> EntryReader[Any]:
-        """Return a reader that scans no further."""
-        end = replay.position
-        writer = Writer(limit=lambda: end, version=lambda: None, unindexed=UnindexedRanges())
-        return EntryReader(self._fs, self._path, registry=self._registry, writer=writer, replay=replay)
 
 
 def _readable_page(reader: EntryReader[Any], start: int, stop: int) -> list[Any]:

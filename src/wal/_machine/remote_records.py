@@ -16,6 +16,7 @@ from .._core.options import Settings
 from .._core.records import RecordRegistry
 from .._core.segment.format import Payload
 from .._core.snapshots import SnapshotData, log_damage
+from .._core.state import LogState
 from .._errors import CorruptionError
 from .._remote.store import Store
 from .._remote.values import Extent, StoredValues
@@ -48,7 +49,8 @@ class RemoteRecordEvents(RecordEvents):
     def starts(self, last: int) -> Iterator[Start]:
         if self._recovered:
             yield from recovered_start(self._recovered.pop(), last)
-        yield from _find_starts(self._storage._values, self._storage._snapshots, self._history, last)
+        values = self._storage._values
+        yield from _find_starts(values, values.extent(), self._storage._snapshots, self._history, last)
 
     def leave_damage_behind(self, index: int) -> None:
         pass  # each save has an object of its own
@@ -80,6 +82,8 @@ class MachineRecovery(Recovery):
             marker, snapshot = super()._find_snapshot(values, extent, snapshots)
         except CorruptionError:
             if not has_all_entries(extent, [*find_markers(values, extent)]):
+                raise
+            if Marker.of(values.extent()) != Marker.of(extent):  # no damage: another process has just replaced them
                 raise
             for error in self._skipped:
                 log_damage(error)
@@ -114,21 +118,31 @@ def open_records(
 def rehearse_records(reducer: Reducer[Any], store: Store, registry: RecordRegistry[Any, Any]) -> None:
     """Replay a storage without taking it over."""
     with closing(StoredValues(store, [KIND])) as values:
-        snapshots = StoredSnapshots(store, values)
-        recovery = MachineRecovery(reducer, values, values.look(), snapshots, registry)
-        recovered, last = recovery.recovered(), recovery.log_state.last_index
-        check_hard_state(path := values.objects.path.parent, registry, recovery.log_state)
-        history = RemoteHistory(values, registry.entry_codec, recovery.index)
-        reducer.replay(path, chain(recovered_start(recovered, last), _find_starts(values, snapshots, history, last)))
+        log, starts = stored_starts(reducer, values, values.look(), StoredSnapshots(store, values), registry)
+        check_hard_state(path := values.objects.path.parent, registry, log)
+        reducer.replay(path, starts)
+
+
+def stored_starts(
+    reducer: Reducer[Any],
+    values: StoredValues,
+    extent: Extent,
+    snapshots: StoredSnapshots,
+    registry: RecordRegistry[Any, Any],
+) -> tuple[LogState, Iterator[Start]]:
+    """Return what a storage has up to an extent, and the ways to replay that. This changes nothing."""
+    recovery = MachineRecovery(reducer, values, extent, snapshots, registry)
+    log, history = recovery.log_state, RemoteHistory(values, registry.entry_codec, recovery.index)
+    older = _find_starts(values, extent, snapshots, history, log.last_index)
+    return log, chain(recovered_start(recovery.recovered(), log.last_index), older)
 
 
 def _find_starts(
-    values: StoredValues, snapshots: StoredSnapshots, history: RemoteHistory, last: int
+    values: StoredValues, extent: Extent, snapshots: StoredSnapshots, history: RemoteHistory, last: int
 ) -> Iterator[Start]:
     def read_after(index: int) -> Iterator[tuple[int, Any]]:
         return chain.from_iterable(history.read(index + 1, last + 1))
 
-    extent = values.extent()
     for index, same_index in groupby(find_markers(values, extent), lambda marker: marker.last_entry):
         marker = next(same_index)  # it has replaced the others, and is the one that a release keeps
         with suppress(CorruptionError, FileNotFoundError):

@@ -137,18 +137,26 @@ def count_recovered(path: Path, registry: RecordRegistry[Any, Any] | None, fs: F
     while True:
         replay = retry_if_purged(replay_log)
         try:
-            return _decode_entries(fs, replay, registry)
+            return _decode_entries(replay, registry)
         except CompactedError:  # start over if a writer has deleted a segment since the scan
             if set(replay.reader.names) <= set(list_segments(fs, segments)):
                 raise
 
 
-def _decode_entries(fs: FileSystem, replay: Replay, registry: RecordRegistry[Any, Any] | None) -> int:
+def _decode_entries(replay: Replay, registry: RecordRegistry[Any, Any] | None) -> int:
     """Decode the entries of a finished scan, ignoring later saves, and return their number."""
-    indexes, end = range(replay.find_start() + 1, replay.state.last_entry + 1), replay.position
-    stopped = Writer(limit=lambda: end, version=lambda: None, unindexed=UnindexedRanges())
-    reader = EntryReader(fs, replay.reader.directory, registry=registry, writer=stopped, replay=replay)
+    indexes, reader = range(replay.find_start() + 1, replay.state.last_entry + 1), reader_up_to(replay, registry)
     return sum(1 for _ in LazyEntries(reader.entries, indexes, reader.page))
+
+
+def reader_up_to(
+    replay: Replay, registry: RecordRegistry[Any, Any] | None, *, scans_again: bool = False
+) -> EntryReader[Any]:
+    """Return a reader that ends where a scan has. With ``scans_again``, it also has the entries before that scan."""
+    end, saves = replay.position, replay.reader
+    stopped = Writer(limit=lambda: end, version=lambda: None, unindexed=UnindexedRanges())
+    known = None if scans_again else replay
+    return EntryReader(saves.fs, saves.directory, registry=registry, writer=stopped, replay=known)
 
 
 def _missing_snapshot(path: Path, index: int) -> SnapshotNotFoundError:
