@@ -92,3 +92,26 @@ async def in_asyncio(path: Path) -> None:
     assert_type(
         await wal.aio.StateMachine(path, apply, Hall(), registry=REGISTRY), wal.aio.StateMachine[Hall, Book | Cancel]
     )
+
+
+def reading(path: Path) -> None:
+    def is_full(hall: Hall, seats: int) -> bool:
+        return hall.taken >= seats
+
+    def add(total: int, amount: int) -> int:
+        return total + amount
+
+    with wal.StateReader(path, apply, Hall(), registry=REGISTRY, version=2, upgrades={1: from_1}) as hall:
+        assert_type(hall, wal.StateReader[Hall])
+        assert_type(hall.peek(lambda state: state.taken), int)
+        assert_type(hall.peek(is_full, seats=80), bool)
+        assert_type(hall.applied_index, int)
+        hall.peek(is_full, "80")  # type: ignore[arg-type]
+    assert_type(wal.StateReader(path, add, 0, codec=wal.JSON(int), version=0).peek(str), str)
+    assert_type(
+        wal.StateReader(path, apply, Hall(), registry=REGISTRY, state_codec=wal.Pickle(), version=0),
+        wal.StateReader[Hall],
+    )
+    wal.StateReader(path, apply, Hall(), registry=REGISTRY)  # type: ignore[call-overload]
+    wal.StateReader(path, add, 0, registry=REGISTRY, version=0)  # type: ignore
+    wal.StateReader(path, add, 0, version=0)  # type: ignore

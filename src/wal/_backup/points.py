@@ -46,9 +46,10 @@ from .._remote.objects import LogObject, last_intact
 from .._remote.requests import RepeatedRequests
 from .._remote.store import Store
 from .._remote.values import Extent, StoredValues
+from .._remote.values.extent import REPLICA
 from .capture import End
 
-OLD_KIND = "copy of a directory"
+OLD_KIND = REPLICA
 """What a replica of version 0.1 or 0.2 contains. They refuse any other kind, and so never restore stale data."""
 
 KIND = f"{OLD_KIND} in restore points"

@@ -271,6 +271,7 @@ class Decoder:
 
     Attributes:
         end: Where the last complete save ends. Another reader can resume there.
+        last_frame: The offset of the frame that ends there, once ``blocks`` has yielded it.
         stop: Where the last intact frame ends. If this is not ``end``, the last save is incomplete.
         last_sync: The start of the last save whose save mark has ``synced_before``, so everything before it is durable.
             ``None`` if there is no such save.
@@ -282,6 +283,7 @@ class Decoder:
         self.read = read
         self.size = size
         self.end = self.stop = start
+        self.last_frame = start.offset
         self.last_sync: Position | None = None
         self.has_save_marks = True
         self.missing_head = list(head)
@@ -300,6 +302,7 @@ class Decoder:
         """Yield the complete saves, about one chunk at a time. A save is never split."""
         for block in self._read_blocks():
             self._advance(block.position(-1), block.marks[-1], len(block.data))
+            self.last_frame = block.offsets[-2]
             yield block
 
     def _advance(self, end: Position, mark: SaveMark, frames: int) -> None:

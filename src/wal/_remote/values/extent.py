@@ -12,6 +12,8 @@ KINDS = {metadata: f"log of {maker}" for metadata, maker in MAKERS.items()}
 """What a store with a log contains, for its first object."""
 
 STORAGE = "storage"
+REPLICA = "copy of a directory"
+"""What the kind of a replica starts with."""
 
 
 class Extent(NamedTuple):
