@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import gc
 import os
 import shutil
@@ -43,12 +44,17 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         help="how much the long tests try: quick for every day, full for `make proof`, deep for a night",
     )
     parser.addoption("--on-disk", action="store_true", help="keep the files of quick tests on disk, and not in memory")
+    parser.addoption("--uvloop", action="store_true", help="use uvloop in the tests' own process; before Python 3.14")
 
 
 def pytest_configure(config: pytest.Config) -> None:
     """Seed property tests, except in the long runs. They have no deadline: a busy machine is not a bug."""
     settings.register_profile("wal", deadline=None, derandomize=config.getoption("--effort") == "quick")
     settings.load_profile("wal")
+    if config.getoption("--uvloop"):
+        import uvloop
+
+        asyncio.set_event_loop_policy(uvloop.EventLoopPolicy())
     for marker in _MARKERS:
         config.addinivalue_line("markers", marker)
     # Many tests replace entries as programs did before ``replace=``. core/save/test_replace.py tests this warning.

@@ -61,6 +61,7 @@ jobs:
           cache: pip
           cache-dependency-path: constraints.txt
       - run: make test-slow
+      - run: bash .ci/run uvloop
 
   package:
     runs-on: ubuntu-latest

@@ -231,9 +231,10 @@ def test_a_batcher_leaves_no_timers(path: Path, monkeypatch: pytest.MonkeyPatch)
 
     async def main() -> None:
         loop, timers = asyncio.get_running_loop(), []
+        set_timer = loop.call_later
 
         def call_later(delay: float, *call: object) -> asyncio.TimerHandle:
-            timers.append(loop.call_at(loop.time() + delay, *call))
+            timers.append(set_timer(delay, *call))
             return timers[-1]
 
         async with await wal.aio.AsyncWAL.create(path) as log, wal.aio.Batcher(log) as batcher:
