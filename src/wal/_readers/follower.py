@@ -16,6 +16,7 @@ from math import inf
 from pathlib import Path
 from typing import Generic, Self
 
+from .._calls import raise_interrupt
 from .._core.engine.directory import exists
 from .._core.engine.high_water import LIVE, read_high_water_mark
 from .._core.lookup.entries import EntryReader
@@ -77,13 +78,14 @@ class BaseFollower(Uncopyable, Closing, ABC):
         records: list[LogRecord] = []
         try:
             self._poll(records)
-        except Exception as error:
+        except BaseException as error:
+            self._failure = InterruptedError("following the log was interrupted; start again after the last record")
+            if not isinstance(error, Exception):
+                raise
+            raise_interrupt(error)
             self._failure = error
             if not records:
                 raise
-        except BaseException:
-            self._failure = InterruptedError("following the log was interrupted; start again after the last record")
-            raise
         return records
 
     @abstractmethod

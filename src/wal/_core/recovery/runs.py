@@ -26,6 +26,7 @@ from itertools import chain, compress, groupby, pairwise, repeat
 from pathlib import Path
 from typing import Any
 
+from ..._calls import raise_interrupt
 from ..._codec.bulk import convert_run
 from ..._errors import CorruptionError, RecordDecodeError
 from ..records import Entry, RecordCodec
@@ -195,6 +196,7 @@ def read_index(codec: RecordCodec, data: bytes) -> int | Exception:
     try:
         index: int = codec.unmarshal(data).index
     except Exception as error:
+        raise_interrupt(error)
         if codec.checks_round_trip:  # only for a ``JSONRecord``: in other formats, "index" could mean anything
             import json
 
@@ -244,6 +246,7 @@ def decode_error(
     codec: RecordCodec, data: bytes, path: Path, offset: int, error: Exception, index: int | None = None
 ) -> RecordDecodeError:
     """Return the error for an intact record that the registered class cannot decode."""
+    raise_interrupt(error)  # callers pass over such an error, or try again
     record = codec.noun if index is None else f"entry {index}"
     return RecordDecodeError(path, offset, f"{record} cannot be read: {codec.explain(data, error)}")
 
