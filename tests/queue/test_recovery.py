@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 import wal
-from support.logs import HANG, comes_to_its_end, fork
+from support.logs import HANG, comes_to_its_end, fork, open_descriptors
 from support.queues import is_empty, take
 from support.servers import Postgres
 
@@ -222,3 +222,14 @@ def test_a_killed_owner_repeats_only_what_was_in_progress(
     with wal.Queue(url, attempts=3, retry_delay_s=0) as queue:
         assert is_empty(queue)
         assert [failed.job for failed in queue.failed()] == [b"poison"]
+
+
+def test_a_damaged_queue_leaves_no_descriptor_open(path: Path) -> None:
+    with wal.Queue(path) as queue:
+        queue.put(b"a job")
+    (segment,) = path.glob("*.wal")
+    segment.write_bytes(segment.read_bytes().replace(b"a job", b"a jab"))
+    before = set(open_descriptors())
+    with wal.Queue(path) as queue, pytest.raises(wal.CorruptionError) as caught:
+        take(queue)
+    assert set(open_descriptors()) <= before, f"{caught.value} keeps them open"

@@ -7,7 +7,7 @@ import math
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from typing import Any
 
 from .._disk.clock import monotonic
@@ -52,15 +52,16 @@ class Dispatcher:
         self._is_watched = False
         self._suspects: set[Job] = set()  # while there are any, jobs run one at a time: see ``recovery``
         self._last_started: Job | None = None
-        try:
+        with ExitStack() as undo:
+            undo.callback(attempts.close)
             self._watch = log._source.watch()
+            undo.callback(self._watch.close)
             self._backlog, self._started = recover(log, attempts)
+            undo.callback(self._backlog.close)
             self._schedule = Schedule(self._backlog)
             self.compactor = Compactor(log, self._backlog, attempts, self._lock, segment_bytes, self._is_idle)
             self._admit_suspects()
-        except BaseException:
-            attempts.close()
-            raise
+            undo.pop_all()
 
     def _is_idle(self) -> bool:
         return not self._is_stopped and self._schedule.is_idle(self._admit)
