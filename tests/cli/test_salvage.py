@@ -14,6 +14,7 @@ import pytest
 import wal
 from support.commands import run
 from support.damage import overwrite
+from support.machines import REGISTRY, Books, Checkpoint, Progress, books_after, pay, payment
 from wal._backup.scan import LogScan
 from wal._cli.exits import Exit
 from wal._disk import processes
@@ -273,3 +274,29 @@ def test_an_event_that_needs_a_lost_one_can_be_accepted(tmp_path: Path) -> None:
     is_strict = True
     with wal.StateMachine(new, apply, [0]) as bank:
         assert bank.state == [607]
+
+
+@pytest.mark.parametrize("has_registry", [False, True])
+def test_a_registry_is_asked_for_only_if_none_was_given(memory: Path, has_registry: bool) -> None:
+    with wal.open_storage(memory / "log", registry=REGISTRY)[0] as storage:
+        for unit in "first", "second":
+            [index] = storage.save(Progress(wal.NEXT), [payment()])
+            storage.save_snap(Checkpoint(index, unit))
+    segment = max(storage.path.glob("*.wal"))
+    segment.write_bytes(segment.read_bytes().replace(b"second", b"secant"))
+    options = ["--registry", "support.machines:REGISTRY"] if has_registry else []
+    _, output = run("salvage", storage.path, memory / "new", *options)
+    assert "which indexes are lost is unknown" in output
+    assert ("--registry" in output) != has_registry
+
+
+def test_a_machine_with_a_registry_ends_at_the_damage_as_the_help_says(memory: Path) -> None:
+    with wal.StateMachine(memory / "log", pay, Books(), registry=REGISTRY) as books:
+        for cents in 1, 1, 777, 1:
+            books.update(payment(cents))
+    new, _ = salvage(books.path, b"777")
+    with wal.StateMachine(new, pay, Books(), registry=REGISTRY) as books:
+        assert books.state == books_after(2)
+    text = " ".join(run("salvage", "--help")[1].split())
+    assert "a state machine without registry= keeps every intact value" in text
+    assert "a state machine with registry= cannot have gaps" in text

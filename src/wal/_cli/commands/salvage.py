@@ -44,10 +44,10 @@ def salvage(
     The new log opens with the same call as the original, and keeps its indexes, snapshots and consumer positions. The
     original is not modified. Stop its writers and consumers first.
 
-    A value log, a queue or a state machine keeps every intact value. A WAL or a storage cannot have gaps, so it ends at
-    the damage unless a snapshot covers the damaged entries. A log that ends at the damage also lacks later replacements
-    and truncations, so the entries that they dropped reappear, and are reported as stale. Replacements in the damaged
-    save itself cannot be detected.
+    A value log, a queue or a state machine without registry= keeps every intact value. A WAL, a storage or a state
+    machine with registry= cannot have gaps, so it ends at the damage unless a snapshot covers the damaged entries. A
+    log that ends at the damage also lacks later replacements and truncations, so the entries that they dropped
+    reappear, and are reported as stale. Replacements in the damaged save itself cannot be detected.
 
     An index is reported as lost if its entry is missing or stale in the new log, even if a snapshot covers it.
 
@@ -85,7 +85,7 @@ def salvage(
         if scan.kind or as_values:
             _explain_values(result, new, scan.kind or LOG)
         else:
-            _explain_wal(result, path, new)
+            _explain_wal(result, path, new, has_registry=registry is not None)
     return Exit.FOUND if result.damage and not result.count and not result.snapshot else Exit.OK
 
 
@@ -107,7 +107,7 @@ def _explain_values(result: Salvaged, new: Path, kind: bytes) -> None:
     say(f"{new} has {plural(result.count, 'value')}. Open it with {python_call(MAKERS[kind], new)}")
 
 
-def _explain_wal(result: Salvaged, path: Path, new: Path) -> None:
+def _explain_wal(result: Salvaged, path: Path, new: Path, *, has_registry: bool) -> None:
     if result.stale:
         say(f"stale  {index_range(result.stale)}")
         explain("Stale entries were rewritten or truncated after the damage. The new log has their earlier versions.")
@@ -117,7 +117,8 @@ def _explain_wal(result: Salvaged, path: Path, new: Path) -> None:
         explain("The new log is truncated and has no snapshot, so a replay lacks the effect of the lost entries.")
     if result.lost is None:
         extent = "lacks the entries on one side of" if result.snapshot else "ends at"
-        explain(f"The new log {extent} the damage; which indexes are lost is unknown. {_REGISTRY_ADVICE}")
+        advice = "" if has_registry else f" {_REGISTRY_ADVICE}"
+        explain(f"The new log {extent} the damage; which indexes are lost is unknown.{advice}")
     if result.omitted:
         reason = "because a log cannot have gaps" if result.snapshot else "after the damage"
         explain(f"Left out {plural(result.omitted, 'intact entry')} {reason}. {_export_advice(path, new)}")
@@ -127,7 +128,9 @@ def _explain_wal(result: Salvaged, path: Path, new: Path) -> None:
         explain("The hard state may be out of date. A Raft node must rejoin its cluster as a new member.")
     advice = "" if explain_external_snapshots(new) else " Open it with the same call as the original."
     explain(f"{new} has {plural(result.count, 'entry')}.{advice}")
-    if not result.is_checked:
+    if not result.is_checked and has_registry:
+        explain(f"Whether {new} opens is unknown, because the given record classes cannot replay it.")
+    elif not result.is_checked:
         explain_unchecked(new)
 
 
