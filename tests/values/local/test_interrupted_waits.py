@@ -1,5 +1,6 @@
 """An exception that arrives while a writer waits for its turn, like a green thread's timeout, stops no log."""
 
+import errno
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -8,12 +9,14 @@ from unittest.mock import Mock
 import pytest
 
 import wal
+from support.faults import FaultyFileSystem
 from support.logs import HANG
 from support.value_logs import values
 from support.waiting import wait_until
 from wal._core.engine import commit
+from wal._core.engine.locks import has_writer
 from wal._disk.files import OPERATING_SYSTEM, open_directory
-from wal._values.local import shared_writer
+from wal._values.local import backend, shared_writer
 
 
 class Killed(BaseException):
@@ -97,3 +100,51 @@ def test_a_queue_continues_after_an_interrupted_put_and_acknowledgement(memory, 
             assert job == b"second"
     with wal.Queue(memory) as queue, pytest.raises(TimeoutError), queue.take(timeout_s=0):
         pass
+
+
+def interrupt_next_sleep(monkeypatch, error):
+    """Raise in the next sleep of any module, and expect the block to end with that."""
+    real = time.sleep
+
+    def sleep(seconds):
+        monkeypatch.setattr(time, "sleep", real)
+        raise error
+
+    monkeypatch.setattr(time, "sleep", sleep)
+    return pytest.raises(error)
+
+
+@pytest.mark.parametrize("error", [Killed, TimeoutError])
+@pytest.mark.parametrize("wait", ["first append of a child", "rotation by age", "descriptors", "probe of the tail"])
+def test_no_other_wait_of_an_append_stops_the_log(memory, monkeypatch, wait, error, caplog):
+    monkeypatch.setattr(backend, "REMOVAL_S", -1)
+    monkeypatch.setattr(backend, "is_newest_too_old", lambda *_: wait == "rotation by age")
+    monkeypatch.setattr(shared_writer, "CHECK_S", -1)
+    disk = FaultyFileSystem()
+    with wal.open(memory, keep=wal.Keep(seconds=1000), fs=disk) as log:
+        log.append(b"first")
+        if wait == "first append of a child":  # what a fork does
+            log._backend._writer.abandon()
+            log._backend.abandon()
+        if wait == "descriptors":
+            disk.fail("is_at", error=errno.EMFILE)
+        elif wait == "probe of the tail":
+            disk.unlink(memory / "tail")
+            disk.fail("lock_shared", error=BlockingIOError())
+        else:
+            disk.fail("relock_directory", error=BlockingIOError())
+        with interrupt_next_sleep(monkeypatch, error):
+            log.append(b"interrupted")
+        assert log.append(b"second") == 2
+        assert values(log) == [b"first", b"second"]
+        assert has_writer(memory)
+    assert not [record for record in caplog.records if record.levelname == "ERROR"]
+
+
+def test_an_error_of_the_system_before_the_write_still_stops_the_log(memory, monkeypatch):
+    monkeypatch.setattr(shared_writer, "CHECK_S", -1)
+    with wal.open(memory, fs=(disk := FaultyFileSystem())) as log:
+        disk.fail("is_at", error=errno.EIO)
+        for _ in range(2):
+            with pytest.raises(wal.WALFailedError):
+                log.append(b"refused")

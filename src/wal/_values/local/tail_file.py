@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from contextlib import ExitStack
 from pathlib import Path
 
 from ..._core.engine.high_water import MARK_BYTES, TAIL
@@ -33,9 +34,12 @@ class TailFile:
 
     def reopen(self) -> None:
         """Open the file by its path again, since someone may have deleted it."""
-        old, self.file = self.file, self._open()
+        with ExitStack() as undo:
+            new = undo.enter_context(self._open())
+            probe.acquire(self._fs.lock_shared, new.fd)  # first: the writer continues if this wait is interrupted
+            undo.pop_all()
+        old, self.file = self.file, new
         old.close()
-        self.join()
 
     def join(self) -> None:
         """Show that this writer is alive."""
