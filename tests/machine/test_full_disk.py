@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import errno
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
+import wal
 from support.logs import Disk
 from support.shops import Shops, order
+from support.volumes import MIB, Ext4, Memory, why_not
 
 pytestmark = pytest.mark.usefixtures("small_segments")
 
@@ -110,3 +113,24 @@ def test_a_failed_removal_does_not_hide_that_the_disk_is_full(local_shops, caplo
         disk.fail("unlink", number=2, error=errno.EPERM, persistent=True)  # the first is for a temporary file
         fail_snapshot(shop, disk)
     assert "not_removed" in [record.wal_event for record in caplog.records]
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(bool(why_not()), reason=f"needs to mount file systems: {why_not()}")
+@pytest.mark.parametrize("kind", [Ext4, Memory])
+def test_a_machine_frees_a_real_volume_that_it_has_filled(local_shops, tmp_path, kind):
+    with kind(tmp_path / "volume", 2 * MIB) as volume:
+        local_shops.location, acknowledged = volume.path / "log", 0
+        with suppress(wal.WALFailedError), local_shops(count, snapshot_every=20) as shop:
+            while True:
+                acknowledged = shop.update(order(1, LONG))
+        volume.fill()
+        for _ in range(2):  # if the snapshot fits, but its marker does not, the first attempt stops the log
+            with local_shops(count, keep_events=False) as shop, suppress(OSError, wal.WALFailedError):
+                shop.snapshot()
+        with local_shops(count, snapshot_every=20, keep_events=False) as shop:
+            before = shop.state.orders
+            assert before >= acknowledged
+            for _ in range(100):
+                shop.update(order(1, LONG))
+        assert local_shops.stored(count).orders == before + 100

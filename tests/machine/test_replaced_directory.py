@@ -7,18 +7,11 @@ from contextlib import suppress
 import pytest
 
 import wal
-from support.directories import take_away
+from support.directories import saves_do_not_notice, take_away  # noqa: F401  # a fixture
 from support.logs import Disk, tree
 from support.shops import Shop, Shops, order, shop_after
 
 pytestmark = pytest.mark.posix("Windows cannot delete or move the directory of an open log")
-
-
-@pytest.fixture(autouse=True)
-def saves_do_not_notice(monkeypatch):
-    """A save looks at its path only now and then. The other calls must not rely on that."""
-    for module in "wal._core.engine.directory", "wal._values.local.shared_writer":
-        monkeypatch.setattr(f"{module}.CHECK_S", 1e9)
 
 
 def replace_log(shops: Shops, how: str = "deleted") -> dict[str, bytes | None]:

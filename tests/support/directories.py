@@ -7,6 +7,8 @@ import tempfile
 from contextlib import contextmanager
 from pathlib import Path
 
+import pytest
+
 
 def has_ample_memory():
     """Whether any test's files fit in memory. A container often allows only 64 MB."""
@@ -36,3 +38,10 @@ def take_away(path: Path, how: str) -> None:
     else:
         for each in path.iterdir():
             shutil.rmtree(each) if each.is_dir() else each.unlink()
+
+
+@pytest.fixture(autouse=True)
+def saves_do_not_notice(monkeypatch):
+    """A save looks at its path only now and then. The other calls must not rely on that."""
+    for module in "wal._core.engine.directory", "wal._values.local.shared_writer":
+        monkeypatch.setattr(f"{module}.CHECK_S", 1e9)

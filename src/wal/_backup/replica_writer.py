@@ -100,11 +100,12 @@ class ReplicaWriter:
         self._expires = keep_s is not None
         self._capture = Capture(fs, path)
         path, identity = self._capture.path, identity_of(store)
-        if keep_s is not None:
+        # With an ``owner``, another log may be at the path by now. Nothing is written there before that is checked.
+        if keep_s is not None and not owner:
             stored_cutoff(fs, path, keep_s)  # read the clocks before the first point is timestamped
         self._file = file_of_copy(path, identity)
         nothing = Copied(str(self._capture.first_segment), identity, 0, 0, time.time(), interval_s)
-        is_new = retains and keep_uncopied(fs, self._file, nothing, replace=False)
+        is_new = retains and not owner and keep_uncopied(fs, self._file, nothing, replace=False)
         try:
             self._take_over(owner)
         except StoreUnavailableError:
@@ -180,6 +181,11 @@ class ReplicaWriter:
             )
             raise WALExistsError(self._capture.path, reason)
 
+    def _check_in_place(self, end: End) -> None:
+        """Raise if another log has taken the path during a request. Without ``retains``, the end may be purged."""
+        if self._retains:
+            self._check_history(end)
+
     def copy(self, progress: Progress | None = None) -> None:
         """Add a point with every complete save, unless nothing has changed. On return, it is durable."""
         with self._racing_successor():
@@ -208,7 +214,9 @@ class ReplicaWriter:
             if is_due or oldest:
                 kept, tail = self._upload_segments(image, files, meter, is_base)
                 point = self._next_point(image, files, captured, is_base)
+                self._check_in_place(image.end)
                 self._commit(point, files, kept, tail, oldest or self.expiry.oldest_to_keep())
+                self._check_in_place(image.end)
         end, index = image.end, image.last_index
         self.copied = self.copied._replace(segment=end.segment, size=end.size, last_index=index, time=captured)
         if self._retains:
