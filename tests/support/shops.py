@@ -171,6 +171,7 @@ class Shops:
         self.is_blocking, self.is_local, self.has_records = api == "blocking", place == "directory", kind == "records"
         self.gate = Gate()
         self.location = directory if self.is_local else GatedStore(self.gate)
+        self.kind = {"registry": REGISTRY} if self.has_records else {"codec": Unnumbered(Payment)}
         self.applied = 0
 
     def __call__(self, apply=careless, initial=None, **options):
@@ -178,11 +179,15 @@ class Shops:
             self.applied += 1
             return apply(state, event)
 
-        options |= {"registry": REGISTRY} if self.has_records else {"codec": Unnumbered(Payment)}
+        options |= self.kind
         if self.is_local:
             options.setdefault("fs", GatedDisk(self.gate))
         new = wal.StateMachine if self.is_blocking else InLoop
         return new(self.location, counted, Shop() if initial is None else initial, **options)
+
+    def reader(self, apply=careless, initial=None, **options):
+        initial = Shop() if initial is None else initial
+        return wal.StateReader(self.location, apply, initial, **{"version": 0} | self.kind | options)
 
     def stored(self, *arguments, **options):
         with self(*arguments, **options) as shop:

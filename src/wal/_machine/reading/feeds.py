@@ -10,7 +10,7 @@ index would not do: a restored log can grow back to it with other events.
     meaning of a truncation or a restore is left to the code that a restart of the machine runs.
 2.  The witness is checked after events were read, too. Otherwise a load could combine the snapshot of one log with the
     events of its replacement, and a replacement could pass for the end of the log.
-3.  A feed reads no further than the log reached at about the time of the call, so it ends however fast the owner is.
+3.  A feed looks for the end of the log once, and not again when it gets there. So it ends however fast the owner is.
 """
 
 from __future__ import annotations

@@ -16,12 +16,13 @@ from ..._core.engine.kinds import read_metadata
 from ..._core.engine.saves import SaveReader
 from ..._core.lookup.lazy import LazyEntries
 from ..._core.records import RecordRegistry
+from ..._core.segment.advice import salvage_advice
 from ..._core.segment.batch import MAKERS, QUEUE
-from ..._core.segment.decoder import FRAME_START_BYTES, parse_frame
+from ..._core.segment.decoder import FIRST_CHUNK, FRAME_START_BYTES, find_frames, parse_frame
 from ..._core.segment.format import ALIGNMENT, RecordType
 from ..._core.snapshots import Snapshotter
 from ..._disk.files import READ, File, FileSystem
-from ..._errors import WALExistsError
+from ..._errors import CorruptionError, WALExistsError
 from ..._readers.record_stream import RecordStream
 from ..._storage.fallbacks import Fallbacks
 from ..._storage.layout import find_layout
@@ -167,17 +168,9 @@ class LocalRecordFeed(_LocalFeed):
 class _ChainedCursor(Cursor):
     """A cursor that keeps to one chain of CRCs. An ordinary one would find its next index in any log."""
 
-    def __init__(self, fs: FileSystem, source: LocalValues) -> None:
-        first, last = source.first_index, source.last_index
-        super().__init__(source.path, max(first, last), fs=fs)  # the last value is read again, for the witness
-        self.saves = super()._find()
-        if first > last:  # there is no value, so the head of the segment is the witness
-            self.saves = SaveReader(fs, self.path, self.saves.names, limit=self.saves.limit)
-        self._reader = self.saves
-        for _ in self.read_published():
-            pass
-        if self.next_index <= last:  # a shorter log has just replaced this one
-            raise LogChanged
+    def __init__(self, fs: FileSystem, path: Path, next_index: int) -> None:
+        super().__init__(path, next_index, fs=fs)
+        self._reader = self.saves = super()._find()
 
     def _find(self) -> SaveReader:
         raise LogChanged
@@ -206,9 +199,33 @@ class LocalValueFeed(_LocalFeed):
         self._check_kind(find_layout(self.path, self._fs).segments, has_values=True)
         source = LocalValues(self._fs, self.path)  # a new one, since it remembers where the values are
         snapshots = ListedSnapshots(source.open_snapshots(None))
-        self._cursor = _ChainedCursor(self._fs, source)
-        self._reader, last = self._cursor.saves, self._cursor.next_index - 1
+        last = self._go_to_end(source)
         return last, value_starts(LogReader[bytes](self.path, None, source), snapshots, self._codec, last)
+
+    def _go_to_end(self, source: LocalValues) -> int:
+        """Return the last index. This decodes no earlier save, which may be damaged if a snapshot covers it."""
+        self._cursor = _ChainedCursor(self._fs, self.path, source.last_index + 1)
+        self._reader = self._cursor.saves
+        for _ in self._cursor.read_published():
+            pass
+        self._reader.segment.last_frame = self._find_last_frame()
+        last = self._cursor.next_index - 1
+        if source.last_index < last:  # a shorter log has just replaced the one that the cursor was made for
+            raise LogChanged
+        return last
+
+    def _find_last_frame(self) -> int:
+        """Search backwards for the frame that ends where the feed stands, and return its offset."""
+        end, window = self._reader.segment.end, FIRST_CHUNK
+        with File(self._fs, self._reader.path, READ) as file:
+            start = end.offset
+            while start:
+                start, window = max(end.offset - window, 0), 4 * window
+                for frame in find_frames(file.read, end.offset, start):
+                    if (frame.end, frame.crc) == end:
+                        return frame.offset
+        reason = f"the record that ends here is damaged or missing. {salvage_advice(file.path)}"
+        raise CorruptionError(file.path, end.offset, reason)
 
     def _read_events(self, mark: HighWaterMark | None) -> NewEvents:
         return decode_events(self.path, self._codec, self._cursor.read_published())
