@@ -192,6 +192,9 @@ def test_the_gap_of_a_salvaged_log_shows_in_the_indexes(memory):
     with wal.StateMachine(memory / "salvaged", nothing, 0) as machine:
         assert [*machine.events()] == [(1, b"one"), (3, b"three")]
         assert [*machine.events(2, 3)] == []
+        with wal.StateReader(memory / "salvaged", list.append, [], version=0) as reader:
+            machine.update(b"four")
+            assert (reader.peek(list), reader.applied_index) == ([b"one", b"three", b"four"], 4)
 
 
 def test_entries_that_were_replaced_or_dropped_before_the_adoption_are_not_returned(backend):

@@ -44,6 +44,8 @@ def test_the_snapshot_is_upgraded_and_later_events_get_the_new_apply(shops, func
             till.transact(lambda tx: tx.update(order()) / 0)
         assert till.state == Till(2040)
         till.verify()
+        with shops.reader(ring_up, Till(), version=2, upgrades={1: function}) as reader:
+            assert reader.peek(lambda state: state == till.state)
 
 
 def test_a_version_can_change_without_the_events_and_then_needs_no_upgrade(shops):

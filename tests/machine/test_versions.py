@@ -51,6 +51,8 @@ def test_another_version_rebuilds_the_state_and_so_does_a_rollback(backend, kind
         with wal.StateMachine(backend(), add, cls(), version=version, snapshot_every=10, **kind) as bank:
             assert bank.state == cls(2500 * number)
             update(bank, kind, 25)
+            with wal.StateReader(backend(), add, cls(), version=version, **kind) as reader:
+                assert reader.peek(lambda state: state == bank.state)
 
 
 def test_the_snapshot_of_the_same_version_is_loaded(backend, kind):
