@@ -3,6 +3,7 @@
 import warnings
 from dataclasses import field, make_dataclass
 from typing import Literal
+from uuid import UUID, uuid4
 
 import pytest
 from pydantic import Field, create_model
@@ -107,3 +108,19 @@ def test_a_run_without_a_probe_is_not_walked_record_by_record(walks):
     datas = wal.JSON(old).encode_many([old(to=without), old(to=with_address)] * 20)
     wal.JSON(orders("zip", "union", gained=True)[0]).decode_many(datas)
     assert len(walks) <= 2
+
+
+@pytest.mark.parametrize("define", [model, dataclass])
+def test_the_warning_for_a_nested_class_names_each_record_that_needs_an_upgrade(define):
+    visit = define("Visit", paths=(int, 0))
+    codec = wal.JSON(define("Opened", what=(visit, ...)), define("Closed", what=(list[visit], ...)))
+    with pytest.warns(RuntimeWarning, match="^Visit was stored with pages.* give Opened a new name"):
+        codec.decode(b'{"Opened":{"what":{"pages":1}}}')
+    with pytest.warns(RuntimeWarning, match="^Visit was stored with pages.* give Closed a new name"):
+        codec.decode(b'{"Closed":{"what":[{"pages":1}]}}')
+
+
+def test_the_warning_for_a_volatile_default_in_a_nested_class_names_the_record():
+    visit = dataclass("Visit", key=(UUID, field(default_factory=uuid4)))
+    with pytest.warns(RuntimeWarning, match="^Visit was stored without key.* or give Closed a new name"):
+        wal.JSON(dataclass("Closed", what=(visit, ...))).decode(b'{"Closed":{"what":{}}}')

@@ -17,7 +17,7 @@ from contextlib import suppress
 from contextvars import ContextVar
 from copy import deepcopy
 from datetime import date
-from functools import cached_property, lru_cache
+from functools import cached_property, lru_cache, partial
 from inspect import signature
 from typing import Any, NotRequired, Union, get_origin
 
@@ -85,7 +85,7 @@ class DriftCheck:
         """Warn about one value. Return whether it has shown something new, which the probes accept from now on."""
         before = self._absent, self._renamed
         try:
-            root.rewrite(json.loads(body), self._visit)
+            root.rewrite(json.loads(body), partial(self._visit, root))
         except Warning:
             raise
         except Exception as error:  # the decoder has read the value, so only the check has failed
@@ -98,9 +98,9 @@ class DriftCheck:
                 self._is_as_before = make_probe(self._roots, lambda shape: [*{*expected(shape)} - absent], closed)
         return is_new
 
-    def _visit(self, shape: Shape, stored: Any, in_model: bool) -> Any:
+    def _visit(self, root: Shape, shape: Shape, stored: Any, in_model: bool) -> Any:
         if missing := _missing(shape, stored):
-            if _warn_about_object(shape, stored):
+            if _warn_about_object(root, shape, stored):
                 self._renamed |= {shape}
             self._absent = self._absent.union(missing)
         return stored
@@ -196,18 +196,20 @@ def warn_about_class(root: Shape) -> None:
             warn_once(shape.origin, outer, f" is not upgraded inside {outer}, where it has no name. Upgrade {outer}")
 
 
-def _warn_about_object(shape: Shape, stored: dict[str, Any]) -> bool:
+def _warn_about_object(root: Shape, shape: Shape, stored: dict[str, Any]) -> bool:
     """Warn if the fields that a stored object lacks may change its meaning. Return whether one seems renamed."""
     if not (missing := _missing(shape, seen := _as_validated(shape, stored))):
         return False
+    outer = root.origin.__name__  # only a record has a stored name, so each record that contains a class is named
+    advice = f"give {'the class' if shape is root else outer} {_NEW_NAME}"
     if unknown := seen.keys() - {KEY, *shape.tags, *(key for f in shape.fields for key in (f.key, *f.aliases))}:
         lacks, has = ", ".join(each.name for each in missing), ", ".join(sorted(unknown))
         fate = "gets its default" if missing[0].default else "stays absent"
         message = f" was stored with {has}, which is ignored, and without {lacks}, which {fate}"
-        warn_once(shape.origin, "renamed", f"{message}. If a field was renamed, give the class {_NEW_NAME}")
+        warn_once(shape.origin, f"renamed in {outer}", f"{message}. If a field was renamed, {advice}")
     if names := ", ".join(each.name for each in missing if _is_volatile(each)):
         message = f" was stored without {names}, whose default differs on each restart"
-        warn_once(shape.origin, "volatile", f"{message}. Use a constant default, or give the class {_NEW_NAME}")
+        warn_once(shape.origin, f"volatile in {outer}", f"{message}. Use a constant default, or {advice}")
     return bool(unknown)
 
 

@@ -2,7 +2,7 @@
 
 import asyncio
 import struct
-from dataclasses import dataclass
+from dataclasses import dataclass, make_dataclass
 
 import pytest
 
@@ -145,3 +145,17 @@ def test_a_value_that_is_no_entry_gets_no_advice_about_a_registry(location):
     with wal.open(location) as log, pytest.raises(TypeError, match="codec=") as raised:
         log.append({"key": "a"})
     assert "registry" not in str(raised.value)
+
+
+@pytest.mark.parametrize(
+    ("name", "base", "argument", "save"),
+    [
+        ("Entry", wal.LogEntry, "entry", lambda log, record: log.save(None, [record])),
+        ("CommitState", wal.HardState, "state", lambda log, record: log.save(record, [])),
+        ("SnapshotMarker", wal.Snapshot, "snapshot", lambda log, record: log.save_snap(record)),
+    ],
+)
+def test_a_class_with_the_name_of_a_default_class_is_not_blamed_on_a_notebook(path, name, base, argument, save):
+    cls = make_dataclass(name, [("index", int, 1)], bases=(wal.JSONRecord, base))
+    with wal.WAL.create(path) as log, pytest.raises(wal.RecordTypeError, match=rf"RecordRegistry\({argument}={name}\)"):
+        save(log, cls())
