@@ -1,5 +1,6 @@
 """``wal.Pickle`` reports a class that has changed or moved, and never shifts its values."""
 
+import subprocess
 import sys
 from collections import namedtuple
 from dataclasses import make_dataclass
@@ -135,3 +136,80 @@ def test_the_script_is_not_imported_a_second_time(tmp_path, monkeypatch):
     with pytest.raises(wal.RecordTypeError, match="now runs as a script"):
         wal.Pickle().decode(data)
     assert "corner_shop" not in sys.modules
+
+
+def test_the_class_object_is_no_sentinel():
+    codec = wal.Pickle()
+    assert codec.decode(codec.encode({"note": object})) == {"note": object}
+    with pytest.raises(wal.RecordTypeError, match="sentinel"):
+        codec.encode({"note": object, "missing": [object()]})
+
+
+class Limit(msgspec.Struct):
+    amount: "OnlyForTypeCheckers" = None  # noqa: F821
+
+
+class KeywordLimit(Limit, kw_only=True):
+    note: str = ""
+
+
+@pytest.mark.parametrize(("cls", "form"), [(Limit, b'["arguments"'), (KeywordLimit, b'["names"')])
+def test_a_struct_whose_annotations_cannot_be_resolved_is_stored(cls, form):
+    assert wal.Pickle().decode(data := wal.Pickle().encode(cls(5))) == cls(5)
+    assert form in data
+
+
+def run_python(directory, *arguments):
+    return subprocess.run([sys.executable, *arguments], cwd=directory, capture_output=True, text=True, check=True)
+
+
+SCRIPT = """
+import dataclasses, sys, wal
+
+@dataclasses.dataclass
+class Visits:
+    {field}: int = 0
+
+def save():
+    with open("state", "wb") as file:
+        file.write(wal.Pickle().encode(Visits(3)))
+
+if __name__ == "__main__" and sys.argv[1] == "save":
+    import multiprocessing
+    multiprocessing.get_context("spawn").Process(target=save).start()
+elif __name__ == "__main__":
+    with open("state", "rb") as file:
+        print(wal.Pickle().decode(file.read()), "__mp_main__" in sys.modules)
+"""
+
+
+@pytest.mark.slow
+def test_a_script_loads_what_it_has_saved_in_a_spawned_process(tmp_path):
+    (script := tmp_path / "script.py").write_text(SCRIPT.format(field="count"))
+    run_python(tmp_path, script, "save")
+    assert b"__mp_main__" in (tmp_path / "state").read_bytes()
+    assert run_python(tmp_path, script, "load").stdout.split() == ["Visits(count=3)", "False"]
+    script.write_text(SCRIPT.format(field="total"))
+    assert "Visits.count is gone, Visits.total is new" in run_python(tmp_path, script, "load").stderr
+
+
+PARENT = """
+import sys, types
+shapes = sys.modules["native_parent.shapes"] = types.ModuleType("native_parent.shapes")
+shapes.Point = type("Point", (), {"__module__": "native_parent.shapes"})
+"""
+
+
+def test_a_submodule_that_its_parent_registers_is_imported(tmp_path, monkeypatch):
+    def forget():
+        del sys.modules["native_parent"], sys.modules["native_parent.shapes"]
+
+    (tmp_path / "native_parent.py").write_text(PARENT)
+    monkeypatch.syspath_prepend(tmp_path)
+    data = wal.Pickle().encode(import_module("native_parent").shapes.Point())
+    forget()
+    assert type(wal.Pickle().decode(data)) is sys.modules["native_parent.shapes"].Point
+    forget()
+    with pytest.raises(wal.RecordTypeError, match=r"native_parent\.shades\.Point cannot be imported"):
+        wal.Pickle().decode(data.replace(b".shapes", b".shades"))
+    forget()

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import sys
 from enum import Enum
-from inspect import ismemberdescriptor, signature
+from inspect import ismemberdescriptor
 from typing import Any, ClassVar, NamedTuple, get_origin
 
 from .._codec.classes import field_names, is_model, own_annotations
@@ -69,13 +69,13 @@ def _is_named_tuple(cls: type) -> bool:
     return issubclass(cls, tuple) and hasattr(cls, "_fields")
 
 
-def _form_of(cls: type) -> str:
+def _form_of(cls: Any) -> str:
     if _is_named_tuple(cls):
         return "tuple"
     if is_model(cls):
         return "model"
     if hasattr(cls, "__struct_fields__"):
-        has_keywords = any(each.kind is each.KEYWORD_ONLY for each in signature(cls).parameters.values())
+        has_keywords = len(cls.__match_args__) < len(cls.__struct_fields__)  # a signature would resolve annotations
         return "names" if has_keywords else "arguments"
     # A dataclass gets this method if it is frozen and has slots, and an attrs class if it has slots.
     module = getattr(getattr(cls, "__setstate__", None), "__module__", None) or ""
