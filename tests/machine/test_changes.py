@@ -262,3 +262,13 @@ def test_a_cycle_or_an_object_at_two_depths_is_refused():
     leaf.children += [leaf, leaf]
     with pytest.raises(wal.RecordTypeError, match="cannot be stored"):
         codec.encode(leaf)
+
+
+@pytest.mark.parametrize("slots", [False, True])
+@pytest.mark.parametrize("default", [None, "small.yaml"])
+def test_a_field_named_model_config_means_nothing_outside_pydantic(slots, default):
+    cls = make_dataclass("Run", [("model_config", str | None, default)], slots=slots)
+    codec = StateCodec(cls())
+    data = codec.encode(cls("large.yaml"))
+    assert codec.load(data) == (cls("large.yaml"), [])
+    assert state_codec.has_same_fields(data, codec._shape)

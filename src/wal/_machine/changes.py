@@ -67,7 +67,7 @@ def _probe_class(shape: Shape, omitted: FieldNames, structs: dict[Shape, Any]) -
     if is_model(shape.origin):
         fields.append(("unset", msgspec.Raw, msgspec.field(name=KEY, default=None)))
     options = {"tag": config.tag, "tag_field": config.tag_field} if config else {}
-    options["forbid_unknown_fields"] = getattr(shape.origin, "model_config", {}).get("extra") != "allow"
+    options["forbid_unknown_fields"] = not is_model(shape.origin) or shape.origin.model_config.get("extra") != "allow"
     structs[shape] = struct = msgspec.defstruct(
         "Probe", fields, kw_only=True, gc=False, eq=False, array_like=shape.is_positional, **options
     )

@@ -231,3 +231,16 @@ def test_the_refusal_of_a_special_dict_says_to_use_a_plain_one(define, value):
             continue  # pydantic converts the value to the annotated class, and can read each of them
         with pytest.raises(wal.RecordTypeError, match=r"counts.*\. Use a plain dict$"):
             record.marshal()
+
+
+def test_an_entry_with_a_field_named_model_config_is_not_taken_for_a_model():
+    @dataclass
+    class Run(wal.JSONRecord, wal.LogEntry):
+        model_config: str = "small.yaml"
+
+        @property
+        def index(self):
+            return 1
+
+    assert [*Run.__annotations__] == ["model_config"]
+    assert Run.unmarshal(Run("large.yaml").marshal()) == Run("large.yaml")

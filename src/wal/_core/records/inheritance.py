@@ -77,4 +77,5 @@ def keep_property(cls: type, name: str) -> None:
 
 
 def _is_unfinished_model(cls: type) -> bool:
-    return "model_config" in vars(cls) and not vars(cls).keys() & {"__pydantic_fields__", "model_fields"}
+    is_model = "model_config" in vars(cls) and hasattr(cls, "model_validate_json")  # a dataclass may have such a field
+    return is_model and not vars(cls).keys() & {"__pydantic_fields__", "model_fields"}
