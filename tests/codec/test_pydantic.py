@@ -185,3 +185,27 @@ def test_a_generic_model_may_get_its_type_arguments_from_the_annotation():
     for other in Parsed(value="1"), Parsed[Any](value=1):
         with pytest.raises(wal.RecordTypeError, match=r"Answered\.reply"):
             codec.encode(cls(other))
+
+
+@pytest.mark.parametrize(
+    ("annotation", "content"),
+    [
+        (dict[str, int], {"caf\udce9": 1, "th\udce9": 2}),
+        (dict[str, Any], {"caf\udce9": 1}),
+        (list[dict[str, dict[str, int]]] | None, [{"a": {"a\ud83c": 1, "\udf88b": 2}}]),
+        (Any, {"caf\udce9": 1}),
+    ],
+)
+def test_a_key_with_a_lone_surrogate_is_refused(annotation, content):
+    model = create_model("Listing", sizes=(annotation, ...)).model_construct(sizes=content)
+    for value in model, make_dataclass("Holder", [("model", type(model))])(model):
+        codec = wal.JSON(type(value))
+        with pytest.raises(wal.RecordTypeError, match="cannot be stored"):
+            codec.encode(value)
+        with pytest.raises(wal.RecordTypeError, match="cannot be stored"):
+            codec.encode_many([value] * 5)
+
+
+def test_a_key_that_is_only_not_ascii_is_stored():
+    codec = wal.JSON(cls := create_model("Listing", sizes=(dict[str, int], ...)))
+    assert codec.decode(codec.encode(cls(sizes={"café🎈": 1}))).sizes == {"café🎈": 1}
