@@ -6,6 +6,7 @@ from __future__ import annotations
 import dataclasses
 import typing
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
 from inspect import get_annotations, isabstract
@@ -13,6 +14,7 @@ from itertools import chain, repeat
 from types import NoneType, UnionType
 from typing import Annotated, Any, Literal, TypeVar, Union, get_args, get_origin, get_type_hints
 
+from .._calls import raise_interrupt
 from .classes import field_names, import_msgspec, is_model, is_pydantic
 
 _DECLARATIONS = {"Field", "FieldInfo", "ModelPrivateAttr", "_CountingAttr", "Factory"}
@@ -194,6 +196,29 @@ def shape_of(annotation: Any, known: list[Shape]) -> Shape:
         except (NameError, TypeError):  # pydantic can resolve names that we cannot
             shape.origin = object
     return shape
+
+
+def prepare_names(root: Shape) -> None:
+    """
+    Encode each field name and tag in a type, so that msgspec finds those that are not ASCII, such as ``größe``.
+
+    Its decoders read the UTF-8 form that Python caches in a ``str``, but only its encoders fill that cache. An equal
+    string is of no use, so the names come from msgspec's own view of the type, which also follows type variables.
+    """
+    msgspec, shapes, found, seen = import_msgspec(), [root], [], set()
+    for shape in shapes:
+        try:
+            found.append(msgspec.inspect.type_info(shape.annotation))
+        except Exception as error:  # an ``Adapter`` may still have msgspec convert its parts
+            raise_interrupt(error)
+            shapes += (each for each in shape.parts if each not in shapes)
+    for part in found:
+        if isinstance(part, str):
+            with suppress(UnicodeEncodeError):  # a lone surrogate, which is never stored
+                msgspec.json.encode(part)
+        elif isinstance(part, (tuple, msgspec.inspect.Type, msgspec.inspect.Field)) and id(part) not in seen:
+            seen.add(id(part))
+            found += part if isinstance(part, tuple) else msgspec.structs.astuple(part)
 
 
 def _is_typed_container(cls: type) -> bool:

@@ -1,0 +1,146 @@
+"""What one process has saved is read by the next, which has encoded nothing."""
+
+import dataclasses
+import itertools
+import json
+import subprocess
+import sys
+import typing
+from pathlib import Path
+from typing import Annotated, Generic, NamedTuple, TypedDict, TypeVar
+
+import attrs
+import msgspec
+import pydantic
+import pytest
+
+import wal
+from wal._machine.codec import StateCodec
+from wal._machine.plain import check_converted
+
+T = TypeVar("T")
+_numbers = itertools.count()
+
+
+@pytest.mark.proof
+def test_a_new_process_reads_the_records_values_and_snapshots_of_random_classes(tmp_path, effort):
+    seeds = effort(quick=12, full=200, deep=2000)
+    for step in "save", "read":
+        command = [sys.executable, "-m", "support.restarts", step, tmp_path, str(seeds)]
+        output = subprocess.run(command, cwd=Path(__file__).parents[1], stdout=subprocess.PIPE, check=True).stdout
+    counts, wrong = json.loads(output)
+    assert wrong == []
+    assert min(counts["value"], counts["record"], counts["snapshot"]) > seeds
+
+
+@pytest.fixture
+def name():
+    """A name that this process has never encoded."""
+    return f"größe{next(_numbers)}"
+
+
+def stored(plain, codec):
+    """Encode plain data through copies of its strings, so that the names of the classes stay untouched."""
+    return codec.encode(json.loads(json.dumps(plain)))
+
+
+def parcel(name):
+    return dataclasses.make_dataclass("Parcel", [(name, int, 0)])
+
+
+def holder(annotation):
+    return dataclasses.make_dataclass("Holder", [("content", annotation)])
+
+
+def behind_a_bound(cls):
+    variable = TypeVar("variable", bound=cls)
+    return dataclasses.make_dataclass("Box", [("item", variable)], bases=(Generic[variable],))
+
+
+def behind_an_alias(cls):
+    if sys.version_info < (3, 12):
+        pytest.skip("type aliases need Python 3.12")
+    return typing.TypeAliasType("Items", list[T], type_params=(T,))[cls]
+
+
+def tagged(*tags, field):
+    one, other = (msgspec.defstruct("Tagged", [("size", int)], tag=tag, tag_field=field) for tag in tags)
+    return one | other
+
+
+# For a name: an annotation, and the plain form of a value.
+PLACES = {
+    "dataclass": lambda name: (parcel(name), {name: 5}),
+    "slots": lambda name: (dataclasses.make_dataclass("Parcel", [(name, int, 0)], slots=True), {name: 5}),
+    "attrs": lambda name: (attrs.define(type("Parcel", (), {"__annotations__": {name: int}, name: 0})), {name: 5}),
+    "pydantic dataclass": lambda name: (pydantic.dataclasses.dataclass(parcel(name)), {name: 5}),
+    "typed dict": lambda name: (TypedDict("Parcel", {name: int}, total=False), {name: 5}),
+    "renamed": lambda name: (msgspec.defstruct("Parcel", [("size", int, 0)], rename={"size": name}), {name: 5}),
+    "tag": lambda name: (msgspec.defstruct("Parcel", [], tag=name), {"type": name}),
+    "tag field": lambda name: (tagged("a", "b", field=name), {name: "b", "size": 5}),
+    "tags": lambda name: (tagged("a", name, field="type"), {"type": name, "size": 5}),
+    "union": lambda name: (list[parcel(name) | int | None], [1, {name: 5}]),
+    "annotated": lambda name: (Annotated[parcel(name), msgspec.Meta(title="a parcel")], {name: 5}),
+    "named tuple": lambda name: (NamedTuple("Pair", [("first", parcel(name))]), [{name: 5}]),
+    "bound": lambda name: (behind_a_bound(parcel(name)), {"item": {name: 5}}),
+    "generic alias": lambda name: (behind_an_alias(parcel(name)), [{name: 5}]),
+    "model": lambda name: (pydantic.create_model("Model", item=(parcel(name), ...)), {"item": {name: 5}}),
+}
+EACH_PLACE = pytest.mark.parametrize("place", PLACES.values(), ids=PLACES)
+
+
+@EACH_PLACE
+@pytest.mark.filterwarnings("ignore:.* stores its fields by position")
+@pytest.mark.parametrize("how", ["one", "many", "upgrade", "converter"])
+def test_a_name_that_is_not_ascii_is_found_in_json(name, place, how):
+    annotation, content = place(name)
+    cls = holder(annotation)
+    if how == "converter":  # msgspec does not support this default, so it converts each field on its own
+        fields = {
+            "content": attrs.field(),
+            "note": attrs.field(default=attrs.Factory(lambda self: "", takes_self=True)),
+        }
+        cls = attrs.define(type("Holder", (), {"__annotations__": {"content": annotation, "note": str}, **fields}))
+    codec = wal.JSON(wal.stored_as("Holder", upgrades={"Old": dict})(cls))
+    data = stored({"Old" if how == "upgrade" else "Holder": {"content": content}}, msgspec.json)
+    value = codec.decode_many([data] * 3)[0] if how == "many" else codec.decode(data)
+    assert json.loads(codec.encode(value))["Holder"]["content"] == content
+
+
+@EACH_PLACE
+@pytest.mark.parametrize("how", ["load", "upgrade"])
+def test_a_name_that_is_not_ascii_is_found_in_a_snapshot(name, place, how):
+    annotation, content = place(name)
+    codec, data = StateCodec(holder(list[annotation])([])), stored({"content": [content]}, msgspec.msgpack)
+    state, changes = codec.load(data) if how == "load" else (codec.convert(codec.decode_plain(data)), [])
+    assert changes == []
+    assert codec.encode(state) == data
+
+
+def test_an_upgrade_that_leaves_a_dict_with_such_a_name_is_refused(name):
+    cls = holder(dataclasses.make_dataclass("Parcel", [(name, int)]))
+    with pytest.raises(wal.RecordTypeError, match="still has a dict in place of a Parcel"):
+        check_converted(cls(json.loads(json.dumps({name: 5}))))
+
+
+class Point(NamedTuple):
+    x: int
+
+
+@pytest.mark.parametrize("version", [None, "0.20.0"])
+def test_a_named_tuple_as_a_key_is_found_again_or_the_machine_asks_for_a_newer_msgspec(path, monkeypatch, version):
+    def open_machine():
+        return wal.StateMachine(path, lambda state, event: state.content.update({Point(1): 5}), cls({}))
+
+    cls = holder(dict[Point, int])
+    monkeypatch.setattr(msgspec, "__version__", version or msgspec.__version__)
+    if sys.version_info >= (3, 14) and tuple(map(int, msgspec.__version__.split(".")[:2])) < (0, 21):
+        with pytest.raises(wal.RecordTypeError, match=r"would not find a Point as a key .* 'msgspec>=0\.21'"):
+            open_machine()
+        assert StateCodec(holder(dict[int, Point])({})).decode(b"\x81\xa7content\x81\x01\x91\x02").content == {1: (2,)}
+        return
+    with open_machine() as machine:
+        machine.update(b"add")
+        machine.snapshot()
+    with open_machine() as machine:
+        assert machine.state.content[Point(1)] == 5
