@@ -13,6 +13,7 @@ import pytest
 
 import wal
 from support.shops import careless, order
+from wal._machine.codec import StateCodec
 
 
 @dataclass
@@ -163,3 +164,34 @@ def test_a_state_that_its_own_codec_refuses_is_a_warning(memory):
         machine.update(b"")
         with pytest.warns(RuntimeWarning, match="can have no snapshot"):
             machine.verify()
+
+
+@dataclass
+class Hungry:
+    """Memory runs out while it is decoded."""
+
+    def __post_init__(self):
+        raise MemoryError
+
+    def __reduce__(self):
+        return Hungry, ()
+
+
+class HungryToPickle:
+    def __reduce__(self):
+        raise MemoryError
+
+
+def test_a_lack_of_memory_is_not_blamed_on_the_class():
+    hungry = object.__new__(Hungry)
+    calls = [
+        (wal.Pickle().encode, HungryToPickle()),
+        (wal.Pickle().encode, hungry),
+        (StateCodec(hungry).encode, hungry),
+        (StateCodec(hungry).convert, {}),
+        (wal.JSON(Hungry).encode, hungry),
+        (wal.JSON(Hungry).decode, b'{"Hungry":{}}'),
+    ]
+    for function, argument in calls:
+        with pytest.raises(MemoryError):
+            function(argument)

@@ -9,6 +9,7 @@ by setting their attributes. These cases are checked, because there it runs meth
 2.  It rebuilds a subclass of a container or an exception through ``__init__``, ``__setitem__`` or ``extend``. Those may
     evict items, or convert them a second time.
 3.  It passes the value of an immutable subclass, as of ``int``, to ``__new__``, which may also convert it again.
+4.  The ``__reduce__`` of ``Counter``, ``defaultdict`` and ``Random`` omits the fields that a subclass adds.
 """
 
 from __future__ import annotations
@@ -21,9 +22,11 @@ from inspect import isfunction
 from io import BytesIO
 from itertools import chain
 from pickle import Pickler, Unpickler
+from random import Random
 from typing import Any
 from uuid import UUID
 
+from .._codec.classes import field_names
 from .._codec.comparison import SIMPLE
 from .differences import describe_difference
 
@@ -65,12 +68,13 @@ def _check_hashes(loaded: Collection[Any]) -> None:
                     raise ValueError(f"a {type(member).__name__} would be hashed before it has its attributes")
 
 
-def _is_rebuilt(cls: type) -> bool:
+def _is_rebuilt(cls: Any) -> bool:
     if issubclass(cls, (*_SCALARS, tuple, frozenset)):
         is_generated = issubclass(cls, Enum) or "_fields" in vars(cls)  # the ``__new__`` of an enum or a named tuple
         return isfunction(cls.__new__) and not is_generated
     is_subclass = issubclass(cls, (dict, list, set, deque, BaseException))
-    return is_subclass and cls.__module__ not in ("builtins", "collections")
+    is_random_with_fields = bool(field_names(cls)) and issubclass(cls, Random)
+    return is_random_with_fields or (is_subclass and cls.__module__ not in ("builtins", "collections"))
 
 
 def _check_rebuilt(original: Any, copies: dict[int, Any]) -> None:
@@ -80,13 +84,13 @@ def _check_rebuilt(original: Any, copies: dict[int, Any]) -> None:
         if _differ(original, copy):
             raise ValueError(f"a {name} would have other contents")
         return
-    if not isinstance(original, BaseException) and len(copy) != len(original):
+    if not isinstance(original, (BaseException, Random)) and len(copy) != len(original):
         raise ValueError(f"a {name} would have {len(copy)} items instead of {len(original)}")
     before, after = _contents(original), _contents(copy)
     pairs = [(part, back) for part, back in zip(before, after, strict=False) if copies.get(id(part), part) is not back]
     if len(before) != len(after) or _differ([part for part, _ in pairs], [back for _, back in pairs]):
         raise ValueError(f"a {name} would have other contents")
-    omits_attributes = original.__class__.__reduce__ in (Counter.__reduce__, defaultdict.__reduce__)
+    omits_attributes = original.__class__.__reduce__ in (Counter.__reduce__, defaultdict.__reduce__, Random.__reduce__)
     if omits_attributes and _differ(object.__getstate__(original), object.__getstate__(copy)):
         raise ValueError(f"a {name} would lose its attributes")
 
@@ -96,7 +100,7 @@ def _contents(value: Any) -> list[Any]:
         return list(value.args)
     if isinstance(value, dict):
         return list(chain.from_iterable(value.items()))
-    if isinstance(value, (set, frozenset)):  # it has no order by which to pair its members
+    if isinstance(value, (set, frozenset, Random)):  # it has no items in an order by which to pair them
         return []
     return list(value)
 

@@ -27,6 +27,8 @@ def check_round_trip(record: Any, data: bytes, codec: RecordCodec) -> None:
     """
     try:
         decoded = codec.unmarshal(data)
+    except MemoryError:
+        raise
     except Exception as error:
         raise _unreadable(record, codec, error) from error
     try:

@@ -1,0 +1,69 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Classes with fields that inherit from a class written in C, such as ``deque``. Only their fields are stored."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from enum import Enum
+from functools import lru_cache
+from inspect import isbuiltin
+from typing import Any
+
+from .bulk import convert_run
+from .classes import field_names, is_model, parts
+from .comparison import SIMPLE, same
+from .shapes import Shape
+
+
+class LostContentsError(TypeError):
+    def __str__(self) -> str:
+        cls = self.args[0]
+        problem = f"{cls.__name__} would lose what its base class {native_base(cls).__name__} holds"
+        return f"{problem}, since only fields are stored. Remove that base class, and keep the contents in a field"
+
+
+@lru_cache(maxsize=1024)
+def native_base(cls: Any) -> Any:
+    """Return the base of a class with fields that is written in C and holds more than attributes, or ``None``."""
+    if field_names(cls) is None or issubclass(cls, (BaseException, Enum)) or hasattr(cls, "_fields"):
+        return None  # an exception works with its fields alone. Enums and named tuples are stored as such
+    for base in cls.__mro__:
+        pointers = (base.__dictoffset__ > 0) + (base.__weakrefoffset__ > 0)
+        has_contents = base.__basicsize__ > object.__basicsize__ + pointers * tuple.__itemsize__
+        if has_contents and isbuiltin(vars(base).get("__new__")) and field_names(base) is None:
+            return base
+    return None
+
+
+def may_have_native_parts(shape: Shape) -> bool:
+    return any(each.origin is object or native_base(each.origin) for each in shape.walk())  # ``object`` may hide one
+
+
+def decode_whole(value: Any, decode: Callable[[], Any]) -> Any:
+    """
+    Return the decoded copy of a value, or raise ``LostContentsError``.
+
+    msgspec does not call ``__new__``, so touching its copy of such an instance can crash the interpreter. Only two
+    kinds are decoded and compared: those that pydantic builds, and a ``Random``, which ``__post_init__`` may seed.
+    """
+    found = [*_native_parts(value, False)]
+    for part, in_model in found:
+        if not in_model and native_base(part.__class__).__module__ != "_random":
+            raise LostContentsError(type(part))
+    for (part, _), (copy, _) in zip(found, _native_parts(back := decode(), False), strict=False):
+        if not (contents := convert_run(list, map(_contents, (part, copy)))) or not same(*contents):
+            raise LostContentsError(type(part))
+    return back
+
+
+def _native_parts(value: Any, in_model: bool) -> Iterator[tuple[Any, bool]]:
+    if native_base(value.__class__):
+        yield value, in_model
+    for part in (*(part for _, part in parts(value)), *(value if isinstance(value, dict) else ())):
+        if type(part) not in SIMPLE:
+            yield from _native_parts(part, in_model or is_model(type(value)))
+
+
+def _contents(value: Any) -> list[Any]:
+    """Return what pickle would store. This raises for an instance that was never initialized."""
+    return [[*each] if isinstance(each, Iterator) else each for each in value.__reduce_ex__(4)[1:]]
