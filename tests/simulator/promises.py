@@ -6,6 +6,7 @@ two-owners    A save or a commit that began after a takeover had returned was ac
 stale         An opener or a reader finds less than was acknowledged before its call.
 short-read    A reader ends before the last value that was acknowledged before its call, without an error.
 skip          A reader or a consumer passes over a value without an error.
+torn          A reader's state has a part of a transaction.
 repeat        A job is delivered after its completion was acknowledged.
 false-alarm   A healthy log is reported as damaged, a healthy store is refused, or another error escapes.
 no-progress   The run does not end.

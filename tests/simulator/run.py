@@ -17,6 +17,7 @@ from simulator.workloads.log import LogWorkload
 from simulator.workloads.machine import MachineWorkload
 from simulator.workloads.queue import QueueWorkload
 from simulator.workloads.replica import ReplicaWorkload
+from simulator.workloads.state_readers import StateReaderWorkload
 from simulator.workloads.storage import StorageWorkload
 from wal._queue import attempts, dispatcher, schedule
 from wal._remote import floors, log, objects, requests
@@ -29,12 +30,13 @@ WORKLOADS = {
     "log": LogWorkload,
     "storage": StorageWorkload,
     "machine": MachineWorkload,
+    "state-readers": StateReaderWorkload,
     "consumers": ConsumerWorkload,
     "queue": QueueWorkload,
     "replica": ReplicaWorkload,
 }
 
-SHARES = {"log": 18, "storage": 8, "machine": 3, "consumers": 8, "queue": 2, "replica": 1}
+SHARES = {"log": 18, "storage": 8, "machine": 3, "state-readers": 2, "consumers": 8, "queue": 2, "replica": 1}
 """How often a seed picks each workload. The rare ones are slow, and share most of their protocol with the others."""
 
 

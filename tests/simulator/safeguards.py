@@ -1,5 +1,8 @@
 """Take one safeguard out of the library. If the simulator then finds no violation, it has become blind."""
 
+from dataclasses import replace
+
+from wal._machine.reading.remote_feeds import _RemoteFeed
 from wal._remote.floors import Floors
 from wal._remote.trimming import Trimming
 from wal._remote.values import StoredCursor
@@ -18,6 +21,14 @@ def list_floors_as_a_reader(floors, start, list_floors=Floors._list):
     return list_floors(floors, start)
 
 
+def continue_with_any_owner(feed, found, continues=_RemoteFeed._continues):
+    return continues(feed, found if found.fence else replace(found, owner=feed._witness.owner))
+
+
+def continue_with_any_fence(feed, found, continues=_RemoteFeed._continues):
+    return found.number == feed._witness.number + 1 if found.fence else continues(feed, found)
+
+
 SAFEGUARDS = {
     "floors": (Floors, "create", lambda *_: False),
     "floors-first": (Trimming, "_create_floor", create_floor_late),
@@ -27,5 +38,7 @@ SAFEGUARDS = {
     "consumer-fences": (Positions, "next_fences", lambda _, number, data: (0,)),
     "consumer-listing": (RemotePosition, "_is_fence_effective", lambda _: True),
     "registry-listing": (Versions, "may_be_deleted", lambda *_: False),
+    "witness-owner": (_RemoteFeed, "_continues", continue_with_any_owner),
+    "witness-of-fence": (_RemoteFeed, "_continues", continue_with_any_fence),
 }
 """For each, the attribute to replace, and its replacement."""

@@ -108,6 +108,11 @@ class Scheduler:
         """Make the current actor pause at its next request of this kind."""
         self._current.pauses_at = request
 
+    def wait_for(self, event, count):
+        """Let the others run until an event has happened so many more times, or until none of them can."""
+        self._current.paused_until = event, self.events[event] + count
+        self.point("sleep")
+
     def sleep(self, seconds):
         self.now += seconds
         self.point("sleep")

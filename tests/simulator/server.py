@@ -2,13 +2,14 @@
 The objects of a simulated store, and the network in front of it.
 
 Each request, each page of a listing and each deleted key is a scheduling point. Replies get lost after a request took
-effect, and requests arrive after their sender gave up. The server never loses an object.
+effect, and requests arrive after their sender gave up. The server loses no object unless it is restored.
 
 Most pages have 1 to 3 names, so that a short log has the races of a long one. How often the simulator finds a violation
 therefore says nothing about how often it would happen.
 """
 
 from collections import Counter, defaultdict
+from copy import deepcopy
 from functools import partial
 from typing import NamedTuple
 
@@ -63,8 +64,21 @@ class Server:
     def calm_down(self):
         """Carry out all late requests, and lose no more replies."""
         self._fault_chance = 0
+        self.carry_out_late_requests()
+
+    def carry_out_late_requests(self):
         while self._late_requests:
             self._carry_out_late_request()
+
+    def back_up(self):
+        return deepcopy((self._objects, self._deleted))
+
+    def restore(self, backup):
+        """Go back to a backup. No request may be under way."""
+        self._scheduler.note("(the store is restored from a backup)")
+        for series in self._objects:
+            self.touch(series)
+        self._objects, self._deleted = backup
 
     def create(self, series, number, data, after=b"", *, can_be_late=True):
         request = "create" if series in ("log", "floor") else "commit"

@@ -16,6 +16,8 @@ KNOWN_FAILURES = {
     "consumer-fences": ("consumers", "bucket", 77, "two-owners"),
     "consumer-listing": ("consumers", "bucket", 425, "two-owners"),
     "registry-listing": ("consumers", "bucket", 2707, "lost-save"),
+    "witness-owner": ("state-readers", "bucket", 225, "lost-save"),
+    "witness-of-fence": ("state-readers", "bucket-unordered", 219, "lost-save"),
 }
 """For each safeguard: a workload, a store, the seed from which to search, and the violation to find without it."""
 
