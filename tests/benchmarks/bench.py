@@ -3,8 +3,8 @@ Measure this library beside etcd's log in Go, sqlite3, LMDB, RocksDB, persist-qu
 
 Each measurement runs in a new process and a new directory. In each round the subjects take turns at each row, so a
 slow spell of the machine affects them all. Every subject is warmed up first; see ``timing.py``. The figures are medians
-of the rounds. The services, which keep running, are measured by ``sustained.py``, and large state machines by
-``states.py`` and ``pickles.py``.
+of the rounds. The services, which keep running, are measured by ``sustained.py``, and in a real server by
+``web.py``. Large state machines are measured by ``states.py`` and ``pickles.py``.
 """
 
 import argparse
@@ -25,7 +25,7 @@ from statistics import median
 ROOT = Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(ROOT / "tests"))
 
-from benchmarks import ours, pages, peers, pickles, report, services, snapshots, states, sustained  # noqa: E402
+from benchmarks import ours, pages, peers, pickles, report, services, snapshots, states, sustained, web  # noqa: E402
 from benchmarks.rows import TABLES  # noqa: E402
 
 OURS = {
@@ -44,6 +44,7 @@ PEERS = {
     "RocksDB": peers.RocksDB,
 }
 SUBJECTS = OURS | PEERS | {"disk": peers.Disk}
+ALL_SUBJECTS = [*SUBJECTS, *(services.SERVICES | web.ENDPOINTS)]
 OTHER = "other "
 
 
@@ -104,23 +105,28 @@ def installed_subjects():
         "LMDB": find_spec("lmdb"),
         "RocksDB": find_spec("rocksdict"),
         "persist-queue": find_spec("persistqueue"),
+        "aiosqlite": find_spec("aiosqlite"),
     }
     if missing := [name for name, found in needs.items() if not found]:
         print(f"not installed, so left out: {', '.join(missing)}", file=sys.stderr)
-    return [name for name in [*SUBJECTS, *services.SERVICES] if name not in missing]
+    return [name for name in ALL_SUBJECTS if name not in missing]
 
 
 def is_wanted(title, texts):
     return any(text in title.replace("`", "") for text in texts or [""])
 
 
+def choose_services(offered, names, against):
+    """Return a service's name and a checkout for each title."""
+    subjects = {name: (name, ROOT) for name in offered if name in names}
+    if against:
+        subjects |= {OTHER + name: (name, against.resolve()) for name in subjects if offered[name].is_ours}
+    return subjects
+
+
 def run_services(table, options, names, directory):
     """Measure and report the services of a table that are among these subjects."""
-    subjects = {name: (name, ROOT) for name in services.TABLES[table] if name in names}
-    if options.against:
-        subjects |= {
-            OTHER + name: (name, options.against.resolve()) for name in subjects if services.SERVICES[name].is_ours
-        }
+    subjects = choose_services(services.TABLES[table], names, options.against)
     settings = pages.SETTINGS if options.write else sustained.SETTINGS
     settings = [each for each in settings if is_wanted(f"{each.who}, {each.machine}", options.only)]
     if not subjects or not settings:
@@ -133,6 +139,17 @@ def run_services(table, options, names, directory):
     elif options.write:
         pages.write_services(found)
         pages.write_machine(sync_us=peers.Disk(directory / "disk").save(1))
+
+
+def run_web(options, names, directory):
+    subjects = choose_services(web.ENDPOINTS, names, options.against)
+    for setting in [web.UNALTERED] if options.write else web.SETTINGS:
+        title = f"{setting.who}, {setting.machine}"
+        if subjects and is_wanted(title, options.only):
+            found = web.measure(subjects, setting, directory)
+            print(f"FastAPI, {title}:", web.figure_table(found), sep="\n\n", end="\n\n")
+            if options.write:
+                pages.write_web(found)
 
 
 def run_states(options):
@@ -154,11 +171,11 @@ def run_pickle(options):
 
 def main():
     parser = argparse.ArgumentParser(description="Measure durable saves, reads and queues beside other libraries.")
-    tables, subjects = [*services.TABLES, "states", "pickle", *TABLES], [*SUBJECTS, *services.SERVICES]
+    tables = [*services.TABLES, "web", "states", "pickle", *TABLES]
     parser.add_argument("--rounds", type=int, help="default: from 1 to 7, depending on the row")
     parser.add_argument("--tables", nargs="+", choices=tables, default=tables, help="only these tables")
     parser.add_argument("--only", nargs="+", help="only rows whose title contains one of these texts")
-    parser.add_argument("--subjects", nargs="+", choices=subjects, help="only these columns or services")
+    parser.add_argument("--subjects", nargs="+", choices=ALL_SUBJECTS, help="only these columns or services")
     parser.add_argument("--against", type=Path, metavar="PATH", help="also measure another checkout")
     parser.add_argument("--directory", type=Path, default=ROOT, help="where to write; must be on a real disk")
     parser.add_argument("--write", action="store_true", help="update docs/performance.md, its chart, and the README")
@@ -189,6 +206,8 @@ def main():
         for table in services.TABLES:
             if table in options.tables:
                 run_services(table, options, names, Path(directory))
+        if "web" in options.tables:
+            run_web(options, names, Path(directory))
         medians = measure_all(checkouts, names_by_row, options.rounds, Path(directory))
     if medians:
         print(report.figure_table(medians, checkouts, rows), end="\n\n")

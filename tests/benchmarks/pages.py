@@ -9,7 +9,7 @@ import platform
 from pathlib import Path
 from statistics import median
 
-from benchmarks import report
+from benchmarks import report, web
 from benchmarks.rows import CLASS_ROWS, HEADLINES, MODEL_SAVES, TABLES
 from benchmarks.services import IN_SQLITE, READING
 from benchmarks.states import BLOCKING, STATES
@@ -102,6 +102,16 @@ def write_reads(found):
     lines = [[title, *map(report.cell, rates(setting))] for setting, title in SETTINGS.items()]
     head = ["calls/s", "`transact`", "`peek`", "grouped sqlite3"]
     report.write_table(PAGE, "reads", report.markdown(head, lines, labels=1))
+
+
+def write_web(found):
+    def speed_of_save(peer):
+        return rounded(found["save"][0].requests_per_s / found[peer][0].requests_per_s)
+
+    titles = JOBS["payments"] | JOBS["transactions"]
+    ours_and_peers = {titles.get(name, name): found[name] for name in web.ENDPOINTS}
+    report.write_table(PAGE, "web", web.figure_table(ours_and_peers))
+    report.fill(README, web_aiosqlite=speed_of_save("aiosqlite"), web_grouped=speed_of_save("grouped upserts"))
 
 
 def write_states(found):

@@ -72,6 +72,11 @@ class Figures(NamedTuple):
 # ---------------------------------------------------------------------------------------- in a service's process
 
 
+def use_cores(setting):
+    if setting.cores == "one core":
+        os.sched_setaffinity(0, {max(os.sched_getaffinity(0))})
+
+
 def serve(name, setting, path):
     """Run a service, and answer each line of the input with its counts. At the end, print when each call returned."""
 
@@ -113,8 +118,7 @@ def serve(name, setting, path):
         traceback.print_exception(error)
         os._exit(1)
 
-    if setting.cores == "one core":
-        os.sched_setaffinity(0, {max(os.sched_getaffinity(0))})
+    use_cores(setting)
     logging.getLogger("wal").setLevel(logging.ERROR)  # or it reports that slow sync
     all_times = [array("d") for _ in range(setting.callers)]
     threading.excepthook = lambda hook: fail(hook.exc_value)
@@ -141,14 +145,19 @@ class Window(NamedTuple):
         return self.calls / max(self.syncs, 1)
 
 
+def environment_for(checkout, library):
+    """Return the environment of a process that runs these benchmarks with a checkout's ``wal``."""
+    paths = os.pathsep.join([str(checkout / "src"), str(Path(__file__).parents[1])])
+    return {**os.environ, "PYTHONPATH": paths, "LD_PRELOAD": str(library)}
+
+
 class Running:
     """The process of a service, which runs only during ``run_window`` and ``finish``."""
 
     def __init__(self, stack, name, checkout, setting, directory, library):
         path = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=directory)), "data")
-        paths = os.pathsep.join([str(checkout / "src"), str(Path(__file__).parents[1])])
         command = [sys.executable, "-m", __name__, json.dumps([name, setting, str(path)])]
-        environment = {**os.environ, "PYTHONPATH": paths, "LD_PRELOAD": str(library)}
+        environment = environment_for(checkout, library)
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
         self._process = stack.enter_context(subprocess.Popen(command, env=environment, bufsize=1, text=True, **pipes))
         stack.callback(self._process.kill)
