@@ -29,6 +29,7 @@ LAYERS = [
     "_values",
     "_machine _queue",
     "_backup",
+    "_backup.replication _backup.salvaging",
     "_aio",
     "aio etcd prometheus stores testing",
     "wal",
@@ -69,6 +70,13 @@ def test_imports_point_down_the_layers():
     graph = import_graph(PACKAGE)
     upward = [f"{module} imports {other}" for module in graph for other in graph[module] if rank(other) > rank(module)]
     assert not upward, "\n".join(upward)
+
+
+def test_replication_and_salvaging_do_not_import_each_other():
+    folders = {"replication", "salvaging"}
+    for module, imported in import_graph(PACKAGE).items():
+        for own in folders.intersection(module.split(".")):
+            assert not [other for other in imported if (folders - {own}).intersection(other.split("."))], module
 
 
 def test_the_modules_of_high_water_are_imported_only_through_their_package():

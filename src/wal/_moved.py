@@ -14,6 +14,9 @@ from types import ModuleType
 from typing import Any
 
 _MOVED = {
+    "wal._backup.replicator": "wal._backup.replication.replicator",
+    "wal._backup.restore": "wal._backup.replication.restore",
+    "wal._backup.salvage": "wal._backup.salvaging.salvage",
     "wal._core.engine.live": "wal._core.engine.high_water.live",
     "wal._core.engine.tail": "wal._core.engine.high_water",
     "wal._core.recovery.stretches": "wal._core.recovery.unindexed",

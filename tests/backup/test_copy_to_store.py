@@ -9,8 +9,8 @@ import pytest
 import wal
 from support.commands import run
 from support.failing_store import FailingStore
-from wal._backup import upload
-from wal._backup.upload import copy_to_store
+from wal._backup import copy_to_store as upload
+from wal._backup.copy_to_store import copy_to_store
 from wal._cli.exits import Exit
 from wal.stores import DirectoryStore, MemoryStore
 

@@ -5,7 +5,7 @@ import pytest
 import wal
 from support.erasing import SECRET, erase, fill, holders
 from support.replicas import replicator
-from wal._backup.replica_writer import CHAIN_BYTES, ReplicaWriter
+from wal._backup.replication.replica_writer import CHAIN_BYTES, ReplicaWriter
 from wal._disk.files import OPERATING_SYSTEM
 from wal.stores import MemoryStore
 

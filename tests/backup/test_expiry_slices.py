@@ -9,7 +9,7 @@ import wal
 from support.logs import HANG, SMALL
 from support.replicas import HookedStore, open_log, replicator, values
 from support.waiting import wait_until
-from wal._backup.replica_writer import ReplicaWriter
+from wal._backup.replication.replica_writer import ReplicaWriter
 from wal._disk.files import OPERATING_SYSTEM
 
 SLICE, POINTS = 10, 60
@@ -52,10 +52,10 @@ class CountingStore(HookedStore):
 
 @pytest.fixture(autouse=True)
 def _small_slices(monkeypatch):
-    for module in "_remote.requests", "_remote.trimming", "_remote.values.writer", "_backup.expiry":
+    for module in "_remote.requests", "_remote.trimming", "_remote.values.writer", "_backup.replication.expiry":
         monkeypatch.setattr(f"wal.{module}.SLICE", SLICE)
-    monkeypatch.setattr("wal._backup.replica_writer.CHAIN_POINTS", 2)
-    monkeypatch.setattr("wal._backup.expiry.BUDGET_S", 0)
+    monkeypatch.setattr("wal._backup.replication.replica_writer.CHAIN_POINTS", 2)
+    monkeypatch.setattr("wal._backup.replication.expiry.BUDGET_S", 0)
 
 
 @pytest.fixture

@@ -14,9 +14,9 @@ from support.logs import HANG, SMALL, segments
 from support.replicas import Deferred, HookedStore, open_log, replicator, values
 from support.waiting import wait_until
 from wal import CommitState, Entry, SnapshotData
-from wal._backup import replica_writer
-from wal._backup.replica import Replica
-from wal._backup.replica_writer import ReplicaWriter
+from wal._backup.replication import replica_writer
+from wal._backup.replication.replica import Replica
+from wal._backup.replication.replica_writer import ReplicaWriter
 from wal._disk.files import OPERATING_SYSTEM
 
 BLOB = 10_000
@@ -60,7 +60,7 @@ class WatchedStore(HookedStore):
 @pytest.fixture(autouse=True)
 def _small_blobs(monkeypatch):
     monkeypatch.setattr(replica_writer, "BLOB_BYTES", BLOB)
-    monkeypatch.setattr("wal._backup.expiry.BUDGET_S", 0)
+    monkeypatch.setattr("wal._backup.replication.expiry.BUDGET_S", 0)
 
 
 @pytest.fixture
@@ -263,7 +263,7 @@ def test_an_outage_is_retried_for_the_timeout_of_the_store(memory, monkeypatch):
         if next(failures, False):
             raise wal.StoreUnavailableError("no answer")
 
-    monkeypatch.setattr("wal._backup.replicator.START_S", 0)
+    monkeypatch.setattr("wal._backup.replication.replicator.START_S", 0)
     failures, store = iter(()), WatchedStore(before)
     store.timeout_s = HANG
     with wal.open(memory / "log") as log, replicator(log.path, store) as copier:

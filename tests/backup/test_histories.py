@@ -10,9 +10,9 @@ from support.damage import flip_bit, zero
 from support.histories import REGISTRIES, random_history, recover
 from support.logs import SMALL
 from wal._backup.copy import copy_log
-from wal._backup.replica_writer import ReplicaWriter
-from wal._backup.salvage import UnsalvageableError, salvage_wal
-from wal._backup.scan import LogScan
+from wal._backup.replication.replica_writer import ReplicaWriter
+from wal._backup.salvaging.salvage import UnsalvageableError, salvage_wal
+from wal._backup.salvaging.scan import LogScan
 from wal._disk.files import OPERATING_SYSTEM
 from wal.stores import MemoryStore
 

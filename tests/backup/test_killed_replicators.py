@@ -12,9 +12,9 @@ import pytest
 
 import wal
 from support.logs import HANG
-from wal._backup import replica_writer
-from wal._backup.replica import Replica
-from wal._backup.uploads import Uploads
+from wal._backup.replication import replica_writer
+from wal._backup.replication.replica import Replica
+from wal._backup.replication.uploads import Uploads
 from wal.stores import DirectoryStore, ObjectStore, PostgresStore
 
 

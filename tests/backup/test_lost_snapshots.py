@@ -12,8 +12,8 @@ from support.damage import flip_bit
 from support.histories import REGISTRIES, random_history, recover
 from support.logs import HANG, SMALL, segments
 from wal import CommitState, Entry, SnapshotData
-from wal._backup.salvage import UnsalvageableError, salvage_wal
-from wal._backup.scan import LogScan
+from wal._backup.salvaging.salvage import UnsalvageableError, salvage_wal
+from wal._backup.salvaging.scan import LogScan
 from wal._cli.exits import Exit
 from wal._storage.log_start import LogStart
 
@@ -135,7 +135,7 @@ def test_a_state_machine_without_snapshots_is_not_backed_up_but_salvaged(memory,
 
 @KINDS
 def test_salvage_keeps_the_entries_after_a_damaged_snapshot(memory, kind, packed, monkeypatch):
-    monkeypatch.setattr("wal._backup.rewrite.SEGMENT_BYTES", 1000)
+    monkeypatch.setattr("wal._backup.salvaging.rewrite.SEGMENT_BYTES", 1000)
     build(kind, packed).close()
     first = {"restarted": 19, "truncated": 20}.get(kind) or wal.inspect("log").segments[0].first_index
     damage(memory / "log")

@@ -16,13 +16,13 @@ from support.races import just_before
 from support.replicas import open_log, values
 from support.storages import grown, snapshot_file
 from support.unsynced import UNSYNCED
-from wal._backup import salvage
 from wal._backup.capture import Capture
 from wal._backup.copy import copy_from_store, copy_log
-from wal._backup.replica import Replica
-from wal._backup.replica_writer import ReplicaWriter
-from wal._backup.snapshot_uploads import SnapshotUploads
-from wal._backup.upload import UploadWriter, copy_to_store
+from wal._backup.copy_to_store import UploadWriter, copy_to_store
+from wal._backup.replication.replica import Replica
+from wal._backup.replication.replica_writer import ReplicaWriter
+from wal._backup.replication.snapshot_uploads import SnapshotUploads
+from wal._backup.salvaging import salvage
 from wal._remote.values import StoredValues
 from wal._storage.remote.snapshots import StoredSnapshots
 from wal.stores import MemoryStore
@@ -237,7 +237,7 @@ def test_expiry_deletes_nothing_while_it_reads_a_listing(memory, clock, monkeypa
                 yield number
                 assert self.deletions == deletions
 
-    monkeypatch.setattr("wal._backup.expiry.SLICE", 1)
+    monkeypatch.setattr("wal._backup.replication.expiry.SLICE", 1)
     with open_log(memory / "log") as log:
         writer = ReplicaWriter(UNSYNCED, log.path, store := Store(), keep_s=0.5)
         for index in range(1, 5):

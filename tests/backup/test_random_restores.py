@@ -25,11 +25,11 @@ import wal
 from support.applications import Events, Jobs, Machine, Plain, Storage
 from support.logs import SMALL
 from support.replicas import Deferred, HookedStore, upload_in_old_format
-from wal._backup import replica_writer
 from wal._backup.capture import Capture
 from wal._backup.copy import copy_log
-from wal._backup.replica import Replica
-from wal._backup.uploads import Uploads
+from wal._backup.replication import replica_writer
+from wal._backup.replication.replica import Replica
+from wal._backup.replication.uploads import Uploads
 from wal._disk.files import OPERATING_SYSTEM
 
 NEVER = 1 << 30
@@ -255,7 +255,7 @@ READ_ON, UPLOAD = Capture._read_on, Uploads.upload
 def _small_and_repeatable(monkeypatch):
     monkeypatch.setattr("wal._machine.machine.Log", partial(wal.Log, segment_bytes=SMALL))
     monkeypatch.setattr("wal._remote.log.OWNER_CHECK_S", NEVER)  # timed requests would make a seed unrepeatable
-    monkeypatch.setattr("wal._backup.expiry.BUDGET_S", 0)
+    monkeypatch.setattr("wal._backup.replication.expiry.BUDGET_S", 0)
     monkeypatch.setattr(wal.Queue, "_segment_bytes", SMALL)
 
 

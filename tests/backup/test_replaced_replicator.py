@@ -3,8 +3,8 @@
 import pytest
 
 import wal
-from wal._backup import replica_writer
-from wal._backup.points import Points
+from wal._backup.replication import replica_writer
+from wal._backup.replication.points import Points
 from wal._disk.files import OPERATING_SYSTEM
 from wal.stores import MemoryStore
 

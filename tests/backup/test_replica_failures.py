@@ -27,7 +27,7 @@ from support.logs import HANG, SMALL, segments
 from support.replicas import open_log, replicator, values
 from support.unreliable import UnreliableStore
 from wal import Entry
-from wal._backup.replica_writer import ReplicaWriter
+from wal._backup.replication.replica_writer import ReplicaWriter
 from wal._disk.files import OPERATING_SYSTEM
 from wal._disk.processes import process_state
 from wal._remote.stores.memory import MemorySeries
@@ -132,7 +132,7 @@ class Small(MemoryStore):
 
 @pytest.mark.slow
 def test_a_store_may_accept_only_small_objects(memory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("wal._backup.replica_writer.CHAIN_POINTS", 3)
+    monkeypatch.setattr("wal._backup.replication.replica_writer.CHAIN_POINTS", 3)
     store, path = Small(), memory / "events"
     with open_log(path) as log, replicator(path, store) as copier:
         for _ in range(150):

@@ -203,7 +203,7 @@ def test_a_damaged_copied_file_releases_no_segment(memory, damage):
 
 
 def test_a_replicator_knows_its_lag_and_warns_while_the_store_hangs(memory, caplog, monkeypatch):
-    monkeypatch.setattr("wal._backup.replicator.BEHIND_S", 0.05)
+    monkeypatch.setattr("wal._backup.replication.replicator.BEHIND_S", 0.05)
     answers = threading.Event()
     answers.set()
     store = HookedStore({}, lambda has_written: answers.wait(HANG))

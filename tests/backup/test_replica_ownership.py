@@ -13,7 +13,7 @@ import wal
 from support.logs import SMALL
 from support.replicas import open_log, replicator, values
 from wal import Entry
-from wal._backup.replica_writer import ReplicaWriter
+from wal._backup.replication.replica_writer import ReplicaWriter
 from wal._disk.files import OPERATING_SYSTEM
 from wal.stores import MemoryStore
 

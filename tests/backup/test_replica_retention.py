@@ -16,8 +16,8 @@ from support.formats import BOTH_FORMATS
 from support.logs import SMALL
 from support.replicas import Clock, open_log, replicator, values
 from wal import CommitState, Entry, SnapshotData
-from wal._backup.points import BLOB_BITS
-from wal._backup.replica_writer import ReplicaWriter
+from wal._backup.replication.points import BLOB_BITS
+from wal._backup.replication.replica_writer import ReplicaWriter
 from wal._disk.files import OPERATING_SYSTEM
 from wal._remote.stores.memory import MemorySeries
 from wal._values.log import Log

@@ -11,8 +11,8 @@ from support.failing_store import FailingStore
 from support.logs import HANG, SMALL
 from support.replicas import Deferred, open_log, replicator
 from support.waiting import wait_until
-from wal._backup import replicator as module
-from wal._backup.expiry import Expiry
+from wal._backup.replication import replicator as module
+from wal._backup.replication.expiry import Expiry
 from wal._core.engine.replicas import file_of_copy
 from wal._disk.files import OPERATING_SYSTEM
 from wal._disk.probe import is_held
@@ -38,7 +38,7 @@ class WatchedLock:
 def _idle(monkeypatch):
     """Replicators upload only in the threads of the test."""
     monkeypatch.setattr(wal.Replicator, "_replicate_until_closed", lambda self: None)
-    monkeypatch.setattr("wal._backup.expiry.BUDGET_S", 0)
+    monkeypatch.setattr("wal._backup.replication.expiry.BUDGET_S", 0)
 
 
 @pytest.fixture
@@ -66,7 +66,7 @@ def log(memory):
 @pytest.fixture
 def large_snapshot(memory, monkeypatch):
     """The path of a storage whose snapshot is uploaded beside the points."""
-    monkeypatch.setattr("wal._backup.replica_writer.BLOB_BYTES", 1000)
+    monkeypatch.setattr("wal._backup.replication.replica_writer.BLOB_BYTES", 1000)
     with wal.open_storage(memory / "log")[0] as storage:
         storage.save(wal.CommitState(1), [wal.Entry(1)])
         storage.save_snap(wal.SnapshotData(1, bytes(10_000)))

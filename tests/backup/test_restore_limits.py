@@ -11,9 +11,9 @@ from support.commands import run
 from support.logs import SMALL, segments
 from support.replicas import HookedStore, open_log, replicator, upload_in_old_format, values
 from wal import CommitState, Entry, SnapshotData
-from wal._backup import replica_writer
 from wal._backup.copy import copy_log
-from wal._backup.replica_writer import ReplicaWriter
+from wal._backup.replication import replica_writer
+from wal._backup.replication.replica_writer import ReplicaWriter
 from wal._disk.files import OPERATING_SYSTEM
 from wal.stores import MemoryStore
 

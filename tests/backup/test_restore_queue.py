@@ -7,7 +7,7 @@ import pytest
 import wal
 from support.logs import SMALL
 from support.queues import fail, take
-from wal._backup.replica_writer import ReplicaWriter
+from wal._backup.replication.replica_writer import ReplicaWriter
 from wal._disk.files import OPERATING_SYSTEM
 from wal.stores import MemoryStore
 

@@ -14,8 +14,8 @@ from support.damage import flip_bit, truncate, zero
 from support.frames import frames
 from support.histories import OPAQUE, REGISTRIES, Opaque, random_history
 from support.logs import SMALL
-from wal._backup.salvage import UnsalvageableError, salvage_entries_as_values, salvage_values, salvage_wal
-from wal._backup.scan import LogScan
+from wal._backup.salvaging.salvage import UnsalvageableError, salvage_entries_as_values, salvage_values, salvage_wal
+from wal._backup.salvaging.scan import LogScan
 from wal._values.log import Log
 
 

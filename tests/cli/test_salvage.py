@@ -15,7 +15,7 @@ import wal
 from support.commands import run
 from support.damage import overwrite
 from support.machines import REGISTRY, Books, Checkpoint, Progress, books_after, pay, payment
-from wal._backup.scan import LogScan
+from wal._backup.salvaging.scan import LogScan
 from wal._cli.exits import Exit
 from wal._disk import processes
 from wal._values.log import Log

@@ -9,7 +9,7 @@ from crash.shadow import plain_crashes, shadowed, syncs_replaced, write_out
 from crash.workloads import state
 from support.failing_store import FailingStore
 from support.logs import SMALL
-from wal._backup.replica_writer import ReplicaWriter
+from wal._backup.replication.replica_writer import ReplicaWriter
 from wal._core.engine.replicas import COPIED, file_of_copy
 from wal._disk.files import OPERATING_SYSTEM
 from wal.stores import MemoryStore

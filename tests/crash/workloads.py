@@ -18,7 +18,7 @@ from crash.powercut.cuts import Note, Work
 from support.commands import run
 from support.logs import SMALL
 from support.queues import take
-from wal._backup.replica_writer import ReplicaWriter
+from wal._backup.replication.replica_writer import ReplicaWriter
 from wal._backup.staging import _GUARD
 from wal._disk.files import OPERATING_SYSTEM
 from wal._values.log import Log

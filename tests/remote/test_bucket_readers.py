@@ -9,7 +9,7 @@ from urllib.parse import parse_qs, urlsplit
 import pytest
 
 import wal
-from wal._backup.points import Points
+from wal._backup.replication.points import Points
 from wal._core.segment.checksum import extend
 from wal._remote.requests import RepeatedRequests
 from wal.stores import ObjectStore

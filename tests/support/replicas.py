@@ -8,8 +8,8 @@ from typing import Any
 
 import wal
 from support.logs import HANG, SMALL
-from wal._backup import replica_writer
-from wal._backup.points import OLD_KIND
+from wal._backup.replication import replica_writer
+from wal._backup.replication.points import OLD_KIND
 from wal._compat.old_replica import PIECE, CopiedSegment
 from wal._core.engine.directory import list_segments
 from wal._core.engine.kinds import is_shared, value_before

@@ -13,7 +13,7 @@ import pytest
 from freezegun import freeze_time
 
 import wal
-from wal._backup.replica_writer import ReplicaWriter
+from wal._backup.replication.replica_writer import ReplicaWriter
 from wal._disk import clock, processes
 from wal._disk.files import OPERATING_SYSTEM
 from wal._values import expiry

@@ -6,7 +6,7 @@ import pytest
 
 import wal
 from support.costs import measure
-from wal._backup import replica_writer
+from wal._backup.replication import replica_writer
 from wal._disk.files import OPERATING_SYSTEM
 from wal._remote.values import writer
 from wal.stores import DirectoryStore

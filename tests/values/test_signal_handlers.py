@@ -20,7 +20,7 @@ import pytest
 
 import wal
 from support.logs import comes_to_its_end
-from wal._backup.replica_writer import ReplicaWriter
+from wal._backup.replication.replica_writer import ReplicaWriter
 from wal._disk.files import OPERATING_SYSTEM, OperatingSystem, open_directory
 from wal._queue.dispatcher import Dispatcher
 from wal._values.log import Log

@@ -1,1 +1,1 @@
-"""Backups: copy, replicate, restore and salvage a log."""
+"""Copying a log, and the steps that ``replication`` and ``salvaging`` share with that. These modules import neither."""

@@ -20,13 +20,13 @@ from .._disk.files import OPERATING_SYSTEM, READ, READ_WRITE, File
 from .._errors import CompactedError, WALExistsError
 from .._remote.store import Store
 from .._remote.values import KINDS, StoredValues
+from .._remote.values.extent import REPLICA
 from .._storage.log_start import LogStart
 from .._storage.progress import ByteProgress, Progress
 from .._storage.remote.snapshots import StoredSnapshots
 from .capture import Capture, Image, read_chunks, snapshot_index
 from .check import check_opens
 from .indexed import write_local_log
-from .points import KIND, OLD_KIND
 from .staging import clear_directory, new_directory, write_file, write_positions
 
 _FS = OPERATING_SYSTEM
@@ -109,7 +109,7 @@ def copy_from_store(store: Store, target: Path, progress: Progress | None = None
     values = StoredValues(store, [*KINDS.values()])
     kind = values.objects.read_last().kind
     metadata = next((metadata for metadata in KINDS if KINDS[metadata] == kind), None)
-    if kind in (KIND, OLD_KIND):
+    if kind.startswith(REPLICA):
         raise NeedsReplicaError(values.objects.path.parent, "this is a replica")
     if metadata is None:
         raise WALExistsError(values.objects.path.parent, f"this is a {kind}, and wal copy cannot copy it")

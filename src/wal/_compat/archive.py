@@ -15,14 +15,14 @@ import wal
 from wal import stores
 
 from .._backup.capture import snapshot_index
-from .._backup.cut import Limit
-from .._backup.point_restore import PointRestore
-from .._backup.points import RESTORED_FROM
 from .._backup.record_indexes import RecordIndexes
-from .._backup.replica import Replica
-from .._backup.scan import LogScan
+from .._backup.replication.cut import Limit
+from .._backup.replication.point_restore import PointRestore
+from .._backup.replication.points import RESTORED_FROM
+from .._backup.replication.replica import Replica
+from .._backup.salvaging.scan import LogScan
+from .._backup.salvaging.survey import Survey
 from .._backup.staging import clear_directory, new_directory, write_file
-from .._backup.survey import Survey
 from .._core.engine.directory import SegmentName
 from .._core.engine.kinds import is_shared
 from .._core.engine.replicas import file_of_copy

@@ -8,7 +8,7 @@ from typing import Any
 
 import wal
 
-from .._backup.replica import Replica
+from .._backup.replication.replica import Replica
 from .._core.engine.directory import SegmentName
 from .._core.engine.findings import LostSnapshotError
 from .._deprecation import warn

@@ -27,8 +27,8 @@ from typing import NamedTuple
 
 from .._backup.capture import End
 from .._backup.check import check_opens
-from .._backup.cut import Cut, Limit, Reached, out_of_reach
-from .._backup.points import OLD_KIND
+from .._backup.replication.cut import Cut, Limit, Reached, out_of_reach
+from .._backup.replication.points import OLD_KIND
 from .._backup.staging import write_file
 from .._core.engine.directory import SegmentName
 from .._core.engine.kinds import Head

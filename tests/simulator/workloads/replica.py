@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import wal
 from simulator.workloads.base import Workload
 from support.directories import in_memory
-from wal._backup import expiry, points, replica_writer
+from wal._backup.replication import expiry, points, replica_writer
 from wal._disk.files import OPERATING_SYSTEM
 
 

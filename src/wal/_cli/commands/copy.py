@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Annotated, Any
 
 from ..._backup.copy import NeedsReplicaError, copy_from_store, copy_log
-from ..._backup.upload import copy_to_store
+from ..._backup.copy_to_store import copy_to_store
 from ..._disk.shell import shell_quote
 from ..._locations import is_url, local_path
 from ..._remote.urls import open_store

@@ -10,9 +10,9 @@ import typer
 
 import wal
 
-from ..._backup.cut import Limit
-from ..._backup.replica import is_empty
-from ..._backup.restore import restore_to
+from ..._backup.replication.cut import Limit
+from ..._backup.replication.replica import is_empty
+from ..._backup.replication.restore import restore_to
 from ..._backup.staging import is_unfinished
 from ..._core.engine.kinds import is_shared
 from ..._deprecation import LegacyFormatError

@@ -10,8 +10,14 @@ import typer
 
 import wal
 
-from ..._backup.salvage import Salvaged, UnsalvageableError, salvage_entries_as_values, salvage_values, salvage_wal
-from ..._backup.scan import LogScan
+from ..._backup.salvaging.salvage import (
+    Salvaged,
+    UnsalvageableError,
+    salvage_entries_as_values,
+    salvage_values,
+    salvage_wal,
+)
+from ..._backup.salvaging.scan import LogScan
 from ..._backup.staging import new_directory
 from ..._core.engine.locks import is_in_use
 from ..._core.segment.batch import LOG, MAKERS, QUEUE

@@ -15,7 +15,7 @@ from typing import Any
 import wal
 
 from ..._backup.indexed import add_range, missing_ranges
-from ..._backup.scan import LogScan
+from ..._backup.salvaging.scan import LogScan
 from ..._codec.drift import checks_all
 from ..._core.engine.findings import LostSavesError, ReadPurpose, is_fatal
 from ..._core.engine.kinds import check_not_shared

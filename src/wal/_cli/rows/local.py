@@ -15,7 +15,7 @@ from typing import Any
 
 from ..._backup.capture import read_durable
 from ..._backup.record_indexes import RecordIndexes
-from ..._backup.scan import LogScan
+from ..._backup.salvaging.scan import LogScan
 from ..._core.engine.directory import first_needed
 from ..._core.engine.findings import segments_after
 from ..._core.engine.high_water import published

@@ -13,10 +13,10 @@ from itertools import chain, islice
 from pathlib import Path
 from typing import Any
 
-from ..._backup.points import KIND as REPLICA_KIND
-from ..._backup.points import OLD_KIND
 from ..._backup.record_indexes import RecordIndexes
-from ..._backup.replica import Replica, read_around_damage
+from ..._backup.replication.points import KIND as REPLICA_KIND
+from ..._backup.replication.points import OLD_KIND
+from ..._backup.replication.replica import Replica, read_around_damage
 from ..._core.engine.kinds import unknown_type
 from ..._core.records.registry import RecordRegistry
 from ..._core.segment.batch import QUEUE, STATE_MACHINE, Batch, unpack

@@ -19,14 +19,14 @@ from contextlib import ExitStack
 from itertools import islice
 from typing import Any, NamedTuple
 
-from .._core.engine.directory import SegmentName
-from .._disk.files import File
-from .._logger import attributes, log_warning, logger
-from .._storage.log_start import LogStart
-from .._storage.progress import ByteProgress, Progress
-from .capture import Capture, Image, fingerprint_of, read_chunks, snapshot_index
+from ..._core.engine.directory import SegmentName
+from ..._disk.files import File
+from ..._logger import attributes, log_warning, logger
+from ..._storage.log_start import LogStart
+from ..._storage.progress import ByteProgress, Progress
+from ..capture import Capture, Image, fingerprint_of, read_chunks, snapshot_index
+from ..record_indexes import RecordIndexes
 from .points import UNFINISHED, Manifest, StoredFile
-from .record_indexes import RecordIndexes
 from .uploads import Uploads
 
 Spawn = Callable[[Callable[[], Any]], Future[Any]]

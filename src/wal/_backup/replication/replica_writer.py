@@ -27,19 +27,19 @@ from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 
-from .._core.engine.replicas import Copied, file_of_copy, keep_uncopied, read_copies
-from .._core.engine.saves import retry_if_purged
-from .._core.segment.checksum import extend
-from .._deprecation import old_replicas
-from .._disk.files import File, FileSystem, sync_directory
-from .._errors import CorruptionError, FencedError, StoreUnavailableError, WALExistsError
-from .._remote.objects import LogObject, LogObjects
-from .._remote.store import Store, former_identity_of, identity_of
-from .._remote.values import Extent, ValueWriter
-from .._storage.progress import ByteProgress, Progress
-from .._values.expiry import stored_cutoff
-from .._values.local.position import intact_copies
-from .capture import Capture, End, Image, read_chunks
+from ..._core.engine.replicas import Copied, file_of_copy, keep_uncopied, read_copies
+from ..._core.engine.saves import retry_if_purged
+from ..._core.segment.checksum import extend
+from ..._deprecation import old_replicas
+from ..._disk.files import File, FileSystem, sync_directory
+from ..._errors import CorruptionError, FencedError, StoreUnavailableError, WALExistsError
+from ..._remote.objects import LogObject, LogObjects
+from ..._remote.store import Store, former_identity_of, identity_of
+from ..._remote.values import Extent, ValueWriter
+from ..._storage.progress import ByteProgress, Progress
+from ..._values.expiry import stored_cutoff
+from ..._values.local.position import intact_copies
+from ..capture import Capture, End, Image, read_chunks
 from .expiry import Expiry
 from .points import KIND, OLD_KIND, RESTORED_FROM, Blob, Manifest, Point, Points, StoredFile, pack_text
 from .snapshot_uploads import SnapshotUploads, Spawn

@@ -14,22 +14,22 @@ from functools import lru_cache
 from itertools import chain
 from pathlib import Path
 
-from .._core.engine.directory import CONSUMERS, SegmentName
-from .._core.engine.findings import LostSnapshotError
-from .._core.engine.kinds import value_before
-from .._core.recovery.coverage import Coverage
-from .._core.segment.batch import QUEUE
-from .._disk.files import OPERATING_SYSTEM
-from .._errors import CorruptionError
-from .._logger import attributes, logger
-from .._storage.progress import ByteProgress, Progress
-from .._values.local.cursor import last_index
-from .._values.local.position import limit_position
-from .capture import snapshot_index
-from .check import check_opens
+from ..._core.engine.directory import CONSUMERS, SegmentName
+from ..._core.engine.findings import LostSnapshotError
+from ..._core.engine.kinds import value_before
+from ..._core.recovery.coverage import Coverage
+from ..._core.segment.batch import QUEUE
+from ..._disk.files import OPERATING_SYSTEM
+from ..._errors import CorruptionError
+from ..._logger import attributes, logger
+from ..._storage.progress import ByteProgress, Progress
+from ..._values.local.cursor import last_index
+from ..._values.local.position import limit_position
+from ..capture import snapshot_index
+from ..check import check_opens
+from ..staging import clear_directory, write_file, write_positions
 from .cut import Cut, Limit, Reached, out_of_reach
 from .points import Manifest, Point, Points, StoredFile, unpack_text
-from .staging import clear_directory, write_file, write_positions
 
 _FS = OPERATING_SYSTEM
 

@@ -9,21 +9,21 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple, TypeVar
 
-from .._core.engine.directory import SegmentName
-from .._core.engine.findings import LostSnapshotError
-from .._core.engine.replicas import Copied, file_of_copy, keep_uncopied
-from .._deprecation import old_replicas
-from .._disk.files import OPERATING_SYSTEM
-from .._errors import CompactedError, CorruptionError, UnavailableError, WALNotFoundError
-from .._remote.objects import LogObject, LogObjects, last_intact
-from .._remote.requests import RepeatedRequests
-from .._remote.store import Store, identity_of
-from .._remote.values import Extent
-from .._storage.progress import ByteProgress, Progress
+from ..._core.engine.directory import SegmentName
+from ..._core.engine.findings import LostSnapshotError
+from ..._core.engine.replicas import Copied, file_of_copy, keep_uncopied
+from ..._deprecation import old_replicas
+from ..._disk.files import OPERATING_SYSTEM
+from ..._errors import CompactedError, CorruptionError, UnavailableError, WALNotFoundError
+from ..._remote.objects import LogObject, LogObjects, last_intact
+from ..._remote.requests import RepeatedRequests
+from ..._remote.store import Store, identity_of
+from ..._remote.values import Extent
+from ..._storage.progress import ByteProgress, Progress
+from ..staging import clear_directory
 from .cut import Limit, Reached, out_of_reach
 from .point_restore import PointRestore
 from .points import BLOB_BITS, RESTORED_FROM, UNFINISHED, Point, Points
-from .staging import clear_directory
 
 _T = TypeVar("_T")
 

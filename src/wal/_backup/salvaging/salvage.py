@@ -10,23 +10,23 @@ from itertools import islice
 from pathlib import Path
 from typing import Any
 
-from .._core.engine.findings import LostSnapshotError
-from .._core.records.defaults import Entry
-from .._core.records.registry import RecordRegistry
-from .._core.segment.batch import LOG, Batch
-from .._core.segment.format import RecordType
-from .._errors import CorruptionError, WALError
-from .._storage.inspection import RawRecord, expand_batches
-from .._storage.log_start import LogStart
-from .._storage.progress import SegmentProgress
-from .capture import read_positions
-from .check import check_opens
-from .copy import copy_snapshots
-from .indexed import missing_ranges, write_local_log
-from .record_indexes import RecordIndexes, empty_marker
+from ..._core.engine.findings import LostSnapshotError
+from ..._core.records.defaults import Entry
+from ..._core.records.registry import RecordRegistry
+from ..._core.segment.batch import LOG, Batch
+from ..._core.segment.format import RecordType
+from ..._errors import CorruptionError, WALError
+from ..._storage.inspection import RawRecord, expand_batches
+from ..._storage.log_start import LogStart
+from ..._storage.progress import SegmentProgress
+from ..capture import read_positions
+from ..check import check_opens
+from ..copy import copy_snapshots
+from ..indexed import missing_ranges, write_local_log
+from ..record_indexes import RecordIndexes, empty_marker
+from ..staging import write_positions
 from .rewrite import rewrite_section, rewrite_truncated
 from .scan import LogScan
-from .staging import write_positions
 from .survey import Section, Survey
 
 

@@ -19,14 +19,14 @@ from contextlib import contextmanager
 from functools import partial
 from itertools import islice, takewhile
 
-from .._deprecation import old_replicas
-from .._errors import CorruptionError, StoreRefusedError, StoreUnavailableError
-from .._logger import attributes, logger
-from .._remote.requests import SLICE
-from .._remote.store import Store
-from .._remote.values import ValueWriter
-from .._values.expiry import stored_cutoff
-from .capture import Capture
+from ..._deprecation import old_replicas
+from ..._errors import CorruptionError, StoreRefusedError, StoreUnavailableError
+from ..._logger import attributes, logger
+from ..._remote.requests import SLICE
+from ..._remote.store import Store
+from ..._remote.values import ValueWriter
+from ..._values.expiry import stored_cutoff
+from ..capture import Capture
 from .points import BLOB_BITS, Manifest, Point, Points
 from .snapshot_uploads import Spawn
 from .uploads import Uploads

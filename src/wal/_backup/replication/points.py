@@ -40,14 +40,14 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import NamedTuple
 
-from .._core.segment.checksum import extend
-from .._errors import CorruptionError, WALExistsError
-from .._remote.objects import LogObject, last_intact
-from .._remote.requests import RepeatedRequests
-from .._remote.store import Store
-from .._remote.values import Extent, StoredValues
-from .._remote.values.extent import REPLICA
-from .capture import End
+from ..._core.segment.checksum import extend
+from ..._errors import CorruptionError, WALExistsError
+from ..._remote.objects import LogObject, last_intact
+from ..._remote.requests import RepeatedRequests
+from ..._remote.store import Store
+from ..._remote.values import Extent, StoredValues
+from ..._remote.values.extent import REPLICA
+from ..capture import End
 
 OLD_KIND = REPLICA
 """What a replica of version 0.1 or 0.2 contains. They refuse any other kind, and so never restore stale data."""
