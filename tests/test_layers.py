@@ -27,7 +27,9 @@ LAYERS = [
     "_remote",
     "_storage",
     "_values",
+    "_machine.state",
     "_machine _queue",
+    "_machine.reading",
     "_backup",
     "_backup.replication _backup.salvaging",
     "_aio",
@@ -70,6 +72,20 @@ def test_imports_point_down_the_layers():
     graph = import_graph(PACKAGE)
     upward = [f"{module} imports {other}" for module in graph for other in graph[module] if rank(other) > rank(module)]
     assert not upward, "\n".join(upward)
+
+
+def test_the_logs_of_a_machine_import_only_the_protocol_and_the_reducer():
+    package = "wal._machine.logs"
+    for module, imported in import_graph(PACKAGE).items():
+        if module.startswith(package):
+            others = {other for other in imported if other.startswith("wal._machine") and package not in other}
+            assert others <= {"wal._machine.events", "wal._machine.reducer"}, module
+
+
+def test_the_state_of_a_machine_knows_no_log():
+    for module, imported in import_graph(PACKAGE).items():
+        if module.startswith("wal._machine.state"):
+            assert not [other for other in imported if RANKS["_codec"] < rank(other) < rank(module)], module
 
 
 def test_replication_and_salvaging_do_not_import_each_other():

@@ -30,6 +30,7 @@ _MOVED = {
     "wal._engine.value_cursor": "wal._readers.value_cursor",
     "wal._log": "wal._values",
     "wal._log.state_machine": "wal._machine",
+    "wal._machine.pickled": "wal._machine.state.pickled",
     "wal._rows": "wal._cli.rows",
     "wal._segment": "wal._core.segment",
     "wal._wal": "wal._core",

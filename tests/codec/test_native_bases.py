@@ -18,7 +18,7 @@ import pytest
 
 import wal
 import wal.aio
-from wal._machine.codec import StateCodec
+from wal._machine.state.default_codec import StateCodec
 
 
 @dataclasses.dataclass

@@ -15,8 +15,8 @@ import pydantic
 import pytest
 
 import wal
-from wal._machine.codec import StateCodec
-from wal._machine.plain import check_converted
+from wal._machine.state.default_codec import StateCodec
+from wal._machine.state.plain import check_converted
 
 T = TypeVar("T")
 _numbers = itertools.count()

@@ -14,8 +14,8 @@ import pydantic
 import pytest
 
 import wal
-from wal._machine import codec as state_codec
-from wal._machine.codec import StateCodec
+from wal._machine.state import default_codec as state_codec
+from wal._machine.state.default_codec import StateCodec
 
 
 @dataclass(frozen=True)

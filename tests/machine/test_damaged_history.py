@@ -251,7 +251,7 @@ def test_threads_share_one_scan(location, monkeypatch):
 @pytest.mark.parametrize("erase", [False, True])
 @pytest.mark.parametrize("snapshot_every", [None, 4])
 def test_a_store_that_was_wiped_has_all_later_events(monkeypatch, erase, snapshot_every):
-    monkeypatch.setattr("wal._machine.remote_records.KEPT_BYTES", 0)
+    monkeypatch.setattr("wal._machine.logs.remote_records.KEPT_BYTES", 0)
     with wal.open_storage(store := MemoryStore(), registry=wal.RecordRegistry(entry=Binary))[0] as storage:
         storage.save(None, [Binary(wal.NEXT, 99)] * 3)
         storage.reset(1, erase=erase)

@@ -298,7 +298,7 @@ def count(total, event):
 
 @pytest.mark.parametrize(("kept_bytes", "expected"), [(10**6, 1), (0, 2)])
 def test_a_store_downloads_a_short_part_once_and_then_only_the_wanted_objects(monkeypatch, kept_bytes, expected):
-    monkeypatch.setattr("wal._machine.remote_part.KEPT_BYTES", kept_bytes)
+    monkeypatch.setattr("wal._machine.logs.remote_part.KEPT_BYTES", kept_bytes)
     with wal.StateMachine(store := CountingStore(), count, 0, registry=REGISTRY, snapshot_every=20) as machine:
         fill(machine, 1, 67)
     store.downloads.clear()

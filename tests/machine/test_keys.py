@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 import wal
-from wal._machine.codec import StateCodec
+from wal._machine.state.default_codec import StateCodec
 
 
 @dataclasses.dataclass(eq=False)

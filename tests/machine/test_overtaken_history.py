@@ -6,7 +6,7 @@ import pytest
 
 import wal
 from support.shops import Shops, order, shop_after
-from wal._machine import remote_history, remote_part
+from wal._machine.logs import remote_history, remote_part
 
 
 @pytest.fixture(params=["blocking", "asyncio"])

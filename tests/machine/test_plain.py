@@ -13,7 +13,7 @@ import pydantic
 import pytest
 
 import wal
-from wal._machine.codec import StateCodec
+from wal._machine.state.default_codec import StateCodec
 
 NOON = datetime(2024, 1, 1, 12, tzinfo=UTC)
 

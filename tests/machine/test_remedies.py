@@ -13,7 +13,7 @@ import pytest
 
 import wal
 from support.shops import careless, order
-from wal._machine.codec import StateCodec
+from wal._machine.state.default_codec import StateCodec
 
 
 @dataclass

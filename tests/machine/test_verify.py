@@ -172,7 +172,7 @@ class Counted(Account):
 
 @pytest.mark.parametrize(("make", "is_told_apart"), [(lambda n: UUID(int=n), True), (lambda n: [n], False)])
 def test_pairing_the_members_of_a_large_set_does_not_take_quadratic_time(memory, monkeypatch, make, is_told_apart):
-    monkeypatch.setattr("wal._machine.differences.MAX_MISMATCHES", 100)
+    monkeypatch.setattr("wal._machine.state.differences.MAX_MISMATCHES", 100)
     monkeypatch.setattr(Counted, "compared", 0)
 
     def apply(state, event):

@@ -8,7 +8,7 @@ import numpy
 import pytest
 
 import wal
-from wal._machine.differences import describe_difference
+from wal._machine.state.differences import describe_difference
 
 
 def copy(state):

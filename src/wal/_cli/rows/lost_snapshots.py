@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from ..._core.segment.batch import STATE_MACHINE
 from ..._errors import CompactedError, CorruptionError
-from ..._machine.remote_history import has_all_entries
+from ..._machine.logs.remote_history import has_all_entries
 from ..._remote.values import StoredValues
 from ..._storage.log_start import LogStart
 from ..._storage.remote.format import find_markers

@@ -1,5 +1,1 @@
-"""
-``StateReader``, and the feeds that bring it the events of a log that it does not own.
-
-This may import the modules of ``_machine`` and its other folders. None of them imports this one.
-"""
+"""``StateReader``, and its feeds of events. This may import all of ``_machine``, none of which imports it."""

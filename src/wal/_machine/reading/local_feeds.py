@@ -29,9 +29,9 @@ from ..._storage.layout import find_layout
 from ..._storage.recovery import reader_up_to, recover, scan_log, writer_state
 from ..._values.local.cursor import Cursor, LocalValues
 from ..._values.log_reader import LogReader
-from ..records import check_committed, local_starts
+from ..logs.records import check_committed, local_starts
+from ..logs.values import decode_events, value_starts
 from ..reducer import Start
-from ..values import decode_events, value_starts
 from .feeds import HAS_ENTRIES, HAS_VALUES, ListedSnapshots, LogChanged, NewEvents, not_a_machine
 
 _ZEROS = bytes(ALIGNMENT)

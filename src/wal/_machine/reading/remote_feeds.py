@@ -22,10 +22,10 @@ from ..._storage.remote.format import Marker, decode_record
 from ..._storage.remote.snapshots import StoredSnapshots
 from ..._values.log_reader import LogReader
 from ..._values.remote.source import RemoteSource
-from ..records import check_committed
+from ..logs.records import check_committed
+from ..logs.remote_records import stored_starts
+from ..logs.values import decode_events, value_starts
 from ..reducer import Reducer, Start
-from ..remote_records import stored_starts
-from ..values import decode_events, value_starts
 from .feeds import HAS_ENTRIES, HAS_VALUES, ListedSnapshots, LogChanged, NewEvents, not_a_machine
 
 _VALUE_KINDS = KINDS[LOG], KINDS[STATE_MACHINE]

@@ -16,15 +16,15 @@ from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import Any
 
-from .._core.records import RecordCodec
-from .._disk.threads import RLock
-from .._errors import CompactedError, CorruptionError
-from .._options import check_range
-from .._remote.objects import LogObject, last_intact
-from .._remote.values import Extent, StoredValues
-from .._storage.remote.entries import RemoteEntries
-from .._storage.remote.format import Marker, find_markers
-from .events import Page
+from ..._core.records import RecordCodec
+from ..._disk.threads import RLock
+from ..._errors import CompactedError, CorruptionError
+from ..._options import check_range
+from ..._remote.objects import LogObject, last_intact
+from ..._remote.values import Extent, StoredValues
+from ..._storage.remote.entries import RemoteEntries
+from ..._storage.remote.format import Marker, find_markers
+from ..events import Page
 from .remote_part import Part, index_part
 
 

@@ -16,18 +16,18 @@ from inspect import get_annotations, signature
 from math import inf
 from typing import Any, Generic, TypeVar
 
-from .._calls import raise_interrupt
-from .._codec.adapting import Adapter
-from .._codec.classes import import_msgspec, is_model, is_pydantic, why_unsupported
-from .._codec.comparison import find_difference, same, strict_comparison
-from .._codec.exactness import exactness_check
-from .._codec.messages import LOST, explain_error
-from .._codec.native import decode_whole, may_have_native_parts
-from .._codec.serializers import expose_fields, model_functions
-from .._codec.shapes import Field, Shape, prepare_names, shape_of
-from .._codec.unset import MARK, add_unset, restore_unset, split_unset
-from .._errors import RecordTypeError
-from .changes import changed_fields, has_same_fields
+from ..._calls import raise_interrupt
+from ..._codec.adapting import Adapter
+from ..._codec.classes import import_msgspec, is_model, is_pydantic, why_unsupported
+from ..._codec.comparison import find_difference, same, strict_comparison
+from ..._codec.exactness import exactness_check
+from ..._codec.messages import LOST, explain_error
+from ..._codec.native import decode_whole, may_have_native_parts
+from ..._codec.serializers import expose_fields, model_functions
+from ..._codec.shapes import Field, Shape, prepare_names, shape_of
+from ..._codec.unset import MARK, add_unset, restore_unset, split_unset
+from ..._errors import RecordTypeError
+from .changed_fields import changed_fields, has_same_fields
 from .objects import class_defaults, find_shared, scalar_fields, set_defaults
 from .plain import decode_plain, reconcile
 from .remedies import explain_change, explain_class, explain_failure, explain_sharing, refusal

@@ -14,10 +14,10 @@ from operator import attrgetter, contains, eq
 from typing import Any, Literal, Union
 from uuid import UUID
 
-from .._codec.classes import field_names, is_model
-from .._codec.comparison import SIMPLE, fields_of
-from .._codec.serializers import FieldNames
-from .._codec.shapes import Field
+from ..._codec.classes import field_names, is_model
+from ..._codec.comparison import SIMPLE, fields_of
+from ..._codec.serializers import FieldNames
+from ..._codec.shapes import Field
 
 _SCALAR_ORIGINS = {*SIMPLE, date, datetime, Decimal, UUID, Literal, Union}
 

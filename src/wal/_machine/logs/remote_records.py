@@ -11,23 +11,23 @@ from math import inf
 from pathlib import Path
 from typing import Any
 
-from .._core.engine.observer import Observer
-from .._core.options import Settings
-from .._core.records import RecordRegistry
-from .._core.segment.format import Payload
-from .._core.snapshots import SnapshotData, log_damage
-from .._core.state import LogState
-from .._errors import CorruptionError
-from .._remote.store import Store
-from .._remote.values import Extent, StoredValues
-from .._storage.recovered import Recovered
-from .._storage.remote.format import KIND, Marker, find_markers
-from .._storage.remote.recovery import Recovery
-from .._storage.remote.snapshots import PART_BITS, StoredSnapshots
-from .._storage.remote.storage import RemoteStorage, open_remote_storage
-from .._storage.retention import Retention
+from ..._core.engine.observer import Observer
+from ..._core.options import Settings
+from ..._core.records import RecordRegistry
+from ..._core.segment.format import Payload
+from ..._core.snapshots import SnapshotData, log_damage
+from ..._core.state import LogState
+from ..._errors import CorruptionError
+from ..._remote.store import Store
+from ..._remote.values import Extent, StoredValues
+from ..._storage.recovered import Recovered
+from ..._storage.remote.format import KIND, Marker, find_markers
+from ..._storage.remote.recovery import Recovery
+from ..._storage.remote.snapshots import PART_BITS, StoredSnapshots
+from ..._storage.remote.storage import RemoteStorage, open_remote_storage
+from ..._storage.retention import Retention
+from ..reducer import Reducer, Start
 from .records import RecordEvents, check_hard_state, first_entries_missing, recovered_start
-from .reducer import Reducer, Start
 from .remote_history import RemoteHistory, beginning, has_all_entries
 from .remote_part import KEPT_BYTES
 

@@ -7,21 +7,21 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any, Protocol
 
-from .._core.engine.commit import PendingSave
-from .._core.local import LocalBackend
-from .._core.records import Entry, RecordRegistry
-from .._core.save.marshal import Marshalled
-from .._core.save.numbering import NEXT, copy_with, is_next
-from .._core.snapshots import SnapshotData, Snapshotter, marker_of
-from .._core.state import LogState
-from .._errors import IndexOrderError, RecordTypeError, SnapshotNotFoundError, add_context
-from .._storage.base import BaseStorage
-from .._storage.fallbacks import Fallbacks
-from .._storage.file_storage import FileStorage
-from .._storage.recovered import Recovered
-from .events import Page
+from ..._core.engine.commit import PendingSave
+from ..._core.local import LocalBackend
+from ..._core.records import Entry, RecordRegistry
+from ..._core.save.marshal import Marshalled
+from ..._core.save.numbering import NEXT, copy_with, is_next
+from ..._core.snapshots import SnapshotData, Snapshotter, marker_of
+from ..._core.state import LogState
+from ..._errors import IndexOrderError, RecordTypeError, SnapshotNotFoundError, add_context
+from ..._storage.base import BaseStorage
+from ..._storage.fallbacks import Fallbacks
+from ..._storage.file_storage import FileStorage
+from ..._storage.recovered import Recovered
+from ..events import Page
+from ..reducer import Start
 from .local_history import LocalHistory
-from .reducer import Start
 
 
 class History(Protocol):

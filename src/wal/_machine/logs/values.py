@@ -10,19 +10,19 @@ from itertools import chain, islice
 from pathlib import Path
 from typing import Any
 
-from .._codec.codec import Codec
-from .._codec.json import JSON
-from .._core.engine.commit import PendingSave
-from .._core.segment.values import LENGTH_BYTES
-from .._core.snapshots import SnapshotData, Snapshotter
-from .._errors import CorruptionError, SnapshotNotFoundError, WALExistsError
-from .._storage.machine_snapshots import VERSION
-from .._values.local.backend import LocalLogBackend
-from .._values.log import Log
-from .._values.log_reader import LogReader, decode_values
-from .._values.protocols import Source
-from .events import Page
-from .reducer import Reducer, Start, replay_note
+from ..._codec.codec import Codec
+from ..._codec.json import JSON
+from ..._core.engine.commit import PendingSave
+from ..._core.segment.values import LENGTH_BYTES
+from ..._core.snapshots import SnapshotData, Snapshotter
+from ..._errors import CorruptionError, SnapshotNotFoundError, WALExistsError
+from ..._storage.machine_snapshots import VERSION
+from ..._values.local.backend import LocalLogBackend
+from ..._values.log import Log
+from ..._values.log_reader import LogReader, decode_values
+from ..._values.protocols import Source
+from ..events import Page
+from ..reducer import Reducer, Start, replay_note
 
 
 class ValueEvents:

@@ -17,17 +17,17 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from .._calls import raise_interrupt
-from .._core.records import RecordCodec
-from .._core.recovery.runs import decode_error, read_index
-from .._core.segment.batch import unpack
-from .._core.segment.format import RecordType
-from .._core.segment.truncation import decode_truncation
-from .._errors import CorruptionError, RecordDecodeError
-from .._remote.objects import MAX_DAMAGED, LogObject
-from .._remote.values import Extent, StoredValues
-from .._storage.remote.entries import RemoteEntries
-from .._storage.remote.format import Marker
+from ..._calls import raise_interrupt
+from ..._core.records import RecordCodec
+from ..._core.recovery.runs import decode_error, read_index
+from ..._core.segment.batch import unpack
+from ..._core.segment.format import RecordType
+from ..._core.segment.truncation import decode_truncation
+from ..._errors import CorruptionError, RecordDecodeError
+from ..._remote.objects import MAX_DAMAGED, LogObject
+from ..._remote.values import Extent, StoredValues
+from ..._storage.remote.entries import RemoteEntries
+from ..._storage.remote.format import Marker
 
 KEPT_BYTES = 4_000_000
 """Entries that were decoded to index them stay in memory up to this size. Others must be downloaded again."""

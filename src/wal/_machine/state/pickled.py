@@ -23,13 +23,13 @@ from io import BytesIO
 from os.path import realpath
 from typing import Any, Generic, TypeVar
 
-from .._calls import raise_interrupt
-from .._codec.messages import warn_caller
-from .._errors import RecordTypeError
+from ..._calls import raise_interrupt
+from ..._codec.messages import warn_caller
+from ..._errors import RecordTypeError
 from .layouts import Layout, compare_layouts, layout_of
 from .loading import current_loading
+from .pickle_checks import PROTOCOL, check_unpickled
 from .plain import decode_plain
-from .unpickled import PROTOCOL, check_unpickled
 
 S = TypeVar("S")
 

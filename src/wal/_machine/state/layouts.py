@@ -8,8 +8,8 @@ from enum import Enum
 from inspect import ismemberdescriptor
 from typing import Any, ClassVar, NamedTuple, get_origin
 
-from .._codec.classes import field_names, is_model, own_annotations
-from .._errors import RecordTypeError
+from ..._codec.classes import field_names, is_model, own_annotations
+from ..._errors import RecordTypeError
 
 _POSITIONAL = {"tuple", "arguments", "list"}
 _KEEP_OLD_CLASS = "For an upgrade, keep the old class unchanged, and give the new one another name"

@@ -6,8 +6,8 @@ from __future__ import annotations
 from itertools import islice
 from typing import Any
 
-from .._codec.classes import parts
-from .._codec.messages import LOST, hidden_values, mask
+from ..._codec.classes import parts
+from ..._codec.messages import LOST, hidden_values, mask
 
 _MAX_PARTS = 50_000
 

@@ -11,12 +11,12 @@ from functools import partial
 from itertools import islice
 from typing import Any, Union
 
-from .._calls import raise_interrupt
-from .._codec.classes import field_names, import_msgspec, is_model, parts, use_plain
-from .._codec.messages import LOST, Difference, describe, is_redefined, undecorated_attrs_class
-from .._codec.native import LostContentsError
-from .._codec.shapes import Shape, shape_of
-from .._errors import RecordTypeError
+from ..._calls import raise_interrupt
+from ..._codec.classes import field_names, import_msgspec, is_model, parts, use_plain
+from ..._codec.messages import LOST, Difference, describe, is_redefined, undecorated_attrs_class
+from ..._codec.native import LostContentsError
+from ..._codec.shapes import Shape, shape_of
+from ..._errors import RecordTypeError
 from .places import can_show, hidden_in, place_in
 
 ReadBack = Callable[[Shape, Any], Any]

@@ -1,0 +1,1 @@
+"""Storing, loading and comparing a state. This knows no log, and imports nothing else of ``_machine``."""
