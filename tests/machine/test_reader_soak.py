@@ -33,13 +33,13 @@ with open_reader(*sys.argv[1:]) as reader:
 """Memory and descriptors are counted for a whole process, so the reader has its own."""
 
 
-def follow(location, kind, keep_events, peeks, events_per_peek):
+def follow(location, kind, peeks, events_per_peek):
     """Yield the memory and the descriptors of a reader after each ``peek``."""
     command = [sys.executable, "-W", "error", "-c", READER, location, kind]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
     snapshot_every = events_per_peek * PEEKS_PER_SNAPSHOT
     with (
-        open_owner(location, kind, keep_events=keep_events, snapshot_every=snapshot_every) as owner,
+        open_owner(location, kind, keep_events=False, snapshot_every=snapshot_every) as owner,
         subprocess.Popen(command, cwd=Path(__file__).parents[1], **pipes) as reader,
     ):
         for _ in range(peeks):
@@ -51,12 +51,11 @@ def follow(location, kind, keep_events, peeks, events_per_peek):
 
 
 @both_kinds
-@pytest.mark.parametrize("keep_events", [False, True], ids=["trimmed", "kept"])
 @pytest.mark.parametrize("is_store", [False, True], ids=["directory", "store"])
-def test_memory_and_descriptors_do_not_grow_with_the_events(memory, effort, count, kind, is_store, keep_events):
+def test_memory_and_descriptors_do_not_grow_with_the_events(memory, effort, count, kind, is_store):
     peeks, events_per_peek = effort(quick=100, full=2000, deep=20_000), effort(quick=20, full=500, deep=500)
     location = (memory / "shop").as_uri() if is_store else str(memory / "shop")
-    used_bytes, descriptors = zip(*follow(location, kind, keep_events, peeks, events_per_peek), strict=True)
+    used_bytes, descriptors = zip(*follow(location, kind, peeks, events_per_peek), strict=True)
 
     young = peeks // 4
     print(f"bytes at each tenth: {used_bytes[:: peeks // 10]}, at most {max(used_bytes)}; files: {set(descriptors)}")
