@@ -32,6 +32,7 @@ from benchmarks import report
 from wal._machine.snapshots import DEFAULT_EVENTS
 from wal.stores import MemoryStore
 
+TITLE = "`StateReader`"
 ROUNDS = 9
 WINDOW_S = 0.3
 ACCOUNTS = [f"account {number}" for number in range(1000)]
@@ -40,12 +41,12 @@ DELAY_S, THREADS = 0.005, 16
 BUSY_READERS = 4
 
 IDLE = "idle read, CPU µs"
-OPEN_SNAPSHOT = "opening with a snapshot, relative time"
-OPEN_EVENTS = "opening without, relative time"
-OWNER = "owner's relative speed"
-SHARING = "store: speedup of 16 threads"
-REQUESTS = "store: requests per idle read"
-BYTES = "store: bytes per idle read"
+OPEN_SNAPSHOT = "opening time, with snapshot"
+OPEN_EVENTS = "opening time, without"
+OWNER = "owner's relative speed, busy readers"
+SHARING = "store: speedup, 16 threads"
+REQUESTS = "store: idle read, requests"
+BYTES = "store: idle read, bytes"
 ROWS = IDLE, OPEN_SNAPSHOT, OPEN_EVENTS, OWNER, SHARING, REQUESTS, BYTES
 
 
@@ -315,4 +316,4 @@ def measure(directory, rounds):
 
 def figure_table(figures):
     lines = [[row, *(report.cell(figures.get((row, name))) for name in SUBJECTS)] for row in ROWS]
-    return report.markdown(["`StateReader`", *SUBJECTS], lines, labels=1)
+    return report.markdown([TITLE, *SUBJECTS], lines, labels=1)
