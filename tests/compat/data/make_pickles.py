@@ -9,7 +9,7 @@ from pathlib import Path
 
 import wal
 import wal._backup.copy
-import wal._backup.salvage
+import wal._backup.salvaging.salvage
 
 NAMES = [name for name in json.loads(Path(__file__).with_name("api.json").read_text()) if name.startswith("wal.")]
 
@@ -63,7 +63,7 @@ PRIVATE_ERRORS = [
         for name in ["LostSaves", "LostJobs", "CutRecord", "LostSnapshot", "DamagedSnapshot"]
     ),
     "wal._backup.copy.NeedsReplicaError(Path('a'), 'why')",
-    "wal._backup.salvage.UnsalvageableError('why')",
+    "wal._backup.salvaging.salvage.UnsalvageableError('why')",
     "wal._deprecation.LegacyFormatError('why')",
 ]
 # Handles keep an absolute path. This one, unresolved, leads to the samples wherever they are unpacked.
