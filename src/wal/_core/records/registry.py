@@ -274,7 +274,9 @@ class RecordRegistry(Generic[EntryT, StateT, MarkerT]):
 
         ``register(Put)`` and the bare decorator infer the record type from the base class.
         ``register(RecordType.ENTRY, Put)`` and the decorator ``register(RecordType.ENTRY)`` state it explicitly.
-        ``wal.register_record`` is this method of the default registry, which applies wherever ``registry=`` is omitted.
+        ``wal.register_record`` is this method of the default registry, which a ``WAL``, a storage or a ``WALReader``
+        uses if ``registry=`` is omitted. A state machine never does. A type checker cannot see such a registration, so
+        pass ``registry=``, or annotate the result, as in ``opened: wal.OpenedLog[Put] = wal.read_wal(path)``.
         """
         if cls is None:
             return partial(self.register, type) if isinstance(type, int) else self.register(_infer_type(type), type)
