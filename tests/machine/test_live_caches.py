@@ -2,6 +2,7 @@
 
 import pickle
 import zlib
+from types import SimpleNamespace
 
 import pytest
 
@@ -35,6 +36,16 @@ def test_the_early_checks_do_not_change_which_key_is_evicted(shops, codec):
         for account in "abcaaaaaaad":  # the tenth event is checked
             shop.update(order(1, account))
         assert sorted(shop.state["recent"]) == ["a", "c", "d"]
+
+
+def test_the_early_check_is_quiet_for_a_codec_that_brings_back_an_equal_state(memory, recwarn):
+    pydantic = pytest.importorskip("pydantic")
+    user = pydantic.create_model("User", credit=(int, 0))
+    adapter = pydantic.TypeAdapter(dict[str, user])
+    codec = SimpleNamespace(encode=adapter.dump_json, decode=adapter.validate_json)  # it forgets which fields were set
+    with wal.StateMachine(memory, lambda users, _: users.update(ada=user()), {}, state_codec=codec) as machine:
+        machine.update(b"")
+    assert not recwarn
 
 
 def test_a_state_that_is_reloaded_after_a_refusal_has_the_order_of_the_log(shops):

@@ -19,6 +19,8 @@ class Loading:
     """Whether the snapshot has another version, and goes to an upgrade."""
     is_plain: bool = False
     """Whether the default codec has saved it, so that it was decoded to plain data."""
+    is_pickle: bool = False
+    """Whether ``Pickle`` has loaded it."""
     changes: list[str] = field(default_factory=list)
     """The fields in which it differs from today's classes."""
 

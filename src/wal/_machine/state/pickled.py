@@ -75,7 +75,7 @@ class Pickle(Generic[S]):
         """
         state: S
         data, loading = bytes(data), current_loading.get()
-        if not data.startswith(_HEADERS):  # rule 4
+        if not is_pickle(data):  # rule 4
             if loading is None or not loading.is_upgrade:
                 raise RecordTypeError("this is not a pickle of protocol 2 or later, so another codec has saved it")
             loading.is_plain = True
@@ -84,10 +84,15 @@ class Pickle(Generic[S]):
         loader = _Loader(data, _read_layouts(data))
         state = loader.load()
         if loading is not None:
+            loading.is_pickle = True
             loading.changes += loader.changes  # the machine reports them when it is opened, and not at each replay
         elif loader.changes:
             warn_caller(f"the state was saved with other fields: {', '.join(loader.changes)}")
         return state
+
+
+def is_pickle(data: bytes) -> bool:
+    return data[:2] in _HEADERS
 
 
 class _Loader(pickle.Unpickler):
