@@ -4,7 +4,7 @@ Measure this library beside etcd's log in Go, sqlite3, LMDB, RocksDB, persist-qu
 Each measurement runs in a new process and a new directory. In each round the subjects take turns at each row, so a
 slow spell of the machine affects them all. Every subject is warmed up first; see ``timing.py``. The figures are medians
 of the rounds. The services, which keep running, are measured by ``sustained.py``, and in a real server by
-``web.py``. Large state machines are measured by ``states.py`` and ``pickles.py``.
+``web.py``. Large state machines are measured by ``states.py`` and ``pickles.py``, and readers by ``state_readers.py``.
 """
 
 import argparse
@@ -25,7 +25,7 @@ from statistics import median
 ROOT = Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(ROOT / "tests"))
 
-from benchmarks import ours, pages, peers, pickles, report, services, snapshots, states, sustained, web  # noqa: E402
+from benchmarks import ours, pages, peers, pickles, report, services, snapshots, state_readers, states, sustained, web  # noqa: E402
 from benchmarks.rows import TABLES  # noqa: E402
 
 OURS = {
@@ -169,9 +169,18 @@ def run_pickle(options):
             pages.write_pickle(figures)
 
 
+def run_readers(options):
+    if is_wanted(state_readers.TITLE, options.only) and not options.subjects:
+        with tempfile.TemporaryDirectory(prefix=".bench-", dir=options.directory) as directory:
+            figures = state_readers.measure(Path(directory), options.rounds or state_readers.ROUNDS)
+        print(state_readers.figure_table(figures), end="\n\n")
+        if options.write:
+            pages.write_readers(figures)
+
+
 def main():
     parser = argparse.ArgumentParser(description="Measure durable saves, reads and queues beside other libraries.")
-    tables = [*services.TABLES, "web", "states", "pickle", *TABLES]
+    tables = [*services.TABLES, "web", "states", "pickle", "readers", *TABLES]
     parser.add_argument("--rounds", type=int, help="default: from 1 to 7, depending on the row")
     parser.add_argument("--tables", nargs="+", choices=tables, default=tables, help="only these tables")
     parser.add_argument("--only", nargs="+", help="only rows whose title contains one of these texts")
@@ -218,6 +227,8 @@ def main():
         run_states(options)
     if "pickle" in options.tables:
         run_pickle(options)
+    if "readers" in options.tables:
+        run_readers(options)
 
 
 if __name__ == "__main__":

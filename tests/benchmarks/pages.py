@@ -9,7 +9,7 @@ import platform
 from pathlib import Path
 from statistics import median
 
-from benchmarks import report, web
+from benchmarks import report, state_readers, web
 from benchmarks.rows import CLASS_ROWS, HEADLINES, MODEL_SAVES, TABLES
 from benchmarks.services import IN_SQLITE, READING
 from benchmarks.states import BLOCKING, STATES
@@ -136,6 +136,10 @@ def write_states(found):
 
 def write_pickle(figures):
     report.fill(PAGE, pickle_wait=rounded(figures.wait_s))
+
+
+def write_readers(figures):
+    report.write_table(PAGE, "readers", state_readers.figure_table(figures))
 
 
 def write_rows(medians, tables, ours, peers):

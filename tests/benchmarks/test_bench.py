@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks import bench, pages, pickles, report, rows, services, snapshots, states, sustained, web
+from benchmarks import bench, pages, pickles, report, rows, services, snapshots, state_readers, states, sustained, web
 
 BENCH = Path(__file__).with_name("bench.py")
 
@@ -61,11 +61,13 @@ def test_every_figure_has_one_place_in_the_documents_and_every_place_a_figure(bl
     pages.write_web({name: [web.Figures(20, 1, 0), web.Figures(10, 2, 3)] for name in web.ENDPOINTS})
     pages.write_states(dict.fromkeys(product(states.STATES, states.BLOCKING), states.Figures(*range(11, 19))))
     pages.write_pickle(pickles.Figures(1, 2, 3, 4))
+    pages.write_readers({(state_readers.IDLE, "values"): 21})
 
     page = pages.PAGE.read_text("utf-8")
     assert "BLANK" not in page + pages.README.read_text("utf-8")
     assert "| 100,000 dataclasses, 11 MB | default | 14 | 15 | 17 | 18 |" in page
     assert "| grouped sqlite3 | 20 (1.0) | 10 (2.0) | 3 |" in page
+    assert "| idle read, CPU µs |  | 21 |  |" in page
     for key, figure in medians.items():
         assert page.count(f"{figure:,}") == 1, key
     slower_rivals = "sqlite3, connection per thread", "sqlite3, pool of 4"  # the numbers ascend
