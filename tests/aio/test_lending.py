@@ -18,6 +18,7 @@ from support.logs import HANG, Interrupt, interrupt
 from support.tasks import run
 from wal._aio import batcher, lending
 from wal._aio.lending import INTERVAL_S, MAX_INTERVAL_S, Lender, current_lender
+from wal._aio.worker import in_executor
 from wal._disk.clock import monotonic
 from wal.stores import MemoryStore
 
@@ -358,6 +359,28 @@ def test_all_logs_of_a_loop_share_a_lender_and_another_loop_has_its_own(path):
         return current_lender()
 
     assert asyncio.run(main()) is not asyncio.run(main())
+
+
+@needs_lending
+@pytest.mark.parametrize("call", ["save", "Batcher", "sync", "executor"])
+def test_each_kind_of_answer_spares_the_loop_a_pause(path, monkeypatch, call):
+    async def main():
+        async with await wal.aio.AsyncWAL.create(path) as log, wal.aio.Batcher(log) as saves:
+            calls = {
+                "save": lambda: log.save(None, [wal.Entry(wal.NEXT)]),
+                "Batcher": lambda: saves.save(wal.Entry(wal.NEXT)),
+                "sync": log.sync,
+                "executor": lambda: in_executor(int),
+            }
+            (lender := current_lender()).begin(other := Wait())
+            assert not lender._was_answered
+            await calls[call]()
+            assert lender._was_answered
+            lender.end(other)
+
+    for name in "INTERVAL_S", "MAX_INTERVAL_S":
+        monkeypatch.setattr(lending, name, HANG)
+    run(main)
 
 
 @needs_lending
