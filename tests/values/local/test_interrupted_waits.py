@@ -3,14 +3,15 @@
 import errno
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, suppress
 from unittest.mock import Mock
 
 import pytest
 
 import wal
+from support.damage import overwrite
 from support.faults import FaultyFileSystem
-from support.logs import HANG
+from support.logs import HANG, Interrupt
 from support.value_logs import values
 from support.waiting import wait_until
 from wal._core.engine import commit
@@ -148,3 +149,34 @@ def test_an_error_of_the_system_before_the_write_still_stops_the_log(memory, mon
         for _ in range(2):
             with pytest.raises(wal.WALFailedError):
                 log.append(b"refused")
+
+
+@pytest.mark.slow
+@pytest.mark.posix("deleting a file that is open")
+@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")  # in a generator that is being freed
+@pytest.mark.parametrize("other_writer", ["appends", "rotates", "dies before publishing", "loses the tail"])
+def test_ctrl_c_while_catching_up_with_another_writer_loses_nothing(memory, other_writer):
+    def run(path, number):
+        with wal.open(path) as log, wal.open(path) as other:
+            acknowledged = {log.append(b"first"): b"first"}
+            published = (path / "tail").read_bytes()
+            acknowledged[other.append(b"other")] = b"other"
+            if other_writer == "rotates":
+                other._backend._writer.rotate()
+            elif other_writer == "dies before publishing":
+                overwrite(path / "tail", 0, published)
+            elif other_writer == "loses the tail":
+                (path / "tail").unlink()
+            with suppress(KeyboardInterrupt), Interrupt(number) as interrupt:
+                acknowledged[log.append(b"interrupted")] = b"interrupted"
+            for writer, value in (log, b"second"), (other, b"third"), (log, b"fourth"):
+                with suppress(wal.WALFailedError):
+                    index = writer.append(value)
+                    assert acknowledged.setdefault(index, value) == value
+        with wal.open(path) as log:
+            assert acknowledged.items() <= dict(log.read()).items(), interrupt.places[-1]
+        wal.verify(path)
+        return interrupt
+
+    for number in run(memory / "0", 0).different:
+        run(memory / str(number), number)
