@@ -36,6 +36,4 @@ def test_a_reader_has_the_state_of_the_machine(samples, kind):
     with wal.StateReader(samples.place("office-values", kind), samples.apply, samples.Office(), **options) as reader:
         expected = samples.built(samples.Office, reader.applied_index)
         assert reader.applied_index >= samples.LAST
-        assert reader.peek(samples.outline, {}) == samples.outline(
-            expected, {}
-        )
+        assert reader.peek(samples.outline, {}) == samples.outline(expected, {})
