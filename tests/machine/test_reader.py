@@ -286,6 +286,12 @@ def test_the_wrong_kind_of_events_names_the_right_argument(shops):
         assert "the codec=" in advice_for(shops.location, wal.WALExistsError, registry=REGISTRY)
 
 
+def test_a_forgotten_state_codec_is_named(shops):
+    with shops(state_codec=wal.Pickle(), snapshot_every=1) as shop:
+        shop.update(order())
+    assert "state_codec= and version= as the machine" in advice_for(shops.location, wal.RecordTypeError, **shops.kind)
+
+
 def test_a_queue_is_no_machine(shops):
     wal.Queue(shops.location).close()
     assert "not the log of a state machine" in advice_for(shops.location, wal.WALExistsError, **shops.kind)
