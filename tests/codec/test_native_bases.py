@@ -8,7 +8,7 @@ import threading
 from collections import deque
 from decimal import Decimal
 from enum import Enum
-from random import Random
+from random import Random, SystemRandom
 from types import SimpleNamespace
 from typing import Generic, TypeVar
 
@@ -82,6 +82,7 @@ KEPT = {
     "Exception": on(Exception),
     "OSError": on(OSError),
     "SimpleNamespace": on(SimpleNamespace),
+    "SystemRandom": on(SystemRandom),
     "IOBase": on(io.IOBase),
     "an enum": holding(dataclasses.dataclass(frozen=True)(Enum("Color", {"RED": "red"}, type=str)).RED),
     "a seeded Random": Dice(7),
@@ -140,6 +141,17 @@ def test_an_upgrade_that_returns_such_an_instance_is_refused():
     state = holding(line("ada"))
     with pytest.raises(wal.RecordTypeError, match="Line would lose what its base class deque holds"):
         StateCodec(state).convert(state)
+
+
+@dataclasses.dataclass
+class Buffer(bytearray):
+    name: str = ""
+
+
+def test_pickle_refuses_a_bytearray_whose_contents_would_go_to_a_field():
+    (buffer := Buffer("a")).append(1)
+    with pytest.raises(wal.RecordTypeError, match="a Buffer would have 0 items instead of 1"):
+        wal.Pickle().encode(buffer)
 
 
 def test_pickle_refuses_a_random_that_would_lose_its_fields():

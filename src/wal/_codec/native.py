@@ -28,6 +28,8 @@ def native_base(cls: Any) -> Any:
     if field_names(cls) is None or issubclass(cls, (BaseException, Enum)) or hasattr(cls, "_fields"):
         return None  # an exception works with its fields alone. Enums and named tuples are stored as such
     for base in cls.__mro__:
+        if (base.__module__, base.__name__) == ("random", "SystemRandom"):  # it never uses the state of its base
+            return None
         pointers = (base.__dictoffset__ > 0) + (base.__weakrefoffset__ > 0)
         has_contents = base.__basicsize__ > object.__basicsize__ + pointers * tuple.__itemsize__
         if has_contents and isbuiltin(vars(base).get("__new__")) and field_names(base) is None:

@@ -73,8 +73,8 @@ def _is_rebuilt(cls: Any) -> bool:
         is_generated = issubclass(cls, Enum) or "_fields" in vars(cls)  # the ``__new__`` of an enum or a named tuple
         return isfunction(cls.__new__) and not is_generated
     is_subclass = issubclass(cls, (dict, list, set, deque, BaseException))
-    is_random_with_fields = bool(field_names(cls)) and issubclass(cls, Random)
-    return is_random_with_fields or (is_subclass and cls.__module__ not in ("builtins", "collections"))
+    has_fields_and_contents = bool(field_names(cls)) and issubclass(cls, (Random, bytearray))
+    return has_fields_and_contents or (is_subclass and cls.__module__ not in ("builtins", "collections"))
 
 
 def _check_rebuilt(original: Any, copies: dict[int, Any]) -> None:
