@@ -148,6 +148,14 @@ async def state_machine(location):
             yield machine
 
 
+async def state_reader(location):
+    with wal.StateMachine(location, add, 0) as machine, wal.StateReader(location, add, 0, version=0) as reader:
+        for index in count(1):
+            machine.update(b"x")
+            assert reader.peek(int) == index
+            yield reader
+
+
 async def replicator(path):
     url = path.with_name("replica").as_uri()
     with wal.open(path) as writer, wal.Replicator(path, url) as opened:

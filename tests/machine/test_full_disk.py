@@ -83,6 +83,7 @@ def test_a_disk_that_was_full_right_after_a_snapshot_is_freed_without_another_ev
     assert snapshot_indexes(local_shops) == [6, 9]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("unusable", ["damaged", "of another version"])
 def test_a_snapshot_that_a_restart_cannot_use_is_not_counted(local_shops, unusable):
     fill(local_shops, {3: 0, 6: 0, 8: int(unusable != "damaged"), 9: 0}, 10)
@@ -94,6 +95,7 @@ def test_a_snapshot_that_a_restart_cannot_use_is_not_counted(local_shops, unusab
     assert snapshot_indexes(local_shops) == [6, 8, 9]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("older_version", "keep_events", "code"),
     [(0, True, errno.ENOSPC), (0, False, errno.EIO), (1, False, errno.ENOSPC)],
@@ -107,6 +109,7 @@ def test_no_other_failed_snapshot_removes_anything(local_shops, older_version, k
     assert snapshot_indexes(local_shops) == [3, 6, 9]
 
 
+@pytest.mark.slow
 def test_a_failed_removal_does_not_hide_that_the_disk_is_full(local_shops, caplog):
     fill(local_shops, {3: 0, 6: 0, 9: 0}, 10)
     with local_shops(count, keep_events=False, fs=(disk := Disk())) as shop:

@@ -260,6 +260,7 @@ def test_the_version_is_required(memory):
 # ------------------------------------------------------------------------------------------------------- advice
 
 
+@pytest.mark.slow  # a value log waits a second for the owner to close it
 def test_a_locked_machine_names_the_reader(local_shops):
     with local_shops(), pytest.raises(wal.WALLockedError, match=r"wal\.StateReader"):
         local_shops()

@@ -127,6 +127,7 @@ def test_a_reader_ends_at_a_transaction_although_the_owner_is_faster(form, memor
         assert len(found) >= acknowledged > 0 and sum(found) == 0
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("small_segments")
 @pytest.mark.parametrize("form", FORMS, ids="-".join)
 def test_a_reader_gives_up_if_the_owner_keeps_removing_what_it_needs(form, memory, monkeypatch):
