@@ -434,9 +434,8 @@ def test_lending_is_on_with_a_gil_except_on_windows():
 
 
 def test_lending_is_off_on_windows(monkeypatch):
-    loop = asyncio.SelectorEventLoop()
-    monkeypatch.setattr(sys, "platform", "win32")
-    assert not sets_a_timer(lambda: loop)
+    monkeypatch.setattr("wal._aio.lending.HAS_COARSE_TIMERS", True)
+    assert not sets_a_timer()
 
 
 @pytest.mark.parametrize("start", [0, monotonic()], ids=["from zero", "from the real time"])

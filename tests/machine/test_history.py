@@ -317,7 +317,7 @@ def test_a_store_downloads_a_short_part_once_and_then_only_the_wanted_objects(mo
 @pytest.mark.parametrize("has_snapshots", [False, True])
 def test_a_rebuild_in_a_store_holds_few_events(monkeypatch, has_snapshots):
     for module in "remote_part", "remote_records":
-        monkeypatch.setattr(f"wal._machine.{module}.KEPT_BYTES", 200_000)
+        monkeypatch.setattr(f"wal._machine.logs.{module}.KEPT_BYTES", 200_000)
     store, registry = wal.stores.MemoryStore(), wal.RecordRegistry()
     with wal.StateMachine(store, count, 0, registry=registry, snapshot_every=20 if has_snapshots else None) as machine:
         for _ in range(199):

@@ -15,6 +15,9 @@ from functools import partial
 monotonic: Callable[[], float] = partial(getattr(sys.modules.get("freezegun.api"), "real_monotonic", time.monotonic))
 """``time.monotonic`` for deadlines: a frozen clock would never reach one."""
 
+HAS_COARSE_TIMERS = sys.platform == "win32"
+"""Whether even the shortest timed wait can last 16 ms."""
+
 _WINDOWS_BOOTS = r"SYSTEM\CurrentControlSet\Control\Session Manager\Memory Management\PrefetchParameters"
 
 
