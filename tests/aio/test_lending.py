@@ -384,6 +384,17 @@ def test_each_kind_of_answer_spares_the_loop_a_pause(path, monkeypatch, call):
 
 
 @needs_lending
+def test_a_future_that_is_already_done_is_an_answer_and_sets_no_timer():
+    async def main():
+        lender, future = current_lender(), asyncio.get_running_loop().create_future()
+        future.set_result(1)
+        assert await lending.lend_until(future) == 1
+        assert lender._was_answered and lender._timer is None
+
+    run(main)
+
+
+@needs_lending
 def test_a_cancelled_read_ends_its_wait_and_is_no_answer():
     async def main():
         lender, read = current_lender(), lending.lend_until(asyncio.Future())
