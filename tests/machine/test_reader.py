@@ -116,7 +116,8 @@ def test_reading_changes_no_file_and_keeps_none_open(local_shops):
         files = tree(local_shops.location)
         assert reader.peek(list) == [1, 2, 3, 4]
         assert (tree(local_shops.location), open_descriptors()) == (files, descriptors)
-    assert not disk.of("pwrite", "lock", "lock_directory", "unlink", "rename", "truncate", "mkdir")
+    assert not disk.of("pwrite", "lock_directory", "unlink", "rename", "truncate", "mkdir")
+    assert all(path.endswith("tail") for _, path in disk.of("lock"))  # Windows can only test for a writer by trying
 
 
 @pytest.mark.parametrize("failure", [ValueError, FileNotFoundError, KeyboardInterrupt])
