@@ -81,6 +81,7 @@ def output_of(code: str, directory: Path) -> list[str]:
     return done.stdout.splitlines()
 
 
+@pytest.mark.slow(everywhere=True)
 def test_the_first_example_of_the_readme_recovers_its_previous_run(tmp_path):
     for recovered in "[]", "[Put(key='color', value='blue', index=1)]":
         assert output_of(python_blocks("README.md")[0], tmp_path) == [f"recovered: {recovered}"]

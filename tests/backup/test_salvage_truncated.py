@@ -58,6 +58,7 @@ def test_entries_replaced_after_the_damage_are_not_reported_as_saved(path, tmp_p
     assert b"stale  3 to 4" in damage_and_salvage(path, tmp_path / "again")
 
 
+@pytest.mark.slow(everywhere=True)
 def test_entries_dropped_by_a_reset_after_the_damage_are_stale(path, tmp_path):
     with wal.WAL.create(path) as log:
         for index in range(1, 5):

@@ -324,6 +324,7 @@ def test_a_worker_process_has_the_name_of_its_program(tmp_path: Path, method: st
             os.killpg(parent.pid, signal.SIGKILL)
 
 
+@pytest.mark.slow(everywhere=True)
 def test_prometheus_gets_the_live_numbers(tmp_path: Path) -> None:
     with wal.open(tmp_path / ('a "log"\n' if os.name == "posix" else "a log")) as log, wal.consumer(log.path, "mail"):
         log.extend([b"value"] * 3)

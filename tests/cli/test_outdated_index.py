@@ -50,6 +50,7 @@ def continue_as_go(path, size):
 
 @pytest.mark.parametrize("size", [10, SMALL], ids=["same segment", "later segment"])
 @pytest.mark.parametrize("is_running", [False, True])
+@pytest.mark.slow(everywhere=True)
 def test_the_index_is_unknown_after_go_has_written(left, size, is_running):
     monitor = Monitor([left])
     assert [status.last_index for status in monitor.measure(0, 1)] == [5]

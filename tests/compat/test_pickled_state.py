@@ -50,6 +50,7 @@ class Counted:
 
 
 @pytest.mark.parametrize("kind", ["records", "values"])
+@pytest.mark.slow(everywhere=True)
 def test_a_default_machine_the_commands_and_the_backups_never_unpickle(kind, tmp_path):
     local_shops = Shops("blocking", kind, "directory", tmp_path / "log")
     path, replica = local_shops.location, (tmp_path / "replica").as_uri()

@@ -65,6 +65,7 @@ def test_opening_waits_for_the_previous_owner_and_sees_its_last_save(path, last_
 
 @each_opener
 @pytest.mark.parametrize("options", [{}, {"lock_timeout_s": None}, {"lock_timeout_s": 0.05}])
+@pytest.mark.slow(everywhere=True)
 def test_an_owner_that_stays_is_reported(path, last_index, options):
     with wal.WAL.create(path), pytest.raises(wal.WALLockedError, match="locked by"):
         last_index(path, **options)

@@ -211,6 +211,7 @@ PLACES = {
         ([], ["Item.id is dropped", "Item.old is dropped"]),
     ],
 )
+@pytest.mark.slow(everywhere=True)
 def test_a_changed_class_is_noticed_wherever_it_is(place, names, expected):
     classes = (
         make_dataclass("Item", [(name, int, 0) for name in each], frozen=True) for each in (["id", "old"], names)

@@ -150,6 +150,7 @@ def test_a_missing_segment_of_records_hides_no_later_one(memory):
 
 @pytest.mark.parametrize("refused", [[1], [6], [7], [8], [9], [16], [4, 5, 12]], ids=str)
 @pytest.mark.parametrize("cls", [Text, Binary])
+@pytest.mark.slow(everywhere=True)
 def test_an_undecodable_event_hides_no_other(location, cls, refused):
     with open_machine(location, cls, snapshot_every=8) as machine:
         for index in range(1, 19):

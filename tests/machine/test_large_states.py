@@ -47,6 +47,7 @@ def scaled_down(monkeypatch):
     ("size", "options", "expected"),
     [(100, {}, [41, 31]), (2000, {}, [41, 21]), (4000, {}, [41, 1]), (4000, {"snapshot_every": 20}, [41, 21])],
 )
+@pytest.mark.slow(everywhere=True)
 def test_the_default_interval_follows_the_size_also_after_a_restart(memory, scaled_down, size, options, expected):
     with wal.StateMachine(memory, nothing, bytes(size), **options) as machine:
         machine.update(b"")

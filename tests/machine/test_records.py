@@ -114,6 +114,7 @@ def test_read_wal_and_a_machine_take_turns(memory, entry, state, marker, packed)
 
 @CLASSES
 @pytest.mark.parametrize("keep_events", [True, False])
+@pytest.mark.slow(everywhere=True)
 def test_open_storage_and_a_machine_take_turns(any_backend, entry, state, marker, keep_events):
     registry, new = (
         wal.RecordRegistry(entry=entry, state=state, snapshot=marker),

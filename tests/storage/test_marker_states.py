@@ -137,6 +137,7 @@ SCANS = {
 
 
 @pytest.mark.parametrize("scan", SCANS.values(), ids=SCANS)
+@pytest.mark.slow(everywhere=True)
 def test_a_scan_holds_neither_the_old_markers_nor_their_bytes(path, packed, registry, scan):
     with wal.WAL.create(path, registry=registry) as log:
         take_snapshots(log, 30, "x" * 100_000)

@@ -78,6 +78,7 @@ def reopened_at_snapshot(kind, path, count):
         pytest.param([10] * 20, id="repeated", marks=pytest.mark.slow),
     ],
 )
+@pytest.mark.slow(everywhere=True)
 def test_truncations_of_covered_entries_do_not_scan_the_log_each_time(memory, kind, firsts):
     size = sum(segment.stat().st_size for segment in segments(build(memory, 40))[:-1])
 
