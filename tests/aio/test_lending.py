@@ -4,6 +4,7 @@ import asyncio
 import contextvars
 import gc
 import itertools
+import subprocess
 import sys
 import weakref
 from contextlib import suppress
@@ -342,6 +343,7 @@ def test_after_ctrl_c_anywhere_the_next_wait_lends_and_no_timer_is_left(loop, wa
 # -------------------------------------------------------------------------------------------------- in a real loop
 
 
+@needs_lending
 def test_a_pause_makes_no_call_that_detectors_of_blocking_calls_reject():
     called = set()
     sys.setprofile(lambda _, event, function: event == "c_call" and called.add(function.__name__))
@@ -349,7 +351,27 @@ def test_a_pause_makes_no_call_that_detectors_of_blocking_calls_reject():
         lending._pause()
     finally:
         sys.setprofile(None)
-    assert called & {"get", "sleep", "acquire"} == {"get"}
+    assert called & {"get", "sleep", "acquire", "select"} == {"select"}
+
+
+PAUSES_UNDER_SIGNALS = """
+import signal, time
+from wal._aio import lending
+
+lending.PAUSE_S = 0.005
+signal.signal(signal.SIGALRM, lambda *_: time.sleep(2 * lending.PAUSE_S))
+for _ in range(10):
+    signal.setitimer(signal.ITIMER_REAL, lending.PAUSE_S / 2)
+    lending._pause()
+signal.setitimer(signal.ITIMER_REAL, 0)
+print("ended")
+"""
+
+
+@pytest.mark.posix("setitimer")
+def test_a_pause_ends_although_a_signal_handler_uses_up_its_time():
+    child = subprocess.run([sys.executable, "-c", PAUSES_UNDER_SIGNALS], capture_output=True, text=True, timeout=HANG)
+    assert child.stdout == "ended\n", child.stderr
 
 
 def test_all_logs_of_a_loop_share_a_lender_and_another_loop_has_its_own(path):
