@@ -105,11 +105,11 @@ $(VENV)/.installed: pyproject.toml constraints.txt $(VENV)/.made
 
 # The same with the tools to develop it, to compare it with other libraries, or to build its documentation or package.
 $(VENV)/.dev $(VENV)/.data $(VENV)/.pyright $(VENV)/.bench $(VENV)/.docs $(VENV)/.package: $(VENV)/.%: $(VENV)/.installed
-	@$(INSTALL) --group $* $(DRIVERS)
+	@$(INSTALL) --group $* $(GIL_GROUPS)
 	@touch $@
 
-# Free-threaded Python has no wheels of the etcd and PostgreSQL drivers, so their tests are skipped. It uses crcmod's
-# extension only if the GIL is forced off.
+# Free-threaded Python has no wheels of gevent or the etcd and PostgreSQL drivers, so their tests are skipped. It uses
+# crcmod's extension only if the GIL is forced off.
 FREE_THREADED = $(findstring t,$(shell $(BIN)/python -c "import sys; print(sys.abiflags)"))
-DRIVERS = $(if $(FREE_THREADED),,--group drivers)
+GIL_GROUPS = $(if $(FREE_THREADED),,--group drivers --group gevent)
 PYTEST = $(if $(FREE_THREADED),PYTHON_GIL=0) $(BIN)/pytest
