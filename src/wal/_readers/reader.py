@@ -144,6 +144,11 @@ def valid_snapshots(
 
     Each of these snapshots covers only committed entries, and the log contains all entries after it. The exception is
     the newest snapshot, which stays valid if ``truncate_before`` or ``reset`` drops entries after it.
+    If the log has a hard state, a snapshot is omitted until a hard state commits its last entry.
+
+    To recover, prefer ``open_storage``. On a plain ``WAL``, pass the last marker to ``read_wal``, and get its data with
+    ``Snapshotter.load([marker.index])``. A plain ``load()`` can return a newer file, whose marker a crash kept from
+    being saved, so that you would apply entries twice. The marker of a new log has index 0, and no file.
 
     Raises:
         CorruptionError: The log is damaged.
