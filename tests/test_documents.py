@@ -9,6 +9,7 @@ namesake in ``examples/``. In a ``console`` block, each ``$ wal`` command must p
 
 from __future__ import annotations
 
+import asyncio
 import doctest
 import importlib
 import inspect
@@ -21,6 +22,7 @@ import sys
 import textwrap
 from pathlib import Path
 
+import httpx
 import msgspec
 import pytest
 from sybil import Document, Example
@@ -46,8 +48,8 @@ def run_python(example: Example) -> None:
         sys.modules.pop(name[1], None)
         importlib.invalidate_caches()
     else:
-        if "import numpy" in code:
-            pytest.importorskip("numpy")  # not installed under Wine
+        for library in re.findall(r"^(?:import|from) (numpy|fastapi)\b", code, re.MULTILINE):
+            pytest.importorskip(library)  # not installed under Wine
         exec(compile("\n" * example.line + code, example.path, "exec", dont_inherit=True), example.namespace)
 
 
@@ -90,8 +92,9 @@ def test_the_first_example_of_the_readme_recovers_its_previous_run(tmp_path):
 @pytest.mark.slow(everywhere=True)
 def test_the_machine_of_the_readme_continues_the_log_of_the_first_example(tmp_path):
     first, machine, _ = python_blocks("README.md")
-    _, state = output_of(first + machine, tmp_path)
-    assert state == "{'color': 'blue', 'size': 'large'}"
+    _, refusal, state = output_of(first + machine, tmp_path)
+    assert refusal == "no such setting: 'shape'"
+    assert state == "{'color': 'green', 'size': 'large'}"  # without the first example's color, the change is refused
     assert f"# {state}" in machine
 
 
@@ -144,6 +147,56 @@ def test_the_snapshot_that_a_task_streams_counts_no_view_twice(tmp_path, monkeyp
     storage.close()
     assert json.loads(recovered.snapshot.data) == {"/home": 1}  # /cart was applied while the block was entered
     assert [view.page for view in recovered.entries] == ["/cart"]
+
+
+def namespace_of(name: str, text: str) -> dict:
+    """Run the block of a page that contains a text."""
+    [block] = [block for block in python_blocks(name) if text in block]
+    page = {"__name__": __name__, "wal": wal}
+    exec(compile(block, name, "exec", dont_inherit=True), page)
+    return page
+
+
+@pytest.mark.slow
+def test_the_fastapi_application_saves_its_orders(tmp_path, monkeypatch):
+    pytest.importorskip("fastapi")
+    monkeypatch.chdir(tmp_path)
+    app = namespace_of("docs/asyncio.md", "FastAPI(")["app"]
+
+    async def order():
+        async with app.router.lifespan_context(app), httpx.AsyncClient(transport=httpx.ASGITransport(app)) as client:
+            return await client.post("http://shop/orders", params={"item": "a book"})
+
+    assert asyncio.run(order()).json() == 1
+    with wal.open("orders", "r", codec=wal.JSON(str)) as orders:
+        assert list(orders) == [(1, "a book")]
+
+
+def test_the_recipe_for_a_full_disk_deletes_no_event_that_the_current_version_needs(tmp_path):
+    delete_old_events = namespace_of("docs/recovery.md", "def delete_old_events")["delete_old_events"]
+    registry = wal.RecordRegistry()
+
+    def open_machine(version):
+        return wal.StateMachine(tmp_path, lambda count, _: count + 1, 0, registry=registry, version=version)
+
+    def take_snapshot(version):
+        with open_machine(version) as machine:
+            machine.update(wal.Entry(wal.NEXT, b"an event"))
+            machine.snapshot()
+
+    for _ in range(3):
+        take_snapshot(version=1)
+    for _ in range(2):
+        segments = sorted(tmp_path.glob("*.wal"))
+        with pytest.raises(ValueError, match="another version"):
+            delete_old_events(tmp_path, registry, version=2)
+        assert sorted(tmp_path.glob("*.wal")) == segments
+        take_snapshot(version=2)
+
+    delete_old_events(tmp_path, registry, version=2)
+    with open_machine(version=2) as machine:
+        assert machine.state == 5
+        assert next(machine.events())[0] > 1
 
 
 @pytest.mark.slow
