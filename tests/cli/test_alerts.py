@@ -4,6 +4,8 @@ import json
 import re
 import shutil
 import subprocess
+from collections import defaultdict
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -14,6 +16,10 @@ from wal._cli.commands.metrics import Collector
 MANUAL = (Path(__file__).parents[2] / "docs" / "operations.md").read_text("utf-8")
 RULES = re.search(r"```yaml\n(.*?)```", MANUAL, re.S)[1]
 LOG = {"log": "/data"}
+
+needs_promtool = pytest.mark.skipif(
+    not shutil.which("promtool"), reason="promtool is not installed: apt-get install prometheus"
+)
 
 
 def counter_cases(alert, name):
@@ -47,6 +53,12 @@ SYNCS = {bucket(0.256): "0+60x9 540x20", bucket(1.024): "0+60x30", bucket("+Inf"
 DISK = {'node_filesystem_avail_bytes{mountpoint="/data"}': "1000x359 1000-3x300"}
 JOBS = {'wal_jobs{log="/data",state="failed"}': "0x9 1x9", 'wal_jobs{log="/data",state="waiting"}': "5x19"}
 
+
+def snapshots(index, entries, size=1000):
+    figures = {"wal_snapshot_index": index, "wal_entries_since_snapshot": entries, "wal_snapshot_bytes": f"{size}x60"}
+    return {f'{name}{{log="/data"}}': values for name, values in figures.items()}
+
+
 # The alert, a value for each minute of some series, the alert's labels, and minutes at which it fires or is quiet.
 CASES = [
     *counter_cases("LogFailedRecently", "wal_failures"),
@@ -61,6 +73,9 @@ CASES = [
     ("NoReplica", on_host("a", LAST, LAG) | on_host("b", LAST), LOG | {"instance": "b"}, [10], [2]),
     ("NoReplica", on_host("a", LAST, LAG.replace("/data", "/other")), LOG | {"instance": "a"}, [10], [2]),
     ("NoReplica", on_host("a", LAST, LAG, LAG.replace("s3", "gs")) | on_host("b", LAST, LAG), LOG, [], [10]),
+    ("SnapshotsStopped", snapshots("1x49 2x9", "0+1000x49 0x9"), LOG, [37, 49], [20, 35, 50]),
+    ("SnapshotsStopped", snapshots("1x60", "0+100000x60", size=100_000_000), LOG, [37], [20, 35]),
+    ("SnapshotsStopped", snapshots("0+50000x60", "30000x60"), LOG, [], [20, 60]),  # busy while each one is saved
     ("DiskFullInFourHours", DISK, {"mountpoint": "/data"}, [600], [350]),
 ]
 
@@ -77,9 +92,7 @@ def test_the_rules_use_metrics_that_exist(memory):
     assert set(re.findall(r"\bwal_\w+", RULES)) <= names
 
 
-@pytest.mark.slow
-@pytest.mark.skipif(not shutil.which("promtool"), reason="promtool is not installed: apt-get install prometheus")
-def test_the_rules_fire_when_they_should(tmp_path):
+def check_with_promtool(tmp_path, cases):
     tests = [
         {
             "interval": "1m",
@@ -89,9 +102,70 @@ def test_the_rules_fire_when_they_should(tmp_path):
                 for at in firing + quiet
             ],
         }
-        for alert, series, labels, firing, quiet in CASES
+        for alert, series, labels, firing, quiet in cases
     ]
     (tmp_path / "rules.yml").write_text(RULES)
     (tmp_path / "tests.yml").write_text(json.dumps({"rule_files": ["rules.yml"], "tests": tests}))
     done = subprocess.run(["promtool", "test", "rules", "tests.yml"], cwd=tmp_path, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.slow
+@needs_promtool
+def test_the_rules_fire_when_they_should(tmp_path):
+    check_with_promtool(tmp_path, CASES)
+
+
+class StateCodec:
+    """Stores a count in a snapshot of some size, until it is told to fail."""
+
+    def __init__(self, size):
+        self.size, self.fails = size, False
+
+    def encode(self, count):
+        if self.fails:
+            raise ValueError("this state cannot be stored")
+        return str(count).encode().ljust(self.size)
+
+    def decode(self, data):
+        return int(data)
+
+
+def add_events(tx, event, count):
+    for _ in range(count):
+        tx.update(event)
+
+
+@pytest.mark.slow
+@needs_promtool
+@pytest.mark.parametrize("events", ["values", "records"])
+def test_only_a_machine_whose_snapshots_have_stopped_alerts(memory, tmp_path, events, caplog):
+    """Real logs with the default interval are scraped once a minute. They grow for six minutes, and then are idle."""
+    pytest.importorskip("prometheus_client")
+    options, event = ({}, b"") if events == "values" else ({"registry": wal.RecordRegistry()}, wal.Entry(wal.NEXT))
+    codecs = {"stopped": StateCodec(0), "healthy": StateCodec(0), "large": StateCodec(3_000_000)}
+    collector, series = Collector([memory]), defaultdict(list)
+    with ExitStack() as logs:
+        values, queue = logs.enter_context(wal.open(memory / "values")), logs.enter_context(wal.Queue(memory / "queue"))
+        machines = [
+            logs.enter_context(wal.StateMachine(memory / name, lambda n, _: n + 1, 0, state_codec=codec, **options))
+            for name, codec in codecs.items()
+        ]
+        for machine in machines:
+            machine.update(event)
+            machine.snapshot()
+        codecs["stopped"].fails = True
+        for _ in range(6):
+            for machine in machines:
+                machine.transact(add_events, event, 4000)
+            values.extend([b""] * 4000)
+            queue.put(*[b""] * 4000)
+            for metric in collector.collect():
+                for sample in metric.samples:
+                    if sample.name in RULES and list(sample.labels) == ["log"]:
+                        series[f'{sample.name}{{log="{Path(sample.labels["log"]).name}"}}'].append(int(sample.value))
+    assert series['wal_entries_since_snapshot{log="large"}'][-1] == 24_000
+    assert series['wal_last_index{log="values"}'][-1] == 24_000
+    assert "cannot save a snapshot" in caplog.text
+    scraped = {name: " ".join(map(str, numbers)) + "x120" for name, numbers in series.items()}
+    check_with_promtool(tmp_path, [("SnapshotsStopped", scraped, {"log": "stopped"}, [21, 120], [0, 5, 19])])

@@ -329,6 +329,7 @@ def test_prometheus_gets_the_live_numbers(tmp_path: Path) -> None:
     with wal.open(tmp_path / ('a "log"\n' if os.name == "posix" else "a log")) as log, wal.consumer(log.path, "mail"):
         log.extend([b"value"] * 3)
         wal.Replicator(log.path, wal.stores.MemoryStore()).close()
+        wal.Snapshotter(log.path).save(wal.SnapshotData(1))
         program = [sys.executable, "-m", "wal", "metrics", str(tmp_path), "--port", "0"]
         with subprocess.Popen(
             program, stdout=subprocess.PIPE, text=True, env={**os.environ, "PYTHONUNBUFFERED": "1"}

@@ -35,6 +35,9 @@ def ls(
     LAST INDEX is unknown if a WAL has saves that its writer did not publish, because it was killed or is a Go
     program.
 
+    The snapshot line gives the index of a log's newest snapshot, and how many entries follow it. To check that
+    snapshots are intact, use wal verify.
+
     Paths that it lacks permission to read are listed on standard error. They cause exit code 3 only if no other log is
     found.
 

@@ -21,7 +21,7 @@ from ..output import complain, say, write_output
 if TYPE_CHECKING:
     from prometheus_client import Metric
 
-GAUGES: dict[str, tuple[str, Callable[[LogStatus], float]]] = {
+GAUGES: dict[str, tuple[str, Callable[[LogStatus], float | None]]] = {
     "wal_last_index": ("Index of the last value.", lambda log: log.last_index or 0),
     "wal_size_bytes": ("Length of the log and its snapshots.", lambda log: log.bytes),
     "wal_disk_free_bytes": ("Free space on its disk.", lambda log: log.free_bytes),
@@ -31,7 +31,11 @@ GAUGES: dict[str, tuple[str, Callable[[LogStatus], float]]] = {
         lambda log: max(len(log.processes), int(log.is_open)),
     ),
     "wal_problems": ("Problems that wal ls shows.", lambda log: len(findings(log))),
+    "wal_snapshot_index": ("Index of the newest snapshot.", lambda log: log.snapshot_index),
+    "wal_snapshot_bytes": ("Length of the newest snapshot.", lambda log: log.snapshot_bytes),
+    "wal_entries_since_snapshot": ("Entries after the newest snapshot.", lambda log: log.entries_since_snapshot),
 }
+"""A log whose figure is ``None`` has no time series, so that no alert takes it for 0."""
 
 REPLICA_GAUGES: dict[str, tuple[str, Callable[[ReplicaStatus], float]]] = {
     "wal_replica_last_index": ("Last index that a replica has.", lambda replica: replica.last_index),
@@ -97,7 +101,8 @@ class Collector:
         for log in statuses:
             path = _label(log.path)
             for name, (_, value) in GAUGES.items():
-                gauges[name].add_metric([path], value(log))
+                if (number := value(log)) is not None:
+                    gauges[name].add_metric([path], number)
             for replica in log.replicas:
                 for name, (_, figure) in REPLICA_GAUGES.items():
                     gauges[name].add_metric([path, replica.store], figure(replica))

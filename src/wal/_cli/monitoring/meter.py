@@ -118,11 +118,15 @@ class Meter:
         is_stuck = new is not old and tail and tail == old.tail and old.locked_by == new.locked_by
         is_owned = tail and tail.flags & OWNED  # then it keeps the lock anyway
         disk_bytes, free_bytes = disk_space(self.path)
+        snapshots = _snapshot_sizes(self.path)
+        newest = max(snapshots, default=None)
+        # A snapshot may be ahead of the index, which was sampled earlier.
+        since_snapshot = None if newest is None or index is None else max(index - newest, 0)
         return LogStatus(
             path=self.path,
             last_index=index,
             values_per_s=max(tail.value - old.tail.value, 0) / seconds if tail and old.tail else 0.0,
-            bytes=new.bytes + _snapshot_bytes(self.path),
+            bytes=new.bytes + sum(snapshots.values()),
             bytes_per_s=(new.bytes - old.bytes) / seconds,
             free_bytes=free_bytes,
             appended_s=tail.time_ns / 1e9 if tail else _modified_s(self.path),
@@ -139,6 +143,9 @@ class Meter:
             is_open=is_open,
             disk_bytes=disk_bytes,
             replicas=[self._replica(file, copied) for file, copied in read_copies(_FS, self.path).items()],
+            snapshot_index=newest,
+            snapshot_bytes=None if newest is None else snapshots[newest],
+            entries_since_snapshot=since_snapshot,
         )
 
     def _replica(self, file: Path, copied: Copied) -> ReplicaStatus:
@@ -203,12 +210,13 @@ def queue_status(path: Path, counts: JobCounts, locks: dict[str, int] | None = N
     )
 
 
-def _snapshot_bytes(path: Path) -> int:
-    size = 0
-    for file in find_files(path)[1].path.glob("*.snap"):
+def _snapshot_sizes(path: Path) -> dict[int, int]:
+    """Return the length of each snapshot file of a log, by index."""
+    snapshots, sizes = find_files(path)[1], {}
+    for index in snapshots.indexes():
         with suppress(FileNotFoundError):  # it has just been released
-            size += file.stat().st_size
-    return size
+            sizes[index] = snapshots._file(index).stat().st_size
+    return sizes
 
 
 def _counts(tail: HighWaterMark) -> list[int]:

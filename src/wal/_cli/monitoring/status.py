@@ -108,6 +108,9 @@ class LogStatus:
         queue: Its jobs, if it is a queue.
         is_open: Whether it has a writer, visible or not.
         disk_bytes: The capacity of the disk.
+        snapshot_index: The index of the newest snapshot file, or ``None`` if there is none. The file is not verified.
+        snapshot_bytes: The length of that file.
+        entries_since_snapshot: How many entries follow that snapshot, or ``None`` if either index is unknown.
     """
 
     path: Path
@@ -130,3 +133,6 @@ class LogStatus:
     is_open: bool
     disk_bytes: int
     replicas: list[ReplicaStatus]
+    snapshot_index: int | None
+    snapshot_bytes: int | None
+    entries_since_snapshot: int | None

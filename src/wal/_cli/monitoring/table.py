@@ -65,6 +65,7 @@ def _log(status: LogStatus, width: int) -> list[str]:
         rows += _unknown_index(UNPUBLISHED_INDEX, status.path, width)
     if status.is_open:
         rows += wrap("  open in ", process_names(status.processes), width)
+    rows += _snapshot(status, width)
     for consumer in status.consumers:
         text = f"{consumer.lag:,} behind, committed {_age(consumer.committed_s)} ago"
         text += f", running in {process_names(consumer.processes)}" if consumer.is_running else ", not running"
@@ -88,8 +89,9 @@ def _stored_log(status: StoredStatus, width: int) -> list[str]:
     rows = _row(shell_quote(status.path), width, _number(status.last_index), "", length, "", last, "", "")
     start = "" if status.first_index is None or status.oldest_s else f", first index {status.first_index:,}"
     rows += wrap("  ", f"{status.kind}{start}, last opened by {status.owner}", width)
-    if status.kind == STORAGE:
-        rows += _unknown_index("this command does not read the records of a remote storage.", status.path, width)
+    if status.kind == STORAGE and status.last_index is None:
+        rows += _unknown_index("this command does not scan the records of a remote storage.", status.path, width)
+    rows += _snapshot(status, width)
     if status.oldest_s and status.appended_s:
         ends = {"oldest": (status.oldest_s, status.first_index), "newest": (status.appended_s, status.last_index)}
         for name, (time_s, index) in ends.items():
@@ -99,6 +101,15 @@ def _stored_log(status: StoredStatus, width: int) -> list[str]:
     for name, lag in status.lags.items():
         rows += wrap(f"  consumer {name}: ", f"{lag:,} behind", width)
     return rows
+
+
+def _snapshot(status: LogStatus | StoredStatus, width: int) -> list[str]:
+    if status.snapshot_index is None:
+        return []
+    text = f"index {status.snapshot_index:,}"
+    if status.entries_since_snapshot is not None:
+        text += f", followed by {plural(status.entries_since_snapshot, 'entry')}"
+    return wrap("  snapshot: ", text, width)
 
 
 def _unknown_index(reason: str, path: Path | str, width: int) -> list[str]:

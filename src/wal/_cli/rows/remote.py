@@ -58,6 +58,8 @@ class StoredStatus:
     lags: dict[str, int] = field(default_factory=dict)
     oldest_s: float | None = None
     """Of a replica, the time of the oldest restore point. ``appended_s`` is that of the newest."""
+    snapshot_index: int | None = None
+    entries_since_snapshot: int | None = None
 
 
 def restorable_status(url: str) -> StoredStatus | None:
@@ -125,11 +127,27 @@ class RemoteRows:
             registry = Registry(self._store, self._objects.path.parent)
             positions = registry.committed(registry.read())
             found.lags = {name: max(extent.last_index - position, 0) for name, position in positions.items()}
+            found.snapshot_index = max(self._snapshots.indexes(), default=None)
         elif self.is_replica:
             with suppress(WALNotFoundError):  # nothing was copied yet
                 extremes = Replica(self._store).extremes()
                 found.oldest_s, found.first_index, found.appended_s, found.last_index, found.bytes = extremes
+        elif self.kind == KIND and (marker := Marker.of(self._extent)).number:
+            found.snapshot_index, found.last_index = marker.last_entry, self._last_entry(marker.last_entry)
+        if found.snapshot_index is not None and found.last_index is not None:
+            found.entries_since_snapshot = max(found.last_index - found.snapshot_index, 0)
         return found
+
+    def _last_entry(self, snapshot_index: int) -> int | None:
+        """Return the last index of a storage that has a snapshot, or ``None`` if its last records do not show it."""
+        try:
+            rows = self.newest(_SAMPLE)
+        except CorruptionError:  # wal verify reports it
+            return None
+        for row in reversed(rows):
+            if row.type in ("ENTRY", "TRUNCATE"):
+                return None if row.log_index is None else max(row.log_index, snapshot_index)
+        return snapshot_index if len(rows) < _SAMPLE else None  # with fewer rows, no entry follows the snapshot
 
     # --------------------------------------------------------------------------------------------------- rows
 
