@@ -103,10 +103,10 @@ def test_the_modules_of_high_water_are_imported_only_through_their_package():
 
 
 def test_the_core_knows_no_deprecated_name():
-    for layer in LAYERS[: RANKS["_core"] + 1]:
-        for package in layer.split():
-            for file in (PACKAGE / package).rglob("*.py"):
-                assert not re.search("legacy|deprecat|_compat", file.read_text("utf-8"), re.IGNORECASE), file
+    files = {".".join(path.relative_to(PACKAGE.parent).with_suffix("").parts): path for path in PACKAGE.rglob("*.py")}
+    core = [file for name, file in files.items() if rank(name.removesuffix(".__init__")) <= RANKS["_core"]]
+    assert {PACKAGE / "_errors.py", PACKAGE / "_core" / "segment" / "ending.py"} <= set(core)
+    assert not [file for file in core if re.search("legacy|deprecat|_compat", file.read_text("utf-8"), re.IGNORECASE)]
 
 
 @pytest.mark.slow(everywhere=True)

@@ -43,12 +43,22 @@ Proof = Callable[[Path], None]
 
 def crashes(_: Path) -> None:
     """No crash of a simulated disk loses anything."""
+    errors = []
+
+    def check_and_keep_error(*arguments: Any) -> None:
+        try:
+            check(*arguments)
+        except Exception as error:  # a Watch keeps only its text, but its class tells whether it is a detection
+            errors.append(error)
+            raise
+
     for seed in (0, 1):  # as in test_simulation.py
         plan = Plan(seed)
-        with Watch(SimulatedDisk(), partial(check, plan), subsets=0) as watch:
+        with Watch(SimulatedDisk(), partial(check_and_keep_error, plan), subsets=0) as watch:
             write(PATH, plan, -1, 20, watch.report, sync=seed == 0, fs=watch.disk, **SMALL)
             watch.look()
-        assert not watch.failure
+        if errors:
+            raise errors[0]
 
 
 def failed_sync(_: Path) -> None:
@@ -135,6 +145,8 @@ class RightCRC(int):
 
 def empty_backup(file: File, start: int, size: int) -> Path:
     with File(file.fs, file.path.with_name(f"{start}.broken"), CREATE) as backup:
+        file.fs.fsync(backup.fd)
+        sync_directory(file.fs, file.path.parent)
         return backup.path
 
 
@@ -188,11 +200,11 @@ BUGS: dict[str, tuple[Proof, object, str, Any]] = {
 def test_a_planted_bug_is_found(
     bug: str, path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """The proof holds for the library as it is, and fails with the bug."""
+    """A proof must find wrong contents, damage or a lost log. Any other error is a mistake in the planted code."""
     caplog.set_level(logging.CRITICAL, logger="wal")
     proof, where, name, planted = BUGS[bug]
     monkeypatch.setattr(where, name, planted)
-    with pytest.raises((AssertionError, wal.WALError, OSError, pytest.fail.Exception)):
+    with pytest.raises((AssertionError, wal.CorruptionError, wal.WALNotFoundError, pytest.fail.Exception)):
         proof(path)
     gc.collect()
 

@@ -19,6 +19,7 @@ ONE: Save = [(ENTRY, b"one " * 20)]
 TWO: Save = [(ENTRY, b"two " * 20), (ENTRY, b"three " * 20), (STATE, b"four")]
 LARGE: Save = [(ENTRY, random.Random(number).randbytes(390)) for number in range(15)]
 ROOM = 2 * PAGE
+FRAME_START = 24  # the bytes before the data of a record in LARGE, rounded up to a multiple of 8
 PAGES: Save = [(ENTRY, noise(ROOM))]
 
 
@@ -156,11 +157,21 @@ def test_a_torn_save_of_a_go_log_loses_no_earlier_record() -> None:
     )
     for size in range(len(before) + 8, len(after), 8):
         complete = sum(frame.end <= size for frame in frames(after)) - 1
-        for rest in b"", bytes(ROOM):
-            assert ending(after[:size] + rest) in (f"torn {complete}", f"clean {complete}", "corrupt")
+        cut = next(frame for frame in frames(after) if frame.end > size)
+        if size == cut.offset:
+            assert ending(after[:size]) == ending(after[:size] + bytes(ROOM)) == f"clean {complete}", size
+            continue
+        assert ending(after[:size]) == f"torn {complete}", size
+        # A crash loses whole sectors, so zeros that start inside the record's last sector are damage. If the start of
+        # its frame is incomplete, the record is not known to reach any further.
+        end = cut.end if size >= cut.offset + FRAME_START else cut.offset + FRAME_START
+        has_lost_sector = any(at % SECTOR == 0 for at in range(size, end))
+        assert ending(after[:size] + bytes(ROOM)) == (f"torn {complete}" if has_lost_sector else "corrupt"), size
     for at in range(len(before) // SECTOR * SECTOR + SECTOR, len(after), SECTOR):  # a hole
         complete = sum(frame.end <= at for frame in frames(after)) - 1
-        assert ending(after[:at] + bytes(SECTOR) + after[at + SECTOR :]) in ("corrupt", f"torn {complete}")
+        has_later_record = frames(after)[-1].offset >= at + SECTOR  # which may have been acknowledged
+        expected = "corrupt" if has_later_record else f"torn {complete}"
+        assert ending(after[:at] + bytes(SECTOR) + after[at + SECTOR :]) == expected, at
 
 
 def test_data_that_contains_frames_hides_no_damage_and_does_not_look_like_a_later_save() -> None:
