@@ -5,24 +5,29 @@ from __future__ import annotations
 import ast
 import re
 import sys
-from dataclasses import fields, is_dataclass
-from inspect import get_annotations, isasyncgenfunction, isclass, isgeneratorfunction, unwrap
+from dataclasses import is_dataclass
+from inspect import get_annotations, getsource, isasyncgenfunction, isclass, isgeneratorfunction, unwrap
 from pathlib import Path
-from typing import Any, TypeVar, get_args, get_overloads, is_typeddict
+from pkgutil import resolve_name
+from textwrap import dedent
+from typing import Any, TypeVar, get_args, get_overloads
 
-from sphinx.addnodes import pending_xref
+from sphinx.addnodes import desc_parameterlist, desc_signature, pending_xref
 from sphinx.util.typing import stringify_annotation
 
 import wal
 import wal.aio
 from wal._storage.location import Location
 
+sys.path.insert(0, str(Path(__file__).parent / "_ext"))
+
+from constructors import FORWARDS_TO, has_public_constructor
+
 project = "wal"
 author = "the authors of wal"
 release = wal.__version__
 
-sys.path.insert(0, str(Path(__file__).parent / "_ext"))
-extensions = ["myst_parser", "sphinx.ext.autodoc", "sphinx.ext.napoleon", "api_links"]
+extensions = ["myst_parser", "sphinx.ext.autodoc", "sphinx.ext.napoleon", "api_links", "name_tables"]
 myst_enable_extensions = ["alert"]  # GitHub's "> [!WARNING]"
 myst_heading_anchors = 3
 
@@ -44,13 +49,6 @@ html_css_files = ["manual.css"]
 
 # See api/index.rst.
 PLACEHOLDERS = {"V": "Value", "S": "State", "E": "Event", "T": "Result", "EntriesT": "Sequence[LogEntry]"}
-
-
-def has_public_constructor(cls: type) -> bool:
-    """Whether users instantiate or unpack the class."""
-    has_fields = is_dataclass(cls) and not any(field.name.startswith("_") for field in fields(cls))
-    is_listed = cls in (wal.MemoryStorage, wal.Snapshotter, wal.aio.StateMachine)
-    return is_listed or has_fields or "Args:" in (cls.__doc__ or "") or issubclass(cls, tuple) or is_typeddict(cls)
 
 
 class Simplifier(ast.NodeTransformer):
@@ -120,12 +118,17 @@ def is_context_manager(function: Any) -> bool:
 
 def show_types(_app: Any, what: str, _name: str, value: Any, _options: Any, signature: str | None, _: Any) -> Any:
     """Show one annotated signature, where autodoc would list every overload with its type variables."""
-    if what in ("class", "exception") and not has_public_constructor(value):
-        return "", None
     if what not in ("class", "exception", "function", "method") or not signature:
         return None
+    if isclass(value) and (signature == "()" or not has_public_constructor(value)):
+        return "", None
     types = public_types(value)
-    parameters = ast.parse(f"def function{signature.replace('<factory>', '...')}: ...").body[0].args
+    if target := FORWARDS_TO.get(value):
+        types = public_types(target) | types
+        parameters = ast.parse(dedent(getsource(target.__init__))).body[0].args
+        del parameters.args[0]  # self
+    else:
+        parameters = ast.parse(f"def function{signature.replace('<factory>', '...')}: ...").body[0].args
     for node in ast.walk(parameters):
         if isinstance(node, ast.arg):
             node.annotation = types.get(node.arg)
@@ -134,6 +137,14 @@ def show_types(_app: Any, what: str, _name: str, value: Any, _options: Any, sign
         manager = "AsyncContextManager" if isasyncgenfunction(value.__wrapped__) else "ContextManager"
         returns = ast.Subscript(ast.Name(manager), returns.slice)
     return f"({ast.unparse(parameters)})", returns and ast.unparse(returns)
+
+
+def show_empty_signatures(_app: Any, doctree: Any) -> None:
+    """Sphinx omits the parentheses of a class without parameters, which then looks as if users could not create it."""
+    for node in doctree.findall(desc_signature):
+        is_bare = node.parent["objtype"] == "class" and node.next_node(desc_parameterlist) is None
+        if is_bare and has_public_constructor(resolve_name(f"{node['module']}:{node['fullname']}")):
+            node += desc_parameterlist()
 
 
 def skip_redundant_members(_app: Any, _what: str, _name: str, value: Any, skip: bool, _options: Any) -> bool:
@@ -145,6 +156,12 @@ def protect_colons(_app: Any, what: str, _name: str, _value: Any, _options: Any,
     """Napoleon takes the text before an attribute's first colon for its type, so supply an empty one."""
     if what in ("attribute", "property") and lines and ": " in lines[0]:
         lines[0] = f": {lines[0]}"
+
+
+def omit_docstring_of_type(_app: Any, what: str, _name: str, _value: Any, _options: Any, lines: list[str]) -> None:
+    """For a constant, autodoc finds the docstring of its private type. The page has the description."""
+    if what == "data":
+        lines.clear()
 
 
 def match_types_exactly(_app: Any, doctree: Any) -> None:
@@ -165,5 +182,7 @@ def setup(app: Any) -> None:
     app.connect("autodoc-process-signature", show_types)
     app.connect("autodoc-skip-member", skip_redundant_members)
     app.connect("autodoc-process-docstring", protect_colons, priority=400)
+    app.connect("autodoc-process-docstring", omit_docstring_of_type)
+    app.connect("doctree-read", show_empty_signatures)
     app.connect("doctree-read", match_types_exactly)
     app.connect("missing-reference", link_to_public_name)
