@@ -17,7 +17,7 @@ from wal._disk.watch import Watch
 def test_without_inotify_no_wait_exceeds_50_ms(tmp_path, monkeypatch):
     waits = []
     monkeypatch.setattr(watch, "_watch_directory", lambda directory: None)
-    monkeypatch.setattr(watch._Wakeups, "wait", lambda self, timeout_s: waits.append(timeout_s))
+    monkeypatch.setattr(watch.Wakeups, "wait", lambda self, timeout_s: waits.append(timeout_s))
     with closing(Watch(tmp_path)) as watched:
         for timeout_s in math.inf, 1, 0.001, -1:
             watched.wait(timeout_s)

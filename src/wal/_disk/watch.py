@@ -38,7 +38,7 @@ PAUSE_S = 0.001
 _watch_directory = OperatingSystem.watch_directory
 
 
-class _Wakeups:
+class Wakeups:
     """Waits for ``wake``. This is a bare lock, since a signal handler could deadlock in ``threading.Event.set``."""
 
     def __init__(self) -> None:
@@ -110,7 +110,7 @@ class Watch(Uncopyable):
         is_closed: Whether ``close`` was called.
     """
 
-    _events: _Wakeups | _KernelEvents
+    _events: Wakeups | _KernelEvents
 
     def __init__(self, directory: Path | None) -> None:
         self._directory = directory
@@ -124,7 +124,7 @@ class Watch(Uncopyable):
         self._closing = RLock()  # reentrant, since a signal handler may interrupt its holder
         self._listener: tuple[AbstractEventLoop, Callable[[], None]] | None = None
         self._is_subscribed = False
-        self._events = _Wakeups()
+        self._events = Wakeups()
 
     def _subscribe(self) -> None:
         changes = None if self._directory is None else _watch_directory(self._directory)

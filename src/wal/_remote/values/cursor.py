@@ -7,12 +7,11 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from queue import Empty
 from typing import Any, Protocol, TypeVar
 
 from ..._core.segment.batch import unpack
 from ..._disk.clock import monotonic
-from ..._disk.threads import SimpleQueue
+from ..._disk.watch import Wakeups
 from ..._errors import (
     CorruptionError,
     StoreUnavailableError,
@@ -74,7 +73,7 @@ class StoredCursor(ValueCursor):
         self._left = 0  # how many objects to ask for one by one
         self._list_at = 0.0
         self._must_list_at_end = False  # see ``poll``
-        self._woken: SimpleQueue[None] = SimpleQueue()  # unlike an Event, a signal handler can use it
+        self._wakeups = Wakeups()
         self.recheck_s = max(LIST_S, values.poll_s)
 
     def read(self, max_count: int = 1000) -> list[tuple[int, bytes]]:
@@ -174,8 +173,7 @@ class StoredCursor(ValueCursor):
         """Return whether to read again before the timeout. This asks for one object, which is cheaper than a list."""
         series, end = self._values.objects.requests.series, monotonic() + timeout_s
         while self.next_number and (left := end - monotonic()) > 0:
-            with suppress(Empty):
-                self._woken.get(timeout=min(series.poll_s, left))
+            if self._wakeups.wait(min(series.poll_s, left)):
                 return True
             with suppress(StoreUnavailableError):
                 if series.read(self.next_number) is not None:
@@ -187,7 +185,7 @@ class StoredCursor(ValueCursor):
         self._left = 0
 
     def wake(self) -> None:
-        self._woken.put(None)
+        self._wakeups.wake()
 
     def close(self) -> None:
         self._objects = None
