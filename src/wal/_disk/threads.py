@@ -6,7 +6,12 @@ CPython 3.14 runs signal handlers between a built-in ``__enter__`` and the body 
 raises there, as Ctrl-C does, ``__exit__`` is never called and the lock stays held. An ``__enter__`` written in Python
 has no such gap after it, and can release the lock if it is interrupted itself.
 
-eventlet leaves ``queue.SimpleQueue`` unpatched, so waiting on one would block every green thread.
+eventlet leaves ``queue.SimpleQueue`` unpatched, so waiting on one would block every green thread. gevent replaces it
+even with ``thread=False``, by a queue that cannot wake another real thread.
+
+Before Python 3.13, ``SimpleQueue.get(timeout=)`` waits forever if a signal handler or the scheduler uses up its time.
+So use that timeout only where a ``put`` is certain to follow, as in ``commit.py`` and ``workers.py``. To wait for
+something that may never happen, use ``watch.Wakeups``.
 """
 
 from __future__ import annotations
@@ -23,6 +28,10 @@ if TYPE_CHECKING:
     from queue import SimpleQueue
     from threading import Lock, RLock
 else:
+    try:
+        from _queue import SimpleQueue as _NativeQueue
+    except ImportError:  # this is not CPython
+        from queue import SimpleQueue as _NativeQueue
 
     def _is_green():
         """Return whether eventlet or gevent has replaced threads."""
@@ -59,4 +68,4 @@ else:
 
     def SimpleQueue():
         """Return an unbounded queue whose ``put`` a signal handler can call."""
-        return queue.Queue() if _is_green() else queue.SimpleQueue()
+        return queue.Queue() if _is_green() else _NativeQueue()

@@ -53,13 +53,13 @@ class Slow(SimulatedDisk):
 wal._core.engine.commit.MAX_SLEEP_S = 1000
 disk = Slow()
 with wal.WAL.create(disk.top / "wal", fs=disk) as log:
-    assert len(list(eventlet.GreenPool().imap(log.save_state, map(wal.CommitState, range(1, 9))))) == 8
+    assert len(list(Pool().imap(log.save_state, map(wal.CommitState, range(1, 9))))) == 8
 for location in "followed", MemoryStore():
     with wal.open(location) as log:
-        eventlet.spawn_after(0.02, log.append, b"value")
+        spawn_after(0.02, log.append, b"value")
         assert next(log.follow()) == (1, b"value")
 with wal.Queue("queue") as queue:
-    eventlet.spawn_after(0.02, queue.put, b"job")
+    spawn_after(0.02, queue.put, b"job")
     queue.run(lambda job: queue.close(), workers=2)
 with wal.open("log"), wal.Replicator("log", MemoryStore()):
     time.sleep(0.02)
@@ -72,10 +72,55 @@ from wal._values.local import shared_writer
 shared_writer.TURN_S = -1  # pause before each append
 with wal.open("log") as log:
     last = log.append(b"value")
-    with eventlet.Timeout(0, False):
+    with Timeout(0, False):
         while True:
             last = log.append(b"value")
     assert log.append(b"value") == last + 1
+"""
+
+PATCHES = {
+    "eventlet": """
+import eventlet; eventlet.monkey_patch()
+from eventlet import GreenPool as Pool, Timeout, spawn_after
+""",
+    "gevent": """
+from gevent import monkey; monkey.patch_all()
+from gevent import Timeout, spawn_later as spawn_after
+from gevent.pool import Pool
+""",
+}
+
+REAL_THREADS = """
+import asyncio, time, wal.aio
+
+async def main():
+    async with wal.aio.open("log") as log:
+        for index in 1, 2, 3:
+            await asyncio.sleep(0.02)  # so that the thread has to wait for the call
+            assert await log.append(b"value") == index
+
+asyncio.run(main())
+with wal.WAL.create("wal") as log, wal.Batcher(log) as saves:
+    for index in 1, 2, 3:
+        time.sleep(0.02)
+        assert saves.save(wal.Entry(wal.NEXT)) == index
+with wal.Queue("queue") as queue:
+    queue.put(b"job")
+    queue.run(lambda job: queue.close(), workers=2)
+"""
+
+SLOW_HANDLERS = """
+import signal, time, wal
+from wal.stores import MemoryStore
+
+store = MemoryStore()
+with wal.open_storage(store)[0] as storage:
+    storage.save(None, [wal.Entry(1)])
+    signal.signal(signal.SIGALRM, lambda *_: time.sleep(0.1))
+    with wal.open_reader(store).follow(1, timeout_s=0.05) as records:
+        next(records)
+        signal.setitimer(signal.ITIMER_REAL, 0.025)
+        assert list(records) == []
 """
 
 
@@ -91,13 +136,32 @@ def test_timeouts_expire_while_the_clock_is_frozen(tmp_path, before):
     run(f"{before}\nimport freezegun; freezegun.freeze_time('2026-01-01').start()" + TIMEOUTS, tmp_path)
 
 
-@pytest.mark.skipif(not find_spec("eventlet"), reason="eventlet is not installed")
+@pytest.fixture(params=PATCHES)
+def patches(request):
+    if not find_spec(request.param):
+        pytest.skip(f"{request.param} is not installed")
+    return PATCHES[request.param]
+
+
 @pytest.mark.proof
-def test_waiting_yields_to_other_green_threads(tmp_path):
-    run("import eventlet; eventlet.monkey_patch()" + TIMEOUTS + GREEN_THREADS, tmp_path)
+def test_waiting_yields_to_other_green_threads(tmp_path, patches):
+    run(patches + TIMEOUTS + GREEN_THREADS, tmp_path)
 
 
-@pytest.mark.skipif(not find_spec("eventlet"), reason="eventlet is not installed")
 @pytest.mark.slow
-def test_the_timeout_of_a_green_thread_does_not_stop_a_busy_log(tmp_path):
-    run("import eventlet; eventlet.monkey_patch()" + GREEN_TIMEOUT, tmp_path)
+def test_the_timeout_of_a_green_thread_does_not_stop_a_busy_log(tmp_path, patches):
+    run(patches + GREEN_TIMEOUT, tmp_path)
+
+
+@pytest.mark.skipif(not find_spec("gevent"), reason="gevent is not installed")
+@pytest.mark.slow
+@pytest.mark.parametrize("before", ["", "import wal.aio"], ids=["imported after the patches", "imported before"])
+def test_real_threads_wake_each_other_if_gevent_has_patched_everything_else(tmp_path, before):
+    patches = "from gevent import monkey; monkey.patch_all(thread=False, select=False)"
+    run(f"{before}\n{patches}" + REAL_THREADS, tmp_path)
+
+
+@pytest.mark.posix("setitimer")
+@pytest.mark.slow(everywhere=True)
+def test_a_remote_follower_goes_on_although_signal_handlers_use_up_its_waits(tmp_path):
+    run(SLOW_HANDLERS, tmp_path)
