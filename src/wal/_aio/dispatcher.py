@@ -45,7 +45,11 @@ class AsyncDispatcher:
             if self._watching is None:
                 self._forget_errors()
                 self._watching = asyncio.create_task(self._watch())
-            async with asyncio.timeout(timeout_s):
+            async with asyncio.timeout(None) as limit:
+                if timeout_s is not None:
+                    # Receive a pending cancellation, such as Ctrl-C. A short timeout would take it for its own.
+                    await asyncio.sleep(0)
+                    limit.reschedule(asyncio.get_running_loop().time() + timeout_s)
                 job = await self._ready.get()
         except TimeoutError:
             await self._look()  # maybe nobody has looked since this task has come
