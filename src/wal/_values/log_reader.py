@@ -7,11 +7,11 @@ import math
 import operator
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
-from itertools import count, islice
+from itertools import count
 from pathlib import Path
 from typing import Any, Generic, TypeVar, overload
 
-from .._codec.bulk import RUN_VALUES
+from .._codec.bulk import take_run
 from .._codec.codec import Codec
 from .._codec.json import decode_run
 from .._disk.clock import monotonic
@@ -273,7 +273,7 @@ def decode_values(
     codec: Codec[V], found: Iterator[tuple[int, bytes]], note: Callable[[int], str]
 ) -> Iterator[tuple[int, V]]:
     """Decode lazily, in bulk where possible. An error follows the values before it, and has the note for its index."""
-    while run := [*islice(found, RUN_VALUES)]:
+    while run := take_run(found):
         if decoded := decode_run(codec, run):
             yield from decoded
             continue

@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from contextlib import ExitStack, closing, suppress
 from functools import partial
 from itertools import chain, groupby
-from math import inf
 from pathlib import Path
 from typing import Any
 
@@ -30,6 +29,9 @@ from ..reducer import Reducer, Start
 from .records import RecordEvents, check_hard_state, first_entries_missing, recovered_start
 from .remote_history import RemoteHistory, beginning, has_all_entries
 from .remote_part import KEPT_BYTES
+
+REPLAYED_BYTES = 32_000_000
+"""The events that a replay is certain to need stay in memory up to this size, so that each is downloaded once."""
 
 
 class RemoteRecordEvents(RecordEvents):
@@ -66,13 +68,13 @@ class MachineRecovery(Recovery):
     """
     Starts with the first entry if no snapshot is intact, since a machine can rebuild its state.
 
-    If the machine can load the snapshot, this keeps all entries after it, so that each is downloaded once.
-    Otherwise it keeps them only if they fit in ``KEPT_BYTES``.
+    If the machine can load the snapshot, this keeps the entries after it if they fit in ``REPLAYED_BYTES``. Otherwise
+    it keeps them only if they fit in ``KEPT_BYTES``.
     """
 
     def __init__(self, reducer: Reducer[Any], *arguments: Any, lazy: bool = False) -> None:
         self._reducer = reducer
-        self._bytes_left: float = KEPT_BYTES
+        self._bytes_left = KEPT_BYTES
         super().__init__(*arguments, lazy=lazy)
 
     def _find_snapshot(
@@ -89,7 +91,7 @@ class MachineRecovery(Recovery):
                 log_damage(error)
             return beginning(extent), None
         if snapshot is not None and self._reducer.can_load(snapshot):
-            self._bytes_left = inf
+            self._bytes_left = REPLAYED_BYTES
         return marker, snapshot
 
     def _apply_object(self, payloads: list[tuple[int, Payload]], number: int, path: Path) -> None:
