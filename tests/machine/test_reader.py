@@ -337,6 +337,6 @@ def test_the_function_of_peek_must_be_ordinary_and_cannot_peek(local_shops):
         for mistake in "ada", later, lambda state: later(state):
             with pytest.raises(TypeError, match="peek"):
                 reader.peek(mistake)
-        with pytest.raises(RuntimeError, match="in the middle of another call"):
+        with pytest.raises(RuntimeError, match=r"in the middle of another call, peek\(\)\. Its function"):
             reader.peek(lambda state: reader.peek(deepcopy))
         assert reader.peek(deepcopy) == shop_after(1)

@@ -50,6 +50,9 @@ class Feed(Protocol):
     def oldest(self) -> object:
         """Return something that changes when the owner removes events or snapshots."""
 
+    def snapshot_after(self, index: int) -> SnapshotData | None:
+        """Verify and return the newest snapshot, of any version, if it covers more events. Its data is read lazily."""
+
     def close(self) -> None:
         """Close any connections."""
 
@@ -81,6 +84,12 @@ class ListedSnapshots(Snapshotter):
 
     def _verify(self, index: int) -> None:
         self._read(index, lazy=True)
+
+
+def newest_after(snapshots: Snapshotter, index: int) -> SnapshotData | None:
+    """``Feed.snapshot_after``, for snapshots that are named by their index."""
+    newest = max(snapshots.indexes(), default=0)
+    return snapshots._read(newest, lazy=True) if newest > index else None
 
 
 def not_a_machine(path: Path, kind: str) -> WALExistsError:

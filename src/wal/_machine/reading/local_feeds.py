@@ -20,7 +20,7 @@ from ..._core.segment.advice import salvage_advice
 from ..._core.segment.batch import MAKERS, QUEUE
 from ..._core.segment.decoder import FIRST_CHUNK, FRAME_START_BYTES, find_frames, parse_frame
 from ..._core.segment.format import ALIGNMENT, RecordType
-from ..._core.snapshots import Snapshotter
+from ..._core.snapshots import SnapshotData, Snapshotter
 from ..._disk.files import READ, File, FileSystem
 from ..._errors import CorruptionError, WALExistsError
 from ..._readers.record_stream import RecordStream
@@ -32,7 +32,7 @@ from ..._values.log_reader import LogReader
 from ..logs.records import check_committed, local_starts
 from ..logs.values import decode_events, value_starts
 from ..reducer import Start
-from .feeds import HAS_ENTRIES, HAS_VALUES, ListedSnapshots, LogChanged, NewEvents, not_a_machine
+from .feeds import HAS_ENTRIES, HAS_VALUES, ListedSnapshots, LogChanged, NewEvents, newest_after, not_a_machine
 
 _ZEROS = bytes(ALIGNMENT)
 
@@ -111,6 +111,9 @@ class _LocalFeed(ABC):
         segments, snapshots = find_layout(self.path, self._fs)
         names = list_segments(self._fs, segments, missing_ok=True)
         return names[:1], Snapshotter(snapshots, fs=self._fs).indexes()[-1:]
+
+    def snapshot_after(self, index: int) -> SnapshotData | None:
+        return newest_after(Snapshotter(find_layout(self.path, self._fs).snapshots, fs=self._fs), index)
 
     def close(self) -> None:
         return  # no file is open

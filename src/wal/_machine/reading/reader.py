@@ -8,22 +8,27 @@
     started, which may have found the end of the log before they came.
 3.  A pass takes the state's lock only if there are new events. Otherwise threads whose pass is over would wait for the
     requests of the next one.
+4.  A long pass looks once for a snapshot that would save it the rest. A reload drops a state that works, so the
+    snapshot must be intact, of exactly this version, and cheaper than the events. Any doubt means no.
+5.  The traceback of a failed pass holds a copy of the state, so no reference cycle may run through its error.
 """
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
+from threading import get_ident
 from typing import Any, Concatenate, Generic, ParamSpec, TypedDict, TypeVar, Unpack, overload
 
-from ..._calls import Calls, raise_interrupt
+from ..._calls import Calls, is_in_signal_handler, raise_interrupt
 from ..._codec.codec import Codec, Serializer, check_codec
 from ..._core.records import LogEntry, RecordRegistry, resolve_registry
 from ..._disk.files import OPERATING_SYSTEM, FileSystem
 from ..._disk.forks import call_in_child, current_process
 from ..._disk.ownership import Closing, Uncopyable
 from ..._disk.threads import Lock
-from ..._errors import CompactedError, CorruptionError, SnapshotNotFoundError, WALClosedError
+from ..._errors import CompactedError, CorruptionError, SnapshotNotFoundError, WALClosedError, WALError
 from ..._logger import log_afterwards
 from ..._storage.location import Location, locate
 from ..core import check_function, check_peeked
@@ -40,6 +45,15 @@ P = ParamSpec("P")
 
 MAX_LOADS = 20
 """How often one pass tries to load a state whose snapshot or events the owner keeps removing."""
+
+LONG_PASS_EVENTS = 1000
+"""After this many events, a pass looks for a snapshot (rule 4)."""
+
+MIN_SKIPPED_EVENTS = 10_000
+"""A reload also has to find the end of the log, which is not worth it for fewer events."""
+
+SNAPSHOT_BYTES_PER_EVENT = 32
+"""Loading this much of a snapshot takes about as long as applying a small event."""
 
 _OVERTAKEN = LogChanged, CompactedError, CorruptionError, SnapshotNotFoundError, FileNotFoundError
 """What a reader can find if the log is shortened or replaced while it reads."""
@@ -174,11 +188,17 @@ class StateReader(Uncopyable, Closing, Generic[S]):
 
         Raises:
             TypeError: The function is a coroutine function.
+            RuntimeError: This was called inside another ``peek``.
             WALClosedError: The reader is closed.
             Exception: Any error of opening, or whatever the function, ``apply`` or a codec raised.
         """
         check_function(function, "peek")
         current_process()  # after a fork that Python was not told of, this creates the new locks
+        if get_ident() in self._calls.threads_in_call and not is_in_signal_handler():
+            raise RuntimeError(
+                f"{self.path} was called in the middle of another call, peek(). Its function, apply and logging"
+                " handlers cannot call peek again"
+            )
         result: T = self._calls.call(log_afterwards, self._peek, function, args, kwargs)
         return result
 
@@ -196,7 +216,10 @@ class StateReader(Uncopyable, Closing, Generic[S]):
             if not joined.is_done:
                 self._make_pass(joined)
         if joined.error is not None:
-            raise joined.error
+            try:
+                raise joined.error
+            finally:
+                del joined  # rule 5
 
     def _make_pass(self, joined: _Pass) -> None:
         with self._feed_lock:
@@ -211,6 +234,7 @@ class StateReader(Uncopyable, Closing, Generic[S]):
                 raise_interrupt(error)  # that is for this thread alone, and the next one makes the pass
                 joined.error = error
             joined.is_done = True
+            del joined  # rule 5
 
     def _catch_up(self) -> bool:
         """Apply the new events. Return ``False`` if the state must be reloaded instead."""
@@ -219,13 +243,35 @@ class StateReader(Uncopyable, Closing, Generic[S]):
                 with self._state_lock:
                     self._is_valid = False
                     last = self._last_index
-                    self._state, last = self._reducer.advance(self.path, self._state, last, _appended(last, events))
+                    events = self._worth_applying(last, events)
+                    self._state, last = self._reducer.advance(self.path, self._state, last, events)
                     self._feed.check_not_replaced()
                     self._last_index, self._is_valid = last, True
         except _OVERTAKEN as error:
             raise_interrupt(error)
             return False
         return True
+
+    def _worth_applying(self, last: int, events: NewEvents) -> NewEvents:
+        """Pass the events on. Raise ``LogChanged`` if one replaces or skips another, or if a reload is cheaper."""
+        look_at = last + LONG_PASS_EVENTS
+        for expected, (index, event) in enumerate(events, last + 1):
+            if index != expected or (index == look_at and self._is_reload_cheaper(index)):
+                raise LogChanged
+            yield index, event
+
+    def _is_reload_cheaper(self, index: int) -> bool:
+        """Return whether to load a snapshot instead of applying the events from this index on (rule 4)."""
+        try:
+            snapshot = self._feed.snapshot_after(index + MIN_SKIPPED_EVENTS)
+            if snapshot is None or snapshot.metadata != self._reducer.metadata:
+                return False
+            with snapshot.open() as file:
+                size = file.seek(0, os.SEEK_END)
+        except (OSError, WALError) as error:
+            raise_interrupt(error)
+            return False
+        return size < (snapshot.index - index) * SNAPSHOT_BYTES_PER_EVENT
 
     def _load(self) -> None:
         """Replace the state with one from the log. An error counts only if the owner cannot have caused it."""
@@ -268,14 +314,6 @@ class StateReader(Uncopyable, Closing, Generic[S]):
         with self._feed_lock, self._state_lock:
             self._drop_state()
             self._feed.close()
-
-
-def _appended(last: int, events: NewEvents) -> NewEvents:
-    """Pass the events on for as long as each has the next index, and so neither replaces nor skips another."""
-    for expected, (index, event) in enumerate(events, last + 1):
-        if index != expected:
-            raise LogChanged
-        yield index, event
 
 
 def _open_feed(

@@ -13,20 +13,21 @@ from ..._codec.codec import Codec
 from ..._core.records import RecordRegistry
 from ..._core.segment.batch import LOG, STATE_MACHINE, unpack
 from ..._core.segment.format import RecordType
+from ..._core.snapshots import SnapshotData
 from ..._deprecation import LegacyFormatError
 from ..._errors import StoreRefusedError, WALExistsError
 from ..._remote.objects import LogObject
 from ..._remote.store import Store
 from ..._remote.values.extent import KINDS, REPLICA, STORAGE, Extent
 from ..._storage.remote.format import Marker, decode_record
-from ..._storage.remote.snapshots import StoredSnapshots
+from ..._storage.remote.snapshots import PART_BITS, StoredSnapshots
 from ..._values.log_reader import LogReader
 from ..._values.remote.source import RemoteSource
 from ..logs.records import check_committed
 from ..logs.remote_records import stored_starts
 from ..logs.values import decode_events, value_starts
 from ..reducer import Reducer, Start
-from .feeds import HAS_ENTRIES, HAS_VALUES, ListedSnapshots, LogChanged, NewEvents, not_a_machine
+from .feeds import HAS_ENTRIES, HAS_VALUES, ListedSnapshots, LogChanged, NewEvents, newest_after, not_a_machine
 
 _VALUE_KINDS = KINDS[LOG], KINDS[STATE_MACHINE]
 _IS_REPLICA = "this is a replica, which cannot be read in place. Copy it to a directory with wal restore, and read that"
@@ -117,6 +118,9 @@ class RemoteValueFeed(_RemoteFeed):
         last = self._go_to_end().last_index
         return last, value_starts(LogReader[bytes](self.path, None, self._source), snapshots, self._codec, last)
 
+    def snapshot_after(self, index: int) -> SnapshotData | None:
+        return newest_after(self._snapshots(), index)
+
     def _events_in(self, found: LogObject) -> NewEvents:
         batch = unpack(found.records)
         return decode_events(self.path, self._codec, enumerate(batch.values, batch.first))
@@ -134,6 +138,12 @@ class RemoteRecordFeed(_RemoteFeed):
         self._log, starts = stored_starts(self._reducer, self._source, extent, self._snapshots(), self._registry)
         check_committed(self.path, self._registry, self._log)
         return self._log.last_index, starts
+
+    def snapshot_after(self, index: int) -> SnapshotData | None:
+        marker = Marker.of(Extent.of(self._read_last()))
+        if marker.last_entry <= index:
+            return None
+        return self._snapshots()._read_at(marker.number << PART_BITS, lazy=True, index=marker.last_entry)
 
     def _events_up_to(self, last: LogObject) -> NewEvents:
         yield from super()._events_up_to(last)
