@@ -178,6 +178,11 @@ def link_to_public_name(app: Any, env: Any, node: Any, text: Any) -> Any:
     return env.domains["py"].resolve_xref(env, node["refdoc"], app.builder, "obj", name, node, text)
 
 
+def link_to_benchmarks(_app: Any, _page: str, source: list[str]) -> None:
+    """The pages link to the file that works in the repository. On the site, ``benchmarks.md`` includes that section."""
+    source[0] = source[0].replace("](../tests/README.md#benchmarks)", "](benchmarks.md)")
+
+
 def setup(app: Any) -> None:
     app.connect("autodoc-process-signature", show_types)
     app.connect("autodoc-skip-member", skip_redundant_members)
@@ -186,3 +191,4 @@ def setup(app: Any) -> None:
     app.connect("doctree-read", show_empty_signatures)
     app.connect("doctree-read", match_types_exactly)
     app.connect("missing-reference", link_to_public_name)
+    app.connect("source-read", link_to_benchmarks)

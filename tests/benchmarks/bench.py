@@ -131,7 +131,10 @@ def run_services(table, options, names, directory):
     settings = [each for each in settings if is_wanted(f"{each.who}, {each.machine}", options.only)]
     if not subjects or not settings:
         return
-    found = sustained.measure_all(subjects, settings, directory)
+    found = {}
+    for group in pages.JOBS.values() if table == "services" else [services.TABLES[table]]:  # one table of the page each
+        if together := {title: subject for title, subject in subjects.items() if subject[0] in group}:
+            found |= sustained.measure_all(together, settings, directory)
     print("Calls per second (calls per sync; p99 in ms):", sustained.figure_table(found), sep="\n\n", end="\n\n")
     print("Calls per sync, last window / first:", sustained.sharing_table(found), sep="\n\n", end="\n\n")
     if options.write and table == "reads":

@@ -10,6 +10,7 @@ from pathlib import Path
 from statistics import median
 
 from benchmarks import report, state_readers, web
+from benchmarks.report import rounded
 from benchmarks.rows import CLASS_ROWS, HEADLINES, MODEL_SAVES, TABLES
 from benchmarks.services import IN_SQLITE, READING
 from benchmarks.states import BLOCKING, STATES
@@ -47,12 +48,6 @@ JOBS = {
 """For each table, the services and the titles of their columns."""
 
 
-def rounded(figure):
-    """Return two significant digits."""
-    figure = float(f"{figure:.2g}")
-    return f"{figure:,.0f}" if figure >= 10 else f"{figure:#.2g}"
-
-
 def span(figures):
     lowest, *_, highest = sorted(figures)
     return f"{rounded(lowest)} to {rounded(highest)}"
@@ -67,7 +62,7 @@ def write_machine(sync_us):
 def write_rates(name, columns, found):
     columns = {service: title for service, title in columns.items() if (UNALTERED, service) in found}
     lines = [
-        [title, *(report.cell(found[setting, service].calls_per_s) for service in columns)]
+        [title, *(rounded(found[setting, service].calls_per_s) for service in columns)]
         for setting, title in SETTINGS.items()
     ]
     report.write_table(PAGE, name, report.markdown(["calls/s", *columns.values()], lines, labels=1))
@@ -99,7 +94,7 @@ def write_reads(found):
         best = max(found[setting, name].calls_per_s for name, service in READING.items() if not service.is_ours)
         return found[setting, "transact reads"].calls_per_s, found[setting, "peek"].calls_per_s, best
 
-    lines = [[title, *map(report.cell, rates(setting))] for setting, title in SETTINGS.items()]
+    lines = [[title, *map(rounded, rates(setting))] for setting, title in SETTINGS.items()]
     head = ["calls/s", "`transact`", "`peek`", "grouped sqlite3"]
     report.write_table(PAGE, "reads", report.markdown(head, lines, labels=1))
 
@@ -139,14 +134,23 @@ def write_pickle(figures):
 
 
 def write_readers(figures):
-    report.write_table(PAGE, "readers", state_readers.figure_table(figures))
+    def of_machines(*rows):
+        return [figures[row, name] for row in rows for name in state_readers.MACHINES]
+
+    report.fill(
+        PAGE,
+        reader_idle=rounded(max(of_machines(state_readers.IDLE))),
+        sqlite_idle=rounded(figures[state_readers.IDLE, "sqlite3"]),
+        reader_opening=span(of_machines(state_readers.OPEN_SNAPSHOT, state_readers.OPEN_EVENTS)),
+        owner_speed=span(of_machines(state_readers.OWNER)),
+        reader_sharing=rounded(min(of_machines(state_readers.SHARING))),
+    )
 
 
 def write_rows(medians, tables, ours, peers):
     """Write those of the tables that ``rows.py`` defines. The overheads are for developers, who run them."""
     for name in tables:
         if name == "headlines":
-            report.write_table(PAGE, name, report.figure_table(medians, ["WAL", "sqlite3"], HEADLINES))
             report.draw_chart(medians, ours, peers, HEADLINES, PAGE.with_suffix(".svg"))
         elif name == "classes":
             report.write_table(PAGE, name, report.class_table(medians, CLASS_ROWS))

@@ -13,6 +13,12 @@ def cell(figure):
     return "" if figure is None else f"{figure:,.{0 if figure >= 10 else 2}f}"
 
 
+def rounded(figure):
+    """Return two significant digits."""
+    figure = float(f"{figure:.2g}")
+    return f"{figure:,.0f}" if figure >= 10 else f"{figure:#.2g}"
+
+
 def figure_table(medians, names, rows):
     """Return the figures, with a column for each subject that has any."""
     names = [name for name in names if any((row, name) in medians for row in rows)]

@@ -75,7 +75,7 @@ BYTES = [
     Row("peak memory to replay 100 MB", "MB", "replay_memory", 100, 1),
 ]
 SNAPSHOTS = [
-    Row(f"{action} a state of 20,000 {style}", "ms", f"{action}_snapshot", style)
+    Row(f"{action} 20,000 {style}", "ms", f"{action}_snapshot", style)
     for style in ("dataclasses", "pydantic models")
     for action in ("save", "recover")
 ]

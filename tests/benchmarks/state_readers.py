@@ -1,8 +1,8 @@
 """
 A ``wal.StateReader``, beside a ``SELECT`` in a second sqlite3 process. Needs Linux and two cores.
 
-``make bench OPTIONS='--tables readers'`` measures the manual's table. The state has 1,000 balances. Each save holds one
-payment, and each read returns one balance. The owner takes snapshots at the default interval, and removes old events.
+``make bench OPTIONS='--tables readers'`` measures the manual's figures. The state has 1,000 balances. Each save holds
+one payment, and each read returns one balance. The owner snapshots at the default interval, and removes old events.
 
 The sides of each comparison take turns, and each figure is the median of the rounds after a warm-up:
 

@@ -4,6 +4,10 @@ Measure services whose callers never stop: ``make bench OPTIONS='--tables servic
 Each service runs in a process of its own. The processes take turns, one window at a time, and are frozen with SIGSTOP
 in between. So a slow spell of the machine affects them all, and yet no service ever drains its queues. A fault that
 lasts only while the callers stay busy, such as a line of threads at a lock, would not show in a series of bursts.
+
+All services of a table take turns in all settings, so that its rows can be compared as well as its columns. A service's
+windows are divided into three runs, and its rate is their median. The median of single windows would leave out its
+housekeeping.
 """
 
 import asyncio
@@ -21,14 +25,14 @@ from bisect import bisect
 from contextlib import ExitStack
 from itertools import accumulate, pairwise, product
 from pathlib import Path
-from statistics import quantiles
+from statistics import median, quantiles
 from time import monotonic, sleep
 from typing import NamedTuple
 
 from benchmarks import report, syncs
 from benchmarks.services import SERVICES
 
-WINDOW_S, MIN_WINDOWS = 0.4, 8
+WINDOW_S, MIN_WINDOWS, RUNS = 0.4, 7, 3
 
 LEAD_IN_SYNCS = 10
 """A window starts after this many syncs. To a service, being frozen looks like one slow sync, and it may react."""
@@ -151,8 +155,25 @@ def environment_for(checkout, library):
     return {**os.environ, "PYTHONPATH": paths, "LD_PRELOAD": str(library)}
 
 
+def share_of(done, needed):
+    return done / needed if needed else 1
+
+
+def take_turns(processes):
+    """Give each turn to the process that is furthest behind, so that each one's turns span the whole time."""
+    while (behind := min(processes, key=lambda each: each.progress)).progress < 1:
+        behind.take_turn()
+
+
+def median_rate(windows, count):
+    """Divide the windows into consecutive runs, and return the median of their rates. ``count`` takes a window."""
+    number = min(RUNS, len(windows))
+    runs = [windows[len(windows) * run // number : len(windows) * (run + 1) // number] for run in range(number)]
+    return median(sum(map(count, run)) / sum(window.end - window.start for window in run) for run in runs)
+
+
 class Running:
-    """The process of a service, which runs only during ``run_window`` and ``finish``."""
+    """The process of a service, which runs only during ``take_turn`` and ``finish``."""
 
     def __init__(self, stack, name, checkout, setting, directory, library):
         path = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=directory)), "data")
@@ -165,9 +186,9 @@ class Running:
         self._read()
 
     @property
-    def is_done(self):
+    def progress(self):
         calls = sum(window.calls for window in self._windows)
-        return len(self._windows) >= MIN_WINDOWS and calls >= SERVICES[self._name].calls
+        return min(len(self._windows) / MIN_WINDOWS, share_of(calls, SERVICES[self._name].calls))
 
     def _read(self):
         return self._process.stdout.readline() or sys.exit(f"{self._name} has failed")
@@ -177,7 +198,7 @@ class Running:
         calls, self._syncs = json.loads(self._read())
         return calls, self._syncs
 
-    def run_window(self):
+    def take_turn(self):
         resumed, enough_syncs = monotonic(), self._syncs + LEAD_IN_SYNCS
         self._process.send_signal(signal.SIGCONT)
         if not self._windows:
@@ -214,7 +235,7 @@ def figures_of(windows, all_times):
     elapsed = [0, *accumulate(window.end - window.resumed for window in windows)]
     calls = [(start, end) for times in all_times for start, end in pairwise(times) if is_measured(end)]
     return Figures(
-        sum(window.calls for window in later) / sum(window.end - window.start for window in later),
+        median_rate(later, lambda window: window.calls),
         sum(window.calls for window in later) / sum(window.syncs for window in later),
         quantiles([running_time(end) - running_time(start) for start, end in calls], n=100)[-1] * 1e3,
         later[-1].calls_per_sync / first.calls_per_sync if first.calls else float("nan"),
@@ -223,20 +244,17 @@ def figures_of(windows, all_times):
 
 def measure_all(subjects, settings, directory):
     """Return the figures by setting and title. ``subjects`` has the name of a service and a checkout for each title."""
-    library, found = syncs.build(directory), {}
-    for setting in settings:
-        print(f"services: {setting.who}, {setting.machine}", file=sys.stderr)
-        os.sync()
-        with ExitStack() as stack:
-            running = {
-                title: Running(stack, name, checkout, setting, directory, library)
-                for title, (name, checkout) in subjects.items()
-            }
-            while unfinished := [each for each in running.values() if not each.is_done]:
-                for each in unfinished:
-                    each.run_window()
-            found |= {(setting, title): each.finish() for title, each in running.items()}
-    return found
+    print(f"services: {', '.join(subjects)}", file=sys.stderr)
+    library = syncs.build(directory)
+    os.sync()
+    with ExitStack() as stack:
+        running = {
+            (setting, title): Running(stack, name, checkout, setting, directory, library)
+            for setting in settings
+            for title, (name, checkout) in subjects.items()
+        }
+        take_turns(running.values())
+        return {key: each.finish() for key, each in running.items()}
 
 
 # ------------------------------------------------------------------------------------------------------- tables
@@ -245,7 +263,7 @@ def measure_all(subjects, settings, directory):
 def table(found, cell):
     """Return a table with a line for each service and its callers, and a column for each machine."""
     machines, lines = list(dict.fromkeys(setting.machine for setting, _ in found)), {}
-    for (setting, title), figures in found.items():
+    for (setting, title), figures in sorted(found.items(), key=lambda item: item[0][0].callers):
         lines.setdefault((setting.who, title), {})[setting.machine] = cell(figures)
     rows, previous = [], None
     for (who, label), cells in lines.items():
@@ -256,8 +274,7 @@ def table(found, cell):
 
 def figure_table(found):
     def cell(figures):
-        sharing, p99 = (f"{figure:,.{0 if figure >= 10 else 1}f}" for figure in figures[1:3])
-        return f"{figures.calls_per_s:,.0f} ({sharing}; {p99})"
+        return "{} ({}; {})".format(*map(report.rounded, figures[:3]))
 
     return table(found, cell)
 

@@ -50,10 +50,11 @@ def blank_pages(tmp_path, monkeypatch):
 
 
 def test_every_figure_has_one_place_in_the_documents_and_every_place_a_figure(blank_pages):
-    every_row = {row for table in rows.TABLES.values() for row in table} - {*rows.OVERHEADS}
-    numbers = count(7_000_000)
+    every_row = {row for table in rows.TABLES.values() for row in table} - {*rows.OVERHEADS, *rows.HEADLINES}
+    numbers = count(7_000_001)
     medians = {(row, name): next(numbers) for row in every_row for name in ("WAL", "sqlite3")}
-    of_services = {key: sustained.Figures(next(numbers), 1, 1, 1) for key in product(pages.SETTINGS, services.SERVICES)}
+    rates = count(10 * 10**8, 10**8)  # distinct in their first two digits
+    of_services = {key: sustained.Figures(next(rates), 1, 1, 1) for key in product(pages.SETTINGS, services.SERVICES)}
     pages.write_rows(medians, rows.TABLES, bench.OURS, bench.PEERS)
     pages.write_machine(sync_us=100)
     pages.write_services(of_services)
@@ -61,13 +62,13 @@ def test_every_figure_has_one_place_in_the_documents_and_every_place_a_figure(bl
     pages.write_web({name: [web.Figures(20, 1, 0), web.Figures(10, 2, 3)] for name in web.ENDPOINTS})
     pages.write_states(dict.fromkeys(product(states.STATES, states.BLOCKING), states.Figures(*range(11, 19))))
     pages.write_pickle(pickles.Figures(1, 2, 3, 4))
-    pages.write_readers({(state_readers.IDLE, "values"): 21})
+    pages.write_readers(dict(zip(product(state_readers.ROWS, state_readers.SUBJECTS), count(21))))
 
     page = pages.PAGE.read_text("utf-8")
     assert "BLANK" not in page + pages.README.read_text("utf-8")
     assert "| 100,000 dataclasses, 11 MB | default | 14 | 15 | 17 | 18 |" in page
-    assert "| grouped sqlite3 | 20 (1.0) | 10 (2.0) | 3 |" in page
-    assert "| idle read, CPU µs |  | 21 |  |" in page
+    assert "| grouped sqlite3 | 20 (1.0) | 10 (2.0) | 3.0 |" in page
+    assert re.findall(r"<!--bench:\w+_(?:idle|opening)-->([^<]*)", page) == ["22", "23", "24 to 28"]
     for key, figure in medians.items():
         assert page.count(f"{figure:,}") == 1, key
     slower_rivals = "sqlite3, connection per thread", "sqlite3, pool of 4"  # the numbers ascend

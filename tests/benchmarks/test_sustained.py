@@ -117,6 +117,29 @@ def test_neither_the_warm_up_nor_the_time_between_windows_is_counted():
     assert sustained.figures_of(windows, [every_half_second]) == (30, 7.5, 500, 0.25)
 
 
+def test_a_slow_spell_in_one_run_does_not_count_but_housekeeping_in_every_run_does():
+    calls = [100, 20, 10, 2, 100, 20]
+    windows = [Window(second, second, second + 1, count, 1) for second, count in enumerate(calls)]
+    assert sustained.median_rate(windows, lambda window: window.calls) == 60
+
+
+def test_the_turns_of_a_quick_service_are_spread_among_those_of_a_slow_one():
+    class Process:
+        def __init__(self, name, needed):
+            self.name, self.needed = name, needed
+
+        @property
+        def progress(self):
+            return turns.count(self.name) / self.needed
+
+        def take_turn(self):
+            turns.append(self.name)
+
+    turns = []
+    sustained.take_turns([Process("q", 3), Process("s", 6)])
+    assert "".join(turns) == "qssqssqss"
+
+
 @pytest.mark.linux("the syncs are counted by a preloaded library")
 @pytest.mark.skipif(not shutil.which("cc"), reason="needs a C compiler")
 @pytest.mark.slow

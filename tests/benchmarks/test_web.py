@@ -17,6 +17,11 @@ def test_neither_the_warm_up_nor_the_lead_in_is_counted_and_a_late_answer_only_f
     assert web.figures_of([warm_up, window]) == (0.5, 2000, 1)
 
 
+def test_an_endpoint_whose_requests_wait_for_the_end_of_the_window_is_shown_as_starved():
+    found = {"sqlite3": [web.Figures(1968, 8.12, 0), web.Figures(14, 504.2, 392)]}
+    assert web.figure_table(found).endswith("| sqlite3 | 2,000 (8.1) | starved | 390 |")
+
+
 @pytest.mark.linux("the syncs are lengthened by a preloaded library")
 @pytest.mark.skipif(not shutil.which("cc"), reason="needs a C compiler")
 @pytest.mark.slow

@@ -3,7 +3,7 @@ Measure the services in a real server: ``make bench OPTIONS='--tables web'``. Ne
 
 Each service is an endpoint of FastAPI, under uvicorn with uvloop, in a process of its own. This process is the load
 generator. It calls one server at a time for a short window, so a slow spell of the machine affects them all: first
-alone, and then beside clients of an endpoint that computes.
+alone, and then beside clients of an endpoint that computes. A rate is the median of three runs, as in ``sustained``.
 """
 
 import asyncio
@@ -23,9 +23,10 @@ from typing import NamedTuple
 import msgspec
 
 from benchmarks import report, services, sustained, syncs
+from benchmarks.report import rounded
 from benchmarks.sustained import Setting
 
-LEAD_IN_S, WINDOW_S, MIN_ROUNDS = 0.1, 0.4, 8
+LEAD_IN_S, WINDOW_S, MIN_ROUNDS = 0.1, 0.4, 7
 COMPUTE_S, COMPUTING_CLIENTS = 0.002, 2
 
 UNALTERED = Setting(16, "clients", "all cores", 0)
@@ -115,6 +116,11 @@ class Figures(NamedTuple):
     median_ms: float
     computed_per_s: float
 
+    @property
+    def is_starved(self):
+        """Whether most requests waited for a whole window. The rate then reflects only the length of the window."""
+        return self.median_ms >= WINDOW_S * 1e3
+
 
 class Window(NamedTuple):
     """When measuring started and ended, and when each request was sent and answered."""
@@ -123,6 +129,9 @@ class Window(NamedTuple):
     end: float
     payments: list[tuple[float, float]]
     computations: list[tuple[float, float]]
+
+    def count_answers(self, requests):
+        return sum(self.start < answered <= self.end for _, answered in requests)
 
 
 async def call_until(end, port, endpoint, times):
@@ -152,11 +161,10 @@ async def run_window(port, clients, computing_clients):
 def figures_of(windows):
     """Leave out the first window, which is the warm-up. An answer after the end counts only for the latency."""
     _, *later = windows
-    seconds = sum(each.end - each.start for each in later)
     return Figures(
-        sum(each.start < answered <= each.end for each in later for _, answered in each.payments) / seconds,
+        sustained.median_rate(later, lambda window: window.count_answers(window.payments)),
         median(answered - sent for each in later for sent, answered in each.payments if each.start < answered) * 1e3,
-        sum(each.start < answered <= each.end for each in later for _, answered in each.computations) / seconds,
+        sustained.median_rate(later, lambda window: window.count_answers(window.computations)),
     )
 
 
@@ -174,9 +182,9 @@ class Server:
         self.windows = {0: [], COMPUTING_CLIENTS: []}
 
     @property
-    def is_done(self):
+    def progress(self):
         calls = sum(len(window.payments) for windows in self.windows.values() for window in windows)
-        return len(self.windows[0]) >= MIN_ROUNDS and calls >= ENDPOINTS[self._name].calls
+        return min(len(self.windows[0]) / MIN_ROUNDS, sustained.share_of(calls, ENDPOINTS[self._name].calls))
 
     def take_turn(self):
         import uvloop
@@ -195,18 +203,16 @@ def measure(subjects, setting, directory):
             title: Server(stack, name, checkout, setting, directory, library)
             for title, (name, checkout) in subjects.items()
         }
-        while not all(server.is_done for server in servers.values()):
-            for server in servers.values():
-                server.take_turn()
+        sustained.take_turns(servers.values())
     return {title: [*map(figures_of, server.windows.values())] for title, server in servers.items()}
 
 
 def figure_table(found):
     def cell(figures):
-        return f"{figures.requests_per_s:,.0f} ({figures.median_ms:.1f})"
+        return "starved" if figures.is_starved else f"{rounded(figures.requests_per_s)} ({rounded(figures.median_ms)})"
 
     lines = [
-        [title, cell(alone), cell(beside), f"{beside.computed_per_s:,.0f}"] for title, (alone, beside) in found.items()
+        [title, cell(alone), cell(beside), rounded(beside.computed_per_s)] for title, (alone, beside) in found.items()
     ]
     return report.markdown(["requests/s (median, ms)", "alone", "beside computing", "computing"], lines, labels=1)
 
