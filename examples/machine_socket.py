@@ -27,6 +27,7 @@ import time
 import uuid
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -105,7 +106,22 @@ def serve(
         listener.bind(path)
         os.chmod(path, 0o600)  # before listen, so that no other user can ever connect
         listener.listen(128)
-        owner.run(listener)
+        threads = [threading.Thread(target=owner.work, args=[listener], daemon=True) for _ in range(THREADS)]
+        for thread in threads:
+            thread.start()
+        while not owner.is_stopping:
+            time.sleep(0.1)
+        for _ in threads:
+            _wake_a_thread(path)
+        for thread in threads:
+            thread.join()
+
+
+def _wake_a_thread(path: str) -> None:
+    """End one wait in ``accept``. If this is refused, enough clients are queued to wake every thread."""
+    with socket.socket(socket.AF_UNIX) as connection, suppress(BlockingIOError, ConnectionRefusedError):
+        connection.setblocking(False)
+        connection.connect(path)
 
 
 @dataclass
@@ -119,27 +135,16 @@ class _Owner:
     def stop(self, *_: object) -> None:
         self.is_stopping = True
 
-    def run(self, listener: socket.socket) -> None:
-        idle = threading.Semaphore(THREADS)  # or a stalled machine would collect connections until descriptors run out
-        listener.settimeout(0.1)  # to notice a stop
-        with ThreadPoolExecutor(THREADS) as threads:
-            while not self.is_stopping:
-                idle.acquire()
-                try:
-                    connection, _ = listener.accept()
-                except TimeoutError:
-                    idle.release()
-                else:
-                    threads.submit(self._handle, connection).add_done_callback(lambda _: idle.release())
-
-    def _handle(self, connection: socket.socket) -> None:
-        try:
-            with connection, connection.makefile("rb") as lines:
-                connection.settimeout(10)  # or a client that is suspended would hold this thread
-                key, request = json.loads(lines.readline())
-                connection.sendall(self._reply(key, request).encode())
-        except (OSError, TypeError, ValueError) as error:
-            logger.warning("a client has gone away, or has sent no request: %.200r", error)
+    def work(self, listener: socket.socket) -> None:
+        while not self.is_stopping:
+            try:
+                with listener.accept()[0] as connection, connection.makefile("rb") as lines:
+                    connection.settimeout(10)  # or a client that is suspended would hold this thread
+                    if line := lines.readline():
+                        key, request = json.loads(line)
+                        connection.sendall(self._reply(key, request).encode())
+            except Exception as error:
+                logger.warning("a client has gone away, or has sent no valid request: %.200r", error)
 
     def _reply(self, key: str, request: str) -> str:
         try:

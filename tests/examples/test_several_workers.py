@@ -1,0 +1,426 @@
+"""``examples/machine_socket.py``: behind real web servers, rule by rule, and as the manual teaches it."""
+
+import asyncio
+import json
+import os
+import random
+import re
+import signal
+import socket
+import stat
+import subprocess
+import sys
+import threading
+import time
+import uuid
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, suppress
+from functools import partial
+from pathlib import Path
+from types import SimpleNamespace
+
+import httpx
+import machine_socket
+import pytest
+import shop_owner
+from machine_socket import Answered, Client, Refused
+from shop_owner import CODEC, SOCKET, VERSION, Changed, Shop, restock, sell
+
+import wal
+from support.logs import HANG
+from support.waiting import wait_until
+
+pytestmark = [pytest.mark.slow, pytest.mark.posix("Unix sockets and signals")]
+
+ROOT = Path(__file__).parents[2]
+SERVERS = {
+    "uvicorn": "uvicorn --workers {workers} --fd {fd} --log-level warning --timeout-worker-healthcheck 60",
+    "gunicorn": "gunicorn --workers {workers} --bind fd://{fd} --worker-class asgi --preload",
+}
+
+# The example's web workers, with a page about themselves. Their calls outlast any pause of a busy machine.
+SERVICE = """
+import os
+import machine_socket, shop_owner
+
+shop_owner.client = machine_socket.Client(shop_owner.SOCKET, timeout_s=600)
+import web_shop
+
+orders = []
+
+@web_shop.app.get("/worker")
+async def worker():
+    return {"pid": os.getpid(), "orders": len(orders)}
+
+async def app(scope, receive, send):
+    if scope.get("method") == "POST":
+        orders.append(scope["path"])
+    await web_shop.app(scope, receive, send)
+"""
+
+# The example's owner, with transactions that go wrong.
+OWNER = """
+import math, os, pathlib
+import wal
+from machine_socket import Refused, serve
+from shop_owner import CODEC, LOG, SOCKET, VERSION, Shop, apply, restock, sell
+from support.faults import FaultyFileSystem
+from support.waiting import wait_until
+
+fs = FaultyFileSystem()
+
+def sell_and_refuse(tx):
+    sell(tx, "lamp")
+    raise Refused("too late")
+
+def sell_and_return_a_set(tx):
+    return {sell(tx, "lamp")}
+
+def sell_on_a_bad_disk(tx):
+    if os.path.exists("bad disk"):
+        os.remove("bad disk")
+        fs.fail(["fsync", "fdatasync"])
+    return sell(tx, "lamp")
+
+def sell_slowly(tx):
+    pathlib.Path("begun").touch()
+    wait_until(os.path.exists, "continue")
+    return sell(tx, "lamp")
+
+pathlib.Path(f"opening {os.getpid()}").touch()
+with wal.StateMachine(LOG, apply, Shop(), codec=CODEC, version=VERSION, lock_timeout_s=math.inf, fs=fs) as machine:
+    serve(machine, SOCKET, [restock, sell, sell_and_refuse, sell_and_return_a_set, sell_on_a_bad_disk, sell_slowly])
+"""
+
+client = Client(SOCKET, HANG)
+
+
+def named(name):
+    """Stand in for a transaction that only ``OWNER`` defines."""
+    return SimpleNamespace(__name__=name)
+
+
+@pytest.fixture
+def start(tmp_path, monkeypatch):
+    """Start Python with some arguments. All paths are relative, since that of a socket must be short."""
+
+    def kill(process):
+        if process.returncode is None:
+            with suppress(ProcessLookupError, PermissionError):  # macOS answers EPERM if only zombies are left
+                os.killpg(process.pid, signal.SIGKILL)
+
+    def start(*arguments, **options):
+        process = stack.enter_context(subprocess.Popen([sys.executable, *arguments], process_group=0, **options))
+        stack.callback(kill, process)
+        return process
+
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PYTHONPATH", f"{ROOT / 'examples'}:{ROOT / 'tests'}", prepend=os.pathsep)
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.delenv("XDG_RUNTIME_DIR", raising=False)  # gunicorn's control socket goes there, or else under HOME
+    with ExitStack() as stack:
+        yield start
+
+
+@pytest.fixture
+def start_server(start):
+    """Return an HTTP client. The server's socket listens already, so a request waits until a worker is up."""
+
+    def start_server(name, workers):
+        pytest.importorskip(name)
+        Path("service.py").write_text(SERVICE)
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            fd, url = listener.fileno(), f"http://127.0.0.1:{listener.getsockname()[1]}"
+            start("-m", *SERVERS[name].format(workers=workers, fd=fd).split(), "service:app", pass_fds=[fd])
+        http = httpx.Client(base_url=url, timeout=HANG, trust_env=False, headers={"Connection": "close"})
+        return stack.enter_context(http)
+
+    with ExitStack() as stack:
+        yield start_server
+
+
+@pytest.fixture
+def owner(start):
+    """An owner with ten lamps."""
+    process = start("-c", OWNER)
+    assert client.call(restock, "lamp", 10) == 10
+    return process
+
+
+def lamps():
+    with shop_owner.open_reader() as reader:
+        return reader.peek(lambda shop: shop.counts["lamp"])
+
+
+def answers_in_the_log():
+    """Return each key with the change that was saved with it, as ``(key, index, quantity)``, or else with ``None``."""
+    with wal.StateMachine(shop_owner.LOG, shop_owner.apply, Shop(), codec=CODEC, version=VERSION) as machine:
+        machine.verify(rebuild=True)
+        events = list(machine.events())
+    counts, changes, answers = Counter(), [], []
+    for index, event in events:
+        if isinstance(event, Changed):
+            counts[event.item] += event.quantity
+            assert counts[event.item] >= 0, f"event {index} sold what was not there"
+            changes.append((index, event.quantity))
+        else:
+            answers.append((event.key, *(changes.pop() if changes else (None, None))))
+            assert not changes
+    assert not changes
+    return answers
+
+
+# ------------------------------------------------------------------------------------------- behind a web server
+
+
+class Customers:
+    """Each customer repeats an order with its key until it is answered."""
+
+    def __init__(self, http):
+        self.http, self.orders, self.is_over = http, {}, threading.Event()
+
+    def ask(self, method, path, key=""):
+        deadline = time.monotonic() + HANG
+        while True:
+            try:
+                return self.http.request(method, path, headers={"Idempotency-Key": key})
+            except httpx.TransportError:  # the worker was killed
+                assert time.monotonic() < deadline
+
+    def buy(self, item):
+        key = uuid.uuid4().hex
+        response = self.ask("POST", f"/items/{item}/orders", key)
+        assert response.status_code in (200, 409)
+        self.orders[key] = response.json().get("order")
+        return key, response
+
+    def keep_buying(self, own_item, count):
+        while not self.is_over.is_set():
+            key, response = self.buy("lamp")
+            assert self.buy(own_item)[1].is_success
+            count -= 1
+            assert self.ask("GET", f"/items/{own_item}").json() == {"count": count}
+            assert self.ask("POST", "/items/lamp/orders", key).json() == response.json()
+
+
+@pytest.mark.proof
+@pytest.mark.parametrize(("server", "seed"), [("uvicorn", 1), ("gunicorn", 2)])
+def test_every_answer_is_in_the_log_once_whichever_process_is_killed(start, start_server, effort, count, server, seed):
+    def add_stock(item, quantity):
+        key = uuid.uuid4().hex
+        client.call(restock, item, quantity, key=key)
+        restocked.append((key, quantity))
+
+    def wait_for_orders(number):
+        goal = len(customers.orders) + number
+        wait_until(lambda: len(customers.orders) >= goal or any(task.done() for task in tasks), pause_s=0.002)
+        for task in tasks:
+            assert not task.done(), task.result()
+
+    chance, restocked = random.Random(seed), []
+    actions = (["kill owner"] * 4 + ["kill worker"] * 2 + ["stop owner"]) * effort(quick=1, full=10, deep=100)
+    chance.shuffle(actions)
+    customers, owner = Customers(start_server(server, workers=3)), start("-m", "shop_owner")
+    items = [f"item{number}" for number in range(8)]
+    for item in items:
+        add_stock(item, 1_000_000)
+    with ThreadPoolExecutor(len(items)) as pool:
+        tasks = [pool.submit(customers.keep_buying, item, 1_000_000) for item in items]
+        try:
+            for action in actions:
+                add_stock("lamp", 3)  # so few that they sell out
+                wait_for_orders(chance.randint(20, 60))
+                if action == "kill worker":
+                    os.kill(customers.ask("GET", "/worker").json()["pid"], signal.SIGKILL)
+                else:
+                    owner.send_signal(signal.SIGKILL if action == "kill owner" else signal.SIGTERM)
+                    previous, owner = owner, start("-m", "shop_owner")
+                    assert previous.wait(HANG) == (-signal.SIGKILL if action == "kill owner" else 0)
+            wait_for_orders(20)
+        finally:
+            customers.is_over.set()
+    for task in tasks:
+        task.result()
+    owner.kill()
+    owner.wait()
+
+    logged = answers_in_the_log()
+    assert Counter(key for key, _, _ in logged) == Counter([*customers.orders, *dict(restocked)])
+    assert {key: index for key, index, quantity in logged if quantity in (-1, None)} == customers.orders
+    assert [(key, quantity) for key, _, quantity in logged if quantity not in (-1, None)] == restocked
+    assert None in customers.orders.values()
+    count(kills_of_owners_and_workers=len(actions), orders_in_the_shop=len(customers.orders))
+
+
+def test_a_worker_starts_without_a_log_and_reads_while_50_writes_wait_for_the_owner(start, start_server):
+    http = start_server("uvicorn", workers=1)
+    assert http.get("/items/lamp").status_code == 503
+    owner = start("-m", "shop_owner")
+    client.call(restock, "lamp", 60)
+    owner.kill()
+    owner.wait()
+
+    with ThreadPoolExecutor(50) as pool:
+        orders = [pool.submit(http.post, "/items/lamp/orders") for _ in range(50)]
+        wait_until(lambda: http.get("/worker").json()["orders"] == 50)
+        assert [http.get("/items/lamp").json() for _ in range(10)] == [{"count": 60}] * 10
+        assert not any(order.done() for order in orders)
+        start("-m", "shop_owner")
+    assert len({order.result().json()["order"] for order in orders}) == 50
+    assert http.get("/items/lamp").json() == {"count": 10}
+
+
+# ------------------------------------------------------------------------------------------------------ repeats
+
+
+@pytest.mark.parametrize("ending", [signal.SIGKILL, signal.SIGTERM], ids=["from the log", "from a snapshot"])
+def test_a_repeat_gets_the_same_answer_from_the_next_owner(start, ending):
+    owner = start("-m", "shop_owner")
+    with pytest.raises(Refused, match="sold out"):
+        client.call(sell, "lamp", key="early")
+    client.call(restock, "lamp", 10)
+    order = client.call(sell, "lamp", key="in time")
+    owner.send_signal(ending)
+    owner.wait(HANG)
+    assert bool(wal.Snapshotter(shop_owner.LOG).indexes()) == (ending == signal.SIGTERM)
+
+    start("-m", "shop_owner")
+    assert client.call(sell, "lamp", key="in time") == order
+    with pytest.raises(Refused, match="sold out"):
+        client.call(sell, "lamp", key="early")
+    for other_request in [sell, "vase"], [restock, "lamp", 1]:
+        with pytest.raises(Refused, match="another request"):
+            client.call(*other_request, key="in time")
+    assert lamps() == 9
+
+
+def test_answers_last_for_keep_s_and_never_pile_up(path, monkeypatch):
+    def add_lamp(key):
+        return json.loads(owner._reply(key, json.dumps(["restock", ["lamp", 1]])))[1]
+
+    clock = SimpleNamespace(time=lambda: now)
+    monkeypatch.setattr(machine_socket, "time", clock)
+    with wal.StateMachine(path, shop_owner.apply, Shop(), codec=CODEC) as machine:
+        owner = machine_socket._Owner(machine, {"restock": restock}, Answered, keep_s=600)
+        for minute in range(60):
+            now = 1_800_000_059 + 60 * minute
+            assert add_lamp(f"minute {minute}") == minute + 1
+            for earlier in range(max(minute - 10, 0), minute):
+                assert add_lamp(f"minute {earlier}") == earlier + 1
+            assert sum(map(len, machine.state.answers.values())) <= 20
+        assert add_lamp("minute 0") == 61
+
+        now += 10**8  # a clock that was wrong for one request does not stop the expiry
+        add_lamp("from the future")
+        now -= 10**8
+        for minute in range(60, 120):
+            now += 60
+            add_lamp(f"minute {minute}")
+        assert sum(map(len, machine.state.answers.values())) <= 21
+        machine.verify(rebuild=True)
+
+
+# ----------------------------------------------------------------------------------------------------- failures
+
+
+def test_a_request_that_fails_changes_nothing_and_leaves_the_owner_running(owner):
+    with pytest.raises(Refused, match="too late"):
+        client.call(named("sell_and_refuse"))
+    with pytest.raises(RuntimeError, match="not JSON serializable"):
+        client.call(named("sell_and_return_a_set"))
+    with pytest.raises(RuntimeError, match="no transaction named refund"):
+        client.call(named("refund"))
+    with pytest.raises(RuntimeError, match="TypeError"):
+        client.call(restock, "lamp", "many", key="corrected")
+    with pytest.raises(TypeError, match="not JSON serializable"):
+        client.call(sell, b"lamp")
+    for line in [b"", b'["key", "[\\"sel', b"5\n", b"\xff\n"] * machine_socket.THREADS:
+        with socket.socket(socket.AF_UNIX) as connection:
+            connection.connect(SOCKET)
+            connection.sendall(line)
+            connection.shutdown(socket.SHUT_WR)
+            assert connection.recv(1) == b""
+    assert client.call(restock, "lamp", 1, key="corrected") == lamps() == 11
+
+
+def test_an_owner_whose_sync_fails_exits_and_leaves_the_answer_to_the_next(start, owner):
+    Path("bad disk").touch()
+    with ThreadPoolExecutor(1) as pool:
+        order = pool.submit(client.call, named("sell_on_a_bad_disk"))
+        assert owner.wait(HANG) == 1
+        assert not order.done()
+        start("-c", OWNER)
+    assert order.result() == 3
+    assert lamps() == 9
+
+
+def test_a_call_that_has_timed_out_can_still_run_and_its_key_finds_that_out(owner):
+    with pytest.raises(TimeoutError) as raised:
+        Client(SOCKET, timeout_s=0.3).call(named("sell_slowly"))
+    [key] = re.findall(r"key '(\w+)'", str(raised.value))
+    Path("continue").touch()
+    assert client.call(named("sell_slowly"), key=key) == 3
+    assert lamps() == 9
+
+
+def test_the_wait_for_a_thread_counts_towards_the_timeout(tmp_path, monkeypatch):
+    async def main():
+        calls = [asyncio.create_task(impatient.call_async(sell, "lamp")) for _ in range(3 * machine_socket.THREADS)]
+        await asyncio.sleep(0)  # all have begun
+        clock.monotonic = lambda: 10
+        async with asyncio.timeout(HANG):
+            return await asyncio.gather(*calls, return_exceptions=True)
+
+    clock = SimpleNamespace(monotonic=lambda: 0, sleep=time.sleep)
+    monkeypatch.setattr(machine_socket, "time", clock)
+    monkeypatch.chdir(tmp_path)
+    impatient = Client(SOCKET, timeout_s=10)
+    try:
+        assert {type(result) for result in asyncio.run(main())} == {TimeoutError}
+    finally:
+        clock.monotonic = partial(float, "inf")
+        impatient._threads.shutdown(cancel_futures=True)
+
+
+# ---------------------------------------------------------------------------------------- starting and stopping
+
+
+def test_only_the_user_of_the_owner_can_connect(start):
+    start("-m", "shop_owner", umask=0)
+    client.call(restock, "lamp", 1)
+    assert stat.S_IMODE(os.stat(SOCKET).st_mode) == 0o600
+
+
+def test_a_file_in_the_place_of_the_socket_is_not_removed(start):
+    Path(SOCKET).write_text("precious")
+    assert start("-m", "shop_owner").wait(HANG) == 1
+    assert Path(SOCKET).read_text() == "precious"
+
+
+@pytest.mark.parametrize("ending", [signal.SIGTERM, signal.SIGINT], ids=["SIGTERM", "Ctrl-C"])
+def test_an_owner_keeps_its_socket_and_finishes_its_requests_before_the_next_takes_over(start, owner, ending):
+    second = start("-c", OWNER)
+    wait_until(os.path.exists, f"opening {second.pid}")
+    with socket.socket(socket.AF_UNIX) as connection, connection.makefile("rb") as reply:
+        connection.connect(SOCKET)  # a client would hide a lost reply, by asking the next owner
+        connection.sendall(json.dumps(["key", json.dumps(["sell_slowly", []])]).encode() + b"\n")
+        wait_until(os.path.exists, "begun")
+        owner.send_signal(ending)
+        Path("continue").touch()
+        assert json.load(reply) == ["done", 3]
+    assert owner.wait(HANG) == 0
+    assert client.call(restock, "lamp", 1) == 10
+
+
+def test_the_script_of_the_manual_changes_a_running_machine_once(start):
+    page = (ROOT / "docs" / "sharing-a-machine.md").read_text("utf-8")
+    for code, name in re.findall(r"```python\n(# (\w+\.py)\n.*?)```", page, re.DOTALL):
+        Path(name).write_text(code)
+    owner = start("-W", "error", "stock.py")
+    for _ in range(2):
+        assert start("-W", "error", "restock.py", stdout=subprocess.PIPE).communicate()[0] == b"10\n"
+    with pytest.raises(Refused, match="sold out"):
+        Client("stock.socket").call(named("change"), -11)
+    owner.terminate()
+    assert owner.wait(HANG) == 0
