@@ -14,6 +14,7 @@ from types import ModuleType
 from typing import Any
 
 _MOVED = {
+    "wal._backup.log_start": "wal._core.engine.findings",
     "wal._backup.replicator": "wal._backup.replication.replicator",
     "wal._backup.restore": "wal._backup.replication.restore",
     "wal._backup.salvage": "wal._backup.salvaging.salvage",
@@ -31,6 +32,7 @@ _MOVED = {
     "wal._log": "wal._values",
     "wal._log.state_machine": "wal._machine",
     "wal._machine.pickled": "wal._machine.state.pickled",
+    "wal._machine.plain": "wal._machine.state.plain",
     "wal._rows": "wal._cli.rows",
     "wal._segment": "wal._core.segment",
     "wal._wal": "wal._core",

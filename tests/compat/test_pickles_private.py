@@ -1,0 +1,46 @@
+"""A program can store an object of a private class. Its pickle loads, wherever that class is today."""
+
+import json
+import pickle
+
+import pytest
+
+import wal
+from compat.released import DATA, RELEASES
+from support.machines import nothing
+
+PICKLES = {release: json.loads((DATA / release / "private.json").read_bytes()) for release in RELEASES[1:]}
+
+
+def load(release, name):
+    return pickle.loads(bytes.fromhex(PICKLES[release][name]))
+
+
+@pytest.mark.posix("PosixPath")
+@pytest.mark.parametrize("release", PICKLES)
+def test_every_private_class_loads(release):
+    assert [type(load(release, name)).__name__ for name in PICKLES[release]] == [*PICKLES[release]]
+
+
+@pytest.mark.parametrize("release", RELEASES[RELEASES.index("0.5") :])
+def test_a_key_from_an_upgrade_is_found_in_a_dict(release):
+    assert {load(release, "_Key"): "Ada"}[load(RELEASES[-1], "_Key")] == "Ada"
+    assert load(release, "_Key") == {"row": 1}
+
+
+def test_a_snapshot_of_0_11_that_has_kept_such_a_key_opens(path):
+    data = (
+        b"\x80\x05\x95?\x00\x00\x00\x00\x00\x00\x00}\x94\x8c\x05seats\x94}\x94\x8c\x12wal._machine.plain\x94\x8c\x04_Key"
+        b"\x94\x93\x94)\x81\x94\x8c\x03row\x94K\x01s\x8c\x03Ada\x94ss."
+        b'{"wal._machine.plain:_Key": ["names", null]}\x00\x00\x00,wal1'
+    )
+
+    class Released(wal.Pickle):
+        def encode(self, state):
+            return data
+
+    with wal.StateMachine(path, nothing, {}, state_codec=Released()) as machine:
+        machine.update(b"book")
+        machine.snapshot()
+    with wal.StateMachine(path, nothing, {}, state_codec=wal.Pickle()) as machine:
+        assert [*machine.state["seats"].items()] == [({"row": 1}, "Ada")]
