@@ -1,0 +1,160 @@
+"""The process of one service."""
+
+import asyncio
+import ctypes
+import faulthandler
+import gc
+import json
+import logging
+import math
+import os
+import random
+import signal
+import sys
+import threading
+import time
+from contextlib import suppress
+from dataclasses import asdict, dataclass
+from importlib import import_module
+from pathlib import Path
+
+import uvloop
+
+from endurance import services
+from endurance.boards import EXITING, Boards
+from endurance.rounds import BURST_S, CYCLE_S, Round, fail, fail_with, run_blocking, since_burst_s
+from endurance.watchdog import OVERSTAY_S
+from support.logs import fork
+from support.tasks import threads
+from wal._aio import lending
+
+M_TRIM_THRESHOLD, M_MMAP_THRESHOLD, M_ARENA_MAX = -1, -3, -8
+
+
+@dataclass
+class Role:
+    name: str  # a function in ``services.py``, a hyphen and a number
+    kind: str
+    log: str
+    is_remote: bool
+    boards: str
+    names: list[str]  # of the whole group
+    offset_s: float  # of the group's bursts
+    flavors: list[str]
+    is_steady: bool  # whether it has only one round
+    seed: int
+    watchdog_pid: int
+
+    def is_orphan(self):
+        return os.getppid() != self.watchdog_pid
+
+
+def take_a_moment(longest_s):
+    """In a signal handler, this can use up the timeout of the interrupted call. gevent does not patch this sleep."""
+    signal.sigtimedwait([], random.uniform(0, longest_s))
+
+
+def start_alarms(offset_s):
+    """Have the kernel send many signals during a burst. The watchdog could not send them that fast."""
+
+    def on_alarm(*_):
+        take_a_moment(0.001)
+        since_s = since_burst_s(offset_s)
+        signal.setitimer(signal.ITIMER_REAL, random.uniform(1e-5, 0.008) if since_s < BURST_S else CYCLE_S - since_s)
+
+    signal.signal(signal.SIGALRM, on_alarm)
+    on_alarm()
+
+
+def print_stacks(*_):
+    """Add the stacks that ``faulthandler`` does not know."""
+    if "gevent" in sys.modules:
+        import_module("gevent.util").print_run_info(thread_stacks=False)
+    elif asyncio._get_running_loop():
+        for task in asyncio.all_tasks():
+            print(task.get_name(), file=sys.stderr)
+            awaited = task.get_coro()
+            while frame := getattr(awaited, "cr_frame", None):
+                print(
+                    f'  File "{frame.f_code.co_filename}", line {frame.f_lineno} in {frame.f_code.co_name}',
+                    file=sys.stderr,
+                )
+                awaited = awaited.cr_await
+
+
+class FailOnError(logging.Handler):
+    """Both the library and asyncio log what they cannot raise."""
+
+    def emit(self, record):
+        if record.levelno >= logging.ERROR and services.Refused.__name__ not in (text := self.format(record)):
+            fail(f"logged an error: {text}")
+
+
+async def in_loop(coroutine):
+    loop = asyncio.get_running_loop()
+    loop.add_signal_handler(signal.SIGURG, take_a_moment, 0.001)
+    await coroutine
+    loop.remove_signal_handler(signal.SIGURG)  # or asyncio closes the socket to which signals are still written
+
+
+def serve(role):
+    random.seed(role.seed)
+    boards, service = Boards(Path(role.boards), role.names), getattr(services, role.name.split("-")[0])
+    gc.freeze()  # so that collecting is quick
+    start_alarms(role.offset_s)
+    while boards.clocks.phase != EXITING and not role.is_orphan():
+        seconds = math.inf if role.is_steady else random.choice((0.02, 0.2, 2, 6, 9))
+        this = Round(role, boards, random.choice(role.flavors), seconds)
+        # On a crowded machine, no event loop gets enough CPU time to count as busy, so none would ever pause.
+        lending.thread_time = random.choice((time.thread_time, time.monotonic))
+        if this.is_async:
+            {"asyncio": asyncio, "uvloop": uvloop}[this.flavor].run(in_loop(service(this)))
+        else:
+            run_blocking(service(this))
+        with this.within(OVERSTAY_S, "a thread of a closed log"):
+            while threads():
+                time.sleep(0.01)
+
+
+def main(role):
+    # Otherwise glibc keeps freed memory, which would pass for growth.
+    for option, value in (M_ARENA_MAX, 1), (M_MMAP_THRESHOLD, 65536), (M_TRIM_THRESHOLD, 65536):
+        ctypes.CDLL(None).mallopt(option, value)
+    signal.signal(signal.SIGWINCH, lambda *_: take_a_moment(0.1))  # this and SIGURG do nothing without a handler
+    signal.signal(signal.SIGUSR1, print_stacks)
+    faulthandler.register(signal.SIGUSR1, chain=True)
+    faulthandler.enable()
+    sys.unraisablehook = threading.excepthook = lambda found: fail_with(found.exc_value)
+    logging.root.addHandler(FailOnError())
+    try:
+        serve(role)
+    except BaseException as error:
+        fail_with(error)
+    os._exit(0)
+
+
+def start(role, output):
+    """
+    Start a service in a process group of its own, and return its id.
+
+    Importing takes half a second, so the process is a fork of this one. Only gevent must patch before the imports.
+    """
+    if pid := fork():
+        with suppress(PermissionError):  # it has done this itself, and started another program
+            os.setpgid(pid, pid)
+        return pid
+    try:
+        os.setpgid(0, 0)
+        for stream in sys.stdout, sys.stderr:
+            os.dup2(output.fileno(), stream.fileno())
+        if role.flavors == ["gevent"]:
+            os.chdir(Path(__file__).parents[1])
+            arguments = "-m", "gevent.monkey", "--module", __name__, json.dumps(asdict(role))
+            os.execl(sys.executable, sys.executable, *arguments)
+        main(role)
+    finally:
+        os._exit(1)
+
+
+if __name__ == "__main__":
+    main(Role(**json.loads(sys.argv[1])))
