@@ -25,8 +25,8 @@ from contextlib import suppress
 from inspect import getargvalues
 from itertools import pairwise
 from threading import RLock, get_ident, main_thread
-from traceback import walk_stack, walk_tb
-from types import CodeType, FrameType
+from traceback import walk_stack
+from types import CodeType, FrameType, TracebackType
 from typing import Any, TypeVar
 
 from ._disk import forks
@@ -41,6 +41,14 @@ Process-wide locks that a client library takes in each request.
 
 A signal handler may have interrupted the holder of one. ``close`` waits for the threads that are writing, and they need
 that lock, so it is released meanwhile. Postponing ``close`` would not do: the handler may end the process next.
+"""
+
+_ordinary_calls: dict[tuple[int, int, int], tuple[CodeType, CodeType]] = {}
+"""
+The calls in tracebacks that were found not to be those of a signal handler: the caller, its instruction, the callee.
+
+Finding that out takes far longer than failing to decode an entry, and recovery may pass over millions of entries that
+fail in the same way. The keys have the ids of the code objects, which the values keep alive.
 """
 
 
@@ -102,14 +110,28 @@ def causes(error: BaseException) -> Iterator[BaseException]:
         cause = cause.__context__
 
 
+def _has_signal_handler(traceback: TracebackType | None) -> bool:
+    """Return whether an exception has passed through a signal handler."""
+    while traceback and (inner := traceback.tb_next):
+        caller, called = traceback.tb_frame, inner.tb_frame
+        if (call := (id(caller.f_code), traceback.tb_lasti, id(called.f_code))) not in _ordinary_calls:
+            # A handler that has deleted or replaced its arguments is only found among the installed ones.
+            if _has_interrupted(called, caller) or called.f_code in _signal_handlers():
+                return True
+            if len(_ordinary_calls) >= 4096:  # a program may keep generating code
+                _ordinary_calls.clear()
+            if all(name in called.f_locals for name in getargvalues(called).args):  # else it may be a former handler
+                _ordinary_calls[call] = caller.f_code, called.f_code
+        traceback = inner
+    return False
+
+
 def find_interrupt(error: BaseException) -> BaseException | None:
     """Return what a signal handler has raised, if that has led to this exception."""
-    handlers = _signal_handlers()  # one that has deleted its arguments is only found here
-    for cause in causes(error):
-        frames = [frame for frame, _ in walk_tb(cause.__traceback__)]
-        if any(called.f_code in handlers or _has_interrupted(called, caller) for caller, called in pairwise(frames)):
-            return cause
-    return None
+    cause: BaseException | None = error
+    while cause is not None and not _has_signal_handler(cause.__traceback__):
+        cause = cause.__context__
+    return cause if cause is not None and any(each is cause for each in causes(error)) else None
 
 
 def raise_interrupt(error: BaseException) -> None:
