@@ -18,6 +18,7 @@ import pytest
 
 import wal
 import wal.aio
+from wal._codec import native
 from wal._machine.state.default_codec import StateCodec
 
 
@@ -110,6 +111,20 @@ def test_what_a_base_class_in_c_would_lose_is_refused(value):
 def test_a_class_whose_base_in_c_loses_nothing_is_stored(value):
     for codec in wal.JSON(type(value)), StateCodec(value):
         assert codec.decode(codec.encode(value)) == value
+
+
+@pytest.mark.parametrize(
+    ("annotation", "wrap"),
+    [(object, lambda x: x), (list[object], lambda x: [x]), (dict[str, list[object]], lambda x: {"a": [x]})],
+)
+def test_a_field_of_type_object_is_not_searched_but_still_refuses_such_a_class(monkeypatch, annotation, wrap):
+    """The search would take several times as long as encoding."""
+    monkeypatch.setattr(native, "_native_parts", lambda *_: pytest.fail("the value was searched"))
+    cls = type(value := holding(wrap([1, {"b": 2}]), annotation))
+    for codec in wal.JSON(cls), StateCodec(value):
+        assert codec.decode(codec.encode(value)) == value
+        with pytest.raises(wal.RecordTypeError, match="cannot be stored"):
+            codec.encode(cls(wrap(line("ada"))))
 
 
 def test_an_entry_on_a_deque_is_refused_and_the_log_goes_on(path):

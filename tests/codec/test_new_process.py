@@ -1,11 +1,15 @@
 """What one process has saved is read by the next, which has encoded nothing."""
 
+import contextlib
 import dataclasses
 import itertools
 import json
 import subprocess
 import sys
 import typing
+import warnings
+from collections import namedtuple
+from enum import Enum, StrEnum
 from pathlib import Path
 from typing import Annotated, Generic, NamedTuple, TypedDict, TypeVar
 
@@ -68,6 +72,10 @@ def tagged(*tags, field):
     return one | other
 
 
+class Text(str):
+    pass
+
+
 # For a name: an annotation, and the plain form of a value.
 PLACES = {
     "dataclass": lambda name: (parcel(name), {name: 5}),
@@ -79,6 +87,8 @@ PLACES = {
     "tag": lambda name: (msgspec.defstruct("Parcel", [], tag=name), {"type": name}),
     "tag field": lambda name: (tagged("a", "b", field=name), {name: "b", "size": 5}),
     "tags": lambda name: (tagged("a", name, field="type"), {"type": name, "size": 5}),
+    "key of a subclass": lambda name: (TypedDict("Parcel", {Text(name): int}, total=False), {name: 5}),
+    "key of an enum": lambda name: (TypedDict("Parcel", {StrEnum("Key", [name])[name]: int}, total=False), {name: 5}),
     "union": lambda name: (list[parcel(name) | int | None], [1, {name: 5}]),
     "annotated": lambda name: (Annotated[parcel(name), msgspec.Meta(title="a parcel")], {name: 5}),
     "named tuple": lambda name: (NamedTuple("Pair", [("first", parcel(name))]), [{name: 5}]),
@@ -121,6 +131,54 @@ def test_an_upgrade_that_leaves_a_dict_with_such_a_name_is_refused(name):
     cls = holder(dataclasses.make_dataclass("Parcel", [(name, int)]))
     with pytest.raises(wal.RecordTypeError, match="still has a dict in place of a Parcel"):
         check_converted(cls(json.loads(json.dumps({name: 5}))))
+
+
+class Proxy:
+    """Passes for a string, like a lazy translation."""
+
+    __class__ = str
+
+
+def numpy_string():
+    return pytest.importorskip("numpy").str_("größe")
+
+
+def member_without_json():
+    (member := Enum("Size", {"LARGE": "large"}, type=str).LARGE)._value_ = object()
+    return member
+
+
+@pytest.mark.parametrize(
+    "default",
+    [
+        lambda: Text("größe"),
+        lambda: (Text("a"), "b"),
+        pytest.param(numpy_string, marks=pytest.mark.slow),
+        member_without_json,
+        Proxy,
+    ],
+)
+@pytest.mark.parametrize("library", ["dataclass", "attrs", "msgspec", "named tuple"])
+def test_a_default_of_a_subclass_of_str_does_not_keep_a_log_from_opening(path, library, default):
+    namespace = {"__annotations__": {"slug": str}, "slug": default()}
+    inner = {
+        "dataclass": lambda: dataclasses.dataclass(type("Page", (), namespace)),
+        "attrs": lambda: attrs.define(type("Page", (), namespace)),
+        "msgspec": lambda: msgspec.defstruct("Page", [("slug", str, default())]),
+        "named tuple": lambda: namedtuple("Page", "slug", defaults=[default()]),
+    }
+    value = holder(page := inner[library]())(page("hello"))
+    with warnings.catch_warnings(action="ignore"), wal.open(path, codec=wal.JSON(type(value))) as log:
+        assert log[log.append(value)] == value
+    codec = StateCodec(value)
+    assert codec.decode(codec.encode(value)) == value
+
+
+def test_a_field_whose_name_is_of_a_subclass_of_str_is_never_dropped_silently():
+    value = parcel(Text("size"))(5)
+    for codec in wal.JSON(type(value)), StateCodec(value):
+        with contextlib.suppress(wal.RecordTypeError):  # msgspec may omit the field
+            assert codec.decode(codec.encode(value)) == value
 
 
 class Point(NamedTuple):

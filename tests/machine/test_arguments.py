@@ -2,6 +2,8 @@
 
 import asyncio
 import pickle
+import subprocess
+import sys
 from dataclasses import dataclass
 from functools import partial
 
@@ -52,3 +54,22 @@ def test_a_callable_state_can_be_read_without_apply(path):
         machine.snapshot()
     with wal.StateMachine(path, None, Total()) as machine:
         assert machine.state == Total(5)
+
+
+@pytest.mark.slow
+def test_only_a_machine_without_a_state_codec_asks_for_msgspec(path):
+    code = """
+import sys
+sys.modules["msgspec"] = None
+import wal
+with wal.StateMachine(sys.argv[1], lambda state, event: state + 1, 0, state_codec=wal.Pickle()) as machine:
+    machine.update(b"count")
+    machine.snapshot()
+for cls in wal.StateMachine, wal.StateReader:
+    try:
+        cls(sys.argv[1], lambda state, event: state + 1, 0, version=0)
+    except ModuleNotFoundError as error:
+        print(error)
+"""
+    output = subprocess.check_output([sys.executable, "-c", code, path], text=True)
+    assert output == "without state_codec=, a state machine needs msgspec: pip install msgspec\n" * 2

@@ -24,7 +24,7 @@ from typing import Any
 
 from .._calls import raise_interrupt
 from .bulk import convert_run
-from .classes import JSON_TYPES, field_names, import_msgspec, is_model, is_pydantic, why_unsupported
+from .classes import DICTS, JSON_TYPES, field_names, import_msgspec, is_model, is_pydantic, why_unsupported
 from .comparison import SIMPLE, extra_slots, find_difference, same
 from .drift import checks_all, make_probe
 from .messages import warn_once
@@ -106,8 +106,10 @@ class Adapter:
                 own: list[Any] = values if len(kinds) == 1 else [each for each in values if type(each) is cls]
                 yield from ((shape, own) for shape in self.built if shape.origin is cls)
                 inner += chain.from_iterable(map(attrgetter(name), own) for owner, name in self._ways if owner is cls)
-                if issubclass(cls, (dict, list, tuple, set, frozenset)):
-                    inner += chain.from_iterable(map(dict.values, own) if issubclass(cls, dict) else own)
+                if issubclass(cls, DICTS):
+                    inner += chain.from_iterable(map(dict.values if issubclass(cls, dict) else cls.values, own))
+                elif issubclass(cls, (list, tuple, set, frozenset)):
+                    inner += chain.from_iterable(own)
             values = inner
 
     def build(self, stored: Any) -> Any:
@@ -302,6 +304,6 @@ def _keep(stored: Any, result: Any) -> Any:
         _, old, new = found
         if type(old) is not type(new):
             return stored if {type(old), type(new)} <= JSON_TYPES else result
-        if isinstance(old, (dict, set, frozenset)) and len(old) == len(new):  # their keys are not compared one by one
+        if isinstance(old, (DICTS, set, frozenset)) and len(old) == len(new):  # their keys are not compared one by one
             return stored if {*map(type, old)} == {*map(type, new)} else result
     return stored

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import builtins
 import dataclasses
 import sys
 from collections import deque
@@ -13,6 +14,9 @@ from typing import Any
 from .._errors import RecordTypeError
 
 JSON_TYPES: frozenset[type] = frozenset((str, int, float, bool, type(None), list, dict))
+
+DICTS: tuple[type[dict[Any, Any]], type[dict[Any, Any]]] = dict, getattr(builtins, "frozendict", dict)
+"""The ``frozendict`` of Python 3.15 is no subclass of ``dict``, but is stored and checked like one."""
 
 IMPORT_ADVICE = "Import or define that name at the top level of its module, and not under TYPE_CHECKING"
 
@@ -76,7 +80,7 @@ def parts(value: Any) -> Iterator[tuple[str, Any]]:
     if (names := field_names(kind)) is not None:
         for name in names:
             yield f".{name}", getattr(value, name, None)
-    elif isinstance(value, dict):  # the repr of other keys may not survive a round trip
+    elif isinstance(value, DICTS):  # the repr of other keys may not survive a round trip
         for number, (key, item) in enumerate(value.items()):
             key = int(key) if type(key) is float and key.is_integer() else key  # an int may come back as a float
             is_plain = type(key) is str or (type(key) is int and abs(key) < 2**64)

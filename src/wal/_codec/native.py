@@ -10,7 +10,7 @@ from inspect import isbuiltin
 from typing import Any
 
 from .bulk import convert_run
-from .classes import field_names, is_model, parts
+from .classes import DICTS, field_names, is_model, parts
 from .comparison import SIMPLE, same
 from .shapes import Shape
 
@@ -38,7 +38,9 @@ def native_base(cls: Any) -> Any:
 
 
 def may_have_native_parts(shape: Shape) -> bool:
-    return any(each.origin is object or native_base(each.origin) for each in shape.walk())  # ``object`` may hide one
+    """A type that we know nothing about may hide one. A field that is annotated ``object`` is decoded as plain data."""
+    shapes = (each for each in shape.walk() if each.annotation is not object)
+    return any(each.origin is object or native_base(each.origin) for each in shapes)
 
 
 def decode_whole(value: Any, decode: Callable[[], Any]) -> Any:
@@ -61,7 +63,11 @@ def decode_whole(value: Any, decode: Callable[[], Any]) -> Any:
 def _native_parts(value: Any, in_model: bool) -> Iterator[tuple[Any, bool]]:
     if native_base(value.__class__):
         yield value, in_model
-    for part in (*(part for _, part in parts(value)), *(value if isinstance(value, dict) else ())):
+    if type(value) in (dict, list):  # ``parts`` would format a path for each item
+        items = value.values() if type(value) is dict else value
+    else:
+        items = [part for _, part in parts(value)]
+    for part in (*items, *value) if isinstance(value, DICTS) else items:
         if type(part) not in SIMPLE:
             yield from _native_parts(part, in_model or is_model(type(value)))
 

@@ -16,7 +16,7 @@ from functools import lru_cache
 from typing import Any
 
 from .._calls import raise_interrupt
-from .classes import field_names
+from .classes import DICTS, field_names
 from .comparison import same
 from .messages import LOST, warn_once
 from .shapes import Field, shape_of
@@ -45,7 +45,7 @@ def _restore(value: Any, stored: Any, current: Any) -> None:
         if isinstance(value, (list, tuple, deque)) and len(value) == len(stored) == len(current):
             for each in zip(value, stored, current, strict=True):
                 _restore(*each)
-    elif isinstance(value, dict):
+    elif isinstance(value, DICTS):
         for item, key in zip(value.values(), current, strict=True) if len(value) == len(current) else ():
             _restore(item, stored.get(key), current[key])
     else:

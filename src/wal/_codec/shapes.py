@@ -215,8 +215,10 @@ def prepare_names(root: Shape) -> None:
     for part in found:
         if isinstance(part, str):
             with suppress(UnicodeEncodeError):  # a lone surrogate, which is never stored
-                msgspec.json.encode(part)
-        elif isinstance(part, (tuple, msgspec.inspect.Type, msgspec.inspect.Field)) and id(part) not in seen:
+                msgspec.json.encode({part: None})  # only as a key does it take an instance of a subclass
+        elif isinstance(part, msgspec.inspect.Field):  # without its default, which can be anything
+            found += part.name, part.encode_name, part.type
+        elif isinstance(part, (tuple, msgspec.inspect.Type)) and id(part) not in seen:
             seen.add(id(part))
             found += part if isinstance(part, tuple) else msgspec.structs.astuple(part)
 

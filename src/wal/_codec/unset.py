@@ -18,7 +18,7 @@ from json.encoder import encode_basestring_ascii
 from operator import attrgetter, getitem
 from typing import Any
 
-from .classes import field_names, parts
+from .classes import DICTS, field_names, parts
 from .comparison import SIMPLE
 
 KEY = "__unset__"
@@ -178,8 +178,8 @@ def _collect_models(value: Any, path: str, found: list[tuple[str, Any]]) -> None
         for name in names:
             if type(part := getattr(value, name, None)) not in SIMPLE:
                 _collect_models(part, start + name, found)
-    elif isinstance(value, (dict, list, tuple, deque)):
-        items = value.values() if isinstance(value, dict) else value
+    elif isinstance(value, (DICTS, list, tuple, deque)):
+        items = value.values() if isinstance(value, DICTS) else value
         if not SIMPLE.issuperset(map(type, items)):
             for step, part in parts(value):
                 _collect_models(part, path + step, found)

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any
 
+from .classes import DICTS
 from .comparison import find_difference, same
 from .messages import LOST, Difference
 from .plan import Plan
@@ -96,7 +97,7 @@ def _reconcile(given: Any, back: Any, path: str, unset: set[str]) -> Difference 
         return Difference("", given, back)
     if not isinstance(given, dict):
         pairs = _pair_items(given, back)
-    elif isinstance(back, dict):
+    elif isinstance(back, DICTS):
         pairs = _pair_values(given, back)
     else:
         names = _names_by_key(back)
@@ -119,7 +120,7 @@ def _has_lost_a_type(given: Any, back: Any) -> bool:
     """Return whether a container or a key has changed its type. Only JSON's own types are left to the decoder."""
     if type(back) in (list, dict) and type(given) is not type(back):
         return True
-    if not isinstance(given, dict) or not isinstance(back, dict):
+    if not isinstance(given, dict) or not isinstance(back, DICTS):
         return False
     decoded = {key: key for key in back}
     return any(type(key) is not str and not same(key, decoded.get(key, LOST)) for key in given)

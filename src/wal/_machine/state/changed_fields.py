@@ -15,7 +15,7 @@ from types import GenericAlias
 from typing import Any, Union
 
 from ..._calls import raise_interrupt
-from ..._codec.classes import field_names, import_msgspec, is_model
+from ..._codec.classes import DICTS, field_names, import_msgspec, is_model
 from ..._codec.comparison import fields_of
 from ..._codec.serializers import FieldNames
 from ..._codec.shapes import Field, Shape, shape_of
@@ -106,7 +106,7 @@ def changed_fields(stored: bytes, current: bytes, value: Any) -> Iterator[str]:
             each.pop(import_msgspec().msgpack.encode(KEY), None)
         if has_fields:
             yield from _changed_attributes(old, new, value)
-        elif isinstance(value, dict):
+        elif isinstance(value, DICTS):
             yield from _changed_items(old, new, value)
 
 

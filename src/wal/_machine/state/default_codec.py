@@ -39,7 +39,7 @@ class StateCodec(Generic[S]):
     """Stores states of one class as MessagePack, which is faster than JSON, and allows numbers as keys."""
 
     def __init__(self, initial: S) -> None:
-        msgspec = import_msgspec("wal.StateMachine")
+        msgspec = import_msgspec("without state_codec=, a state machine")
         if isinstance(initial, type):
             raise TypeError(f"the initial state is the class {initial.__name__}. Write {initial.__name__}()")
         self._shape = shape = shape_of(type(initial), [])

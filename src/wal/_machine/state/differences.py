@@ -14,7 +14,7 @@ from inspect import isfunction
 from typing import Any, NamedTuple
 
 from ..._calls import raise_interrupt
-from ..._codec.classes import parts
+from ..._codec.classes import DICTS, parts
 from ..._codec.codec import Codec
 from ..._codec.comparison import SIMPLE, Compare, fields_of, find_difference, same, strict_comparison
 from ..._codec.messages import LOST, Difference, describe, mask
@@ -117,7 +117,7 @@ class _Comparison:
         reordered = None
         while waiting or sets:
             value, back, _ = pair = (waiting or sets).popleft()
-            if isinstance(value, dict) and list(value) != list(back) and value.keys() == back.keys():
+            if isinstance(value, DICTS) and list(value) != list(back) and value.keys() == back.keys():
                 reordered = reordered or _Mismatch(pair, Difference("", value, back), is_only_order=True)
                 others = dict(back.items())  # a lookup in the original may run code of a subclass
                 value, back = dict(value.items()), {key: others[key] for key in value}
@@ -132,7 +132,7 @@ class _Comparison:
             return None if self._have_same_members(value, back, inner) else Difference("", value, back)
         if isinstance(value, defaultdict) and _has_copied_factory(value, back):
             return find_difference(dict(value), dict(back), inner)
-        if isinstance(value, (dict, list, tuple, deque, Enum, type)) or fields_of(cls) is not None:
+        if isinstance(value, (DICTS, list, tuple, deque, Enum, type)) or fields_of(cls) is not None:
             return find_difference(value, back, inner)
         if cls.__eq__ is object.__eq__:
             return _compare_attributes(value, back, inner) or inner(_native_state(value), _native_state(back))
@@ -284,7 +284,7 @@ def _outline(value: Any, depth: int = 3) -> Hashable:
     """Return the plain data near the top of a member of a set. Only members that agree in it need comparing."""
     if type(value) in SIMPLE or isinstance(value, (date, Decimal)):
         return value if value == value else None  # NaN is not equal to itself
-    if not depth or isinstance(value, (type, list, dict, set, frozenset, deque)):
+    if not depth or isinstance(value, (type, list, DICTS, set, frozenset, deque)):
         return None
     return frozenset((step, _outline(part, depth - 1)) for step, part in (_parts(value) or _attributes(value)).items())
 
@@ -301,7 +301,7 @@ def _explain(difference: Difference, state: Any, codec: Codec[Any] | None) -> st
     """Describe a difference. In a dict, name the key, since the whole dict may be too long to show."""
     path, value, back = difference
     hidden, place = hidden_in(state), place_in(state, path)
-    if isinstance(value, dict) and isinstance(back, dict):
+    if isinstance(value, DICTS) and isinstance(back, DICTS):
         for key in value:
             if key not in back:
                 return f"{place} would lack the key {_describe_key(key, hidden)}"

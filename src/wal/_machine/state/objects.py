@@ -14,7 +14,7 @@ from operator import attrgetter, contains, eq
 from typing import Any, Literal, Union
 from uuid import UUID
 
-from ..._codec.classes import field_names, is_model
+from ..._codec.classes import DICTS, field_names, is_model
 from ..._codec.comparison import SIMPLE, fields_of
 from ..._codec.serializers import FieldNames
 from ..._codec.shapes import Field
@@ -122,15 +122,15 @@ def _contents(level: Level, skipped: FieldNames = ()) -> Iterator[Iterable[Any]]
     for cls, objects in level.items():
         if fields := fields_of(cls):
             yield from (map(attrgetter(name), objects) for name in fields.names if (cls, name) not in skipped)
-        elif issubclass(cls, dict):
-            yield chain.from_iterable(map(dict.values, objects))
+        elif issubclass(cls, DICTS):
+            yield chain.from_iterable(map(dict.values if issubclass(cls, dict) else cls.values, objects))
         elif issubclass(cls, (list, tuple, set)):
             yield chain.from_iterable(objects)
 
 
 def _keys(level: Level) -> Iterator[Iterable[Any]]:
     """Yield what ``_contents`` omits: the keys of dicts, and the members of frozen sets."""
-    return (chain.from_iterable(objects) for cls, objects in level.items() if issubclass(cls, (dict, frozenset)))
+    return (chain.from_iterable(objects) for cls, objects in level.items() if issubclass(cls, (DICTS, frozenset)))
 
 
 def _by_class(columns: Iterable[Iterable[Any]]) -> Level:

@@ -26,7 +26,7 @@ from random import Random
 from typing import Any
 from uuid import UUID
 
-from ..._codec.classes import field_names
+from ..._codec.classes import DICTS, field_names
 from ..._codec.comparison import SIMPLE
 from .differences import describe_difference
 
@@ -72,7 +72,7 @@ def _is_rebuilt(cls: Any) -> bool:
     if issubclass(cls, (*_SCALARS, tuple, frozenset)):
         is_generated = issubclass(cls, Enum) or "_fields" in vars(cls)  # the ``__new__`` of an enum or a named tuple
         return isfunction(cls.__new__) and not is_generated
-    is_subclass = issubclass(cls, (dict, list, set, deque, BaseException))
+    is_subclass = issubclass(cls, (DICTS, list, set, deque, BaseException))
     has_fields_and_contents = bool(field_names(cls)) and issubclass(cls, (Random, bytearray))
     return has_fields_and_contents or (is_subclass and cls.__module__ not in ("builtins", "collections"))
 
@@ -98,7 +98,7 @@ def _check_rebuilt(original: Any, copies: dict[int, Any]) -> None:
 def _contents(value: Any) -> list[Any]:
     if isinstance(value, BaseException):
         return list(value.args)
-    if isinstance(value, dict):
+    if isinstance(value, DICTS):
         return list(chain.from_iterable(value.items()))
     if isinstance(value, (set, frozenset, Random)):  # it has no items in an order by which to pair them
         return []

@@ -9,7 +9,7 @@ from itertools import chain
 from typing import Any
 
 from ..._calls import raise_interrupt
-from ..._codec.classes import field_names, import_msgspec, parts
+from ..._codec.classes import DICTS, field_names, import_msgspec, parts
 from ..._codec.comparison import find_difference
 from ..._codec.messages import LOST, Difference
 from ..._codec.shapes import prepare_names, shape_of
@@ -101,7 +101,7 @@ def reconcile(given: Any, back: Any) -> Difference | None:
         return find_difference(given, back)
     if getattr(back, "__pydantic_root_model__", False):
         return reconcile(given, back.root)
-    if isinstance(given, dict):
+    if isinstance(given, DICTS):
         return _reconcile_dict(given, back)
     if isinstance(given, (list, tuple, set, frozenset)):
         return _reconcile_array(given, back)
@@ -120,7 +120,7 @@ def _reconcile_dict(given: dict[Any, Any], back: Any) -> Difference | None:
         if unknown := [key for key in given if key not in names and key != tag]:
             return Difference(f".{unknown[0]}", given[unknown[0]], LOST)
         return _first((f".{names[key]}", given[key], getattr(back, names[key], None)) for key in given if key != tag)
-    if not isinstance(back, dict):
+    if not isinstance(back, DICTS):
         return None
     if len(back) < len(given):  # a TypedDict lacks a key, or two keys have become one
         key = next(key for key in given if key not in back)
@@ -148,7 +148,7 @@ def _reconcile_set(given: Iterable[Any], back: Iterable[Any]) -> Difference | No
     known = {key for cls in {*map(type, back)} for key in attributes_by_key(cls)}
     known |= {getattr(getattr(cls, "__struct_config__", None), "tag_field", "") for cls in {*map(type, back)}}
     for number, item in enumerate(given):
-        for key in item if isinstance(item, dict) else ():
+        for key in item if isinstance(item, DICTS) else ():
             if key not in known:
                 return Difference(f"[{number}].{key}", item[key], LOST)
     return None

@@ -12,7 +12,7 @@ from itertools import islice
 from typing import Any, Union
 
 from ..._calls import raise_interrupt
-from ..._codec.classes import field_names, import_msgspec, is_model, parts, use_plain
+from ..._codec.classes import DICTS, field_names, import_msgspec, is_model, parts, use_plain
 from ..._codec.messages import LOST, Difference, describe, is_redefined, undecorated_attrs_class
 from ..._codec.native import LostContentsError
 from ..._codec.shapes import Shape, shape_of
@@ -94,7 +94,7 @@ def _places_of(state: Any, wanted: Any) -> Iterator[str]:
     for path, part in _walk(state):
         if part is wanted:
             yield place_in(state, path)
-        if isinstance(part, dict) and any(each is wanted for _, each in _walk([*part])):
+        if isinstance(part, DICTS) and any(each is wanted for _, each in _walk([*part])):
             yield f"a key of {place_in(state, path)}"
 
 
@@ -118,7 +118,7 @@ def explain_failure(state: Any, error: Exception, encode: Callable[[Any], bytes]
 
 def _remedy_for_encoding(part: Any, encode: Callable[[Any], bytes]) -> str | None:
     """Return what to do if an object cannot be encoded, unless that is due to one of its items or fields."""
-    if isinstance(part, dict):
+    if isinstance(part, DICTS):
         return None if _succeeds(encode, list(part)) else "Use strings, 64-bit integers or frozen dataclasses as keys"
     remedy = undecorated_attrs_class(type(part))
     if isinstance(part, deque):
@@ -146,7 +146,7 @@ def _explain_decoding(state: Any, error: Exception, read_back: ReadBack) -> str:
     start, value = _undecodable_field(state, read_back)
     if isinstance(error, (import_msgspec().DecodeError, TypeError)):
         for path, part in _walk(value):  # without an annotation, an instance is decoded as a dict, which has no hash
-            if isinstance(part, (dict, set, frozenset)) and (key := _first_instance(list(part))) is not None:
+            if isinstance(part, (DICTS, set, frozenset)) and (key := _first_instance(list(part))) is not None:
                 name, place = type(key).__name__, place_in(state, start + path)
                 return f"{place} has a {name} as a key, which no annotation declares. {_how_to_declare(state)}"
     remedy = "Its classes must accept the values that their fields have now"
