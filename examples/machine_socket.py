@@ -93,7 +93,8 @@ def serve(
         event_class: ``AnsweredEntry`` for a machine with ``registry=``.
         keep_s: An answer is kept for at least this long by the system's clock, and expires after at most twice as
             long. **A request that is repeated after that runs again.** The answers are part of the state, so each
-            reader holds them in memory too, and each snapshot includes them.
+            reader holds them in memory too, and each snapshot includes them. They stay in the log like any event,
+            unless the machine has ``keep_events=False``.
     """
     if not keep_s >= 1:
         raise ValueError(f"keep_s must be at least 1, not {keep_s}")

@@ -5,7 +5,8 @@ Run ``python -m benchmarks.several_writers`` in ``tests/``. It needs Linux, a C 
 The same four processes use both subjects, in alternating windows, and their threads never pause within a window.
 
 sqlite3 has the lighter job, since it stores no idempotency keys. It runs in WAL mode with full syncs, and the threads
-of a process share a connection and a lock.
+of a process share a connection and a lock. A run ends before any answer expires, so a service that kept up this rate
+would have a larger state, and longer pauses for its snapshots.
 """
 
 import argparse

@@ -35,7 +35,8 @@ pytestmark = [pytest.mark.slow, pytest.mark.posix("Unix sockets and signals")]
 
 ROOT = Path(__file__).parents[2]
 SERVERS = {
-    "uvicorn": "uvicorn --workers {workers} --fd {fd} --log-level warning --timeout-worker-healthcheck 60",
+    # If a worker is killed during a health check, uvicorn restarts no worker until that check has timed out.
+    "uvicorn": "uvicorn --workers {workers} --fd {fd} --log-level warning --timeout-worker-healthcheck 10",
     "gunicorn": "gunicorn --workers {workers} --bind fd://{fd} --worker-class asgi --preload",
 }
 
