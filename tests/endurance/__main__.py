@@ -29,16 +29,18 @@ GROUPS = [(kind, place) for kind in KINDS for place in ("directory", "store")]
 
 def watch(groups, seconds):
     """Run the groups until all have exited or one has faults. Return that group and its faults."""
-    start, ticks = time.monotonic(), 0
+    start = inspected = time.monotonic()
     for group in groups:
         group.start()
     while running := [group for group in groups if group.running]:
         time.sleep(TICK_S)
-        ticks, elapsed_s = ticks + 1, time.monotonic() - start
+        elapsed_s = time.monotonic() - start
         for group in running:
             group.tick()
             group.disturb(are_all_mortal=elapsed_s > seconds * 2 / 3)
-            if ticks % round(1 / TICK_S) == 0:
+        if time.monotonic() > inspected + 1:
+            inspected = time.monotonic()
+            for group in running:
                 if faults := group.inspect():
                     return group, faults
                 if elapsed_s > seconds:
@@ -82,24 +84,24 @@ def main():
         f"Running for {options.seconds:.0f} s on Python {sys.version.split()[0]}, with seed {options.seed}", flush=True
     )
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    root, start, groups, faults = Path(tempfile.mkdtemp(prefix="wal-endurance-")), time.monotonic(), [], []
-    with in_memory() as shared:
+    start, groups = time.monotonic(), []
+    with tempfile.TemporaryDirectory(prefix="wal-") as on_disk, in_memory() as shared:
         try:
             for number, (kind, place) in enumerate(chosen):
-                groups.append(Group(kind, place, number * CYCLE_S / len(chosen), options.seed, root, shared))
+                groups.append(Group(kind, place, number * CYCLE_S / len(chosen), options.seed, Path(on_disk), shared))
             failed, faults = watch(groups, options.seconds)
             elapsed_s = time.monotonic() - start
             if faults:
                 failed.print_stacks()
+                failed.end()
+                kept = shutil.copytree(failed.home, tempfile.mkdtemp(prefix="wal-endurance-"), dirs_exist_ok=True)
         finally:
             for group in groups:
                 group.end()
-            if not faults:
-                shutil.rmtree(root)
     print_counts(groups, elapsed_s)
     for fault in faults:
         print(f"FAULT in {failed.name}: {fault}")
-    verdict = f"FAILED, with the logs kept in {root}," if faults else "Passed"
+    verdict = f"FAILED, with the log kept in {kept}," if faults else "Passed"
     print(f"{verdict} after {elapsed_s:.0f} s, with seed {options.seed}")
     return bool(faults)
 

@@ -43,7 +43,8 @@ class Board(Structure):
         ("writers", Writer * 4),
         ("position", c_int64),  # the index of the last item that it has read
         ("late_wakeups", c_int64),
-        ("blocks", c_int64),  # that Python has allocated
+        ("blocks", c_int64),  # of Python's allocator, which serves small objects
+        ("bytes", c_int64),  # from malloc
         ("forked_pid", c_int64),
         ("counts", c_int64 * len(COUNTED)),
     )

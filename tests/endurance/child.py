@@ -1,7 +1,6 @@
 """The process of one service."""
 
 import asyncio
-import ctypes
 import faulthandler
 import gc
 import json
@@ -27,8 +26,6 @@ from endurance.watchdog import OVERSTAY_S
 from support.logs import fork
 from support.tasks import threads
 from wal._aio import lending
-
-M_TRIM_THRESHOLD, M_MMAP_THRESHOLD, M_ARENA_MAX = -1, -3, -8
 
 
 @dataclass
@@ -117,9 +114,6 @@ def serve(role):
 
 
 def main(role):
-    # Otherwise glibc keeps freed memory, which would pass for growth.
-    for option, value in (M_ARENA_MAX, 1), (M_MMAP_THRESHOLD, 65536), (M_TRIM_THRESHOLD, 65536):
-        ctypes.CDLL(None).mallopt(option, value)
     signal.signal(signal.SIGWINCH, lambda *_: take_a_moment(0.1))  # this and SIGURG do nothing without a handler
     signal.signal(signal.SIGUSR1, print_stacks)
     faulthandler.register(signal.SIGUSR1, chain=True)

@@ -14,6 +14,7 @@ from endurance import child, watchdog
 from endurance.boards import DRAINING, EXITING, RUNNING, Boards
 from endurance.rounds import BURST_S, since_burst_s
 from endurance.services import BLOCKING_ONLY, KINDS, checklist_of
+from support.directories import has_ample_memory
 
 FLAVORS = ("threads", "gevent", "asyncio", "uvloop")
 
@@ -85,9 +86,12 @@ class Group:
         self.name, self.offset_s = f"{kind}-{place}", offset_s
         self.counts, self.growth = Counter(), Counter()
         self._choices = random.Random(f"{seed} {self.name}")
-        home, shared = on_disk / self.name, in_memory / self.name
+        # In memory, a sync returns at once, which gives other races than a disk does.
+        home = self._choices.choice((on_disk, in_memory if has_ample_memory() else on_disk)) / self.name
+        shared = in_memory / f"{self.name}.boards"
         home.mkdir()
         shared.mkdir()
+        self.home = home
         log = (home / "log").as_uri() if place == "store" else str(home / "log")
         KINDS[kind].create(log)
 

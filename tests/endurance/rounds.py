@@ -10,7 +10,6 @@ The groups take turns at a short *burst* of work, so that all of them together n
 
 import asyncio
 import faulthandler
-import gc
 import inspect
 import math
 import os
@@ -24,10 +23,10 @@ from dataclasses import dataclass
 
 import wal
 from endurance.boards import COUNTED, EXITING, RUNNING
-from endurance.watchdog import LATE_S, OVERSTAY_S, STALL_S
+from endurance.watchdog import LATE_S, OVERSTAY_S, STALL_S, report_memory
 from support.logs import fork
 
-CYCLE_S, BURST_S = 6, 0.3
+CYCLE_S, BURST_S = 5, 0.4
 SILENCE_S = 1.5
 """Nothing is written for this long after a burst, or the next item would hide a lost wake-up."""
 
@@ -93,6 +92,9 @@ class Round:
     def is_over(self):
         return time.monotonic() > self._end or self.boards.clocks.phase == EXITING or self.role.is_orphan()
 
+    def end_early(self):
+        self._end = time.monotonic()
+
     async def sleep(self, seconds):
         await done(asyncio.sleep(seconds) if self.is_async else time.sleep(seconds))
 
@@ -156,15 +158,23 @@ class Round:
 
     # ---------------------------------------------------------------------------------------------------------- steps
 
-    def writer(self, number, save):
-        """Return a step that saves the next item of one of this service's writers."""
-        acknowledged = self.board.writers[number]
+    def writer(self, number, save, run=10):
+        """
+        Return a step that saves the next item of one of this service's writers.
+
+        In a burst, it saves at least ``run`` items, however long that takes on a crowded machine.
+        """
+        acknowledged, owed = self.board.writers[number], 0
 
         async def write():
-            await self.rest()
+            nonlocal owed
+            if not owed:
+                await self.rest()
+                owed = run if since_burst_s(self.role.offset_s) < BURST_S else 1
+            owed -= 1
             if self.boards.clocks.phase != RUNNING:
                 return await self.sleep(0.1)
-            item = Item(f"{self.name}.{number}", acknowledged.count + 1, "x" * random.choice((0, 100, 10_000)))
+            item = Item(f"{self.name}.{number}", acknowledged.count + 1, "x" * random.choice((0, 100, 5000, 50_000)))
             await self.call(save, item)
             acknowledged.times_s[item.number % len(acknowledged.times_s)] = self.boards.clocks.idle_s
             acknowledged.count = item.number
@@ -174,13 +184,24 @@ class Round:
     def writers(self, count, save):
         return [self.writer(number, save) for number in range(count)]
 
+    def often(self, action):
+        """Return a step that acts throughout a burst, but leaves time for the others."""
+
+        async def step():
+            await self.rest()
+            await action()
+            await self.sleep(random.uniform(0, 0.05))
+
+        return step
+
     def now_and_then(self, action):
-        """Return a step that acts about twice in a burst, while the other steps are busy."""
+        """Return a step that acts about once in a burst, while the other steps are busy."""
 
         async def step():
             await self.rest()
             await self.sleep(random.uniform(0, BURST_S))
             await action()
+            await self.sleep(min(SILENCE_S, max(self._end - time.monotonic(), 0)))
 
         return step
 
@@ -209,14 +230,14 @@ class Round:
             await self.sleep(0)
         await self.sleep(max(BURST_S - since_burst_s(self.role.offset_s), 0))
         with self.within(STALL_S, "a garbage collection"):
-            gc.collect()
-        self.board.blocks = sys.getallocatedblocks()
+            report_memory(self.board)
 
     # ---------------------------------------------------------------------------------------------------- concurrency
 
     async def repeat(self, step):
         while not self.is_over():
             await step()
+            await self.sleep(0)  # with gevent, a step need not give way
 
     def cancelled_at_times(self, step):
         """Return a step that, in asyncio, is sometimes cancelled after a moment."""

@@ -20,8 +20,8 @@ from endurance.rounds import Item, done, run_blocking, some_timeout
 
 RECORDS, VALUES = wal.RecordRegistry(entry=Item), wal.JSON(Item)
 
-DRAFT = Item("nobody", 0, index=wal.NEXT)
-"""An entry that is saved only to be truncated."""
+DRAFT = Item("nobody", 0)
+"""An item that is truncated again, or that must be refused."""
 
 
 def numbered(item):
@@ -43,8 +43,8 @@ def read_by_all(me):
 
 
 def forks(me, action):
-    """Return the steps that fork. Under gevent there are none, because the child would go on with all other steps."""
-    return [] if me.flavor == "gevent" else [me.now_and_then(action)]
+    """Return a step that forks, or none. Under gevent, never: the child would go on with all other steps."""
+    return [] if me.flavor == "gevent" or random.random() < 0.5 else [me.now_and_then(action)]
 
 
 def refusals_in_forks(me, call):
@@ -83,17 +83,29 @@ async def next_of(me, follower, timeout_s=None):
 
 
 async def sometimes_forever(me, start, read):
-    """Follow a log, either with timeouts, or without one until the follower is closed."""
-    if random.random() < 0.3:
-        async with start(None) as (closable, follower):
-            return await me.until_closed(closable, partial(read, follower, None))
+    """
+    Follow a log, either with timeouts, or without one until the follower is closed.
+
+    A truncation can overtake a follower, which then starts again. If it has really lost an item, the watchdog notices.
+    """
+
+    async def read_forever(follower):
+        try:
+            await read(follower, None)
+        except wal.CompactedError:
+            me.end_early()
 
     async def step():
-        async with start(timeout_s := some_timeout()) as (_, follower):
-            await read(follower, timeout_s)
+        with suppress(wal.CompactedError):
+            async with start(timeout_s := some_timeout()) as (_, follower):
+                await read(follower, timeout_s)
         await me.sleep(0.1)
 
-    await me.together(step)
+    if random.random() < 0.7:
+        return await me.together(step)
+    with suppress(wal.CompactedError):
+        async with start(None) as (closable, follower):
+            await me.until_closed(closable, partial(read_forever, follower))
 
 
 # -------------------------------------------------------------------------------------------------------------- records
@@ -132,17 +144,19 @@ async def truncate_records(me):
     """A plain ``WAL`` that is truncated at both ends. In a store, only a storage can take its place."""
 
     async def save(item):
+        if random.random() < 0.1 and log.last_index == read_by_all(me):
+            await done(log.reset(log.last_index + 1))
         if random.random() < 0.3:
-            drafts = await done(log.save(None, [DRAFT] * random.randint(1, 3)))
+            drafts = await done(log.save(None, [numbered(DRAFT)] * random.randint(1, 3)))
             await done(log.truncate_after(drafts[0] - 1))
             assert log.last_index == drafts[0] - 1
         [index] = await done(log.save(None, [numbered(item)]))
         assert await done(log.entry(index)) == replace(item, index=index)
 
     async def truncate_before():
-        if (index := min(read_by_all(me), log.last_index)) > me.board.position:
-            me.board.position = index
-            await me.call(log.truncate_before, index)
+        if index := min(read_by_all(me), log.last_index):
+            with suppress(wal.CompactedError):  # after a reset, or if no follower has moved
+                await me.call(log.truncate_before, index)
         await me.call(log.sync)
 
     open_log = me.api.open_storage if me.role.is_remote else (wal.aio.AsyncWAL if me.is_async else wal.WAL).open
@@ -190,8 +204,13 @@ async def append_values(me):
         while True:
             with suppress(wal.LogFullError):
                 if random.random() < 0.6:
-                    return await done(log.append(item))
+                    return await read_back(await done(log.append(item)), item)
                 return await done(log.extend([item])) if me.is_async else log.submit([item]).wait()
+
+    async def read_back(index, item):
+        if random.random() < 0.1:
+            with suppress(wal.CompactedError):
+                assert await listed(log.read(index, index + 1)) == [(index, item)]
 
     async def trim():
         if before := min(board.position for name, board in me.boards.of.items() if not name.startswith("append")):
@@ -205,7 +224,7 @@ async def append_values(me):
         if me.role.is_remote or me.is_async:
             forking = refusals_in_forks(me, lambda: log.append(DRAFT))
         else:
-            forking = forks(me, me.writer(2, append_in_fork))
+            forking = forks(me, me.writer(2, append_in_fork, run=1))
         trims = [me.now_and_then(trim)] if random.random() < 0.3 else []
         await me.together(*me.writers(2, append), *trims, uncancelled=forking)
 
@@ -292,7 +311,7 @@ def machine(kind, cls, log, **options):
 
 
 def owned(me, **options):
-    options |= {"snapshot_every": 200, "keep_events": False, "background_snapshots": random.random() < 0.5}
+    options |= {"snapshot_every": 50, "keep_events": False, "background_snapshots": random.random() < 0.5}
     return me.opened(machine, me.role.kind, me.api.StateMachine, me.log, **options)
 
 
@@ -307,7 +326,6 @@ async def own_machine(me):
         return owner.transact(lambda tx: tx.update(event(me, item)))
 
     async def read():
-        await me.rest()
         await me.call(owner.transact, lambda tx, expected: check(tx.state, expected), me.boards.acknowledged())
         await (me.call(owner.sync) if me.is_async else me.call(owner.peek, check, me.boards.acknowledged()))
 
@@ -318,17 +336,14 @@ async def own_machine(me):
 
     async with owned(me, **owner_options(me)) as owner:
         forking = refusals_in_forks(me, lambda: owner.update(event(me, DRAFT)))
-        await me.together(read, me.now_and_then(maintain), *me.writers(3, save), uncancelled=forking)
+        await me.together(me.often(read), me.now_and_then(maintain), *me.writers(3, save), uncancelled=forking)
 
 
 async def read_machine(me):
     def peek():
         reader.peek(check, me.boards.acknowledged())
 
-    async def step():
-        await me.rest()
-        await me.call(peek)
-
+    step = me.often(partial(me.call, peek))
     async with me.opened(machine, me.role.kind, wal.StateReader, me.log) as reader:
         await me.together(step, step, uncancelled=forks(me, partial(me.in_fork, peek)))
 
@@ -337,13 +352,12 @@ async def replicate(me):
     replica, replicated = Path(me.log).with_name("replica").as_uri(), {}
 
     async def sync():
-        await me.rest()
         acknowledged = me.boards.acknowledged()
         await me.call(replicator.sync)
         replicated.update(acknowledged)
 
     async with me.opened(wal.Replicator, me.log, replica, interval_s=0.2, keep_s=10) as replicator:
-        await me.until_closed(replicator, replicator.wait, sync)
+        await me.until_closed(replicator, replicator.wait, me.often(sync))
     if random.random() < 0.3 or me.role.is_steady:  # only now, or the restore point could expire on a slow machine
         with tempfile.TemporaryDirectory(dir=Path(me.log).parent) as directory:
             await me.call(wal.restore, replica, Path(directory, "log"))
@@ -377,7 +391,7 @@ async def contend(me):
             except wal.FencedError:
                 await me.sleep(random.uniform(0, 0.3))
 
-    await me.together(me.writer(0, save))
+    await me.together(me.writer(0, save, run=2))
 
 
 def create_machine(kind, log):
@@ -416,12 +430,16 @@ async def work(me):
     async def retry():
         for job in await me.call(queue.failed):
             with suppress(LookupError):  # another process was quicker
-                await me.call(queue.retry, job.index)
+                if random.random() < 0.5:
+                    await me.call(queue.retry, job.index)
+                else:
+                    await me.call(queue.put, job.job)
+                    await me.call(queue.discard, job.index)
 
     async with me.opened(me.api.Queue, me.log, VALUES, attempts=2, retry_delay_s=0.01) as queue:
         steps = [*me.writers(2, queue.put), me.now_and_then(retry)]
         if me.flavor == "threads" and not me.role.is_remote:
-            steps += forks(me, me.writer(2, lambda item: me.in_fork(partial(queue.put, item))))
+            steps += forks(me, me.writer(2, lambda item: me.in_fork(partial(queue.put, item)), run=1))
         if random.random() < 0.5:
             return await me.together(take, take, *steps)
         await me.until_closed(queue, partial(queue.run, handle if me.is_async else handle_blocking, workers=3), *steps)

@@ -8,11 +8,13 @@ A crowded machine must not pass for a hang, so no limit is counted on the wall c
 2. The *fair clock* also counts the CPU time that the group has used, so that an endless loop reaches a limit, too.
 """
 
-import mmap
+import gc
 import os
+import sys
 from contextlib import suppress
+from ctypes import CDLL, CFUNCTYPE, Structure, c_size_t
+from functools import cache
 from itertools import pairwise
-from pathlib import Path
 
 TICK_S = 0.1
 """How often the watchdog looks at the threads."""
@@ -26,7 +28,7 @@ OVERSTAY_S = 5
 LATE_S, MAX_LATE_WAKEUPS = 0.5, 3
 """A reader whose wake-up is lost does not hang, because the library looks again after a second. It is only late."""
 
-MAX_GROWTH = {"KB": 4000, "blocks": 6000, "descriptors": 6, "threads": 6}
+MAX_GROWTH = {"KB": 3000, "blocks": 6000, "descriptors": 6, "threads": 6}
 MIN_SAMPLES = 50
 """One is taken each second."""
 
@@ -62,16 +64,29 @@ def cpu_seconds(pid):
     return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
 
 
+class _MallocInfo(Structure):
+    _fields_ = tuple(
+        (name, c_size_t)
+        for name in "arena ordblks smblks hblks hblkhd usmblks fsmblks uordblks fordblks keepcost".split()  # noqa: SIM905
+    )
+
+
+@cache
+def _mallinfo():
+    return CFUNCTYPE(_MallocInfo)(("mallinfo2", CDLL(None)))
+
+
+def report_memory(board):
+    """A service calls this. Its resident size would not do, because glibc keeps freed memory."""
+    gc.collect()
+    heap = _mallinfo()()
+    board.bytes, board.blocks = heap.uordblks + heap.hblkhd, sys.getallocatedblocks()
+
+
 def usage(pid, board):
     """Return a sample for ``growth``."""
-    process = Path(f"/proc/{pid}")
-    resident, of_files = map(int, (process / "statm").read_text().split()[1:3])
-    return {
-        "KB": (resident - of_files) * mmap.PAGESIZE // 1000,
-        "blocks": board.blocks,
-        "descriptors": len(os.listdir(process / "fd")),
-        "threads": len(os.listdir(process / "task")),
-    }
+    descriptors, threads = (len(os.listdir(f"/proc/{pid}/{name}")) for name in ("fd", "task"))
+    return {"KB": board.bytes // 1000, "blocks": board.blocks, "descriptors": descriptors, "threads": threads}
 
 
 def growth(samples):
