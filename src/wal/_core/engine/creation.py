@@ -15,6 +15,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from ..._disk.files import CREATE, File, FileSystem
+from ..._disk.probe import acquire
 from ..segment.encoder import LAST_BYTES, Encoder, encode
 from ..segment.format import Payload, RecordType
 
@@ -65,11 +66,11 @@ def seal(encoder: Encoder) -> None:
     _sync(file)
 
 
-def install(file: File, directory: File) -> None:
-    """Durably give a new segment its name."""
-    path = file.path.with_name(file.path.name.removesuffix(_TEMPORARY))
-    file.fs.rename(file.path, path)
-    file.path = path
+def install(file: File, directory: File, *, is_locked: bool = False) -> None:
+    """Durably give a new segment its name. If it ``is_locked``, it is locked afterwards too."""
+    was_reopened = file.rename(file.path.with_name(file.path.name.removesuffix(_TEMPORARY)))
+    if was_reopened and is_locked:
+        acquire(file.fs.lock, file.fd)
     _sync(directory)
 
 

@@ -237,7 +237,7 @@ class LogDirectory:
             encoder = write_head(file, crc, metadata, records, has_save_marks=has_save_marks)
             if unsealed is not None:
                 seal(unsealed)
-            install(file, self._directory)
+            install(file, self._directory, is_locked=True)
         except WALLockedError:
             raise  # the temporary file belongs to another process now
         except BaseException:

@@ -11,11 +11,10 @@ segments. (In the oldest format, ``entry`` equals ``value``.)
 
 from __future__ import annotations
 
-import os
 from contextlib import suppress
 from pathlib import Path
 
-from ...._disk.files import OPERATING_SYSTEM, READ, READ_WRITE, File, FileSystem, is_from_handler
+from ...._disk.files import OPERATING_SYSTEM, READ, File, FileSystem, is_from_handler, open_or_create
 from ...._disk.probe import is_held
 from ...._disk.system import status
 from ...segment.decoder import Decoder, Position
@@ -71,7 +70,7 @@ class LiveFileWriter(HighWaterWriter):
         if fs is OPERATING_SYSTEM:
             with suppress(OSError):
                 old = read_high_water_mark(path / LIVE) or NOTHING
-                self.file = File(fs, path / LIVE, os.O_CREAT | READ_WRITE)
+                self.file = open_or_create(fs, path / LIVE)
                 self.entry = _inode(path)
         self.latencies[:] = old.latencies
         self.publish(end, index, None, old.time_ns)
