@@ -17,28 +17,30 @@ if sys.platform == "win32":
 PROBE_ATTEMPTS = 20
 PROBE_DELAY_S = 0.001
 """A lock that cannot be queried is probed by taking it for an instant. Retrying tells such a probe from an owner."""
+PATIENT_ATTEMPTS = 1000
+"""For a writer that only a probe can be in the way of. A busy system may pause a reader in the middle of its probe."""
 
 
-def acquire(lock: Callable[[int], None], fd: int) -> None:
+def acquire(lock: Callable[[int], None], fd: int, attempts: int = PROBE_ATTEMPTS) -> None:
     """Call a locking method of a ``FileSystem``, waiting out probes. Raise ``BlockingIOError`` if the lock is held."""
-    for _ in range(PROBE_ATTEMPTS):
+    for _ in range(attempts):
         with suppress(BlockingIOError):
             return lock(fd)
         time.sleep(PROBE_DELAY_S)
     return lock(fd)
 
 
-def is_locked(fs: FileSystem, path: Path) -> bool:
-    """Return whether any descriptor holds ``lock`` or ``lock_shared`` on a file."""
+def is_locked(fs: FileSystem, path: Path, attempts: int = PROBE_ATTEMPTS) -> bool:
+    """Return whether any descriptor holds ``lock`` or ``lock_shared`` on a file. Only ``lock`` is waited out."""
     with File(fs, path, READ if isinstance(fs, OperatingSystem) else READ_WRITE) as file:
         if isinstance(fs, OperatingSystem) and (answer := fs.query_lock(file.fd)) is not None:
             return answer
-        return _probe(file)
+        return _probe(file, attempts)
 
 
-def _probe(file: File) -> bool:
+def _probe(file: File, attempts: int) -> bool:
     fs, shared = file.fs, 0
-    for _ in range(PROBE_ATTEMPTS):
+    for _ in range(attempts):
         if _can_take(fs.lock, fs.unlock, file.fd):
             return False
         if not _can_take(fs.lock_shared, fs.unlock, file.fd):

@@ -56,7 +56,7 @@ def repair_end(fs: FileSystem, directory: Path, purpose: ReadPurpose, *, dry_run
         return retry_if_purged(lambda: _repair(fs, directory, purpose, None))
     lock = LogDirectory(fs, directory)
     try:
-        if has_shared_writer(fs, directory):  # such a writer locks the directory only during a commit
+        if has_shared_writer(fs, directory, is_patient=True):  # such a writer locks the directory only during a commit
             raise WALLockedError(directory, "the log is open for appending. Close it there first")
         return _repair(fs, directory, purpose, lock)
     finally:

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from ..._core.engine.high_water import MARK_BYTES, TAIL
 from ..._disk import probe
-from ..._disk.files import CREATE, READ_WRITE, File, FileSystem
+from ..._disk.files import FileSystem, open_or_create
 
 
 class TailFile:
@@ -21,13 +21,7 @@ class TailFile:
     def __init__(self, fs: FileSystem, path: Path) -> None:
         self._fs = fs
         self._path = path / TAIL
-        self.file = self._open()
-
-    def _open(self) -> File:
-        try:
-            return File(self._fs, self._path, READ_WRITE)
-        except FileNotFoundError:
-            return File(self._fs, self._path, CREATE)
+        self.file = open_or_create(fs, self._path)
 
     def was_deleted(self) -> bool:
         return not self._fs.is_at(self.file.fd, self._path)
@@ -35,15 +29,16 @@ class TailFile:
     def reopen(self) -> None:
         """Open the file by its path again, since someone may have deleted it."""
         with ExitStack() as undo:
-            new = undo.enter_context(self._open())
-            probe.acquire(self._fs.lock_shared, new.fd)  # first: the writer continues if this wait is interrupted
+            new = undo.enter_context(open_or_create(self._fs, self._path))
+            # Lock first, since the writer continues if this wait is interrupted.
+            probe.acquire(self._fs.lock_shared, new.fd, probe.PATIENT_ATTEMPTS)
             undo.pop_all()
         old, self.file = self.file, new
         old.close()
 
     def join(self) -> None:
         """Show that this writer is alive."""
-        probe.acquire(self._fs.lock_shared, self.file.fd)
+        probe.acquire(self._fs.lock_shared, self.file.fd, probe.PATIENT_ATTEMPTS)
 
     def leave(self) -> None:
         """Undo ``join``."""

@@ -63,10 +63,10 @@ def published(path: Path, *, fs: FileSystem = OPERATING_SYSTEM) -> HighWaterMark
     return end.mark if end.refresh() else None
 
 
-def has_shared_writer(fs: FileSystem, path: Path) -> bool:
-    """Return whether any process has a shared log open for appending."""
+def has_shared_writer(fs: FileSystem, path: Path, *, is_patient: bool = False) -> bool:
+    """Return whether any process has a shared log open for appending. ``is_patient`` waits out a paused reader."""
     try:
-        return probe.is_locked(fs, path / TAIL)
+        return probe.is_locked(fs, path / TAIL, probe.PATIENT_ATTEMPTS if is_patient else probe.PROBE_ATTEMPTS)
     except FileNotFoundError:
         return False
 
