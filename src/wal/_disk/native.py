@@ -39,6 +39,10 @@ class NativeFileSystem:
         """Delete what ``unlink`` has only hidden, and return the names of the files that still remain."""
         return []
 
+    def is_group_shared(self, directory: Path) -> bool:
+        """Return whether a directory shares all new files with its group."""
+        return False
+
     def copy_permissions(self, fd: int, model: Path) -> None:
         """Give a new file the mode and group of ``model``."""
 

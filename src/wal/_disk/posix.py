@@ -33,7 +33,7 @@ class Posix(NativeFileSystem):
     """The real file system."""
 
     def open(self, path: Path, flags: int) -> int:
-        is_shared = bool(flags & os.O_CREAT) and _is_group_shared(path.parent)
+        is_shared = bool(flags & os.O_CREAT) and self.is_group_shared(path.parent)
         mode = 0o660 if is_shared else 0o600
         try:
             fd = os.open(path, flags, mode)
@@ -106,7 +106,7 @@ class Posix(NativeFileSystem):
         os.unlink(path)
 
     def mkdir(self, path: Path) -> None:
-        is_shared = _is_group_shared(path.parent)
+        is_shared = self.is_group_shared(path.parent)
         os.mkdir(path, 0o770 if is_shared else 0o700)
         if is_shared or is_root():
             # Through a descriptor, because the parent's owner could replace the new directory with a symlink.
@@ -123,6 +123,12 @@ class Posix(NativeFileSystem):
 
     def listdir(self, path: Path) -> list[str]:
         return os.listdir(path)
+
+    def is_group_shared(self, directory: Path) -> bool:
+        try:
+            return os.stat(directory).st_mode & _GROUP_SHARED == _GROUP_SHARED
+        except (FileNotFoundError, NotADirectoryError, PermissionError):
+            return False  # creating the file reports this, with the right path
 
     def copy_permissions(self, fd: int, model: Path) -> None:
         try:
@@ -148,13 +154,6 @@ def above_standard_streams(fd: int) -> int:
         return fcntl.fcntl(fd, fcntl.F_DUPFD_CLOEXEC, 3)
     finally:
         os.close(fd)
-
-
-def _is_group_shared(directory: Path) -> bool:
-    try:
-        return os.stat(directory).st_mode & _GROUP_SHARED == _GROUP_SHARED
-    except (FileNotFoundError, NotADirectoryError, PermissionError):
-        return False  # creating the file reports this, with the right path
 
 
 def _try_chmod(fd: int, mode: int) -> None:
