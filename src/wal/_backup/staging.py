@@ -21,6 +21,7 @@ from pathlib import Path
 from .._core.engine.directory import CONSUMERS
 from .._core.engine.high_water import LIVE, TAIL, add_backup_mark
 from .._core.engine.replicas import COPIED
+from .._core.segment.advice import GUARD as _GUARD
 from .._disk.files import (
     CREATE,
     OPERATING_SYSTEM,
@@ -38,7 +39,6 @@ from .._errors import WALExistsError, WALLockedError
 
 _FS = OPERATING_SYSTEM
 
-_GUARD = "ffffffffffffffff-0000000000000000.wal"
 _GUARD_TEXT = b"A restore, copy or salvage into this directory has not finished. If it was interrupted, run it again.\n"
 _STAGING = ".staging"
 

@@ -35,6 +35,7 @@ from pathlib import Path
 
 from ..._disk.files import READ, File, FileSystem
 from ..._errors import CorruptionError, SnapshotNotFoundError, TornWriteError, WALError, WALNotFoundError
+from ..segment.advice import GUARD, unfinished_error
 from ..segment.batch import STATE_MACHINE
 from ..segment.decoder import Decoder, Position
 from ..segment.ending import classify, ends_with_footer, was_closed
@@ -195,6 +196,8 @@ def judge_gap(path: Path, before: SegmentName, after: SegmentName) -> Corruption
     """Return a finding about ``path`` unless one segment follows the other."""
     if after.sequence == before.sequence + 1:
         return None
+    if str(after) == GUARD:
+        return unfinished_error(path.parent)
     return CorruptionError(path, 0, f"the segments between {before} and {after} are missing")
 
 
@@ -265,6 +268,8 @@ def segments_after(fs: FileSystem, path: Path, start: int | SegmentName | None) 
             raise_fatal([judge_start(fs, path, names)], ReadPurpose.OPEN)
         if not names:
             raise WALNotFoundError(path, "there is no log in this directory")
+        if str(names[-1]) == GUARD:
+            raise unfinished_error(path)
         if isinstance(start, SegmentName):
             if start not in names:
                 raise WALNotFoundError(path / str(start), "the segment was purged while the log was read")

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from ..._disk.files import OPERATING_SYSTEM, READ, File, FileSystem
 from ..._errors import CorruptionError, WALExistsError
-from ..segment.advice import salvage_advice
+from ..segment.advice import GUARD, salvage_advice, unfinished_error
 from ..segment.batch import LOG, MAKERS, QUEUE, STATE_MACHINE
 from ..segment.decoder import HEAD, Block, Frame, Position, Read, read_into
 from ..segment.format import UNMARKED, RecordType
@@ -81,12 +81,16 @@ def read_head(fs: FileSystem, path: Path, name: SegmentName) -> Head:
 
 
 def _damaged_head(path: Path, name: SegmentName) -> CorruptionError:
+    if str(name) == GUARD:
+        return unfinished_error(path)
     return CorruptionError(path / str(name), 0, f"the head of the segment is damaged. {salvage_advice(path)}")
 
 
 def read_metadata(fs: FileSystem, path: Path) -> bytes | None:
-    """Return the metadata of a log, or ``None`` if no segment has an intact head."""
+    """Return the metadata of a log, or ``None`` if no segment has an intact head. Raise if it is unfinished."""
     for name in list_segments(fs, path):
+        if str(name) == GUARD:
+            raise unfinished_error(path)
         with suppress(CorruptionError, FileNotFoundError):  # it may just have been purged
             return read_head(fs, path, name).metadata
     return None

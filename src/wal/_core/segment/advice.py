@@ -6,6 +6,16 @@ from __future__ import annotations
 from pathlib import Path
 
 from ..._disk.shell import shell_quote
+from ..._errors import CorruptionError
+
+GUARD = "ffffffffffffffff-0000000000000000.wal"
+"""The invalid segment that keeps programs out of a directory while it is being filled (see ``_backup.staging``)."""
+
+
+def unfinished_error(directory: Path) -> CorruptionError:
+    """Return the error for a directory that has the ``GUARD``. Nothing in it is damaged, or worth salvaging."""
+    reason = "a restore, copy or salvage is unfinished. To open the log, wait for it, or repeat it if it was killed"
+    return CorruptionError(directory / GUARD, 0, reason)
 
 
 def salvage_advice(path: Path) -> str:

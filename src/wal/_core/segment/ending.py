@@ -43,7 +43,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from ..._errors import CorruptionError, TornWriteError
-from .advice import salvage_advice
+from .advice import GUARD, salvage_advice, unfinished_error
 from .checksum import extend
 from .decoder import (
     CHUNK_BYTES,
@@ -99,7 +99,7 @@ def classify(segment: Decoder, path: Path, *, is_last: bool) -> CorruptionError 
         return CorruptionError(path, stop.offset, f"{reason}. {advice or salvage_advice(path)}")
 
     if segment.missing_head or not end.offset:
-        return corrupt("the head of the segment is incomplete")
+        return unfinished_error(path.parent) if path.name == GUARD else corrupt("the head of the segment is incomplete")
     if closed and closed.offset >= stop.offset and closed != end:
         return corrupt()
     if only_zeros and stop == end:
