@@ -17,6 +17,7 @@ import pytest
 import wal
 from support.servers import HOST, Postgres
 from support.waiting import wait_until
+from wal._remote.stores.postgres import _create_table
 from wal.stores import PostgresStore
 
 psycopg = pytest.importorskip("psycopg")
@@ -150,13 +151,26 @@ def test_a_full_disk_is_a_refusal_and_a_deadlock_is_not(postgres):
 
 
 def test_clients_race_to_create_the_table(postgres, effort):
+    def append(store):
+        with wal.open(store) as log:
+            return log.append(b"first")
+
     stores = [PostgresStore(f"{postgres.url}?options=-csearch_path%3Drace", f"log{n}") for n in range(6)]
     with psycopg.connect(postgres.url, autocommit=True) as admin, ThreadPoolExecutor(6) as pool:
         for _ in range(effort(quick=10, full=200, deep=2000)):
             admin.execute("DROP SCHEMA IF EXISTS race CASCADE; CREATE SCHEMA race")
-            assert all(pool.map(lambda store: store.series("log").create(1, b""), stores))
+            assert list(pool.map(append, stores)) == [1] * 6
     for store in stores:
         store.close()
+
+
+def test_a_table_that_is_not_seen_after_a_lost_race_is_looked_for_again(postgres, monkeypatch):
+    attempts = [_create_table, lambda _connection: None]  # the first has lost, and still sees no table
+    monkeypatch.setattr("wal._remote.stores.postgres._create_table", lambda connection: attempts.pop()(connection))
+    with psycopg.connect(postgres.url, autocommit=True) as admin:
+        admin.execute("DROP SCHEMA IF EXISTS race CASCADE; CREATE SCHEMA race")
+    with wal.open(PostgresStore(f"{postgres.url}?options=-csearch_path%3Drace", "log")) as log:
+        assert log.append(b"first") == 1 and not attempts
 
 
 def test_a_copy_of_a_store_has_its_own_connections(postgres):

@@ -16,6 +16,7 @@ import re
 from collections.abc import Generator, Iterator, Sequence
 from contextlib import suppress
 from typing import Any
+from urllib.parse import unquote
 
 from ..._disk.clock import monotonic
 from ..._errors import StoreRefusedError, StoreUnavailableError
@@ -168,12 +169,7 @@ class PostgresStore(Store):
     def __init__(self, conninfo: str, name: str, *, timeout_s: Duration = 30.0, poll_s: Duration = 0.05) -> None:
         if psycopg is None:
             raise ModuleNotFoundError('PostgreSQL needs psycopg: pip install "psycopg[binary]"', name="psycopg")
-        try:
-            parts = psycopg.conninfo.conninfo_to_dict(conninfo)
-        except psycopg.ProgrammingError as error:
-            has_secret = re.search(r"password|secret|://.*:.*@", conninfo)
-            reason = str(error).partition('"')[0] + "..." if has_secret else str(error).strip()
-            raise ValueError(f"conninfo is not a valid PostgreSQL connection string: {reason}") from None
+        parts = _parse(conninfo)
         host, port = parts.get("host", "localhost"), f":{parts['port']}" if "port" in parts else ""
         self.name = f"postgresql://{host}{port}/{parts.get('dbname', '')}?log={name}"
         more = {key: value for key, value in parts.items() if key not in ("host", "port", "dbname", "user", "password")}
@@ -241,6 +237,33 @@ class PostgresStore(Store):
             self.close()  # a request that was on its way during ``close`` has left a connection
 
 
+def _parse(conninfo: str) -> dict[str, str]:
+    """Return the parameters in a connection string, or raise a ``ValueError`` that holds no part of a password."""
+    try:
+        parts: dict[str, str] = psycopg.conninfo.conninfo_to_dict(conninfo)
+    except (psycopg.ProgrammingError, UnicodeError) as error:
+        has_secret = re.search(r"password|secret|://.*:.*@", unquote(conninfo), re.DOTALL)
+        reason = str(error).partition('"')[0] + "..." if has_secret else str(error).strip()
+    else:
+        if not _has_split_password(conninfo, parts):
+            return parts
+        reason = "in the user and password of a URL, write %2F for / and %40 for @"
+    raise ValueError(f"conninfo is not a valid PostgreSQL connection string: {reason}")  # here, to have no context
+
+
+def _has_split_password(conninfo: str, parts: dict[str, str]) -> bool:
+    """libpq ends a password at / or @, and takes the rest for the host, port or database, which messages show."""
+    if not re.match(r"postgres(ql)?://.*(:|password=).*@", conninfo, re.DOTALL):
+        return False
+    # A socket's directory may contain @, and the name of an abstract socket starts with it.
+    in_host = any("@" in host[1:] and not os.path.isabs(host) for host in parts.get("host", "").split(","))
+    in_port = not all(re.fullmatch(r"\s*\+?0*\d{0,5}\s*", port) for port in parts.get("port", "").split(","))
+    # The URL is judged as written, since names may contain %40 and %2F. A database may also be called ann@corp.
+    in_database = re.match(r"\w+://[^/]*:[^/]*/[^?]*@[^?]*[/:]", conninfo)
+    in_query = re.match(r"\w+://[^/@]*[?&]password=[^/]*@", conninfo)  # without a path, libpq looks for @ there too
+    return in_host or in_port or bool(in_database or in_query)
+
+
 def _identity(parts: dict[str, str], log: str) -> str:
     """Describe where a log is. Only known parameters are included, since any other may be a secret."""
     values = {key: parts.get(key) or os.environ.get(variable) for key, variable in _IDENTITY.items()}
@@ -256,6 +279,8 @@ def _is_refusal(error: Any, connection: Any) -> bool:
     if connection is None and _REFUSED_LOGIN.search(str(error)):
         return True
     if error.diag.severity_nonlocalized in ("FATAL", "PANIC"):  # the session may have ended during the commit
+        return False
+    if isinstance(error, psycopg.errors.UndefinedTable):  # another client has just created it, and it is not seen yet
         return False
     if isinstance(error, psycopg.errors.ReadOnlySqlTransaction):
         return bool(connection.is_read_only)
