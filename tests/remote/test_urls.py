@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 import wal
+from support.commands import run
 from support.servers import Etcd, Postgres
 from wal._remote.urls import open_store
 from wal.stores import MemoryStore, PostgresStore
@@ -68,7 +69,7 @@ def test_incomplete_urls_say_what_is_missing() -> None:
         "file:///data/orders?2": "%3F",
         "file:///data/orders#2": "%23",
         "http://example.org/orders": "Use one of",
-        "data": "WALReader",
+        "data": "write file:///",
     }.items():
         with pytest.raises(ValueError, match=words):
             open_store(url)
@@ -94,3 +95,11 @@ def test_functions_for_directories_refuse_urls(tmp_path: Path, monkeypatch: pyte
             with pytest.raises(ValueError, match="is a URL"):
                 call(url)
     assert not list(tmp_path.iterdir())
+
+
+def test_only_a_reader_is_told_to_use_walreader_for_a_directory(path) -> None:
+    with pytest.raises(ValueError, match="To read a local log, use WALReader"):
+        wal.open_reader(str(path))
+    for command in "replicate", "restore":
+        code, output = run(command, path, path)
+        assert code == 2 and path.resolve().as_uri() in output and "WALReader" not in output

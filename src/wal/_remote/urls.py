@@ -11,9 +11,9 @@ from .._locations import URL, is_url, local_path, parse_url
 from .store import Store
 
 
-def open_store(location: str | os.PathLike[str] | Store, argument: str = "store") -> Store:
+def open_store(location: str | os.PathLike[str] | Store, argument: str = "store", advice: str = "") -> Store:
     """
-    Return the store at a URL, or ``location`` itself if it is a store.
+    Return the store at a URL, or ``location`` itself if it is a store. ``advice`` ends the error for a local path.
 
     Raises:
         ValueError: It is a local path or an invalid URL.
@@ -27,7 +27,7 @@ def open_store(location: str | os.PathLike[str] | Store, argument: str = "store"
     if isinstance(location, (str, os.PathLike)):
         raise ValueError(
             f"invalid {argument}: {location} is not a URL. For a store in that directory, write"
-            f" {local_path(location, argument).as_uri()}. To read a local log, use WALReader"
+            f" {local_path(location, argument).as_uri()}{advice}"
         )
     if not hasattr(location, "series"):
         raise TypeError(f"{argument} must be a URL or a store from wal.stores, not {type(location).__name__}")

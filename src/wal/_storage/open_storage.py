@@ -161,4 +161,4 @@ def open_reader(
     from .._remote.urls import open_store
     from .remote.remote_reader import RemoteReader
 
-    return RemoteReader(open_store(path, "path"), registry=registry)
+    return RemoteReader(open_store(path, "path", ". To read a local log, use WALReader"), registry=registry)
