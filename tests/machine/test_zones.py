@@ -114,6 +114,12 @@ def test_a_time_whose_offset_does_not_change_is_not_logged(path, reports, moment
     assert not reports()
 
 
+def test_a_zone_that_is_constant_today_is_logged_for_a_time_when_it_was_not(path, reports):
+    moments = [winter("Asia/Shanghai"), winter("Asia/Shanghai", 1988)]
+    assert restart(path, state_class("pydantic", list[datetime]), moments) == moments
+    assert len(reports()) == 1
+
+
 def test_a_zone_that_comes_back_is_not_logged(path, reports):
     local = Annotated[datetime, pydantic.AfterValidator(lambda moment: moment.astimezone(winter().tzinfo))]
     moment = winter(ZoneInfo.no_cache("Europe/London"))

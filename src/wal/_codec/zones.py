@@ -12,6 +12,7 @@ _FIXED_OFFSETS = "timezone", "TzInfo"  # the classes of the standard library and
 _SPANS = [timedelta(days) for days in range(28, 365, 28)]  # Morocco changes its clocks for only five weeks
 
 _reported: set[type] = set()
+_constant: dict[tuple[int, int, int], tzinfo | None] = {}  # zones that keep their offset, by id and starting month
 
 
 def report_lost_zone(moment: datetime, restored: tzinfo | None) -> None:
@@ -20,15 +21,17 @@ def report_lost_zone(moment: datetime, restored: tzinfo | None) -> None:
 
     ``restored`` is the zone of the decoded time, or ``None`` if that is known to be a fixed offset.
     """
-    if (cls := type(moment.tzinfo)).__name__ in _FIXED_OFFSETS or cls in _reported:
+    cls, key = type(moment.tzinfo), (id(moment.tzinfo), moment.year, moment.month)
+    if key in _constant or cls in _reported or cls.__name__ in _FIXED_OFFSETS:
         return
     try:
-        offset = moment.utcoffset()
-        later = (each for span in _SPANS if (each := moment + span).utcoffset() != offset)
-        is_lost = any(each.replace(tzinfo=restored).utcoffset() != each.utcoffset() for each in later)
+        changed = [later for span in _SPANS if (later := moment + span).utcoffset() != moment.utcoffset()]
+        is_lost = any(each.replace(tzinfo=restored).utcoffset() != each.utcoffset() for each in changed)
     except Exception as error:  # the calendar ends, or the zone knows nothing of those days
         raise_interrupt(error)
         return
+    if not changed and len(_constant) < 4096:  # testing each time of a state would triple the cost of a snapshot
+        _constant[key] = moment.tzinfo
     if is_lost:
         _reported.add(cls)
         message = (
