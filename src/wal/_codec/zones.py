@@ -25,12 +25,12 @@ def report_lost_zone(moment: datetime, restored: tzinfo | None) -> None:
     if key in _constant or cls in _reported or cls.__name__ in _FIXED_OFFSETS:
         return
     try:
-        changed = [later for span in _SPANS if (later := moment + span).utcoffset() != moment.utcoffset()]
-        is_lost = any(each.replace(tzinfo=restored).utcoffset() != each.utcoffset() for each in changed)
+        changed = next((later for span in _SPANS if (later := moment + span).utcoffset() != moment.utcoffset()), None)
+        is_lost = changed is not None and changed.replace(tzinfo=restored).utcoffset() != changed.utcoffset()
     except Exception as error:  # the calendar ends, or the zone knows nothing of those days
         raise_interrupt(error)
         return
-    if not changed and len(_constant) < 4096:  # testing each time of a state would triple the cost of a snapshot
+    if changed is None and len(_constant) < 4096:  # testing each time of a state would triple the cost of a snapshot
         _constant[key] = moment.tzinfo
     if is_lost:
         _reported.add(cls)
