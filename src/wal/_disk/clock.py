@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import os
+import select
 import sys
 import time
 from collections.abc import Callable
@@ -19,6 +20,15 @@ HAS_COARSE_TIMERS = sys.platform == "win32"
 """Whether even the shortest timed wait can last 16 ms."""
 
 _WINDOWS_BOOTS = r"SYSTEM\CurrentControlSet\Control\Session Manager\Memory Management\PrefetchParameters"
+
+
+def doze(seconds: float) -> None:
+    """
+    Sleep in a way that detectors of blocking calls accept, unlike ``time.sleep``. This does not work on Windows.
+
+    A timed lock would follow the wall clock in some builds, and ``SimpleQueue.get`` can wait forever (see ``threads``).
+    """
+    select.select((), (), (), seconds)
 
 
 def time_asleep() -> float:
