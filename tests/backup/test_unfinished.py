@@ -112,3 +112,4 @@ def test_every_command_names_the_unfinished_restore(unfinished, memory):
         for command, *more in ("ls",), ("dump",), ("verify",), ("repair", "--force", "--dry-run"), *copies:
             code, output = run(command, path, *more)
             assert code == Exit.FOUND and "is unfinished" in output and "wal salvage" not in output, output
+            assert "damaged" not in output, output

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import errno
 import os
+import re
 import sys
 import traceback
 from collections.abc import Callable, Sequence
@@ -99,7 +100,7 @@ def describe(error: Exception) -> str:
     """Return the message of an error, without the advice that ``next_step`` repeats."""
     match error:
         case wal.CorruptionError():
-            return str(error).partition(" To recover the intact data")[0].partition(" To keep ")[0]
+            return re.split(" To (?:recover the intact data|keep |open the log, wait)", str(error))[0]
         case OSError(strerror=str(reason), filename=name):
             return f"{name}: {reason}" if name else reason
     return str(error)

@@ -16,6 +16,7 @@ import wal
 
 from ..._backup.indexed import add_range, missing_ranges
 from ..._backup.salvaging.scan import LogScan
+from ..._backup.staging import is_unfinished
 from ..._codec.drift import checks_all
 from ..._core.engine.findings import LostSavesError, ReadPurpose, is_fatal
 from ..._core.engine.kinds import check_not_shared
@@ -164,6 +165,8 @@ def _explain_recovery(location: object, recovery: dict[str, Any], *, as_json: bo
 
 def _explain_loss(path: Path) -> None:
     """List the values that a damaged log has lost."""
+    if is_unfinished(local_path(path)):
+        return
     intact: list[range] = []
     with progress_bar("Locating losses") as progress:
         scan = LogScan(local_path(path), progress)

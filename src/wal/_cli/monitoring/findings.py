@@ -9,6 +9,7 @@ from enum import IntEnum
 from typing import NamedTuple
 
 from ..._core.engine.replicas import replica_advice
+from ..._core.segment.advice import GUARD
 from ..._disk.shell import shell_quote
 from ..exits import describe, next_step
 from ..units import duration, plural, size
@@ -45,7 +46,8 @@ def findings(log: LogStatus) -> list[Finding]:
 
 def _of_disk(log: LogStatus) -> Iterator[Finding]:
     if log.damage:
-        yield Finding(Severity.BLOCKED, f"The log is damaged: {describe(log.damage)}", next_step(log.damage))
+        problem = "The log is incomplete" if log.damage.path.name == GUARD else "The log is damaged"
+        yield Finding(Severity.BLOCKED, f"{problem}: {describe(log.damage)}", next_step(log.damage))
     if log.failed:
         writer = process_names(log.processes) if log.processes else "the application"
         yield Finding(
