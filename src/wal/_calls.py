@@ -137,7 +137,10 @@ def find_interrupt(error: BaseException) -> BaseException | None:
 def raise_interrupt(error: BaseException) -> None:
     """If a signal handler has raised an exception, and that has led to this one, raise that again."""
     if (interrupt := find_interrupt(error)) is not None:
-        raise interrupt
+        try:
+            raise interrupt
+        finally:
+            del interrupt, error  # or the error would refer to itself, and keep all frames alive
 
 
 class Calls:

@@ -66,7 +66,10 @@ class Backoff:
         """Wait before the next request. Raise the error if the time is up."""
         left = self._deadline - monotonic()
         if left <= 0:
-            raise error
+            try:
+                raise error
+            finally:
+                del error  # or the error would refer to itself, and keep all frames alive
         time.sleep(min(self._pause_s, left))
         _check_wanted()
         self._pause_s = min(2 * self._pause_s, MAX_PAUSE_S)

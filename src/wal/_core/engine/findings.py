@@ -111,7 +111,10 @@ def is_fatal(finding: CorruptionError, purpose: ReadPurpose) -> bool:
 def raise_fatal(findings: Iterable[CorruptionError | None], purpose: ReadPurpose) -> None:
     for finding in findings:
         if finding and is_fatal(finding, purpose):
-            raise finding
+            try:
+                raise finding
+            finally:
+                del finding, findings  # or the error would refer to itself, and keep all frames alive
 
 
 def judge_end(file: File, segment: Decoder, *, is_last: bool, is_current: bool = False) -> CorruptionError | None:

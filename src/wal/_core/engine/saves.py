@@ -98,7 +98,10 @@ class SaveReader:
                 if limit and self.name.sequence >= limit[0]:
                     return
                 if not self.is_last and (damage := classify(segment, self.path, is_last=False)):
-                    raise damage
+                    try:
+                        raise damage
+                    finally:
+                        del damage  # as in ``raise_fatal``
             if not self.is_last:
                 self._enter(self._current + 1, Position(0, segment.end.crc))
             elif segment.end.offset < segment.size or was_listed:
@@ -170,8 +173,11 @@ class SaveReader:
     def check_end(self, purpose: ReadPurpose = ReadPurpose.OPEN, *, is_current: bool = False) -> TornWriteError | None:
         """Like ``judge_end``, but raise a finding that is fatal for this purpose, and return only a torn write."""
         finding = self.judge_end(is_current=is_current)
-        raise_fatal([finding], purpose)
-        return finding if isinstance(finding, TornWriteError) else None
+        try:
+            raise_fatal([finding], purpose)
+            return finding if isinstance(finding, TornWriteError) else None
+        finally:
+            del finding  # as in ``raise_fatal``
 
 
 def retry_if_purged(read: Callable[[], _T]) -> _T:
