@@ -170,7 +170,7 @@ def test_an_owner_that_was_replaced_notices_it_while_its_own_write_is_on_its_way
         del store.before
         ValueWriter(view(store))
         with pytest.raises(wal.FencedError):
-            writer.check_not_replaced()
+            writer.check_not_taken_over()
 
     writer = ValueWriter(store := FailingStore())
     store.before = before
@@ -187,7 +187,7 @@ def test_an_owner_notices_a_takeover_although_a_write_that_began_during_its_chec
     writer = ValueWriter(store := FailingStore())
     store.before = before
     with pytest.raises(wal.FencedError):
-        writer.check_not_replaced()
+        writer.check_not_taken_over()
 
 
 def test_a_check_in_the_middle_of_a_close_leaves_no_connection():
@@ -201,7 +201,7 @@ def test_a_check_in_the_middle_of_a_close_leaves_no_connection():
                 checks.pop()()
 
     writer = ValueWriter(store := Store())
-    checks = [writer.check_not_replaced]
+    checks = [writer.check_not_taken_over]
     writer.close()
     assert not store.is_connected
 

@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
 
-from .._core.engine.directory import CHECK_S, check_not_moved
+from .._core.engine.directory import CHECK_S, check_file_at_path
 from .._disk.clock import monotonic
 from .._disk.files import CREATE, OPERATING_SYSTEM, READ, File, FileSystem
 from .._errors import WALFailedError
@@ -169,7 +169,7 @@ class AttemptsFile:
                 self._slots += 1
             job.slot = self._free.pop()
         if monotonic() > self._check_at:
-            check_not_moved(self._file.path, self._file)
+            check_file_at_path(self._file.path, self._file)
             self._check_at = monotonic() + CHECK_S
         self.record(job.index, job.slot, job.recorded)
 

@@ -84,7 +84,7 @@ class Session:
                 raise WALClosedError(f"{self.path} is closed")
             self.log._check()  # a standby that can no longer put jobs must fail too
             if self._dispatcher is None or not self._dispatcher.is_owner:  # a forked child is not
-                self.log._backend.check_in_place()  # the file of attempts is opened by its path
+                self.log._backend.check_log_at_path()  # the file of attempts is opened by its path
                 attempts = self._open_attempts()
                 self._dispatcher = Dispatcher(self.log, attempts, self._policy, self._segment_bytes, self._users)
                 if self._is_closing:  # close() came meanwhile

@@ -169,7 +169,7 @@ class ReplicaWriter:
         try:
             yield
         except CorruptionError:
-            self._log.check_not_replaced()
+            self._log.check_not_taken_over()
             raise
 
     def _check_history(self, end: End) -> None:
@@ -181,7 +181,7 @@ class ReplicaWriter:
             )
             raise WALExistsError(self._capture.path, reason)
 
-    def _check_in_place(self, end: End) -> None:
+    def _check_retained_history(self, end: End) -> None:
         """Raise if another log has taken the path during a request. Without ``retains``, the end may be purged."""
         if self._retains:
             self._check_history(end)
@@ -214,9 +214,9 @@ class ReplicaWriter:
             if is_due or oldest:
                 kept, tail = self._upload_segments(image, files, meter, is_base)
                 point = self._next_point(image, files, captured, is_base)
-                self._check_in_place(image.end)
+                self._check_retained_history(image.end)
                 self._commit(point, files, kept, tail, oldest or self.expiry.oldest_to_keep())
-                self._check_in_place(image.end)
+                self._check_retained_history(image.end)
         end, index = image.end, image.last_index
         self.copied = self.copied._replace(segment=end.segment, size=end.size, last_index=index, time=captured)
         if self._retains:

@@ -17,6 +17,14 @@ Locks
       newest segment is not enough, because the program may have listed the directory before that one was started.
     * A purge removes the oldest segments first, and stops at a locked one.
     * NFS grants every lock on a directory. There, only the locks on segments keep a second writer out.
+
+Noticing that a log was replaced
+    * ``check_file_at_path`` compares one open file with its path. Writers call it regularly for what they write to.
+    * ``check_log_at_path`` does that for a log's newest segment, from any thread. Call it before you use a path.
+    * A value log also has ``check_directory``, which is cheap enough for every call, and
+      ``check_directory_and_segment``, which needs the lock, and tells the other writers of a lost segment.
+    * The owner of a log in a store has no files, and calls ``check_not_taken_over``.
+    * A ``StateReader`` keeps no file open, and calls ``check_witness`` after reading.
 """
 
 from __future__ import annotations
@@ -121,7 +129,7 @@ def has_exclusive_writer(fs: FileSystem, path: Path) -> bool:
     return False
 
 
-def check_not_moved(path: Path, file: File) -> None:
+def check_file_at_path(path: Path, file: File) -> None:
     """
     Raise ``WALFailedError`` unless an open file or directory is still at its path.
 
@@ -268,13 +276,13 @@ class LogDirectory:
         if encoder.read_after_end() is None:
             raise shrunk_error(encoder.file, encoder.offset)
         if (now := monotonic()) >= self._check_at:
-            check_not_moved(self.path, encoder.file)
+            check_file_at_path(self.path, encoder.file)
             self._check_at = now + CHECK_S
 
-    def check_in_place(self) -> None:
+    def check_log_at_path(self) -> None:
         """Raise ``WALFailedError`` if the path no longer leads to this log. Any thread can call this."""
         try:
-            check_not_moved(self.path, self.newest[1])
+            check_file_at_path(self.path, self.newest[1])
         except WALFailedError:
             self._check_at = 0.0  # so that the next save stops the log
             raise
@@ -297,7 +305,7 @@ class LogDirectory:
 
     def unlock_before(self, index: int) -> None:
         """Unlock the segments that are not needed to read entries after ``index``. This precedes each removal."""
-        self.check_in_place()
+        self.check_log_at_path()
         names = list_segments(self.fs, self.path)
         oldest = names[first_needed(names, index) or 0]
         if oldest > self.segments[0][0] and oldest not in dict(self.segments):

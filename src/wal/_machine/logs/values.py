@@ -35,7 +35,7 @@ class ValueEvents:
         self._log, self._codec, self.keeps_events = log, codec, keep_events
         self._snapshots = log._source.open_snapshots(log._observer)
         if isinstance(log._backend, LocalLogBackend):
-            self._snapshots._check_in_place = log._backend.check_in_place
+            self._snapshots._check_log_at_path = log._backend.check_log_at_path
         self._snapshots.remove_temporary_files()
         self.is_remote = log._source.takes_over
         self.has_library_codec = codec is None or type(codec) is JSON

@@ -44,7 +44,7 @@ class Feed(Protocol):
     def new_events(self) -> NewEvents | None:
         """Return the events of the saves since then, or ``None`` if there are none. Only iterating moves the feed."""
 
-    def check_not_replaced(self) -> None:
+    def check_witness(self) -> None:
         """Raise unless the witness is there, or the owner has removed it with other old events (rule 2)."""
 
     def oldest(self) -> object:

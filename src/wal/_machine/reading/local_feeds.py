@@ -67,7 +67,7 @@ class _LocalFeed(ABC):
         found = self._reader.segment.end, witness, following, mark_data
         if found == self._found_when_idle:  # parsing them again would take a quarter of the call
             return None
-        self._check_witness(witness)
+        self._compare_witness(witness)
         mark = decode_high_water_mark(mark_data)
         if following != _ZEROS or (mark is not None and self._is_before(mark)):
             return self._read_events(mark)
@@ -93,15 +93,15 @@ class _LocalFeed(ABC):
         except (FileNotFoundError, IsADirectoryError):
             return b""
 
-    def _check_witness(self, witness: bytes) -> None:
+    def _compare_witness(self, witness: bytes) -> None:
         segment = self._reader.segment
         frame = parse_frame(witness, 0, segment.last_frame)
         if frame is None or (frame.end, frame.crc) != segment.end:
             raise LogChanged
 
-    def check_not_replaced(self) -> None:
+    def check_witness(self) -> None:
         try:
-            self._check_witness(self._read_around_end()[0])
+            self._compare_witness(self._read_around_end()[0])
         except FileNotFoundError:
             names = list_segments(self._fs, self._reader.directory)
             if not names or names[0] <= self._reader.name:

@@ -245,7 +245,7 @@ class StateReader(Uncopyable, Closing, Generic[S]):
                     last = self._last_index
                     events = self._worth_applying(last, events)
                     self._state, last = self._reducer.advance(self.path, self._state, last, events)
-                    self._feed.check_not_replaced()
+                    self._feed.check_witness()
                     self._last_index, self._is_valid = last, True
         except _OVERTAKEN as error:
             raise_interrupt(error)
@@ -291,7 +291,7 @@ class StateReader(Uncopyable, Closing, Generic[S]):
     def _try_to_load(self, *, reads_ahead: bool) -> None:
         last, starts = self._feed.starts()
         replayed = self._reducer.replay(self.path, self._read_ahead(starts) if reads_ahead else starts, warns=True)
-        self._feed.check_not_replaced()
+        self._feed.check_witness()
         self._state, self._last_index = replayed.state, last
         self._is_valid = True
 

@@ -95,7 +95,7 @@ class _RemoteFeed(ABC):
         found = self._source.objects.find(self._witness.number)
         return found is not None and found.owner == self._witness.owner
 
-    def check_not_replaced(self) -> None:
+    def check_witness(self) -> None:
         if not self._has_witness() and Extent.of(self._read_last()).start <= self._witness.number:
             raise LogChanged
 

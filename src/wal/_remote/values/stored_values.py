@@ -67,7 +67,7 @@ class StoredValues:
             raise WALExistsError(self.objects.path.parent, reason)
         return Extent.of(last)
 
-    def check_not_replaced(self) -> None:
+    def check_not_taken_over(self) -> None:
         """Raise ``FencedError`` if this object has owned the log, and another process has taken over."""
 
     def change_token(self) -> object:

@@ -96,9 +96,9 @@ class StoredSnapshots(Snapshotter):
         try:
             found = super().load(indexes)
         except CorruptionError:
-            self._log.check_not_replaced()
+            self._log.check_not_taken_over()
             raise
-        self._log.check_not_replaced()
+        self._log.check_not_taken_over()
         return found
 
     def _read(self, index: int, *, lazy: bool) -> SnapshotData:

@@ -7,7 +7,7 @@ import time
 from contextlib import suppress
 
 from ..._core.engine.creation import create_temporary, install, seal, write_head
-from ..._core.engine.directory import SegmentName, check_not_moved, list_segments, list_unfinished, shrunk_error
+from ..._core.engine.directory import SegmentName, check_file_at_path, list_segments, list_unfinished, shrunk_error
 from ..._core.engine.findings import ReadPurpose, judge_end, raise_fatal, segments_after
 from ..._core.engine.high_water import (
     FAILED,
@@ -88,7 +88,7 @@ class ActiveSegment:
             raise WALFailedError(self.path, reason)
         self.mirrored = None
         if self._file is None or tail[:2] != self.name:
-            check_not_moved(self.path, self.directory)
+            check_file_at_path(self.path, self.directory)
             self.close_segment()  # first, since there may be too many open files
             name = SegmentName(tail.sequence, tail.first_entry)
             self.use(Encoder(File(self.fs, self.path / str(name), READ_WRITE), 0, 0))
@@ -132,30 +132,30 @@ class ActiveSegment:
         self.mirrored = None
         publish_failure(self.tail_file.file, last)
         with suppress(OSError, WALFailedError):
-            self.check_same_log()
+            self.check_log_at_path()
             self.tail_file.reopen()  # rule 8
             publish_failure(self.tail_file.file, last)
 
-    def check_in_place(self) -> None:
+    def check_directory_and_segment(self) -> None:
         """Raise ``WALFailedError`` unless the directory and the segment are still at their paths (rule 15)."""
-        check_not_moved(self.path, self.directory)  # a log that was moved is whole, and may have new writers
+        check_file_at_path(self.path, self.directory)  # a log that was moved is whole, and may have new writers
         if self._file:
             try:
-                check_not_moved(self.path, self._file)
+                check_file_at_path(self.path, self._file)
             except WALFailedError:
                 self._publish_loss()
                 raise
 
-    def check_same_log(self) -> None:
+    def check_log_at_path(self) -> None:
         """
         Raise ``WALFailedError`` if the path leads to another log (rule 15). Any thread can call this, without the lock.
 
         The directory may have been emptied and used again, so the segment must be there too, unless it was trimmed.
         """
-        check_not_moved(self.path, self.directory)
+        check_file_at_path(self.path, self.directory)
         if file := self._file:
             try:
-                check_not_moved(self.path, file)
+                check_file_at_path(self.path, file)
             except WALFailedError:
                 if list_segments(self.fs, self.path)[:1] <= [SegmentName.parse(file.path.name)]:
                     raise
@@ -178,7 +178,7 @@ class ActiveSegment:
         return self._prepare(name, self.encoder.crc, (RecordType.STATE.value, b"\x08" + varint(value)))
 
     def _prepare(self, name: SegmentName, crc: int, last: Payload) -> Encoder:
-        self.check_in_place()
+        self.check_directory_and_segment()
         for unfinished in list_unfinished(self.fs, self.path):
             self.fs.unlink(self.path / unfinished)  # a writer has died here, or could not write it
         if self._file:
@@ -208,9 +208,9 @@ class ActiveSegment:
 
     def resync_tail(self) -> None:
         """Find out why no zeros follow the published end, or whether there still is a published end."""
-        check_not_moved(self.path, self.directory)
+        check_file_at_path(self.path, self.directory)
         if self.tail_file.was_deleted():
-            self.check_same_log()
+            self.check_log_at_path()
         self.tail_file.reopen()  # rule 11
         tail = self.follow_tail()
         if tail is None:

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from ..._core.engine.directory import CONSUMERS, check_not_moved
+from ..._core.engine.directory import CONSUMERS, check_file_at_path
 from ..._core.engine.locks import retention_lock
 from ..._disk.files import CREATE, OPERATING_SYSTEM, READ, File, FileSystem, make_directories, sync_directory
 from ..._disk.names import from_file_name, to_file_name
@@ -93,7 +93,7 @@ class LocalPosition:
         pass  # after a failed save, retention still honors the previous bookmark
 
     def check(self) -> None:
-        check_not_moved(self._path, self._file)
+        check_file_at_path(self._path, self._file)
 
     def close(self) -> None:
         self._file.close()
