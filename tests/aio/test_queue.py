@@ -83,7 +83,7 @@ def test_a_job_that_no_task_has_got_loses_no_attempt(path: Path) -> None:
                 taking.cancel()
                 await asyncio.wait([taking])
             await asyncio.sleep(0.1)
-            await until(lambda: not any(job.in_progress for job in AttemptsFile.look(path / "attempts").values()))
+            await until(lambda: not any(job.was_running for job in AttemptsFile.look(path / "attempts").values()))
 
     run(main)
 

@@ -294,17 +294,17 @@ def test_the_front_can_be_truncated_while_another_thread_appends(log):
 
 
 def test_a_truncation_does_not_bring_back_an_entry_that_was_replaced_meanwhile(log, monkeypatch):
-    rewrite = log._backend.rewrite
+    rewrite = log._backend.records_to_repeat
 
     def rewrite_and_lose_the_race(index):
         records = rewrite(index)
-        monkeypatch.setattr(log._backend, "rewrite", rewrite)
+        monkeypatch.setattr(log._backend, "records_to_repeat", rewrite)
         other = threading.Thread(target=log.save_entry, args=[entries(4, 8, 1)])
         other.start()
         other.join()
         return records
 
-    monkeypatch.setattr(log._backend, "rewrite", rewrite_and_lose_the_race)
+    monkeypatch.setattr(log._backend, "records_to_repeat", rewrite_and_lose_the_race)
     log.truncate_after(5)
     assert read(log.path).entries == entries(1, 3) + entries(4, 5, 1)
 

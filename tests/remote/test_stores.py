@@ -87,7 +87,7 @@ def test_objects_of_all_sizes_are_listed(store: Store) -> None:
 
 def test_a_listing_continues_over_several_pages(store, monkeypatch):
     monkeypatch.setattr("wal._remote.stores.etcd.PAGE_KEYS", 3)
-    monkeypatch.setattr("wal._remote.stores.postgres.PAGE_ROWS", 3)
+    monkeypatch.setattr("wal._remote.stores.postgres.ROWS_PER_QUERY", 3)
     log = store.series("log")
     for number in range(1, 12):
         log.create(number, b"%d" % number)

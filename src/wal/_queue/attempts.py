@@ -51,7 +51,7 @@ class Recorded(NamedTuple):
     time_s: float = 0.0
 
     @property
-    def in_progress(self) -> bool:
+    def was_running(self) -> bool:
         """Whether somebody was working on the job."""
         return self.state in (IN_PROGRESS, ALONE)
 
@@ -97,7 +97,7 @@ class Job:
     tried: Pending | None = None
 
     @property
-    def in_progress(self) -> bool:
+    def is_taken(self) -> bool:
         """Whether somebody works on it now."""
         return self.state != WAITING
 

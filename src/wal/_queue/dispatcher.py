@@ -119,7 +119,7 @@ class Dispatcher:
         self.was_interrupted = False
         scheduled = self._schedule.jobs()
         for job in self._backlog.jobs.values():
-            if job.in_progress:
+            if job.is_taken:
                 if job.user is not None and job.user not in self._users:
                     self.release(job)
             elif not job.is_dead_letter and job not in scheduled:
@@ -129,7 +129,7 @@ class Dispatcher:
         """Return the job that must end before another starts."""
         if not self._suspects:
             return None
-        return next((job for job in (self._last_started, *self._suspects) if job and job.in_progress), None)
+        return next((job for job in (self._last_started, *self._suspects) if job and job.is_taken), None)
 
     def _check_open(self) -> None:
         if self._is_stopped:
@@ -291,7 +291,7 @@ class Dispatcher:
         with self._lock:
             with suppress(OSError, WALError):  # the log has stopped
                 for job in self._backlog.jobs.values():
-                    if job.in_progress:
+                    if job.is_taken:
                         job.state = WAITING
                         job.attempts -= 1
                         self._attempts.write(job)

@@ -12,12 +12,12 @@ from .._core.snapshots import Snapshotter
 from .._disk.files import OPERATING_SYSTEM, FileSystem
 
 
-class Layout(NamedTuple):
+class StorageDirectories(NamedTuple):
     segments: Path
     snapshots: Path
 
 
-def find_layout(path: Path, fs: FileSystem = OPERATING_SYSTEM) -> Layout:
+def find_layout(path: Path, fs: FileSystem = OPERATING_SYSTEM) -> StorageDirectories:
     """
     Return the directories of the storage at ``path``. A new storage has a single one.
 
@@ -25,11 +25,11 @@ def find_layout(path: Path, fs: FileSystem = OPERATING_SYSTEM) -> Layout:
     """
     segments, snapshots = path / "wal", path / "snap"
     if exists(path, fs=fs) or not (fs.is_directory(segments) and fs.is_directory(snapshots)):
-        return Layout(path, path)
+        return StorageDirectories(path, path)
     # Snapshots alone count too: a storage that lost its segments must not pass for a new one.
     if exists(segments, fs=fs) or any(name.endswith(".snap") for name in fs.listdir(snapshots)):
-        return Layout(segments.resolve(), snapshots.resolve())
-    return Layout(path, path)
+        return StorageDirectories(segments.resolve(), snapshots.resolve())
+    return StorageDirectories(path, path)
 
 
 def find_files(path: Path, fs: FileSystem = OPERATING_SYSTEM) -> tuple[Path, Snapshotter]:

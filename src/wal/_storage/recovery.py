@@ -14,7 +14,7 @@ from typing import Any
 
 from .._core.engine.directory import list_segments
 from .._core.engine.saves import retry_if_purged
-from .._core.lookup.entries import EntryReader, Writer
+from .._core.lookup.entries import EntryReader, WriterView
 from .._core.lookup.lazy import LazyEntries
 from .._core.records import RecordRegistry
 from .._core.recovery.head import start_reading
@@ -154,7 +154,7 @@ def reader_up_to(
 ) -> EntryReader[Any]:
     """Return a reader that ends where a scan has. With ``scans_again``, it also has the entries before that scan."""
     end, saves = replay.position, replay.reader
-    stopped = Writer(limit=lambda: end, version=lambda: None, unindexed=UnindexedRanges())
+    stopped = WriterView(limit=lambda: end, version=lambda: None, unindexed=UnindexedRanges())
     known = None if scans_again else replay
     return EntryReader(saves.fs, saves.directory, registry=registry, writer=stopped, replay=known)
 

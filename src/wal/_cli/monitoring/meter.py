@@ -196,11 +196,11 @@ def queue_status(path: Path, counts: JobCounts, locks: dict[str, int] | None = N
         tried = [recorded for index, recorded in AttemptsFile.look(attempts).items() if index in counts]
         taken_s = attempts.stat().st_mtime
     has_worker = bool(processes) or is_held(_FS, attempts)
-    started = sum(recorded.in_progress and has_worker for recorded in tried)
+    started = sum(recorded.was_running and has_worker for recorded in tried)
     return QueueStatus(
         waiting=counts.left - started,
         in_progress=started,
-        retried=sum(recorded.attempts > (recorded.in_progress and has_worker) for recorded in tried),
+        retried=sum(recorded.attempts > (recorded.was_running and has_worker) for recorded in tried),
         failed=len(counts.failed),
         error=next(reversed(counts.failed.values()), ""),
         is_complete=True,

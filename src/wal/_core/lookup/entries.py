@@ -36,7 +36,7 @@ from ..segment.decoder import LONGEST_CHUNK, Block, read_into
 from ..segment.lookup import read_entry
 from .recent import RecentEntries
 
-PAGE_BYTES = 1 << 18
+STORED_BYTES_PER_PAGE = 1 << 18
 
 _FEW_ENTRIES = 256
 """A longer range bypasses the cache."""
@@ -45,7 +45,7 @@ _Piece = tuple[EntryRun, int, int]
 """A run, and the range of indexes to take from it."""
 
 
-class Writer(NamedTuple):
+class WriterView(NamedTuple):
     """
     What the writer of a log tells the lookups in its process.
 
@@ -77,7 +77,7 @@ class EntryReader(Generic[EntryT]):
         path: Path,
         start: int | None = None,
         registry: RecordRegistry[EntryT, Any] | None = None,
-        writer: Writer | None = None,
+        writer: WriterView | None = None,
         replay: Replay | None = None,
     ) -> None:
         self._fs = fs
@@ -139,14 +139,14 @@ class EntryReader(Generic[EntryT]):
             return limited(chain.from_iterable(parts), max_size)
 
     def page(self, lo: int, hi: int) -> list[EntryT]:
-        """Like ``entries``, but stop after about ``PAGE_BYTES`` on disk, without calling each entry's ``size``."""
+        """Like ``entries``, but stop after about ``STORED_BYTES_PER_PAGE``, without calling each entry's ``size``."""
         found: list[EntryT] = []
         size = 0
         with self._lock:
             for run, start, stop in self._find(self._index_with(lo, hi), lo, hi):
                 found += run.decode(self._registry.entry_codec, start, stop)
                 size += run.block.offsets[run.numbers[-1] + 1] - run.offset(start)
-                if size >= PAGE_BYTES:
+                if size >= STORED_BYTES_PER_PAGE:
                     break
         return found
 

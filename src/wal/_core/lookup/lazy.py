@@ -11,7 +11,7 @@ from ..._disk.ownership import Uncopyable
 from ..records import EntryT
 
 PAGE_ENTRIES = 10_000
-PAGE_BYTES = 1 << 20
+ENTRY_BYTES_PER_PAGE = 1 << 20
 
 
 class LazyEntries(Uncopyable, Sequence[EntryT]):
@@ -35,7 +35,7 @@ class LazyEntries(Uncopyable, Sequence[EntryT]):
     ) -> None:
         self._read = read
         self._indexes = indexes
-        self._page = page or (lambda lo, hi: read(lo, hi, PAGE_BYTES))
+        self._page = page or (lambda lo, hi: read(lo, hi, ENTRY_BYTES_PER_PAGE))
 
     def __len__(self) -> int:
         return len(self._indexes)

@@ -18,7 +18,7 @@ class RecentEntries:
 
     Attributes:
         records: The entries by index.
-        version: The ``Writer.version`` for which they are valid.
+        version: The ``WriterView.version`` for which they are valid.
         index_version: The ``EntryIndex.version`` for which they are valid.
     """
 

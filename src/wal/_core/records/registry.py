@@ -30,7 +30,7 @@ _BASES: dict[int, type[Any]] = {
     RecordType.STATE: HardState,
     RecordType.SNAPSHOT: Snapshot,
 }
-INITIAL = b"\n"
+INITIAL_SUFFIX = b"\n"
 """
 Appended to a JSON hard state while the log has had no hard state but the empty one.
 
@@ -59,8 +59,8 @@ class RecordCodec:
         name: The same as text.
         key: The attribute that the log itself reads: ``index`` or ``committed``.
         noun: What messages call a record of this type.
-        checks_round_trip: Whether ``marshal`` itself rejects a record that would be read back changed. That is true
-            exactly for ``JSONRecord`` classes that override neither ``marshal`` nor ``unmarshal``.
+        is_json: Whether all classes are ``JSONRecord`` classes that override neither ``marshal`` nor ``unmarshal``.
+            Then ``marshal`` itself rejects a record that would be read back changed.
     """
 
     def __init__(self, base: type, declared: Any) -> None:
@@ -71,10 +71,10 @@ class RecordCodec:
         for cls in self.classes:
             _check_subclass(cls, base)
         self.name = " | ".join(cls.__name__ for cls in self.classes)
-        self.checks_round_trip = all(map(is_plain_json, self.classes))
+        self.is_json = all(map(is_plain_json, self.classes))
         if len(self.classes) > 1 and base is not LogEntry:
             raise RecordTypeError(f"a log has only one {base.__name__} class, not {self.name}")
-        if len(self.classes) > 1 and not self.checks_round_trip:
+        if len(self.classes) > 1 and not self.is_json:
             raise RecordTypeError(
                 f"the classes in {self.name} must inherit marshal and unmarshal from wal.JSONRecord. For your own"
                 " format, register a common base class whose unmarshal returns the right subclass"
@@ -86,7 +86,7 @@ class RecordCodec:
 
         This is not part of ``__init__``, which may run in a class decorator, before the annotations can be resolved.
         """
-        if self.checks_round_trip:
+        if self.is_json:
             json_codec(*self.classes)
             for cls in self.classes:
                 if self.key not in (field_names(cls) or ()) and not hasattr(cls, self.key):
@@ -105,7 +105,7 @@ class RecordCodec:
         if isinstance(record, self._base):
             if advice := redefinition(record, self.classes):
                 return advice
-            if self._base is LogEntry and self.checks_round_trip and is_plain_json(type(record)):
+            if self._base is LogEntry and self.is_json and is_plain_json(type(record)):
                 return f"add it to the union, as in RecordRegistry(entry={self.name} | {name})"
         elif self._base is not Snapshot and isinstance(record, (LogEntry, HardState, list, tuple, Iterator)):
             return SAVE_ADVICE
@@ -117,11 +117,11 @@ class RecordCodec:
 
     @cached_property
     def marshal(self) -> Callable[[Any], bytes]:
-        return json_codec(*self.classes).encode if self.checks_round_trip else _marshal
+        return json_codec(*self.classes).encode if self.is_json else _marshal
 
     @cached_property
     def unmarshal(self) -> Callable[[bytes], Any]:
-        if self.checks_round_trip:
+        if self.is_json:
             return json_codec(*self.classes).decode
         method: Callable[[bytes], Any] = find_method(self.classes[0], "unmarshal")
         if _lacks_classmethod(method):
@@ -151,19 +151,19 @@ class RecordCodec:
 
     def unmarshal_many(self, datas: Sequence[bytes]) -> list[Any]:
         """Deserialize several records. Raise what ``unmarshal`` raises for the first one that it rejects."""
-        if self.checks_round_trip:
+        if self.is_json:
             return json_codec(*self.classes).decode_many(datas)
         return [self.unmarshal(data) for data in datas]  # ``map`` would end silently at a ``StopIteration``
 
     def explain(self, data: bytes, error: Exception) -> str:
         """Say why ``unmarshal`` has rejected a record, and what to do about it."""
         stored = _JSON_RECORD.match(data)
-        if self.checks_round_trip and stored:
+        if self.is_json and stored:
             return str(error)
         reason = f"{self.name}.unmarshal refused {len(data):,} intact bytes: {error}"
         if stored:
             reason = f"it was stored as {stored[1].decode(errors='replace')}, and {reason}"
-        if not self.checks_round_trip and self.declared not in (Entry, CommitState, SnapshotMarker):
+        if not self.is_json and self.declared not in (Entry, CommitState, SnapshotMarker):
             advice = "It must read every format that is still in the log"
             return f"{reason}. {advice}{_OWN_MARKERS if self._base is Snapshot else ''}"
         if "stored_as" in str(error):
@@ -172,7 +172,7 @@ class RecordCodec:
 
     def is_initial(self, data: bytes | None) -> bool:
         """Return whether the log has only ever had the empty hard state. Snapshots then need not be committed."""
-        return data is None or (self.checks_round_trip and data.endswith(INITIAL))
+        return data is None or (self.is_json and data.endswith(INITIAL_SUFFIX))
 
     def empty(self) -> Any:
         """Return the hard state or the marker of a new log."""

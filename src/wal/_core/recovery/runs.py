@@ -197,7 +197,7 @@ def read_index(codec: RecordCodec, data: bytes) -> int | Exception:
         index: int = codec.unmarshal(data).index
     except Exception as error:
         raise_interrupt(error)
-        if codec.checks_round_trip:  # only for a ``JSONRecord``: in other formats, "index" could mean anything
+        if codec.is_json:  # only for a ``JSONRecord``: in other formats, "index" could mean anything
             import json
 
             with suppress(ValueError, LookupError, TypeError, AttributeError, RecursionError):

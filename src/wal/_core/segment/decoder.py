@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 from .checksum import extend
 from .crc_digits import encode_crc, encode_crcs
 from .format import ALIGNMENT, FRAME_KINDS, UNMARKED, RecordType, SaveMark
-from .layout import PREFIX_BYTES, Layout, unpacker
+from .layout import PREFIX_BYTES, FrameLayout, unpacker
 from .protobuf import read_varint
 
 CHUNK_BYTES = 1 << 16
@@ -196,7 +196,7 @@ def _decode_chunk(chunk: bytes, block: Block) -> int:
 def _split_frames(chunk: bytes) -> list[list[Any]]:
     """Return the types, data, marks, lengths, and CRC digits of the frames at the start of a chunk, unverified."""
     cells: list[Any] = []  # five per frame: extending one list is faster than appending to five
-    layouts: dict[bytes, Layout] = {}  # faster than the cache of ``unpacker``
+    layouts: dict[bytes, FrameLayout] = {}  # faster than the cache of ``unpacker``
     at, limit, prefix = 0, len(chunk) - PREFIX_BYTES, chunk[:PREFIX_BYTES]
     current = None
     while True:

@@ -56,7 +56,7 @@ from .decoder import (
 )
 from .format import ALIGNMENT, SAVE_MARKS, UNMARKED, RecordType, frame_start
 
-PAGE_BYTES = 4096
+DISK_PAGE_BYTES = 4096
 SECTOR_BYTES = 512
 _FOOTER = struct.Struct("<8sQI")
 _FOOTER_BYTES = _FOOTER.size + 4
@@ -66,7 +66,9 @@ _MAGIC = b"wal ends"  # not the start of a frame
 def footer(end: int, crc: int) -> tuple[bytes, int]:
     """Return the footer of a segment whose records end at ``end``, and its offset."""
     fields = _FOOTER.pack(_MAGIC, end, crc)
-    return fields + struct.pack("<I", extend(0, fields)), (end + ALIGNMENT + PAGE_BYTES - 1) // PAGE_BYTES * PAGE_BYTES
+    return fields + struct.pack("<I", extend(0, fields)), (
+        end + ALIGNMENT + DISK_PAGE_BYTES - 1
+    ) // DISK_PAGE_BYTES * DISK_PAGE_BYTES
 
 
 def _parse_footer(data: bytes, offset: int) -> Position | None:
@@ -80,7 +82,7 @@ def _parse_footer(data: bytes, offset: int) -> Position | None:
 
 def ends_with_footer(read: Callable[[int, int], bytes], size: int) -> bool:
     at = size - _FOOTER_BYTES
-    return not at % PAGE_BYTES and _parse_footer(read(at, _FOOTER_BYTES), at) is not None
+    return not at % DISK_PAGE_BYTES and _parse_footer(read(at, _FOOTER_BYTES), at) is not None
 
 
 def classify(segment: Decoder, path: Path, *, is_last: bool) -> CorruptionError | None:
@@ -134,7 +136,7 @@ def _read_rest(segment: Decoder) -> tuple[bool, Position | None]:
     at = segment.stop.offset
     while chunk := segment.read(at, min(CHUNK_BYTES - at % CHUNK_BYTES, segment.size - at)):
         if chunk != bytes(len(chunk)):
-            for page in range(-at % PAGE_BYTES, len(chunk), PAGE_BYTES):
+            for page in range(-at % DISK_PAGE_BYTES, len(chunk), DISK_PAGE_BYTES):
                 if footer_here := _parse_footer(chunk[page : page + _FOOTER_BYTES], at + page):
                     closed = footer_here
                     chunk = chunk[:page] + bytes(_FOOTER_BYTES) + chunk[page + _FOOTER_BYTES :]

@@ -23,7 +23,7 @@ PREFIX_BYTES = 11
 _FIXED_BYTES = 8  # the type and the CRC, with their tags
 
 _Unpack = Callable[[bytes, int], tuple[Any, ...]]
-Layout = tuple[_Unpack, bytes, int, SaveMark, int, tuple[_Unpack, bytes]]
+FrameLayout = tuple[_Unpack, bytes, int, SaveMark, int, tuple[_Unpack, bytes]]
 """
 How to decode the frames with one prefix: ``(unpack, field, type, save mark, length of the frame, short)``.
 
@@ -45,7 +45,7 @@ def template(type: int, length: int, crc_bytes: int, synced: bool, ends_save: bo
 
 
 @lru_cache(4096)
-def unpacker(prefix: bytes) -> Layout | None:
+def unpacker(prefix: bytes) -> FrameLayout | None:
     """Return the layout of the frames that have this prefix, or ``None`` if they must be parsed."""
     size, kind = int.from_bytes(prefix[:4], "little"), FRAME_KINDS.get(prefix[4:10])
     if kind is None or prefix[10:] != b"\x10":

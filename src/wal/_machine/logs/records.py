@@ -43,7 +43,7 @@ class RecordEvents:
     ) -> None:
         self.path, self.commits, self.close = storage.path, storage._commits, storage.close
         self._storage, self._marshaller, self._registry = storage, storage._marshaller, storage.registry
-        self.has_library_codec = self._registry.entry_codec.checks_round_trip or self._registry.entry is Entry
+        self.has_library_codec = self._registry.entry_codec.is_json or self._registry.entry is Entry
         self.keeps_events = storage._retention is None
         self._recovered = [recovered]  # for the first replay only
         self._history = LocalHistory(self._local_backend) if history is None else history

@@ -15,22 +15,22 @@ _POSITIONAL = {"tuple", "arguments", "list"}
 _KEEP_OLD_CLASS = "For an upgrade, keep the old class unchanged, and give the new one another name"
 
 
-class Layout(NamedTuple):
+class ClassLayout(NamedTuple):
     form: str
     """How pickle stores an instance. See ``_form_of``."""
     fields: list[str] | dict[str, int | str] | None
     """For an enum, the values of its members. ``None`` for a plain class without declarations."""
 
 
-def layout_of(cls: Any) -> Layout:
+def layout_of(cls: Any) -> ClassLayout:
     if issubclass(cls, Enum):
         members = cls.__members__.items()
-        return Layout("enum", {name: each.value for name, each in members if type(each.value) in (int, str)})
+        return ClassLayout("enum", {name: each.value for name, each in members if type(each.value) in (int, str)})
     names = list(cls._fields) if _is_named_tuple(cls) else field_names(cls)
-    return Layout(_form_of(cls), _declared_attributes(cls) if names is None else names)
+    return ClassLayout(_form_of(cls), _declared_attributes(cls) if names is None else names)
 
 
-def compare_layouts(name: str, old: Layout, new: Layout) -> list[str]:
+def compare_layouts(name: str, old: ClassLayout, new: ClassLayout) -> list[str]:
     """
     Describe each field that only one of two layouts has.
 

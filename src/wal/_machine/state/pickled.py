@@ -26,7 +26,7 @@ from typing import Any, Generic, TypeVar
 from ..._calls import raise_interrupt
 from ..._codec.messages import warn_caller
 from ..._errors import RecordTypeError
-from .layouts import Layout, compare_layouts, layout_of
+from .layouts import ClassLayout, compare_layouts, layout_of
 from .loading import current_loading
 from .pickle_checks import PROTOCOL, check_unpickled
 from .plain import decode_plain
@@ -98,7 +98,7 @@ def is_pickle(data: bytes) -> bool:
 class _Loader(pickle.Unpickler):
     """Collects the classes in a pickle, and compares each with its stored layout before an instance is made."""
 
-    def __init__(self, data: bytes, layouts: dict[str, Layout]) -> None:
+    def __init__(self, data: bytes, layouts: dict[str, ClassLayout]) -> None:
         super().__init__(BytesIO(data))
         self._layouts = layouts
         self.classes: dict[str, type] = {}
@@ -135,12 +135,12 @@ def _is_script(module: str) -> bool:
     return origin is not None and script is not None and realpath(origin) == realpath(script)
 
 
-def _read_layouts(data: bytes) -> dict[str, Layout]:
+def _read_layouts(data: bytes) -> dict[str, ClassLayout]:
     if not data.endswith(_END):  # the module ``pickle`` has saved it
         return {}
     end = len(data) - len(_END) - _LENGTH_BYTES
     length = int.from_bytes(data[end : end + _LENGTH_BYTES])
-    return {key: Layout(*stored) for key, stored in json.loads(data[end - length : end]).items()}
+    return {key: ClassLayout(*stored) for key, stored in json.loads(data[end - length : end]).items()}
 
 
 def _dump(state: Any) -> bytes:

@@ -34,8 +34,8 @@ Repeat a request when nothing was sent or received for this time. The server may
 lock.
 """
 
-PAGE_BYTES = 8 << 20
-PAGE_ROWS = 1000
+BYTES_PER_QUERY = 8 << 20
+ROWS_PER_QUERY = 1000
 
 _DURABLY = """(
     SELECT set_config('synchronous_commit', 'on', true), set_config('client_min_messages', 'warning', true)
@@ -147,7 +147,7 @@ class PostgresSeries(Series):
         return (number for (number,) in self._run(query, (self._name, start)))
 
     def objects(self, start: int) -> Iterator[tuple[int, bytes]]:
-        while rows := self._run(_PAGE, (self._name, start, PAGE_ROWS, PAGE_BYTES)):
+        while rows := self._run(_PAGE, (self._name, start, ROWS_PER_QUERY, BYTES_PER_QUERY)):
             yield from rows
             start = rows[-1][0] + 1
 
