@@ -16,6 +16,7 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass
 from importlib import import_module
 from pathlib import Path
+from unittest.mock import patch
 
 import uvloop
 
@@ -26,6 +27,9 @@ from endurance.watchdog import OVERSTAY_S
 from support.logs import fork
 from support.tasks import threads
 from wal._aio import lending
+
+LARGE_CACHES = "wal._core.lookup.recent.CACHE_BYTES", "wal._remote.values.writer.RECENT_BYTES"
+"""At their real size, they would fill for minutes, and could not be told from a leak."""
 
 
 @dataclass
@@ -97,6 +101,8 @@ async def in_loop(coroutine):
 def serve(role):
     random.seed(role.seed)
     boards, service = Boards(Path(role.boards), role.names), getattr(services, role.name.split("-")[0])
+    for name in LARGE_CACHES:
+        patch(name, 200_000).start()
     gc.freeze()  # so that collecting is quick
     start_alarms(role.offset_s)
     while boards.clocks.phase != EXITING and not role.is_orphan():

@@ -96,7 +96,9 @@ class Round:
         self._end = time.monotonic()
 
     async def sleep(self, seconds):
-        await done(asyncio.sleep(seconds) if self.is_async else time.sleep(seconds))
+        """This is watched too, because a sleep ends only if the event loop runs."""
+        with self.within(seconds + OVERSTAY_S, "a short sleep"):
+            await done(asyncio.sleep(seconds) if self.is_async else time.sleep(seconds))
 
     async def rest(self):
         """Return at once during a burst, and otherwise after a while. So a log is sometimes busy, and often idle."""
@@ -114,7 +116,6 @@ class Round:
         call.what = f"{what} ({self.flavor})".encode()
         call.start_s = self.board.last_call_s = self.boards.clocks.fair_s
         call.deadline_s = call.start_s + limit_s
-        self.count("calls")
         try:
             yield
         finally:
@@ -122,12 +123,14 @@ class Round:
             self._free_calls.append(call)
 
     def timed(self, what, timeout_s):
+        self.count("calls")
         if timeout_s is None:
             return self.within(math.inf, what)
         return self.within(timeout_s + OVERSTAY_S, f"{what} with a timeout of {timeout_s} s")
 
     async def call(self, function, *arguments, **options):
         """Make a call that has no timeout, but no reason to wait for long either."""
+        self.count("calls")
         with self.within(STALL_S, getattr(function, "__qualname__", "a call")):
             return await done(function(*arguments, **options))
 
@@ -229,8 +232,7 @@ class Round:
             sum(range(random.choice((2_000, 20_000, 100_000))))
             await self.sleep(0)
         await self.sleep(max(BURST_S - since_burst_s(self.role.offset_s), 0))
-        with self.within(STALL_S, "a garbage collection"):
-            report_memory(self.board)
+        report_memory(self.board)
 
     # ---------------------------------------------------------------------------------------------------- concurrency
 

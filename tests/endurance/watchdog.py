@@ -28,9 +28,11 @@ OVERSTAY_S = 5
 LATE_S, MAX_LATE_WAKEUPS = 0.5, 3
 """A reader whose wake-up is lost does not hang, because the library looks again after a second. It is only late."""
 
-MAX_GROWTH = {"KB": 3000, "blocks": 6000, "descriptors": 6, "threads": 6}
+MAX_GROWTH = {"KB": 3000, "blocks": 20_000, "descriptors": 6, "threads": 6}
+"""More than all the bounded caches of a service can hold, since a cache fills as steadily as a leak grows."""
+
 MIN_SAMPLES = 50
-"""One is taken each second."""
+"""A service is sampled each second, and judged once it has this many."""
 
 
 def advance(clocks, elapsed_s, states, cpu_s):
@@ -94,7 +96,7 @@ def growth(samples):
     Return by how much each resource has grown steadily.
 
     The first fifth of a life is a warm-up. Each other fifth has a floor, which a burst of work does not move. A leak
-    raises the floor all three times, and a cache that fills or a pool that starts does not. So the least step counts.
+    raises the floor all three times, and an import or a pool that starts does not. So the least step counts.
     """
     if len(samples) < MIN_SAMPLES:
         return {}
