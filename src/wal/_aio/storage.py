@@ -56,13 +56,13 @@ class AsyncStorage(AsyncWAL[EntryT, StateT]):
         # The log warns if the snapshot undoes a hard state that is saved from here on. So give it the state after all
         # calls so far, including those that still wait for the worker, and do that before the first await.
         writing = self.log._snapshot_block(SnapshotData(index, b"", metadata), state, marker, self._writes._expected)
-        await self._call(int)  # the snapshot may depend on earlier calls that the worker has yet to make
+        await self._wait_for_earlier_calls()  # the snapshot may depend on them
         worker, block = Worker(self.log.path), ExitStack()
         file = await worker.open(partial(block.enter_context, writing), lambda _: _abandon(block))
         try:
             async_file = AsyncSnapshotFile(worker, file)
             yield async_file
-            await self._call(int)
+            await self._wait_for_earlier_calls()
             if async_file._started < async_file._calls.count:
                 raise RuntimeError(
                     "the snapshot was not saved, because a write was not awaited. Give blocking code such as"
@@ -71,6 +71,9 @@ class AsyncStorage(AsyncWAL[EntryT, StateT]):
             await worker.call(block.close)
         finally:
             await worker.close()
+
+    async def _wait_for_earlier_calls(self) -> None:
+        await self._call(lambda: None)  # the worker makes its calls in order
 
 
 class AsyncSnapshotFile:

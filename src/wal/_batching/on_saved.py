@@ -14,7 +14,7 @@ from collections.abc import Callable
 from inspect import isasyncgenfunction, iscoroutine, iscoroutinefunction, isgeneratorfunction
 from typing import Any
 
-from .._core.engine.commit import Report
+from .._core.engine.commit import AfterWrite
 from .._core.save.marshal import Marshalled
 from .._core.wal import WAL
 from .._errors import WALFailedError
@@ -40,7 +40,7 @@ class OnSaved:
         self._function = function
         self._next_index = last_index + 1
 
-    def deliver(self, saves: list[Marshalled], results: list[int | BaseException]) -> Report:
+    def deliver(self, saves: list[Marshalled], results: list[int | BaseException]) -> AfterWrite:
         """
         Pass on the entries of a batch. If a signal handler interrupts this call, it is safe to repeat.
 

@@ -20,7 +20,7 @@ from ..._storage.fallbacks import Fallbacks
 from ..._storage.file_storage import FileStorage
 from ..._storage.recovered import Recovered
 from ..events import Page
-from ..reducer import Start
+from ..reducer import ReplayStart
 from .local_history import LocalHistory
 
 
@@ -103,7 +103,7 @@ class RecordEvents:
         assert isinstance(self._storage, FileStorage)
         return self._storage._backend
 
-    def starts(self, last: int) -> Iterator[Start]:
+    def starts(self, last: int) -> Iterator[ReplayStart]:
         storage = self._storage
         assert isinstance(storage, FileStorage)
         recovered = self._recovered.pop() if self._recovered else None
@@ -164,7 +164,7 @@ def local_starts(
     entries_after: Callable[[int, int], Iterable[Any]],
     first_index: Callable[[], int],
     last: int,
-) -> Iterator[Start]:
+) -> Iterator[ReplayStart]:
     """``Events.starts`` for a storage in a directory. ``recovered`` saves reading its newest snapshot again."""
     if recovered is not None and (recovered.snapshot.index if recovered.snapshot else 0) not in fallbacks.outdated:
         yield from recovered_start(recovered, last)
@@ -179,7 +179,7 @@ def local_starts(
     yield None, enumerate(entries_after(0, last), 1)
 
 
-def recovered_start(recovered: Recovered[Any, Any, Any], last: int) -> Iterator[Start]:
+def recovered_start(recovered: Recovered[Any, Any, Any], last: int) -> Iterator[ReplayStart]:
     """Yield what recovery has found, unless entries are missing between the snapshot and the first one."""
     covered = recovered.snapshot.index if recovered.snapshot else 0
     if covered + len(recovered.entries) == last:

@@ -25,7 +25,7 @@ from ..._storage.remote.recovery import Recovery
 from ..._storage.remote.snapshots import PART_BITS, StoredSnapshots
 from ..._storage.remote.storage import RemoteStorage, open_remote_storage
 from ..._storage.retention import Retention
-from ..reducer import Reducer, Start
+from ..reducer import Reducer, ReplayStart
 from .records import RecordEvents, check_hard_state, first_entries_missing, recovered_start
 from .remote_history import RemoteHistory, beginning, has_all_entries
 from .remote_part import KEPT_BYTES
@@ -48,7 +48,7 @@ class RemoteRecordEvents(RecordEvents):
     def confirm_owner(self) -> None:
         self._storage._values.confirm_owner(self.commits)
 
-    def starts(self, last: int) -> Iterator[Start]:
+    def starts(self, last: int) -> Iterator[ReplayStart]:
         if self._recovered:
             yield from recovered_start(self._recovered.pop(), last)
         values = self._storage._values
@@ -131,7 +131,7 @@ def stored_starts(
     extent: Extent,
     snapshots: StoredSnapshots,
     registry: RecordRegistry[Any, Any],
-) -> tuple[LogState, Iterator[Start]]:
+) -> tuple[LogState, Iterator[ReplayStart]]:
     """Return what a storage has up to an extent, and the ways to replay that. This changes nothing."""
     recovery = MachineRecovery(reducer, values, extent, snapshots, registry)
     log, history = recovery.log_state, RemoteHistory(values, registry.entry_codec, recovery.index)
@@ -141,7 +141,7 @@ def stored_starts(
 
 def _find_starts(
     values: StoredValues, extent: Extent, snapshots: StoredSnapshots, history: RemoteHistory, last: int
-) -> Iterator[Start]:
+) -> Iterator[ReplayStart]:
     def read_after(index: int) -> Iterator[tuple[int, Any]]:
         return chain.from_iterable(history.read(index + 1, last + 1))
 

@@ -22,7 +22,7 @@ from ..._values.log import Log
 from ..._values.log_reader import LogReader, decode_values
 from ..._values.protocols import Source
 from ..events import Page
-from ..reducer import Reducer, Start, replay_note
+from ..reducer import Reducer, ReplayStart, replay_note
 
 
 class ValueEvents:
@@ -102,7 +102,7 @@ class ValueEvents:
     def _read_note(self, index: int) -> str:
         return f"This is event {index} of {self.path}"
 
-    def starts(self, last: int) -> Iterator[Start]:
+    def starts(self, last: int) -> Iterator[ReplayStart]:
         return value_starts(self._log, self._snapshots, self._codec, last)
 
     def save_snapshot(self, snapshot: SnapshotData) -> None:
@@ -135,7 +135,9 @@ def rehearse_values(reducer: Reducer[Any], source: Source, codec: Codec[Any] | N
         reducer.replay(log.path, value_starts(log, source.open_snapshots(None), codec, log.last_index))
 
 
-def value_starts(log: LogReader[bytes], snapshots: Snapshotter, codec: Codec[Any] | None, last: int) -> Iterator[Start]:
+def value_starts(
+    log: LogReader[bytes], snapshots: Snapshotter, codec: Codec[Any] | None, last: int
+) -> Iterator[ReplayStart]:
     """``Events.starts`` for a log of values."""
     first, index = log.first_index, 1 << 64
     while index:

@@ -21,7 +21,7 @@ from typing import Any, Protocol
 
 from ..._core.snapshots import SnapshotData, Snapshotter
 from ..._errors import CorruptionError, WALExistsError
-from ..reducer import Start
+from ..reducer import ReplayStart
 
 NewEvents = Iterator[tuple[int, Any]]
 
@@ -38,7 +38,7 @@ class Feed(Protocol):
 
     path: Path
 
-    def starts(self) -> tuple[int, Iterator[Start]]:
+    def starts(self) -> tuple[int, Iterator[ReplayStart]]:
         """Go to the end of the log. Return its last index, and the ways to replay it, as ``Events.starts`` does."""
 
     def new_events(self) -> NewEvents | None:

@@ -31,7 +31,7 @@ from ..._values.local.cursor import Cursor, LocalValues
 from ..._values.log_reader import LogReader
 from ..logs.records import check_committed, local_starts
 from ..logs.values import decode_events, value_starts
-from ..reducer import Start
+from ..reducer import ReplayStart
 from .feeds import HAS_ENTRIES, HAS_VALUES, ListedSnapshots, LogChanged, NewEvents, newest_after, not_a_machine
 
 _ZEROS = bytes(ALIGNMENT)
@@ -130,7 +130,7 @@ class LocalRecordFeed(_LocalFeed):
         super().__init__(fs, path)
         self._registry = registry
 
-    def starts(self) -> tuple[int, Iterator[Start]]:
+    def starts(self) -> tuple[int, Iterator[ReplayStart]]:
         fs, registry = self._fs, self._registry
         segments, directory = find_layout(self.path, fs)
         self._check_kind(segments, has_values=False)
@@ -198,7 +198,7 @@ class LocalValueFeed(_LocalFeed):
         self._codec = codec
         self._mark_file = path / TAIL
 
-    def starts(self) -> tuple[int, Iterator[Start]]:
+    def starts(self) -> tuple[int, Iterator[ReplayStart]]:
         self._check_kind(find_layout(self.path, self._fs).segments, has_values=True)
         source = LocalValues(self._fs, self.path)  # a new one, since it remembers where the values are
         snapshots = ListedSnapshots(source.open_snapshots(None))

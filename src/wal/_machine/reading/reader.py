@@ -33,7 +33,7 @@ from ..._logger import log_afterwards
 from ..._storage.location import Location, locate
 from ..core import check_function, check_peeked
 from ..machine import check_kind_of_events
-from ..reducer import Reducer, Start
+from ..reducer import Reducer, ReplayStart
 from .feeds import Feed, LogChanged, NewEvents
 from .local_feeds import LocalRecordFeed, LocalValueFeed
 
@@ -295,7 +295,7 @@ class StateReader(Uncopyable, Closing, Generic[S]):
         self._state, self._last_index = replayed.state, last
         self._is_valid = True
 
-    def _read_ahead(self, starts: Iterator[Start]) -> Iterator[Start]:
+    def _read_ahead(self, starts: Iterator[ReplayStart]) -> Iterator[ReplayStart]:
         """Read the events after a snapshot before applying any, which gives the owner less time to remove them."""
         for snapshot, events in starts:
             is_used = snapshot is not None and self._reducer.can_load(snapshot)

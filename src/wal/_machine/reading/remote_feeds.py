@@ -26,7 +26,7 @@ from ..._values.remote.source import RemoteSource
 from ..logs.records import check_committed
 from ..logs.remote_records import stored_starts
 from ..logs.values import decode_events, value_starts
-from ..reducer import Reducer, Start
+from ..reducer import Reducer, ReplayStart
 from .feeds import HAS_ENTRIES, HAS_VALUES, ListedSnapshots, LogChanged, NewEvents, newest_after, not_a_machine
 
 _VALUE_KINDS = KINDS[LOG], KINDS[STATE_MACHINE]
@@ -113,7 +113,7 @@ class RemoteValueFeed(_RemoteFeed):
         super().__init__(store, _VALUE_KINDS)
         self._codec = codec
 
-    def starts(self) -> tuple[int, Iterator[Start]]:
+    def starts(self) -> tuple[int, Iterator[ReplayStart]]:
         snapshots = ListedSnapshots(self._snapshots())
         last = self._go_to_end().last_index
         return last, value_starts(LogReader[bytes](self.path, None, self._source), snapshots, self._codec, last)
@@ -133,7 +133,7 @@ class RemoteRecordFeed(_RemoteFeed):
         super().__init__(store, (STORAGE,))
         self._registry, self._reducer = registry, reducer
 
-    def starts(self) -> tuple[int, Iterator[Start]]:
+    def starts(self) -> tuple[int, Iterator[ReplayStart]]:
         extent = self._go_to_end()
         self._log, starts = stored_starts(self._reducer, self._source, extent, self._snapshots(), self._registry)
         check_committed(self.path, self._registry, self._log)

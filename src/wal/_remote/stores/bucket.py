@@ -42,7 +42,7 @@ AHEAD = 64
 SORTED_KEYS = 100
 """Some servers list in no particular order. This many ascending keys in a row show that a server sorts."""
 
-FEW, MUCH_BYTES = 4, 4 << 20
+MIN_OBJECTS_PER_READ, LARGE_READ_BYTES = 4, 4 << 20
 """If as many bytes were read at the same time, read only a few objects, or they may not arrive before the timeout."""
 
 LARGE_BYTES, LARGE_TIMEOUTS = 1 << 19, 4
@@ -227,7 +227,7 @@ class ObjectSeries(Series):
     def objects(self, start: int) -> Iterator[tuple[int, bytes]]:
         # No thread may exist at a ``yield``. It would outlive ``close``, and whoever drops this iterator would wait for
         # it, even an event loop.
-        numbers, count, wanted = self.numbers(start), FEW, FEW
+        numbers, count, wanted = self.numbers(start), MIN_OBJECTS_PER_READ, MIN_OBJECTS_PER_READ
         while count:
             found: list[tuple[int, bytes]] = []
             try:
@@ -246,7 +246,7 @@ class ObjectSeries(Series):
         """
         size = 0
         with ThreadPoolExecutor(REQUESTS, "wal-reader") as pool:
-            while len(found) < wanted and size < MUCH_BYTES:
+            while len(found) < wanted and size < LARGE_READ_BYTES:
                 if not (some := list(islice(numbers, count))):
                     return 0
                 before = size
@@ -254,7 +254,7 @@ class ObjectSeries(Series):
                     if data is not None:
                         size += len(data)
                         found.append((number, data))
-                count = min(2 * count, REQUESTS) if size - before < MUCH_BYTES else FEW
+                count = min(2 * count, REQUESTS) if size - before < LARGE_READ_BYTES else MIN_OBJECTS_PER_READ
         return count
 
     def check_vacant(self) -> None:

@@ -45,7 +45,7 @@ MAX_REQUEST_BYTES = 3 << 19
 PAGE_KEYS, PAGE_OBJECTS = 10_000, 40
 """How many keys or objects are requested at once. With etcd's default limit, an answer has at most 60 MB."""
 
-FEW, MUCH_BYTES = 4, 1 << 20
+MIN_OBJECTS_PER_READ, LARGE_READ_BYTES = 4, 1 << 20
 """After an answer with as many bytes, ask only for a few objects, or the next one may not arrive before the timeout."""
 
 SLOW_BYTES = 1 << 18
@@ -143,7 +143,7 @@ class EtcdSeries(Series):
         return (number for number, _ in self._range(start, PAGE_KEYS, keys_only=True))
 
     def objects(self, start: int) -> Iterator[tuple[int, bytes]]:
-        return self._range(start, FEW, keys_only=False)
+        return self._range(start, MIN_OBJECTS_PER_READ, keys_only=False)
 
     def _range(self, start: int, limit: int, *, keys_only: bool) -> Iterator[tuple[int, bytes]]:
         """Yield all numbers from ``start`` on with their objects, which are empty if only the keys are needed."""
@@ -151,7 +151,8 @@ class EtcdSeries(Series):
         while more:
             answer = self._call(_RANGE, message(_1=key, _2=end, _3=limit, _8=int(keys_only)))
             if not keys_only:
-                limit = min(2 * limit, PAGE_OBJECTS) if sum(map(len, answer.get(2, []))) < MUCH_BYTES else FEW
+                is_large = sum(map(len, answer.get(2, []))) >= LARGE_READ_BYTES
+                limit = MIN_OBJECTS_PER_READ if is_large else min(2 * limit, PAGE_OBJECTS)
             for found in map(parse, answer.get(2, [])):
                 key = found[1][0]
                 number = key[len(self._prefix) :]

@@ -26,7 +26,7 @@ A cursor at the end asks for the next object, and not for a list, which costs te
 created and trimmed meanwhile, only a list shows that there are others. So it asks for one after this time.
 """
 
-FEW = 3
+FINDS_BEFORE_LISTING = 3
 """It also asks for a list after it has found this many objects one by one."""
 
 _T = TypeVar("_T")
@@ -147,7 +147,7 @@ class StoredCursor(ValueCursor):
         if following is None:
             self._check_end()
             self._objects = None
-            self._left = FEW
+            self._left = FINDS_BEFORE_LISTING
             self._values.awaited = max(self._values.awaited, self.next_number)
         else:
             extent = Extent.of(following)
