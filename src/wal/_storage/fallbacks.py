@@ -13,7 +13,7 @@ from .._core.records import RecordRegistry
 from .._core.recovery.coverage import Coverage
 from .._core.recovery.head import start_reading
 from .._core.recovery.replay import Replay
-from .._core.snapshots import Snapshotter
+from .._core.snapshots import ReadableSnapshots
 from .._core.state import LogState
 from .._disk.files import FileSystem
 from .._errors import CorruptionError, RecordDecodeError, SnapshotNotFoundError
@@ -27,7 +27,7 @@ class Fallbacks:
     path: Path
     """The directory of the segments."""
     registry: RecordRegistry[Any, Any]
-    snapshots: Snapshotter
+    snapshots: ReadableSnapshots
     state: Callable[[], LogState]
     scanned_from: int
     valid: set[int]

@@ -21,7 +21,7 @@ from .._core.recovery.head import start_reading
 from .._core.recovery.replay import Replay
 from .._core.recovery.runs import EntryList
 from .._core.recovery.unindexed import UnindexedRanges
-from .._core.snapshots import SnapshotData, Snapshotter, log_damage
+from .._core.snapshots import ReadableSnapshots, SnapshotData, log_damage
 from .._core.state import LogState
 from .._disk.files import OPERATING_SYSTEM, FileSystem
 from .._errors import CompactedError, CorruptionError, SnapshotNotFoundError
@@ -33,7 +33,7 @@ Scan = Callable[[int | None, EntryList | None], Replay]
 
 
 def recover(
-    snapshotter: Snapshotter, scan: Scan, *, lazy_entries: bool, lazy_snapshot: bool
+    snapshotter: ReadableSnapshots, scan: Scan, *, lazy_entries: bool, lazy_snapshot: bool
 ) -> tuple[Recovered[Any, Any, Any], Replay]:
     """
     Return what a storage holds, and the scan that it comes from. Lazy entries are left to the caller.

@@ -14,7 +14,7 @@ from ..._codec.codec import Codec
 from ..._codec.json import JSON
 from ..._core.engine.commit import PendingSave
 from ..._core.segment.values import LENGTH_BYTES
-from ..._core.snapshots import SnapshotData, Snapshotter
+from ..._core.snapshots import ReadableSnapshots, SnapshotData, Snapshotter
 from ..._errors import CorruptionError, SnapshotNotFoundError, WALExistsError
 from ..._storage.machine_snapshots import VERSION
 from ..._values.local.backend import LocalLogBackend
@@ -33,9 +33,10 @@ class ValueEvents:
     def __init__(self, log: Log[bytes], codec: Codec[Any] | None, keep_events: bool) -> None:
         self.path, self.commits, self.close = log.path, log._commits, log.close
         self._log, self._codec, self.keeps_events = log, codec, keep_events
-        self._snapshots = log._source.open_snapshots(log._observer)
         if isinstance(log._backend, LocalLogBackend):
-            self._snapshots._check_log_at_path = log._backend.check_log_at_path
+            self._snapshots = log._backend.open_snapshots()
+        else:
+            self._snapshots = log._source.open_snapshots()
         self._snapshots.remove_temporary_files()
         self.is_remote = log._source.takes_over
         self.has_library_codec = codec is None or type(codec) is JSON
@@ -132,11 +133,11 @@ class ValueEvents:
 def rehearse_values(reducer: Reducer[Any], source: Source, codec: Codec[Any] | None) -> None:
     """Replay a log without taking it over."""
     with LogReader[bytes](source.path, None, source) as log:
-        reducer.replay(log.path, value_starts(log, source.open_snapshots(None), codec, log.last_index))
+        reducer.replay(log.path, value_starts(log, source.open_snapshots(), codec, log.last_index))
 
 
 def value_starts(
-    log: LogReader[bytes], snapshots: Snapshotter, codec: Codec[Any] | None, last: int
+    log: LogReader[bytes], snapshots: ReadableSnapshots, codec: Codec[Any] | None, last: int
 ) -> Iterator[ReplayStart]:
     """``Events.starts`` for a log of values."""
     first, index = log.first_index, 1 << 64

@@ -19,7 +19,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Protocol
 
-from ..._core.snapshots import SnapshotData, Snapshotter
+from ..._core.snapshots import ReadableSnapshots, SnapshotData, Snapshotter
 from ..._errors import CorruptionError, WALExistsError
 from ..reducer import ReplayStart
 
@@ -57,7 +57,7 @@ class Feed(Protocol):
         """Close any connections."""
 
 
-class ListedSnapshots(Snapshotter):
+class ListedSnapshots(ReadableSnapshots):
     """
     The snapshots that a log has now. Create this before finding the end of the log, so that none is ahead of that.
 
@@ -65,7 +65,6 @@ class ListedSnapshots(Snapshotter):
     """
 
     def __init__(self, snapshots: Snapshotter) -> None:
-        self.path, self.skipped = snapshots.path, ()
         self._snapshots = snapshots
         self._indexes = snapshots.indexes()
 

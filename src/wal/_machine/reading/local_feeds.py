@@ -201,7 +201,7 @@ class LocalValueFeed(_LocalFeed):
     def starts(self) -> tuple[int, Iterator[ReplayStart]]:
         self._check_kind(find_layout(self.path, self._fs).segments, has_values=True)
         source = LocalValues(self._fs, self.path)  # a new one, since it remembers where the values are
-        snapshots = ListedSnapshots(source.open_snapshots(None))
+        snapshots = ListedSnapshots(source.open_snapshots())
         last = self._go_to_end(source)
         return last, value_starts(LogReader[bytes](self.path, None, source), snapshots, self._codec, last)
 

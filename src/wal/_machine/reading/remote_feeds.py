@@ -62,7 +62,7 @@ class _RemoteFeed(ABC):
         return Extent.of(self._witness)
 
     def _snapshots(self) -> StoredSnapshots:
-        return self._source.open_snapshots(None)  # a new one each time, since it remembers which were intact
+        return self._source.open_snapshots()  # a new one each time, since it remembers which were intact
 
     def new_events(self) -> NewEvents | None:
         last = self._read_last()  # asking for the next object would not do: if that is absent, it may have been trimmed

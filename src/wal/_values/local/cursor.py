@@ -17,7 +17,6 @@ from ..._core.engine.directory import SegmentName, exists
 from ..._core.engine.findings import segments_after
 from ..._core.engine.high_water import TAIL, PublishedEnd, published, read_high_water_mark
 from ..._core.engine.kinds import read_metadata, value_before
-from ..._core.engine.observer import Observer
 from ..._core.engine.saves import SaveReader, retry_if_purged
 from ..._core.segment.advice import salvage_advice
 from ..._core.segment.batch import QUEUE, read_header, unpack, unpack_run
@@ -132,8 +131,8 @@ class LocalValues:
     def remove_position(self, name: str) -> None:
         remove_position(self._fs, self.path, name)
 
-    def open_snapshots(self, observer: Observer | None) -> Snapshotter:
-        return Snapshotter(self.path, observer=observer, fs=self._fs)
+    def open_snapshots(self) -> Snapshotter:
+        return Snapshotter(self.path, fs=self._fs)
 
     def close(self) -> None:
         """Release the locator and its file. The next call opens them again."""

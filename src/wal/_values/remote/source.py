@@ -7,7 +7,6 @@ from collections.abc import Callable
 from contextlib import closing
 from typing import Any
 
-from ..._core.engine.observer import Observer
 from ..._disk.watch import Watch
 from ..._remote.store import Store
 from ..._remote.values import StoredValues, ValueWriter
@@ -47,7 +46,7 @@ class RemoteSource(StoredValues):
         with closing(self):
             Registry(self._store, self.path).remove(name)
 
-    def open_snapshots(self, observer: Observer | None) -> StoredSnapshots:
+    def open_snapshots(self) -> StoredSnapshots:
         return StoredSnapshots(self._store, self)
 
 
