@@ -16,7 +16,7 @@ unexport PYTHONPATH PYTHONHOME PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL = help
 .NOTPARALLEL:
-.PHONY: help demo demo-cluster test test-slow check check-api proof bench bench-stores docs package format lock clean
+.PHONY: help demo demo-cluster test test-slow check check-api proof endurance bench bench-stores docs package format lock clean
 
 help:  ## Show this list.
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' Makefile | expand -t 21
@@ -45,6 +45,10 @@ check-api: $(VENV)/.pyright  ## Check the types of the public API with a second 
 
 proof: $(VENV)/.dev  ## Run the long tests in full: crashes, power cuts, kills, fuzzing, Go and etcd. Takes hours. OPTIONS='--effort quick'
 	$(PYTEST) --effort full -m proof --numprocesses auto --dist worksteal --timeout 0 $(OPTIONS)
+
+endurance: DURATION = 180
+endurance: $(VENV)/.dev  ## Run services under signals, stops and kills, and watch for hangs and leaks. Needs Linux. DURATION=180 SEED=7
+	@PYTHONPATH=tests $(BIN)/python -m endurance --seconds $(DURATION) $(if $(SEED),--seed $(SEED)) $(OPTIONS)
 
 bench: $(VENV)/.bench  ## Compare speed with etcd's log in Go, sqlite3, LMDB, RocksDB and the bare disk. OPTIONS=--help
 	@$(BIN)/python tests/benchmarks/bench.py $(OPTIONS)

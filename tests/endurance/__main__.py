@@ -1,8 +1,7 @@
 """
 Run services in child processes, disturb them, and watch for faults that take minutes to show. It needs Linux.
 
-    make endurance DURATION=600 SEED=7
-    python -m endurance --seconds 60 --only queue-store     # in tests/
+    make endurance DURATION=600 SEED=7 OPTIONS='--only queue-store'
 
 The first fault ends the run with the exit status 1, and prints the stacks of its group.
 """
@@ -73,7 +72,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--seconds", type=float, default=180, help="a leak can show from about 90 on")
     parser.add_argument("--seed", type=int, default=random.randrange(10**6), help="fixes the roles, but not the timing")
-    parser.add_argument("--only", default="", help="a part of the names of the groups, such as `queue` or `-store`")
+    parser.add_argument("--only", default="", help="a part of the names of the groups, such as `queue` or `store`")
     options = parser.parse_args()
     if not (chosen := [(kind, place) for kind, place in GROUPS if options.only in f"{kind}-{place}"]):
         parser.error(f"--only matches none of {', '.join(map('-'.join, GROUPS))}")

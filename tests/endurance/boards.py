@@ -1,13 +1,13 @@
 """
 What the services of a group tell each other and the watchdog. It is in shared memory, so it survives a kill.
 
-Each field has one process that writes it. Times are readings of the group's clocks.
+Times are readings of the group's clocks.
 """
 
 import mmap
 import os
 from collections import Counter
-from ctypes import Structure, c_char, c_double, c_int64, sizeof
+from ctypes import Structure, c_bool, c_char, c_double, c_int64, sizeof
 
 RUNNING, DRAINING, EXITING = range(3)
 """A group's phases. While it drains, nothing is written, and the readers catch up."""
@@ -31,7 +31,7 @@ class Call(Structure):
 class Writer(Structure):
     """How many items were acknowledged, and the idle clock at each of the latest acknowledgements."""
 
-    _fields_ = (("count", c_int64), ("times_s", c_double * 256))
+    _fields_ = (("count", c_int64), ("times_s", c_double * 256), ("is_saving", c_bool))
 
 
 class Board(Structure):
@@ -48,6 +48,14 @@ class Board(Structure):
         ("forked_pid", c_int64),
         ("counts", c_int64 * len(COUNTED)),
     )
+
+    def clear(self, now_s):
+        """Forget what a killed process was doing."""
+        for call in self.calls:
+            call.deadline_s = 0
+        for writer in self.writers:
+            writer.is_saving = False
+        self.last_call_s, self.forked_pid, self.blocks = now_s, 0, 0
 
 
 def _share(kind, path):
@@ -80,6 +88,9 @@ class Boards:
             for number, writer in enumerate(board.writers)
             if writer.count
         }
+
+    def is_saving(self):
+        return any(writer.is_saving for board in self.of.values() for writer in board.writers)
 
     def tick_off(self, reader, writer, number):
         with open(os.open(self._directory / f"{reader}@{writer}", os.O_CREAT | os.O_WRONLY), "wb") as file:

@@ -91,6 +91,12 @@ class FailOnError(logging.Handler):
             fail(f"logged an error: {text}")
 
 
+def fail_on_unraisable(found):
+    """It is no fault if the alarms fill an event loop's wake-up socket, as they can on a crowded machine."""
+    if not isinstance(found.exc_value, BlockingIOError):
+        fail_with(found.exc_value)
+
+
 async def in_loop(coroutine):
     loop = asyncio.get_running_loop()
     loop.add_signal_handler(signal.SIGURG, take_a_moment, 0.001)
@@ -124,7 +130,8 @@ def main(role):
     signal.signal(signal.SIGUSR1, print_stacks)
     faulthandler.register(signal.SIGUSR1, chain=True)
     faulthandler.enable()
-    sys.unraisablehook = threading.excepthook = lambda found: fail_with(found.exc_value)
+    sys.unraisablehook = fail_on_unraisable
+    threading.excepthook = lambda found: fail_with(found.exc_value)
     logging.root.addHandler(FailOnError())
     try:
         serve(role)

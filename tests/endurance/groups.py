@@ -42,9 +42,7 @@ class Process:
         if self.fate != "reopening" and choices.choice(self.role.flavors) == "gevent":
             flavors = ["gevent"]
         role = replace(self.role, flavors=flavors, is_steady=self.fate == "steady", seed=choices.getrandbits(32))
-        for call in self.board.calls:
-            call.deadline_s = 0
-        self.board.last_call_s, self.board.forked_pid, self.board.blocks = now_s, 0, 0
+        self.board.clear(now_s)
         self.samples, self._cpu_s = [], 0.0
         with self.output.open("a") as output:
             print(f"{self.fate}, with {', '.join(flavors)}", file=output, flush=True)
@@ -151,10 +149,10 @@ class Group:
 
     def wind_down(self):
         """Move towards the end. The services exit once their readers have all that was acknowledged."""
-        now_s, acknowledged = self._clocks.fair_s, self.boards.acknowledged()
+        now_s, is_saving, acknowledged = self._clocks.fair_s, self.boards.is_saving(), self.boards.acknowledged()
         if self._clocks.phase == RUNNING and acknowledged:
             self._clocks.phase, self._phase_s = DRAINING, now_s
-        elif self._clocks.phase == DRAINING and not self._deliveries.missing(acknowledged):
+        elif self._clocks.phase == DRAINING and not is_saving and not self._deliveries.missing(acknowledged):
             self._clocks.phase, self._phase_s = EXITING, now_s
 
     def print_stacks(self):

@@ -169,18 +169,25 @@ class Round:
         """
         acknowledged, owed = self.board.writers[number], 0
 
+        async def save_next():
+            item = Item(f"{self.name}.{number}", acknowledged.count + 1, "x" * random.choice((0, 100, 5000, 50_000)))
+            await self.call(save, item)
+            acknowledged.times_s[item.number % len(acknowledged.times_s)] = self.boards.clocks.idle_s
+            acknowledged.count = item.number
+
         async def write():
             nonlocal owed
             if not owed:
                 await self.rest()
                 owed = run if since_burst_s(self.role.offset_s) < BURST_S else 1
             owed -= 1
-            if self.boards.clocks.phase != RUNNING:
-                return await self.sleep(0.1)
-            item = Item(f"{self.name}.{number}", acknowledged.count + 1, "x" * random.choice((0, 100, 5000, 50_000)))
-            await self.call(save, item)
-            acknowledged.times_s[item.number % len(acknowledged.times_s)] = self.boards.clocks.idle_s
-            acknowledged.count = item.number
+            acknowledged.is_saving = True  # first, so that the readers do not exit while a save may wait for them
+            try:
+                if self.boards.clocks.phase == RUNNING:
+                    return await save_next()
+            finally:
+                acknowledged.is_saving = False
+            await self.sleep(0.1)
 
         return write
 

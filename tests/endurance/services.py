@@ -267,7 +267,7 @@ async def follow_values(me):
             assert index == me.board.position + 1, (index, me.board.position)
             me.boards.tick_off(me.name, item.writer, item.number)
             me.board.position = index
-            if index % 20 == 0:
+            if index % 4 == 0:
                 await me.call(bookmark.seek, index + 1)
             if timeout_s is not None and me.is_over():
                 break
