@@ -87,7 +87,7 @@ def serve(
     Answer requests until SIGTERM or Ctrl-C, finish those that have begun, and return. Call it in the main thread.
 
     Args:
-        machine: An open machine in a directory. Its lock proves that any socket at ``path`` is an earlier owner's.
+        machine: An open machine in a directory. Its lock keeps a second owner from reaching the socket too early.
         path: Where to create the socket, in a directory that other users cannot change. At most about 100 bytes.
         transactions: The functions that clients may run.
         event_class: ``AnsweredEntry`` for a machine with ``registry=``.
@@ -95,14 +95,16 @@ def serve(
             long. **A request that is repeated after that runs again.** The answers are part of the state, so each
             reader holds them in memory too, and each snapshot includes them. They stay in the log like any event,
             unless the machine has ``keep_events=False``.
+
+    Raises:
+        FileExistsError: Another process serves this socket, as when you try a new version on a copy of the log.
     """
     if not keep_s >= 1:
         raise ValueError(f"keep_s must be at least 1, not {keep_s}")
     owner = _Owner(machine, {each.__name__: each for each in transactions}, event_class, int(keep_s))
     for number in signal.SIGTERM, signal.SIGINT:
         signal.signal(number, owner.stop)
-    if Path(path).is_socket():
-        os.unlink(path)
+    _remove_old_socket(path)
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(path)
         os.chmod(path, 0o600)  # before listen, so that no other user can ever connect
@@ -116,6 +118,20 @@ def serve(
             _wake_a_thread(path)
         for thread in threads:
             thread.join()
+
+
+def _remove_old_socket(path: str) -> None:
+    """Raise if the owner of another log still listens there. Its clients' requests would go to the wrong log."""
+    if not Path(path).is_socket():
+        return
+    with socket.socket(socket.AF_UNIX) as connection:
+        connection.settimeout(10)
+        try:
+            connection.connect(path)
+        except ConnectionRefusedError:
+            os.unlink(path)
+        else:
+            raise FileExistsError(f"another process serves {path}. Give each log a socket of its own")
 
 
 def _wake_a_thread(path: str) -> None:
@@ -223,6 +239,8 @@ class Client:
         return await asyncio.wrap_future(self._threads.submit(self._call, transaction, arguments, key, deadline))
 
     def _call(self, transaction: Callable[..., Any], arguments: object, key: str | None, deadline: float) -> Any:
+        if not isinstance(key, str | None):  # pyright: ignore[reportUnnecessaryIsInstance]
+            raise TypeError(f"the key must be a string, not {key!r}")
         request = json.dumps([transaction.__name__, arguments], sort_keys=True)
         outcome, value = self._ask(key or uuid.uuid4().hex, request, deadline)
         if outcome == "refused":

@@ -399,6 +399,17 @@ def test_a_file_in_the_place_of_the_socket_is_not_removed(start):
     assert Path(SOCKET).read_text() == "precious"
 
 
+def test_the_owner_of_another_log_does_not_take_a_socket_that_is_in_use(start, owner):
+    trial = start("-c", "import shop_owner; shop_owner.LOG = 'copy'; shop_owner.main()", stderr=subprocess.PIPE)
+    assert b"another process serves" in trial.communicate(timeout=HANG)[1]
+    assert client.call(restock, "lamp", 1) == lamps() == 11
+
+
+def test_a_key_that_is_no_string_is_refused_before_it_is_sent():
+    with pytest.raises(TypeError, match="the key must be a string"):
+        client.call(restock, "lamp", 1, key=17)
+
+
 @pytest.mark.parametrize("ending", [signal.SIGTERM, signal.SIGINT], ids=["SIGTERM", "Ctrl-C"])
 def test_an_owner_keeps_its_socket_and_finishes_its_requests_before_the_next_takes_over(start, owner, ending):
     second = start("-c", OWNER)
