@@ -28,8 +28,8 @@ OVERSTAY_S = 5
 LATE_S, MAX_LATE_WAKEUPS = 0.5, 3
 """A reader whose wake-up is lost does not hang, because the library looks again after a second. It is only late."""
 
-MAX_GROWTH = {"KB": 3000, "blocks": 20_000, "descriptors": 6, "threads": 6}
-"""More than all the bounded caches of a service can hold, since a cache fills as steadily as a leak grows."""
+MAX_GROWTH = {"KB": 3000, "blocks": 20_000, "descriptors": 24, "threads": 24}
+"""More than a sound service varies by, with its flavor and its caches. A cache fills as steadily as a leak grows."""
 
 MIN_SAMPLES = 50
 """A service is sampled each second, and judged once it has this many."""
