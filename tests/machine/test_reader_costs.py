@@ -3,6 +3,7 @@
 import gc
 import weakref
 from contextlib import suppress
+from dataclasses import dataclass
 
 import pytest
 
@@ -80,6 +81,19 @@ def test_a_reader_does_not_reload_for_a_damaged_snapshot(shops):
 
 def test_a_reader_does_not_reload_for_a_snapshot_that_is_gone(shops):
     assert fall_behind(shops, 100, before_peek=shops.remove_snapshots) == 102
+
+
+@dataclass
+class Renamed:
+    sales: int = 0
+
+
+@pytest.mark.parametrize("options", [{}, {"state_codec": wal.Pickle()}], ids=["another field", "another codec"])
+def test_a_reader_keeps_its_state_if_a_snapshot_of_its_version_does_not_fit_its_class(shops, options):
+    with shops(**options) as shop, shops.reader(lambda state, event: Renamed(state.sales + 1), Renamed()) as reader:
+        shop.transact(place, *[1] * 100)
+        shop.snapshot()
+        assert reader.peek(lambda state: state.sales) == 100
 
 
 @pytest.mark.slow

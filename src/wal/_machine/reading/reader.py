@@ -9,7 +9,7 @@
 3.  A pass takes the state's lock only if there are new events. Otherwise threads whose pass is over would wait for the
     requests of the next one.
 4.  A long pass looks once for a snapshot that would save it the rest. A reload drops a state that works, so the
-    snapshot must be intact, of exactly this version, and cheaper than the events. Any doubt means no.
+    snapshot must have exactly this version, be cheaper than the events, and decode whole. Any doubt means no.
 5.  The traceback of a failed pass holds a copy of the state, so no reference cycle may run through its error.
 """
 
@@ -28,7 +28,7 @@ from ..._disk.files import OPERATING_SYSTEM, FileSystem
 from ..._disk.forks import call_in_child, current_process
 from ..._disk.ownership import Closing, Uncopyable
 from ..._disk.threads import Lock
-from ..._errors import CompactedError, CorruptionError, SnapshotNotFoundError, WALClosedError, WALError
+from ..._errors import CompactedError, CorruptionError, SnapshotNotFoundError, WALClosedError
 from ..._logger import log_afterwards
 from ..._storage.location import Location, locate
 from ..core import check_function, check_peeked
@@ -267,11 +267,11 @@ class StateReader(Uncopyable, Closing, Generic[S]):
             if snapshot is None or snapshot.metadata != self._reducer.metadata:
                 return False
             with snapshot.open() as file:
-                size = file.seek(0, os.SEEK_END)
-        except (OSError, WALError) as error:
+                is_cheaper = file.seek(0, os.SEEK_END) < (snapshot.index - index) * SNAPSHOT_BYTES_PER_EVENT
+            return is_cheaper and not self._reducer.changed_fields(snapshot.data)
+        except Exception as error:
             raise_interrupt(error)
             return False
-        return size < (snapshot.index - index) * SNAPSHOT_BYTES_PER_EVENT
 
     def _load(self) -> None:
         """Replace the state with one from the log. An error counts only if the owner cannot have caused it."""
