@@ -59,6 +59,16 @@ def test_a_take_without_waiting_swallows_no_cancellation_wherever_that_arrives(p
     run(main)
 
 
+def test_a_take_with_a_timeout_keeps_its_place_in_line(path):
+    async def main():
+        async with wal.aio.Queue(path) as queue:
+            await queue.put(b"first")
+            await queue.put(b"second")
+            assert await asyncio.gather(take(queue, HANG), take(queue, None)) == [b"first", b"second"]
+
+    run(main)
+
+
 def test_a_take_times_out_in_a_task_that_was_cancelled_earlier(path):
     async def go_on_after_a_cancellation(queue):
         asyncio.current_task().cancel()

@@ -46,9 +46,8 @@ class AsyncDispatcher:
                 self._forget_errors()
                 self._watching = asyncio.create_task(self._watch())
             async with asyncio.timeout(None) as limit:
+                await asyncio.sleep(0)  # receives a pending cancellation, which a short timeout would take for its own
                 if timeout_s is not None:
-                    # Receive a pending cancellation, such as Ctrl-C. A short timeout would take it for its own.
-                    await asyncio.sleep(0)
                     limit.reschedule(asyncio.get_running_loop().time() + timeout_s)
                 job = await self._ready.get()
         except TimeoutError:
