@@ -13,15 +13,18 @@ from collections import defaultdict
 from contextlib import suppress
 from pathlib import Path
 
+from .files import is_from_handler
 from .system import OperatingSystem, is_root
 
 
 def _read(name: str) -> str:
     """Return the content of a file in ``/proc``, or an empty string."""
-    if OperatingSystem.has_proc:
-        with suppress(OSError):
-            return Path("/proc", name).read_text(errors="replace")
-    return ""
+    try:
+        return Path("/proc", name).read_text(errors="replace") if OperatingSystem.has_proc else ""
+    except OSError as error:
+        if is_from_handler(error):
+            raise
+        return ""
 
 
 def boot_id() -> int:

@@ -17,6 +17,7 @@ from itertools import accumulate, compress
 from operator import itemgetter
 from typing import Any, NamedTuple
 
+from ..._calls import raise_interrupt
 from .checksum import extend
 from .crc_digits import encode_crc, encode_crcs
 from .format import ALIGNMENT, FRAME_KINDS, UNMARKED, RecordType, SaveMark
@@ -140,7 +141,8 @@ def parse_frame(chunk: bytes, at: int, chunk_offset: int = 0) -> Frame | None:
             crc, cursor = read_varint(chunk, cursor + 1)
         if cursor < end and chunk[cursor] == 0x1A:
             length, cursor = read_varint(chunk, cursor + 1)
-    except (struct.error, KeyError, IndexError, ValueError):
+    except (struct.error, KeyError, IndexError, ValueError) as error:
+        raise_interrupt(error)  # or a signal handler's error would pass for the end of the log
         return None
     if cursor + length != end or (size + padding) % ALIGNMENT or crc >> 32:
         return None
