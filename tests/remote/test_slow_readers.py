@@ -8,6 +8,7 @@ import wal
 from support.failing_store import FailingStore
 from wal._backup.copy import copy_from_store
 from wal._remote.urls import open_store
+from wal._remote.values import StoredValues
 from wal.stores import MemoryStore, ObjectStore
 
 
@@ -84,6 +85,24 @@ def test_a_release_that_overtakes_a_follower_raises(store):
             owner.release(snapshot)
             while follower.poll():
                 pass
+
+
+def test_an_async_follower_starts_although_truncations_of_earlier_entries_overtake_it(store, monkeypatch):
+    def after_a_truncation(*arguments):
+        if truncations:
+            owner.truncate_before(truncations.pop())
+        return cursor_at(*arguments)
+
+    async def first_index():
+        async with wal.aio.follow(reader, 28) as records:
+            return await anext(record.value.index async for record in records if record.type is wal.RecordType.ENTRY)
+
+    truncations, cursor_at = [25, 20, 15], StoredValues.cursor_at
+    with wal.open_storage(store)[0] as owner, wal.open_reader(store) as reader:
+        fill_storage(owner)
+        owner.truncate_before(10)
+        monkeypatch.setattr(StoredValues, "cursor_at", after_a_truncation)
+        assert asyncio.run(first_index()) == 28 and not truncations
 
 
 def test_a_copy_that_a_trim_overtakes_starts_again(store, tmp_path):

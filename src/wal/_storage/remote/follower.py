@@ -21,12 +21,18 @@ from .format import Marker, find_markers, read_records
 def find_start(values: StoredValues, index: int | None) -> tuple[StoredCursor, int, int]:
     """Return where to start reading, the first entry to yield, and the last object so far."""
     extent = values.look()
-    newest = Marker.of(extent)
-    index = index or newest.next_entry
-    if index < newest.first_entry:
-        raise CompactedError(index, f"entry {index} was truncated; the first one is {newest.first_entry}")
-    earlier = (marker for marker in find_markers(values, extent) if index > marker.last_entry)
-    return next(earlier, Marker(start=newest.first_object)).cursor(values, extent), index, extent.number
+    while True:
+        newest = Marker.of(extent)
+        first = index or newest.next_entry
+        if first < newest.first_entry:
+            raise CompactedError(first, f"entry {first} was truncated; the first one is {newest.first_entry}")
+        earlier = (marker for marker in find_markers(values, extent) if marker.last_entry < first)
+        try:
+            return next(earlier, Marker(start=newest.first_object)).cursor(values, extent), first, extent.number
+        except CompactedError:
+            before, extent = extent, values.look()
+            if extent.start == before.start:  # otherwise the owner has just deleted earlier entries
+                raise
 
 
 class RemoteFollower(BaseFollower):
