@@ -47,6 +47,7 @@ def snapshot_of_three(storage, more):
 
 @pytest.mark.parametrize("keep_events", [True, False])
 @pytest.mark.parametrize("events", ["values", "records"])
+@pytest.mark.slow
 def test_a_machine_shows_its_newest_snapshot(location, events, keep_events):
     options, event = ({}, b"") if events == "values" else ({"registry": wal.RecordRegistry()}, wal.Entry(wal.NEXT))
     options |= {"snapshot_every": 10, "keep_events": keep_events}

@@ -77,6 +77,7 @@ def crash_during(disk, call, check):
 @pytest.mark.parametrize(
     ("seed", "state"), [(save, None), (save, Setup(True)), (stream, Setup(True)), (save_in_asyncio, None)]
 )
+@pytest.mark.slow(everywhere=True)
 def test_a_crash_leaves_the_seed_or_nothing_and_the_call_can_be_repeated(seed, state):
     def check(crashed):
         found = recover(crashed)

@@ -27,6 +27,7 @@ def check_seeds(seeds):
     assert not failed, "\n".join(failed)
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_few_schedules_break_no_promise():
     check_seeds(range(QUICK_RUNS))
 
