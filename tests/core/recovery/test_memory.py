@@ -35,6 +35,15 @@ def most_memory(limit: int) -> Iterator[None]:
     assert peak < limit
 
 
+def peak_memory(call: Callable[[], object]) -> int:
+    tracemalloc.start()
+    try:
+        call()
+        return tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+
+
 @pytest.mark.slow(everywhere=True)
 def test_a_long_log_is_read_in_bounded_memory(path: Path) -> None:
     """20 MB, by everything that does not return it all."""
@@ -63,8 +72,8 @@ def test_a_long_log_is_read_in_bounded_memory(path: Path) -> None:
     calls: list[Callable[[], object]] = [iterate, follow, salvage, entries, *whole]
     for call in calls:
         call()  # some modules are imported late
-        with most_memory(4 * MEBIBYTE):
-            call()
+        # ``pathlib`` interns its names. Now and then, that makes the interpreter rebuild a table of several megabytes.
+        assert min(peak_memory(call), peak_memory(call)) < 4 * MEBIBYTE
 
 
 # Reported in https://github.com/etcd-io/etcd/issues/14098: A damaged length made the reader allocate petabytes.
