@@ -275,16 +275,16 @@ def test_a_worker_starts_without_a_log_and_reads_while_50_writes_wait_for_the_ow
 # ------------------------------------------------------------------------------------------------------ repeats
 
 
-@pytest.mark.parametrize("ending", [signal.SIGKILL, signal.SIGTERM], ids=["from the log", "from a snapshot"])
+@pytest.mark.parametrize("ending", ["SIGKILL", "SIGTERM"], ids=["from the log", "from a snapshot"])
 def test_a_repeat_gets_the_same_answer_from_the_next_owner(start, ending):
     owner = start("-m", "shop_owner")
     with pytest.raises(Refused, match="sold out"):
         client.call(sell, "lamp", key="early")
     client.call(restock, "lamp", 10)
     order = client.call(sell, "lamp", key="in time")
-    owner.send_signal(ending)
+    owner.send_signal(signal.Signals[ending])
     owner.wait(HANG)
-    assert bool(wal.Snapshotter(shop_owner.LOG).indexes()) == (ending == signal.SIGTERM)
+    assert bool(wal.Snapshotter(shop_owner.LOG).indexes()) == (ending == "SIGTERM")
 
     start("-m", "shop_owner")
     assert client.call(sell, "lamp", key="in time") == order

@@ -256,7 +256,7 @@ def _has_split_password(conninfo: str, parts: dict[str, str]) -> bool:
     if not re.match(r"postgres(ql)?://.*(:|password=).*@", conninfo, re.DOTALL):
         return False
     # A socket's directory may contain @, and the name of an abstract socket starts with it.
-    in_host = any("@" in host[1:] and not os.path.isabs(host) for host in parts.get("host", "").split(","))
+    in_host = any("@" in host[1:] and not re.match(r"[/\\]|\w:", host) for host in parts.get("host", "").split(","))
     in_port = not all(re.fullmatch(r"\s*\+?0*\d{0,5}\s*", port) for port in parts.get("port", "").split(","))
     # The URL is judged as written, since names may contain %40 and %2F. A database may also be called ann@corp.
     in_database = re.match(r"\w+://[^/]*:[^/]*/[^?]*@[^?]*[/:]", conninfo)
