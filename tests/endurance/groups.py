@@ -35,6 +35,7 @@ class Process:
     def __init__(self, role, fate, board, output):
         self.role, self.fate, self.board, self.output = role, fate, board, output
         self.name, self.pid, self.is_stopped = role.name, None, False
+        self._cpu_s = {}
 
     def start(self, now_s, choices):
         """gevent's patches last for the life of a process. Otherwise, each round can have another flavor."""
@@ -43,7 +44,7 @@ class Process:
             flavors = ["gevent"]
         role = replace(self.role, flavors=flavors, is_steady=self.fate == "steady", seed=choices.getrandbits(32))
         self.board.clear(now_s)
-        self.samples, self._cpu_s = [], 0.0
+        self.samples = []
         with self.output.open("a") as output:
             print(f"{self.fate}, with {', '.join(flavors)}", file=output, flush=True)
             self.pid = child.start(role, output)
@@ -63,14 +64,23 @@ class Process:
         pid, self.pid = self.pid, None
         return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
 
+    def _pids(self):
+        return filter(None, (self.pid, self.board.forked_pid))
+
     def thread_states(self):
-        pids = filter(None, (self.pid, self.board.forked_pid))
-        return set().union(*map(watchdog.thread_states, pids))
+        return set().union(*map(watchdog.thread_states, self._pids()))
+
+    def has_missed_sigcont(self):
+        """If SIGSTOP and SIGCONT both reach a process group during a ``fork``, Linux gives the child only SIGSTOP."""
+        return not self.is_stopped and "T" in watchdog.thread_states(self.board.forked_pid)
 
     def take_cpu_s(self):
         """Return the CPU time since the last call."""
-        before_s, self._cpu_s = self._cpu_s, watchdog.cpu_seconds(self.pid)
-        return self._cpu_s - before_s
+        before_s, self._cpu_s = self._cpu_s, {}
+        for pid in self._pids():
+            with suppress(OSError):  # the forked child has ended
+                self._cpu_s[pid] = watchdog.cpu_seconds(pid)
+        return sum(cpu_s - before_s.get(pid, 0) for pid, cpu_s in self._cpu_s.items())
 
     def last_words(self, exit_code):
         faults = [line for line in self.output.read_text(errors="replace").splitlines() if line.startswith("FAULT ")]
@@ -171,7 +181,7 @@ class Group:
     def disturb(self, are_all_mortal):
         """Call this once in each tick."""
         for process in self.running:
-            if process.is_stopped and self._choices.random() < 0.2:
+            if process.has_missed_sigcont() or (process.is_stopped and self._choices.random() < 0.2):
                 process.send(signal.SIGCONT)
         if self._clocks.phase != RUNNING or not self.running:
             return
