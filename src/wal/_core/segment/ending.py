@@ -66,9 +66,8 @@ _MAGIC = b"wal ends"  # not the start of a frame
 def footer(end: int, crc: int) -> tuple[bytes, int]:
     """Return the footer of a segment whose records end at ``end``, and its offset."""
     fields = _FOOTER.pack(_MAGIC, end, crc)
-    return fields + struct.pack("<I", extend(0, fields)), (
-        end + ALIGNMENT + DISK_PAGE_BYTES - 1
-    ) // DISK_PAGE_BYTES * DISK_PAGE_BYTES
+    offset = (end + ALIGNMENT + DISK_PAGE_BYTES - 1) // DISK_PAGE_BYTES * DISK_PAGE_BYTES
+    return fields + struct.pack("<I", extend(0, fields)), offset
 
 
 def _parse_footer(data: bytes, offset: int) -> Position | None:
