@@ -2,15 +2,19 @@
 
 import asyncio
 import errno
+import gc
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial, wraps
+from unittest.mock import patch
 
 import pytest
 
 import wal
+from support.logs import HANG
 from support.machines import REGISTRY, Books, Payment, books_after, count, pay, payment
 from wal._disk.files import OperatingSystem
+from wal._machine.snapshots import Snapshots
 
 
 def in_a_loop(test):
@@ -267,3 +271,31 @@ async def test_waiting_for_the_previous_owner_leaves_the_loop_free(memory):
 def test_a_machine_that_is_not_open_says_so(path):
     with pytest.raises(RuntimeError, match="not open yet"):
         open_books(path).update(payment())
+
+
+@pytest.mark.parametrize("is_stopped", [False, True])
+def test_the_failure_of_a_cancelled_snapshot_is_logged_as_such_and_not_by_asyncio(path, caplog, is_stopped):
+    error = wal.WALFailedError(path, "the log has stopped") if is_stopped else OSError(errno.ENOSPC, "No space left")
+    is_saving, may_fail = threading.Event(), threading.Event()
+
+    def fail(*_):
+        is_saving.set()
+        assert may_fail.wait(HANG)
+        raise error
+
+    async def main():
+        async with await open_books(path) as books:
+            await books.update(payment(1))
+            with patch.object(Snapshots, "save", fail):
+                snapshot = asyncio.create_task(books.snapshot())
+                assert await asyncio.to_thread(is_saving.wait, HANG)
+                snapshot.cancel()
+                await asyncio.wait([snapshot])
+                may_fail.set()
+            assert snapshot.cancelled()
+
+    asyncio.run(main())
+    error = None  # its traceback keeps the future alive, which asyncio reports only when it is freed
+    gc.collect()
+    logged = [(record.name, "cannot save a snapshot" in record.message) for record in caplog.records]
+    assert logged == ([] if is_stopped else [("wal", True)])
