@@ -66,7 +66,9 @@ class BaseFollower(Uncopyable, Closing, ABC):
         while not self._is_closed:
             for record in self._batch:
                 return record
-            self._batch = iter(batch := self.poll())
+            batch: list[LogRecord] = []
+            self._batch = iter(batch)  # first, or a signal handler that raises after ``iter`` would lose the records
+            batch += self.poll()
             if not batch and not self._wait(deadline):
                 break
         raise StopIteration

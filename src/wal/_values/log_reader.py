@@ -188,7 +188,7 @@ class LogReader(Closing, Generic[V]):
 
     def follow(self, start: int | None = None, *, timeout_s: Duration | None = None) -> Iterator[tuple[int, V]]:
         """
-        Yield pairs as ``read`` does, then block for new ones until the log is closed.
+        Yield pairs as ``read`` does, then block for new ones until the log is closed. Any exception ends the iteration.
 
         Args:
             start: The first index. Defaults to ``first_index``.
