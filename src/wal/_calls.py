@@ -7,9 +7,10 @@ could wait for a lock that this thread holds, or see a state that is half change
 ``close`` is possible there: it happens when the interrupted call is done. The same goes for an observer, a logging
 handler, or another function that the object calls, and for a ``__del__``.
 
-A handler can also raise anywhere. Code that catches ``Exception`` in order to continue must first call
-``raise_interrupt``, or it would swallow the program's timeout. Take locks from ``_disk.threads``, which an exception
-cannot leak, and log inside ``log_afterwards``, which delays the logging handlers until the locks are free.
+A handler can also raise anywhere. Code that catches ``Exception``, ``OSError`` or ``ValueError`` in order to continue
+must use ``raise_interrupt`` or ``suppress_unless_interrupt``. Otherwise it would swallow the program's timeout, or take
+it for damage. Take locks from ``_disk.threads``, which an exception cannot leak, and log inside ``log_afterwards``,
+which delays the logging handlers until the locks are free.
 
 A ``__del__`` may also run while the interpreter exits. By then, daemon threads have stopped for good, wherever they
 were. So ``close`` does nothing if it would have to wait for one. The system closes the files, as after a crash.
@@ -141,6 +142,19 @@ def raise_interrupt(error: BaseException) -> None:
             raise interrupt
         finally:
             del interrupt, error  # or the error would refer to itself, and keep all frames alive
+
+
+class suppress_unless_interrupt(suppress):
+    """Like ``suppress``, but what a signal handler has raised comes through, whatever its class."""
+
+    def __exit__(self, kind: Any, error: BaseException | None, traceback: Any) -> bool:
+        if error is None or not super().__exit__(kind, error, traceback):
+            return False
+        try:
+            raise_interrupt(error)
+        finally:
+            del error  # as in ``raise_interrupt``
+        return True
 
 
 class Calls:

@@ -11,11 +11,11 @@ from __future__ import annotations
 import os
 import re
 import sys
-from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import parse_qsl, unquote
 
+from ._calls import raise_interrupt, suppress_unless_interrupt
 from ._disk.files import OPERATING_SYSTEM, list_if_present
 from ._disk.system import status
 from ._errors import WALExistsError
@@ -101,6 +101,7 @@ def parse_url(text: str, argument: str = "path") -> URL:
     try:
         return _parse_url(text)
     except ValueError as error:
+        raise_interrupt(error)
         raise ValueError(f"invalid URL for {argument}: {error}") from None
 
 
@@ -205,7 +206,7 @@ def check_not_a_local_log(directory: Path) -> None:
 
 
 def _has_objects(directory: Path) -> bool:
-    with suppress(OSError, ValueError):  # ValueError: the file system cannot have this name
+    with suppress_unless_interrupt(OSError, ValueError):  # ValueError: the file system cannot have this name
         status(directory / "log" / f"{1:020}")  # the first object is never deleted
         return True
     return False

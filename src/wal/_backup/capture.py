@@ -17,6 +17,7 @@ from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from .._calls import suppress_unless_interrupt
 from .._core.engine.directory import CONSUMERS, SegmentName
 from .._core.engine.findings import ReadPurpose, segments_after
 from .._core.engine.high_water import (
@@ -245,7 +246,7 @@ class Capture:
             self._end = End(str(reader.name), block.offsets[-1], block.offsets[-2], block.crcs[-1])
             self._sizes[self._end.segment] = self._end.size
             if (number := block.types.rfind(RecordType.TRUNCATE)) >= 0:
-                with suppress(ValueError):  # whatever replays that record reports it
+                with suppress_unless_interrupt(ValueError):  # whatever replays that record reports it
                     self.first_entry = decode_truncation(block.data[number])[0].first_index
                     self._floor = max(self._floor, self.first_entry - 1)
         return reader

@@ -12,11 +12,11 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterable
-from contextlib import suppress
 from dataclasses import dataclass
 from itertools import islice
 from typing import Any
 
+from .._calls import raise_interrupt, suppress_unless_interrupt
 from .._core.engine.directory import SegmentName
 from .._core.records.base import HardState, LogEntry, Snapshot
 from .._core.records.defaults import Entry, SnapshotMarker
@@ -106,6 +106,7 @@ class RecordIndexes:
         try:
             return int(codec.unmarshal(data).index)
         except Exception as error:
+            raise_interrupt(error)
             if self._is_lenient:
                 return None
             raise RecordTypeError(
@@ -157,11 +158,11 @@ def empty_marker(registry: RecordRegistry[Any] | None, records: Iterable[RawReco
 
 def _classify_entry(data: bytes) -> tuple[str, int | None]:
     """Return the class that an entry resembles, and its index if it is one."""
-    with suppress(ValueError):  # etcd writes its three numbers even if they are 0
+    with suppress_unless_interrupt(ValueError):  # etcd writes its three numbers even if they are 0
         kind, term, index, _ = decode_message(data, b"\x08\x10\x18\x22")
         if index and data.startswith(b"\x08%b\x10%b\x18" % (varint(kind), varint(term))):
             return "etcd", int(index)
-    with suppress(ValueError):
+    with suppress_unless_interrupt(ValueError):
         entry = Entry.unmarshal(data)
         if entry.marshal() == data:
             return "default", entry.index
@@ -169,7 +170,7 @@ def _classify_entry(data: bytes) -> tuple[str, int | None]:
 
 
 def _recognize_marker(data: bytes) -> int | None:
-    with suppress(ValueError):  # the default marker is a prefix of etcd's
+    with suppress_unless_interrupt(ValueError):  # the default marker is a prefix of etcd's
         index, term, _ = decode_message(data, b"\x08\x10\x1a")
         if data == SnapshotMarker(index).marshal() or data.startswith(b"\x08%b\x10%b" % (varint(index), varint(term))):
             return int(index)
@@ -177,7 +178,7 @@ def _recognize_marker(data: bytes) -> int | None:
 
 
 def _json_index(data: bytes) -> int | None:
-    with suppress(ValueError, RecursionError):
+    with suppress_unless_interrupt(ValueError, RecursionError):
         fields = json.loads(data) if data.startswith(b"{") else {}
         if len(fields) == 1 and "index" not in fields:  # the class name of a JSONRecord
             (fields,) = fields.values()

@@ -170,9 +170,12 @@ def is_root() -> bool:
 def share_owner(new: int | Path, old: Path) -> None:
     """As root, give a new file to the owner of ``old``, or root's consumer would lock a service out of its log."""
     if is_root():
-        with suppress(OSError):  # some containers and network file systems do not allow it
+        try:
             if (owner := os.stat(old)).st_uid != 0:
                 os.chown(new, owner.st_uid, owner.st_gid)
+        except OSError as error:  # some containers and network file systems do not allow it
+            if error.errno is None:  # a signal handler has raised it
+                raise
 
 
 def rename_exclusive(old: Path, new: Path) -> None:

@@ -9,6 +9,7 @@ log is in use with ``probe``.
 from __future__ import annotations
 
 import os
+import re
 from collections import defaultdict
 from contextlib import suppress
 from pathlib import Path
@@ -29,10 +30,8 @@ def _read(name: str) -> str:
 
 def boot_id() -> int:
     """Return a number that changes at every boot, or 0. Containers on one machine may see different ones."""
-    try:
-        return int(_read("sys/kernel/random/boot_id")[:8], 16)
-    except ValueError:
-        return 0
+    digits = re.match("[0-9a-f]{8}", _read("sys/kernel/random/boot_id"))
+    return int(digits[0], 16) if digits else 0
 
 
 def locking_pid(path: Path, table: dict[str, int] | None = None) -> int:

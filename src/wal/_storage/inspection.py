@@ -24,6 +24,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
 
+from .._calls import raise_interrupt
 from .._core.engine.directory import SegmentName, list_segments, segment_size
 from .._core.engine.findings import ReadPurpose, is_fatal, judge_end, judge_gap, judge_start, segments_after
 from .._core.engine.high_water import has_shared_writer
@@ -273,6 +274,7 @@ def _to_record(frame: Frame, path: Path) -> RawRecord | CorruptionError:
         elif frame.type is RecordType.TRUNCATE:
             decode_truncation(frame.data)
     except ValueError as error:
+        raise_interrupt(error)
         return CorruptionError(path, frame.offset, str(error))
     return RawRecord(frame.type, frame.data, path, frame.offset, frame.end)
 

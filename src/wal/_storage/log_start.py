@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+from .._calls import suppress_unless_interrupt
 from .._core.engine.directory import SegmentName, list_segments
 from .._core.engine.findings import LostSnapshotError, ReadPurpose, raise_fatal
 from .._core.engine.kinds import Head, read_head, value_before
@@ -85,12 +86,12 @@ class LogStart:
             self.removed = name.first_index - 1 if head.marker is None else 0
         self.metadata, self.first_entry = head.metadata, 0
         if head.truncation:
-            with suppress(ValueError):  # whatever reads that record reports it
+            with suppress_unless_interrupt(ValueError):  # whatever reads that record reports it
                 self._truncate(*decode_truncation(head.truncation))
 
     def _truncate(self, truncation: Truncation, data: bytes) -> None:
         self.first_entry, self.newest = truncation.first_index, None
-        with suppress(ValueError):  # only the default marker can be decoded without the application's class
+        with suppress_unless_interrupt(ValueError):  # any marker but the default one needs the application's class
             marker = SnapshotMarker.unmarshal(data)
             if marker.marshal() == data and marker.index <= truncation.last_index:
                 self.newest = marker.index

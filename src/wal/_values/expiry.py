@@ -25,6 +25,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from .._calls import suppress_unless_interrupt
 from .._disk import processes
 from .._disk.clock import monotonic_name, time_asleep
 from .._disk.files import CREATE, READ, READ_WRITE, File, FileSystem, sync_directory
@@ -57,7 +58,7 @@ class ExpiryClock:
     def __init__(self, saved: bytes = b"") -> None:
         self._readings: dict[int, _Reading] = {}  # by clock, oldest first
         self._jumps: list[tuple[float, float]] = []  # when each was noticed, and its size
-        with suppress(ValueError, TypeError):  # nothing was saved, or a power cut tore it
+        with suppress_unless_interrupt(ValueError, TypeError):  # nothing was saved, or a power cut tore it
             readings, jumps = json.loads(saved)
             self._readings = {int(key): _Reading(float(wall), float(steady)) for key, wall, steady in readings}
             self._jumps = [(float(noticed), float(size)) for noticed, size in jumps]

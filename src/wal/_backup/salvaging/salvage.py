@@ -4,12 +4,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import islice
 from pathlib import Path
 from typing import Any
 
+from ..._calls import suppress_unless_interrupt
 from ..._core.engine.findings import LostSnapshotError
 from ..._core.records.defaults import Entry
 from ..._core.records.registry import RecordRegistry
@@ -192,7 +192,7 @@ def _current_entries(scan: LogScan, survey: Survey) -> Iterator[tuple[int, bytes
 
 def _payload(record: bytes) -> bytes:
     """Return the data of a plain ``Entry``, or the whole record of any other."""
-    with suppress(ValueError):
+    with suppress_unless_interrupt(ValueError):
         entry = Entry.unmarshal(record)
         if Entry(entry.index, entry.data).marshal() == record:
             return entry.data

@@ -7,6 +7,7 @@ import json
 from contextlib import suppress
 from typing import Any
 
+from ..._calls import suppress_unless_interrupt
 from ..._codec.classes import field_names
 from ..._codec.json import JSON
 from ..._codec.plan import Plan
@@ -37,7 +38,7 @@ class RecordJSON(JSON[Any]):
         cls: Any = self._classes[0]
         default, key = (CommitState, "committed") if issubclass(cls, HardState) else (SnapshotMarker, "index")
         old = None
-        with suppress(ValueError):
+        with suppress_unless_interrupt(ValueError):
             old = default.unmarshal(data)
         if issubclass(cls, LogEntry) or old is None or old.marshal() != data:
             return super()._decode_foreign(data)

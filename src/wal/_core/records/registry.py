@@ -179,6 +179,7 @@ class RecordCodec:
         try:
             return (find_method(self.classes[0], "empty") or self.classes[0])()
         except (TypeError, ValueError) as error:
+            raise_interrupt(error)
             advice = "Give every field a default, or define the class method empty()"
             raise RecordTypeError(f"a new log needs an empty {self.name}. {advice} ({error})") from error
 

@@ -14,11 +14,12 @@ does not know these types rejects the head, instead of taking such a record for 
 
 from __future__ import annotations
 
-from contextlib import closing, suppress
+from contextlib import closing
 from itertools import islice, pairwise
 from pathlib import Path
 from typing import Any
 
+from ..._calls import suppress_unless_interrupt
 from ..._disk.files import FileSystem, is_from_handler
 from ..._errors import CorruptionError, SnapshotNotFoundError
 from ..engine.directory import SegmentName, first_needed, list_segments
@@ -52,7 +53,7 @@ def read_truncation(fs: FileSystem, path: Path, newest: SegmentName) -> tuple[Tr
     This reads only the newest segment. If its head has no ``TRUNCATE`` record, the result is ``None``.
     """
     found = None
-    with suppress(CorruptionError, FileNotFoundError, ValueError):  # the replay reports these when it gets there
+    with suppress_unless_interrupt(CorruptionError, FileNotFoundError, ValueError):  # the replay reports these
         if read_head(fs, path, newest).truncation:
             for block in SaveReader(fs, path, [newest]).blocks():
                 if (number := block.types.rfind(RecordType.TRUNCATE)) >= 0:
@@ -64,7 +65,7 @@ def read_truncation(fs: FileSystem, path: Path, newest: SegmentName) -> tuple[Tr
 
 def starts_empty(fs: FileSystem, path: Path, name: SegmentName) -> bool:
     """Return whether the head of a segment has a truncation that leaves no entry."""
-    with suppress(CorruptionError, ValueError):
+    with suppress_unless_interrupt(CorruptionError, ValueError):
         first, last = decode_truncation(read_head(fs, path, name).truncation or b"")[0]
         return first > last
     return False

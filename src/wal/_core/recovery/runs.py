@@ -20,13 +20,12 @@ from __future__ import annotations
 import re
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from itertools import chain, compress, groupby, pairwise, repeat
 from pathlib import Path
 from typing import Any
 
-from ..._calls import raise_interrupt
+from ..._calls import raise_interrupt, suppress_unless_interrupt
 from ..._codec.bulk import convert_run
 from ..._errors import CorruptionError, RecordDecodeError
 from ..records import Entry, RecordCodec
@@ -200,7 +199,7 @@ def read_index(codec: RecordCodec, data: bytes) -> int | Exception:
         if codec.is_json:  # only for a ``JSONRecord``: in other formats, "index" could mean anything
             import json
 
-            with suppress(ValueError, LookupError, TypeError, AttributeError, RecursionError):
+            with suppress_unless_interrupt(ValueError, LookupError, TypeError, AttributeError, RecursionError):
                 fields, *_ = json.loads(data).values()
                 if type(index := fields["index"]) is int:
                     return index
@@ -217,6 +216,7 @@ def _batch_runs(block: Block, numbers: Sequence[int], path: Path) -> Iterator[En
         try:
             first, count = next(bounds)
         except ValueError as error:
+            raise_interrupt(error)
             raise CorruptionError(path, block.offsets[number], str(error)) from None
         if count:
             if first != stop and members:

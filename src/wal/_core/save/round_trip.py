@@ -8,6 +8,7 @@ from contextlib import suppress
 from functools import cached_property
 from typing import Any
 
+from ..._calls import raise_interrupt, suppress_unless_interrupt
 from ..._codec.classes import field_names
 from ..._codec.messages import Difference, warn_caller, warn_once
 from ..._errors import RecordTypeError
@@ -35,8 +36,8 @@ def check_round_trip(record: Any, data: bytes, codec: RecordCodec) -> None:
         is_same_class = type(decoded) is type(record)
         if is_same_class and (decoded == record) is True and getattr(decoded, codec.key) == getattr(record, codec.key):
             return
-    except Exception:
-        pass  # the class cannot compare its records, or lacks the key
+    except Exception as error:  # the class cannot compare its records, or lacks the key
+        raise_interrupt(error)
     _judge_difference(record, decoded, data, codec)
 
 
@@ -59,7 +60,7 @@ def _judge_difference(record: Any, decoded: Any, data: bytes, codec: RecordCodec
             f" of JSONRecord classes, or make {codec.name}.unmarshal return the right class"
         )
     elif not is_equal:  # for compatibility, this loss is not an error
-        with suppress(Exception):
+        with suppress_unless_interrupt(Exception):
             loss = find_loss(record, decoded, {})
         # Without ``==``, ignore a difference in a private attribute, which may be just a cache.
         if loss and (is_equal is False or "._" not in loss.path):
@@ -69,6 +70,7 @@ def _judge_difference(record: Any, decoded: Any, data: bytes, codec: RecordCodec
 
 
 def _unreadable(record: Any, codec: RecordCodec, error: Exception) -> RecordTypeError:
+    raise_interrupt(error)
     reason = f"{record!r:.80} was not saved: {codec.name}.unmarshal cannot read what marshal returns ({error!r})"
     return RecordTypeError(reason)
 
@@ -78,7 +80,8 @@ def _is_equal(record: Any, decoded: Any) -> bool | None:
     cls: Any = type(record)
     try:
         return bool(decoded == record) if type(decoded) is cls and cls.__eq__ is not vars(object)["__eq__"] else None
-    except Exception:  # as with NumPy arrays, whose comparison has no truth value
+    except Exception as error:  # as with NumPy arrays, whose comparison has no truth value
+        raise_interrupt(error)
         return None
 
 
@@ -110,7 +113,8 @@ def _is_unchanged(value: Any, back: Any) -> bool:
     """Return whether two values are plainly equal, or both unequal to themselves, as NaN is."""
     try:
         return value is back or (value == back) is True or (value != value) is (back != back) is True
-    except Exception:
+    except Exception as error:
+        raise_interrupt(error)
         return False
 
 

@@ -18,6 +18,7 @@ from functools import lru_cache
 from operator import countOf
 from typing import NamedTuple
 
+from ..._calls import raise_interrupt
 from .protobuf import data_field, read_varint, varint
 from .values import LENGTH_BYTES, count_values, pack_lengths, split_values, unpack_value, unpack_values
 
@@ -115,7 +116,8 @@ def is_batch(data: bytes) -> bool:
     """
     try:
         return data.startswith(_TYPE, read_varint(data, 1)[1]) and count_values(data, _find_head(data) + _HEAD.size) > 0
-    except (IndexError, ValueError):
+    except (IndexError, ValueError) as error:
+        raise_interrupt(error)
         return False
 
 

@@ -10,9 +10,9 @@ not there or something is wrong. The caller then uses the decoder, which can rep
 from __future__ import annotations
 
 from bisect import bisect_right
-from contextlib import suppress
 from struct import Struct, error
 
+from ..._calls import suppress_unless_interrupt
 from .batch import MAX_HEADER_BYTES, read_header, unpack_one
 from .checksum import extend
 from .decoder import FRAME_START_BYTES, LONGEST_CHUNK, Position, Read, parse_frame
@@ -27,7 +27,7 @@ _size_and_type = Struct("<I5xB").unpack_from
 def read_entry(read: Read, start: Position, end: int, first: int, index: int) -> bytes | None:
     """Return a marshalled entry of a ``WAL``. The caller must check its index."""
     chunk = read(start.offset, end - start.offset + _HEADER_BYTES)
-    with suppress(error, IndexError, ValueError):
+    with suppress_unless_interrupt(error, IndexError, ValueError):
         if chunk[9] != _BATCH:
             return _verify(read, start, chunk, *_find_entry(chunk, index - first))
         offsets = _find_batch(chunk, end - start.offset, _BATCH, first, index)
@@ -38,7 +38,7 @@ def read_entry(read: Read, start: Position, end: int, first: int, index: int) ->
 def read_value(read: Read, start: Position, end: int, first: int, index: int) -> bytes | None:
     """Return a value of ``wal.open``."""
     chunk = read(start.offset, end - start.offset + _HEADER_BYTES)
-    with suppress(error, IndexError, ValueError):
+    with suppress_unless_interrupt(error, IndexError, ValueError):
         offsets = _find_batch(chunk, end - start.offset, _ENTRY, first, index)
         return unpack_one(_verify(read, start, chunk, *offsets), index)
     return None

@@ -13,6 +13,7 @@ from pathlib import Path
 from struct import Struct
 from typing import NamedTuple
 
+from ..._calls import raise_interrupt
 from ..._errors import CorruptionError
 
 _BOUNDS = Struct("<QQ")
@@ -49,4 +50,5 @@ def truncation_at(data: bytes, path: Path, offset: int) -> tuple[Truncation, byt
     try:
         return decode_truncation(data)
     except ValueError as error:
+        raise_interrupt(error)
         raise CorruptionError(path, offset, str(error)) from None

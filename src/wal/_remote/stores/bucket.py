@@ -21,6 +21,7 @@ from datetime import timedelta
 from itertools import islice
 from typing import Any, NamedTuple, TypeVar
 
+from ..._calls import raise_interrupt
 from ..._deprecation import LegacyFormatError
 from ..._disk.clock import monotonic
 from ..._errors import StoreRefusedError, StoreUnavailableError, WALError
@@ -127,6 +128,7 @@ def _translated_errors(name: str) -> Iterator[None]:
     except WALError:
         raise
     except (obstore.exceptions.BaseError, OSError) as error:
+        raise_interrupt(error)
         failure = _Failure.of(error)
         is_class_reliable = not failure.status and not _PROVIDER_FAILURE.search(failure.reason)
         is_refusal = failure.is_permanent or (is_class_reliable and type(error).__name__ in _REFUSAL_CLASSES)

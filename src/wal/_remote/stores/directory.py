@@ -16,6 +16,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from ..._calls import raise_interrupt, suppress_unless_interrupt
 from ..._deprecation import LegacyFormatError
 from ..._disk.files import (
     CREATE,
@@ -65,6 +66,7 @@ def _translated_errors(path: Path) -> Iterator[None]:
     except WALError:
         raise
     except OSError as error:
+        raise_interrupt(error)
         kind = StoreRefusedError if error.errno in _REFUSALS else StoreUnavailableError
         raise kind(f"{path}: {error.strerror}") from error
 
@@ -115,10 +117,11 @@ class DirectorySeries(ProbedSeries):
             except WALError:
                 raise
             except OSError as error:
+                raise_interrupt(error)
                 raise StoreRefusedError(f"{target}: {error.strerror}") from error
             created = (not after or self.has(number - 1, after)) and self._publish(temporary, number)
         finally:
-            with suppress(OSError):  # a later sweep removes it
+            with suppress_unless_interrupt(OSError):  # a later sweep removes it
                 OPERATING_SYSTEM.unlink(temporary)
         sync_directory(OPERATING_SYSTEM, self._path)  # also for another's object: it may have died before its sync
         return created
@@ -133,6 +136,7 @@ class DirectorySeries(ProbedSeries):
             try:
                 rename_exclusive(temporary, self._file(number))
             except OSError as error:
+                raise_interrupt(error)
                 # The link may have succeeded before the error. The caller compares the object with its own.
                 if isinstance(error, FileExistsError) or self.has(number):
                     return False
@@ -219,6 +223,7 @@ class DirectorySeries(ProbedSeries):
             try:
                 OPERATING_SYSTEM.fsync(directory.fd)
             except OSError as error:  # unlike an outage, a refusal is not retried
+                raise_interrupt(error)
                 raise StoreRefusedError(f"{path}: the deletions could not be synced: {error.strerror}") from error
 
     def _remove_temporary_files(self, last: int) -> None:

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
+from ...._calls import suppress_unless_interrupt
 from ...._disk.files import CREATE, READ, File, FileSystem, sync_directory
 from ...segment.batch import LOG, QUEUE, STATE_MACHINE
 from ..directory import ATTEMPTS, SegmentName, list_segments
@@ -54,7 +55,8 @@ def add_backup_mark(fs: FileSystem, path: Path) -> None:
 
 def names_later_segment(fs: FileSystem, path: Path, name: SegmentName) -> bool:
     """Return whether the mark at this path, which may be from ``add_backup_mark``, is in a later segment."""
-    with suppress(FileNotFoundError, PermissionError, IsADirectoryError, ValueError), File(fs, path, READ) as file:
+    unreadable = FileNotFoundError, PermissionError, IsADirectoryError, ValueError
+    with suppress_unless_interrupt(*unreadable), File(fs, path, READ) as file:
         mark = read_high_water_mark(path, fs)
         return (mark.segment if mark else SegmentName.parse(file.read(0, len(str(name))).decode())) > name
     return False

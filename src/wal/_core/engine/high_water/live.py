@@ -14,6 +14,7 @@ from __future__ import annotations
 from contextlib import suppress
 from pathlib import Path
 
+from ...._calls import suppress_unless_interrupt
 from ...._disk.files import OPERATING_SYSTEM, READ, File, FileSystem, is_from_handler, open_or_create
 from ...._disk.probe import is_held
 from ...._disk.system import status
@@ -68,7 +69,7 @@ class LiveFileWriter(HighWaterWriter):
         super().__init__()
         self.segment, self.flags, old = segment, OWNED | OPEN, NOTHING
         if fs is OPERATING_SYSTEM:
-            with suppress(OSError):
+            with suppress_unless_interrupt(OSError):
                 old = read_high_water_mark(path / LIVE) or NOTHING
                 self.file = open_or_create(fs, path / LIVE)
                 self.entry = _inode(path)
