@@ -18,7 +18,7 @@ from support import frames
 from support.damage import flip_bit, overwrite, truncate
 from support.faults import FaultyFileSystem
 from support.formats import BOTH_FORMATS
-from support.logs import HANG, SMALL, Child, open_descriptors, segments
+from support.logs import HANG, SMALL, Child, comes_to_its_end, in_child, open_descriptors, segments
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, LogRecord, RecordType, SnapshotMarker, WALReader
 from wal._disk import watch
@@ -352,6 +352,37 @@ def test_closing_at_any_moment_ends_the_iteration(path: Path) -> None:
             break
         assert len(found) <= 206
     assert number > 10
+
+
+@pytest.mark.posix("fork")
+@pytest.mark.parametrize("method", ["poll", "close"])
+@pytest.mark.parametrize("is_in_thread", [True, False], ids=["thread", "signal handler"])
+def test_a_call_during_close_does_not_crash_the_interpreter(path, monkeypatch, method, is_in_thread):
+    """The follower's generator has stopped in a ``yield from``, and is closing its file when the second call comes."""
+    monkeypatch.setattr(module, "BATCH_RECORDS", 1)
+    create(path).close()
+    interruptions, results = [], []
+
+    class Interrupting(FaultyFileSystem):
+        def _run(self, name, call, *args):
+            if name == "close" and interruptions:
+                interruptions.pop()()
+            return super()._run(name, call, *args)
+
+    def close():
+        fs = Interrupting()
+        follower = WALReader(path, fs=fs).follow()
+        assert next(follower).type is not RecordType.ENTRY
+        assert fs.open_descriptors
+
+        def call():
+            results.append(getattr(follower, method)())
+
+        interruptions.append((lambda: comes_to_its_end(call)) if is_in_thread else call)
+        follower.close()
+        return results, fs.open_descriptors
+
+    assert in_child(close) == repr(([[] if method == "poll" else None], set()))
 
 
 @pytest.mark.posix("pthread_kill")

@@ -11,7 +11,6 @@ from __future__ import annotations
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Iterator
-from contextlib import suppress
 from math import inf
 from pathlib import Path
 from typing import Generic, Self
@@ -28,6 +27,7 @@ from .._deprecation import legacy
 from .._disk.clock import monotonic
 from .._disk.files import FileSystem
 from .._disk.ownership import Closing, Uncopyable
+from .._disk.threads import Lock
 from .._disk.watch import PAUSE_S, RECHECK_S, Watch
 from .._errors import CompactedError, WALNotFoundError
 from .._times import Duration, timeout
@@ -148,6 +148,8 @@ class Follower(BaseFollower, Generic[EntryT]):
         live = read_high_water_mark(path / LIVE, fs)  # without it, all counts as news, which only yields more records
         self._news_from = (live.sequence, live.end) if live else (0, 0)
         self._reading = self._stream.read(self._news_from)
+        self._is_polling = False
+        self._closed_once = Lock()  # is never released
         self._last_read = monotonic()
         self._next_check = self._last_read + RECHECK_S
         self._was_checked = False
@@ -159,6 +161,15 @@ class Follower(BaseFollower, Generic[EntryT]):
         return left > 0
 
     def _poll(self, records: list[LogRecord]) -> None:
+        try:
+            self._is_polling = True
+            if not self._is_closed:
+                self._read_or_check(records)
+        finally:
+            self._is_polling = False
+            self._close_file_if_done()
+
+    def _read_or_check(self, records: list[LogRecord]) -> None:
         self._watch.wait(0)  # forget the changes so far
         self._last_read = monotonic()
         try:
@@ -175,10 +186,7 @@ class Follower(BaseFollower, Generic[EntryT]):
                 reason = f"{self.path}: what follows entry {last} was purged before it was read"
                 raise CompactedError(last + 1, reason) from error
             self._reading = self._stream.read(self._news_from)
-            self._poll(records)
-        finally:
-            if self._is_closed:
-                self._reading.close()
+            self._read_or_check(records)
 
     def _read(self, records: list[LogRecord]) -> None:
         for record in self._reading:
@@ -207,7 +215,11 @@ class Follower(BaseFollower, Generic[EntryT]):
         """End the iteration, also in another thread, and release all resources. Idempotent."""
         self._is_closed = True
         self._watch.close()
-        with suppress(ValueError):  # another thread is reading, and closes the file when it is done
+        self._close_file_if_done()
+
+    def _close_file_if_done(self) -> None:
+        """Python 3.11 can crash if a generator is closed while it runs, or while another call is closing it."""
+        if self._is_closed and not self._is_polling and self._closed_once.acquire(blocking=False):
             self._reading.close()
 
     def __repr__(self) -> str:
