@@ -9,7 +9,7 @@ from contextlib import closing
 import pytest
 
 import wal
-from support.logs import HANG, in_child
+from support.logs import HANG, Interrupt, in_child, open_descriptors
 from wal._disk import watch
 from wal._disk.watch import Watch
 
@@ -42,6 +42,20 @@ def test_closing_ends_an_endless_wait():
     closer.start()
     assert watched.wait(math.inf)
     closer.join()
+
+
+@pytest.mark.parametrize("call", [Watch.notify, Watch.close])
+def test_a_signal_handler_can_close_it_at_any_place(tmp_path, call):
+    """The interrupted call must not go on to write to a descriptor that was closed, and that another file may have."""
+    with closing(Watch(tmp_path)) as watched, Interrupt(0) as whole:
+        call(watched)
+    assert whole.different
+    before = set(open_descriptors())
+    for number in whole.different:
+        watched = Watch(tmp_path)
+        with Interrupt(number, watched.close):
+            call(watched)
+        assert watched.is_closed and before.issuperset(open_descriptors())
 
 
 @pytest.mark.parametrize("has_directory", [True, False])

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import os
 import select
+import sys
 import threading
 from collections.abc import Callable
 from contextlib import suppress
@@ -88,7 +89,7 @@ class _KernelEvents:
 
     def wake(self) -> None:
         with suppress(ValueError):  # closed
-            os.eventfd_write(self._wakeups.fileno(), 1)
+            self._wakeups.write((1).to_bytes(8, sys.byteorder))  # a signal handler could close it after ``fileno``
 
     def close(self) -> None:
         self.changes.close()
