@@ -31,6 +31,9 @@ from wal._aio import lending
 LARGE_CACHES = "wal._core.lookup.recent.CACHE_BYTES", "wal._remote.values.writer.RECENT_BYTES"
 """At their real size, they would fill for minutes, and could not be told from a leak."""
 
+LISTING_INTERVALS = "wal._remote.values.cursor.LIST_S", "wal._remote.values.stored_values.LIST_S"
+"""A reader of a store can take this long to notice that its next save was deleted. A whole minute seems a hang."""
+
 
 @dataclass
 class Role:
@@ -109,6 +112,8 @@ def serve(role):
     boards, service = Boards(Path(role.boards), role.names), getattr(services, role.name.split("-")[0])
     for name in LARGE_CACHES:
         patch(name, 200_000).start()
+    for name in LISTING_INTERVALS:
+        patch(name, 5).start()
     gc.freeze()  # so that collecting is quick
     start_alarms(role.offset_s)
     while boards.clocks.phase != EXITING and not role.is_orphan():
