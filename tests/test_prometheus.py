@@ -17,7 +17,7 @@ from support.logs import HANG, SMALL, logged
 from wal import CommitState, Entry, SnapshotSave
 from wal.prometheus import PrometheusObserver
 
-OPERATIONS = Path(__file__).parents[1] / "docs" / "operations.md"
+OPERATIONS = Path(__file__).parents[1] / "docs" / "monitoring.md"
 
 
 def values(registry: CollectorRegistry, log: str) -> dict[str, float]:
