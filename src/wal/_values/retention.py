@@ -20,6 +20,10 @@ class Keep:
     A log in a directory removes whole segments, so it may keep more. The policy is not stored in the log: pass the same
     one in every process that appends.
 
+    If you add ``seconds`` to an existing log, an older segment stays until its last value expires. In a remote log with
+    ``consumed=True``, appends can still raise ``LogFullError`` for one ``poll_s`` of the store (at least 50 ms) after
+    the consumers have caught up.
+
     Attributes:
         consumed: Remove only what every consumer has committed. Without a consumer, nothing is removed.
         bytes: The size limit, at least 1 MB. The oldest values are removed to stay below it, though one large save can

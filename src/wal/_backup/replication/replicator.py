@@ -57,10 +57,10 @@ class Replicator(Uncopyable, Closing):
     A replica has one writer: a new ``Replicator`` fences the previous one. Other errors, such as an outage of the
     store, are logged and retried with exponential backoff.
 
-    While a large snapshot is being uploaded, new restore points use the previous snapshot and the segments after it. A
-    restore point waits for the upload only if the log cannot open without the new snapshot: after a truncation, or
-    after a snapshot from another node. A local snapshot or consumer position that is damaged after its upload does not
-    replace the replicated copy.
+    While a snapshot of more than 4 MiB is being uploaded, new restore points use the previous snapshot and the segments
+    after it, so the lag does not grow. A restore point waits for the upload only if the log cannot open without the new
+    snapshot: after a truncation, or after a snapshot from another node. A local snapshot or consumer position that is
+    damaged after its upload does not replace the replicated copy.
 
     The warning ``replica_behind`` comes from a replicator that is three intervals and at least five seconds behind, and
     from the log's writer when it starts a segment or cannot delete one. ``wal ls`` reports a replica as a problem in
@@ -81,7 +81,7 @@ class Replicator(Uncopyable, Closing):
         store: A URL, or a store from ``wal.stores``. It must be empty or hold a replica of this log.
         interval_s: The pause between uploads, in seconds or as a ``timedelta``.
         keep_s: How far back the replica can be restored; by default, to its first upload. Allow more time than a
-            restore takes.
+            restore takes. With this option, each deleted snapshot adds a full list of the log's files to the replica.
         progress: Called during each upload with the bytes done and their estimated total.
 
     Raises:
@@ -274,7 +274,9 @@ class Replicator(Uncopyable, Closing):
         """
         Replicate what is left, then stop. Closing twice has no effect.
 
-        This waits for the deletion of at most about 1,000 expired objects. The next replicator deletes the rest.
+        This waits for the deletion of at most about 1,000 expired objects. The next replicator deletes the rest. A
+        replicator that runs only for a moment therefore frees at most about 4 GB. To free more, leave it open after
+        ``sync``.
 
         If this raises, the replica may be incomplete; the replicator is closed regardless.
 

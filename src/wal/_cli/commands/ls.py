@@ -30,16 +30,19 @@ def ls(
     Show the health of logs and how to fix any problems.
 
     Rates are measured over one second. LAST is the time since the last append, and SYNC the 99th percentile of sync
-    latency. Only root sees the logs and processes of other users.
+    latency. Each step of its sparkline is a factor of four, from 256 microseconds to 4 seconds.
+
+    Writers, consumers and replicators are detected by their locks, even in other containers. Naming these processes,
+    and detecting hung ones, needs access to their /proc entries. Only root sees the logs and processes of other users.
 
     LAST INDEX is unknown if a WAL has saves that its writer did not publish, because it was killed or is a Go
     program.
 
-    The snapshot line gives the index of a log's newest snapshot, and how many entries follow it. To check that
-    snapshots are intact, use wal verify.
+    The snapshot line gives the index of a log's newest snapshot file, and how many entries follow it. A plain WAL with
+    only markers has no such line. To check that snapshots are intact, use wal verify.
 
     Paths that it lacks permission to read are listed on standard error. They cause exit code 3 only if no other log is
-    found.
+    found. A search does not look for a log inside another log's directory.
 
     \b
     Examples:

@@ -55,6 +55,8 @@ def metrics(
 
     Applications need no changes. Requires prometheus-client. Press Ctrl-C to quit.
 
+    Job counts are exact, so the first scrape reads each queue in full.
+
     \b
     Example:
       wal metrics /var/lib/shop --port 9464
