@@ -70,7 +70,7 @@ def print_counts(groups, elapsed_s):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--seconds", type=float, default=180, help="a leak can show from about 90 on")
+    parser.add_argument("--seconds", type=float, default=180, help="steady growth can show from about 90 on")
     parser.add_argument("--seed", type=int, default=random.randrange(10**6), help="fixes the roles, but not the timing")
     parser.add_argument("--only", default="", help="a part of the names of the groups, such as `queue` or `store`")
     options = parser.parse_args()

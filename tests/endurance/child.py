@@ -34,6 +34,16 @@ LARGE_CACHES = "wal._core.lookup.recent.CACHE_BYTES", "wal._remote.values.writer
 LISTING_INTERVALS = "wal._remote.values.cursor.LIST_S", "wal._remote.values.stored_values.LIST_S"
 """A reader of a store can take this long to notice that its next save was deleted. A whole minute seems a hang."""
 
+WRITER_FALLBACKS = (
+    "wal._core.engine.commit.MAX_SLEEP_S",
+    "wal._batching.writer.MAX_SLEEP_S",
+    "wal._batching.writer.MAX_WAKING_S",
+)
+"""After these times, a writer continues without being woken. They are raised, so that a lost wake-up is a stall."""
+
+SPARE_DESCRIPTORS = 4
+"""How many a service may keep once its log is closed. uvloop and gevent each keep two for the life of the process."""
+
 
 @dataclass
 class Role:
@@ -70,8 +80,18 @@ def start_alarms(offset_s):
     on_alarm()
 
 
+def descriptors():
+    """Return what each open descriptor of this process refers to."""
+    targets = []
+    for number in os.listdir("/proc/self/fd"):
+        with suppress(FileNotFoundError):  # the listing's own descriptor
+            targets.append(os.readlink(f"/proc/self/fd/{number}"))
+    return targets
+
+
 def print_stacks(*_):
-    """Add the stacks that ``faulthandler`` does not know."""
+    """Add the open files, and the stacks that ``faulthandler`` does not know."""
+    print("Open:", *(target for target in descriptors() if ".boards/" not in target), sep="\n  ", file=sys.stderr)
     if "gevent" in sys.modules:
         import_module("gevent.util").print_run_info(thread_stacks=False)
     elif asyncio._get_running_loop():
@@ -90,7 +110,8 @@ class FailOnError(logging.Handler):
     """Both the library and asyncio log what they cannot raise."""
 
     def emit(self, record):
-        if record.levelno >= logging.ERROR and services.Refused.__name__ not in (text := self.format(record)):
+        text = self.format(record)
+        if record.levelno >= logging.ERROR and services.DeliberateJobFailure.__name__ not in text:
             fail(f"logged an error: {text}")
 
 
@@ -107,6 +128,21 @@ async def in_loop(coroutine):
     loop.remove_signal_handler(signal.SIGURG)  # or asyncio closes the socket to which signals are still written
 
 
+def check_released(this, descriptors_at_start):
+    """Check what a round has left behind. Unlike a check of growth, this needs little work to show a leak."""
+    with this.within(OVERSTAY_S, "a thread of a closed log"):
+        while threads():
+            time.sleep(0.01)
+    for _ in range(100):
+        left_open = len(descriptors()) - descriptors_at_start
+        if left_open <= SPARE_DESCRIPTORS:
+            return
+        gc.collect()
+        time.sleep(0.01)  # gevent's ``os.close`` leaves the closing to its event loop
+    print_stacks()
+    fail(f"has {left_open} more descriptors after closing its log than at its start")
+
+
 def serve(role):
     random.seed(role.seed)
     boards, service = Boards(Path(role.boards), role.names), getattr(services, role.name.split("-")[0])
@@ -114,8 +150,11 @@ def serve(role):
         patch(name, 200_000).start()
     for name in LISTING_INTERVALS:
         patch(name, 5).start()
+    for name in WRITER_FALLBACKS:
+        patch(name, 100_000).start()
     gc.freeze()  # so that collecting is quick
     start_alarms(role.offset_s)
+    descriptors_at_start = len(descriptors())
     while boards.clocks.phase != EXITING and not role.is_orphan():
         seconds = math.inf if role.is_steady else random.choice((0.02, 0.2, 2, 6, 9))
         this = Round(role, boards, random.choice(role.flavors), seconds)
@@ -125,9 +164,7 @@ def serve(role):
             {"asyncio": asyncio, "uvloop": uvloop}[this.flavor].run(in_loop(service(this)))
         else:
             run_blocking(service(this))
-        with this.within(OVERSTAY_S, "a thread of a closed log"):
-            while threads():
-                time.sleep(0.01)
+        check_released(this, descriptors_at_start)
 
 
 def main(role):

@@ -401,7 +401,7 @@ def create_machine(kind, log):
 # --------------------------------------------------------------------------------------------------------------- queues
 
 
-class Refused(Exception):
+class DeliberateJobFailure(Exception):
     """A job fails on purpose."""
 
 
@@ -410,13 +410,13 @@ async def work(me):
 
     async def handle(item):
         if random.random() < 0.05:
-            raise Refused
+            raise DeliberateJobFailure
         me.boards.tick_off("workers", item.writer, item.number)
 
     async def take():
         timeout_s = some_timeout()
         try:
-            with suppress(Refused), me.timed("take", timeout_s):
+            with suppress(DeliberateJobFailure), me.timed("take", timeout_s):
                 async with entered(queue.take(timeout_s)) as item:
                     await handle(item)
         except (TimeoutError, wal.WALLockedError):
