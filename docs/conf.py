@@ -178,9 +178,10 @@ def link_to_public_name(app: Any, env: Any, node: Any, text: Any) -> Any:
     return env.domains["py"].resolve_xref(env, node["refdoc"], app.builder, "obj", name, node, text)
 
 
-def link_to_benchmarks(_app: Any, _page: str, source: list[str]) -> None:
-    """The pages link to the file that works in the repository. On the site, ``benchmarks.md`` includes that section."""
+def link_to_pages(_app: Any, _page: str, source: list[str]) -> None:
+    """The pages link to the files that work in the repository. The site has pages that include those files."""
     source[0] = source[0].replace("](../tests/README.md#benchmarks)", "](benchmarks.md)")
+    source[0] = re.sub(r"\]\((\.\./)?UPGRADING\.md", "](upgrading.md", source[0])
 
 
 def setup(app: Any) -> None:
@@ -191,4 +192,5 @@ def setup(app: Any) -> None:
     app.connect("doctree-read", show_empty_signatures)
     app.connect("doctree-read", match_types_exactly)
     app.connect("missing-reference", link_to_public_name)
-    app.connect("source-read", link_to_benchmarks)
+    app.connect("source-read", link_to_pages)
+    app.connect("include-read", lambda app, _path, page, source: link_to_pages(app, page, source))
