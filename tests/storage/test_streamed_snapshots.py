@@ -1,5 +1,6 @@
 """``write_snapshot`` and ``SnapshotData.open``."""
 
+import asyncio
 import copy
 import dataclasses
 import io
@@ -350,3 +351,37 @@ def test_a_snapshot_that_is_too_large_for_len_can_be_read(path, monkeypatch):
     file = snapshotter._read(1, lazy=True)._open()
     assert (file.seek(-1, io.SEEK_END), len(file.read(4))) == (size - 1, 1)
     file.close()
+
+
+class Text(io.TextIOWrapper):
+    pass
+
+
+@pytest.mark.parametrize("rows", [1, 3000])
+@pytest.mark.parametrize(
+    "wrap", [io.TextIOWrapper, Text, lambda file, encoding: io.TextIOWrapper(io.BufferedWriter(file), encoding)]
+)
+def test_text_in_a_wrapper_that_is_left_open_is_saved(location, wrap, rows):
+    with location()[0] as storage, storage.write_snapshot(1) as file:
+        text = wrap(file, "utf-8")
+        text.writelines(["rów;"] * rows)
+    storage, recovered = location()
+    with storage:
+        assert recovered.snapshot.data.decode() == "rów;" * rows
+
+
+def test_text_in_a_wrapper_that_is_left_open_is_saved_in_asyncio(memory):
+    async def main():
+        storage, recovered = await wal.aio.open_storage(memory)
+        async with storage, storage.write_snapshot(storage.last_index + 1) as file:
+            text = io.TextIOWrapper(file.file, "utf-8")
+            await asyncio.to_thread(text.write, "state")
+        return recovered.snapshot
+
+    assert [asyncio.run(main()) for _ in range(2)] == [None, SnapshotData(1, b"state")]
+
+
+def test_the_error_for_text_shows_how_to_write_it(location):
+    with location()[0] as storage, pytest.raises(TypeError, match=r"with io\.TextIOWrapper\(file"):
+        with storage.write_snapshot(1) as file:
+            file.write("text")
