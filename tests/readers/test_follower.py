@@ -452,3 +452,19 @@ def test_it_sleeps_while_nothing_changes(path: Path) -> None:
         fs.trace.clear()
         list(follower)
     assert fs.trace.count("open") <= 3
+
+
+@pytest.mark.parametrize("is_remote", [False, True])
+def test_poll_after_next_skips_nothing(memory, is_remote):
+    location, open_reader = (memory.as_uri(), wal.open_reader) if is_remote else (memory, WALReader)
+    with wal.open_storage(location)[0] as storage:
+        storage.save(None, [Entry(wal.NEXT)] * 5)
+        with open_reader(location).follow(index=1, timeout_s=0) as follower:
+            records = [next(follower)]
+            storage.save(None, [Entry(wal.NEXT)] * 2)
+            while batch := follower.poll():
+                records += batch
+            storage.save(None, [Entry(wal.NEXT)] * 2)
+            records.append(next(follower))
+        assert [record.value.index for record in records if record.type is RecordType.ENTRY] == [*range(1, 9)]
+        assert follower.poll() == []  # it is closed
