@@ -1,0 +1,65 @@
+"""A record that is pickled whole may lose a cache, but no data."""
+
+import pickle
+from dataclasses import dataclass
+
+import pytest
+
+import wal
+
+
+@dataclass(eq=False)
+class Added(wal.LogEntry):
+    value: object
+    index: int = wal.NEXT
+
+    def marshal(self):
+        return pickle.dumps(self)
+
+    @classmethod
+    def unmarshal(cls, data):
+        return pickle.loads(data)
+
+
+class Column:
+    def __init__(self, name, cells):
+        self.name, self._cells, self._cache = name, [int(cell) for cell in cells], {}
+
+    def total(self):
+        return self._cache.setdefault("total", sum(self._cells))
+
+    def __reduce__(self):
+        return Column, (self.name, self._cells)
+
+
+@pytest.fixture
+def log(memory):
+    with wal.WAL.create(memory / "log", registry=wal.RecordRegistry(entry=Added)) as log:
+        yield log
+
+
+# A string that is also the name of a field is pickled once. The copy has two strings, so its pickle differs.
+@pytest.mark.parametrize("name", ["price", "index"])
+def test_a_cache_that_pickle_leaves_out_is_no_loss(log, name):
+    column = Column(name, [1, 2, 3])
+    column.total()
+    log.save(None, [Added(column)])
+    assert log.entry(1).value.total() == 6
+
+
+def test_a_private_value_that_changes_is_still_refused(log):
+    column = Column("index", [])
+    column._cells.append(1.5)
+    with pytest.raises(wal.RecordTypeError, match=r"\._cells"):
+        log.save(None, [Added(column)])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["price", "index", "value"])
+@pytest.mark.parametrize("dtype", ["int64", "Int64", "float64", "str", "object", "category", "datetime64[ns]"])
+def test_a_data_frame_is_saved(log, name, dtype):
+    pandas = pytest.importorskip("pandas")
+    frame = pandas.DataFrame({name: [1, 2, 3], "other": [0.5, None, 2.0]}).astype({name: dtype})
+    frame.describe()  # fills caches
+    log.save(None, [Added(frame)])
+    assert log.entry(1).value.equals(frame)
