@@ -101,3 +101,26 @@ def test_no_command_shows_a_password(path):
         for arguments in *commands, ("copy", url, path), ("replicate", path, url), ("restore", url, path):
             code, output = run(*arguments)
             assert code == 2 and not shows_password(output), output
+
+
+@pytest.mark.parametrize(
+    "conninfo",
+    [
+        *(f"{key}= password=Zm9v" for key in ("host", "hostaddr", "port", "dbname", "user", "service")),
+        "host=127.0.0.1;Password=Zm9v",
+        "host=127.0.0.1 user=app,password=Zm9v",
+        "postgresql://127.0.0.1/shop&password=Zm9v",
+        "postgresql:/app:Zm9v@127.0.0.1/shop",
+        "app:Zm9v@127.0.0.1/shop",
+    ],
+)
+def test_a_mistyped_connection_string_is_refused_without_its_password(conninfo):
+    with pytest.raises(ValueError, match="not a valid PostgreSQL") as caught:
+        PostgresStore(conninfo, "orders")
+    assert not shows_password(with_causes(caught.value))
+
+
+@pytest.mark.parametrize("address", ["app:pw@127.0.0.1:1", "app:pw@127.0.0.1", "127.0.0.1:1"])
+def test_a_url_without_a_path_can_name_a_file_with_an_at_sign(address):
+    store = PostgresStore(f"postgresql://{address}?sslrootcert=/etc/openssl@3/cert.pem", "orders")
+    assert store.name.startswith("postgresql://127.0.0.1")
