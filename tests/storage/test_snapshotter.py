@@ -313,3 +313,24 @@ def test_a_child_that_was_forked_without_hooks_leaves_the_file_of_its_parent(pat
         monkeypatch.setattr("wal._core.snapshots.os", SimpleNamespace(getpid=lambda: -1))
         raise SystemExit
     assert list(path.glob("*.tmp"))
+
+
+def test_a_subclass_can_have_a_metaclass(memory):
+    class Meta(type):
+        pass
+
+    class Snapshots(wal.Snapshotter, metaclass=Meta):
+        pass
+
+    Snapshots(memory).save(wal.SnapshotData(1, b"state"))
+    assert Snapshots(memory).load().data == b"state"
+
+
+def test_save_does_not_call_the_indexes_of_a_subclass(memory):
+    class Snapshots(wal.Snapshotter):
+        def indexes(self):
+            pytest.fail("this could wait for a lock that the subclass holds during save")
+
+    for index in 1, 2:
+        Snapshots(memory).save(wal.SnapshotData(index, b"state"))
+    assert wal.Snapshotter(memory).indexes() == [2, 1]
