@@ -109,6 +109,32 @@ with wal.Queue("queue") as queue:
     queue.run(lambda job: queue.close(), workers=2)
 """
 
+WAITS = {
+    "queue": """
+queue = wal.Queue("queue")
+def wait(): queue.run(lambda job: queue.close())
+def feed(): queue.put(b"job")
+""",
+    "remote follower": """
+store = MemoryStore()
+storage = wal.open_storage(store)[0]
+def wait(): assert next(wal.open_reader(store).follow(1)).value.index == 1
+def feed(): storage.save(None, [wal.Entry(1)])
+""",
+}
+
+PAUSE_IN_THE_HUB = """
+import os; os.environ["EVENTLET_HUB"] = "asyncio"
+import eventlet; eventlet.monkey_patch(thread=False)
+from eventlet.asyncio import spawn_for_awaitable
+from wal._aio import lending
+
+async def main():
+    lending._pause()
+
+spawn_for_awaitable(main()).wait()
+"""
+
 SLOW_HANDLERS = """
 import signal, time, wal
 from wal.stores import MemoryStore
@@ -159,6 +185,26 @@ def test_the_timeout_of_a_green_thread_does_not_stop_a_busy_log(tmp_path, patche
 def test_real_threads_wake_each_other_if_gevent_has_patched_everything_else(tmp_path, before):
     patches = "from gevent import monkey; monkey.patch_all(thread=False, select=False)"
     run(f"{before}\n{patches}" + REAL_THREADS, tmp_path)
+
+
+@pytest.mark.skipif(not find_spec("gevent"), reason="gevent is not installed")
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", WAITS)
+@pytest.mark.parametrize(
+    "start",
+    ["spawn(feed); wait()", "waiting = spawn(wait); spawn(feed); waiting.get()"],
+    ids=["in the main greenlet", "in another greenlet"],
+)
+def test_a_wait_lets_greenlets_run_if_gevent_has_left_threads_alone(tmp_path, kind, start):
+    patches = "from gevent import monkey, spawn; monkey.patch_all(thread=False, select=False)"
+    run(f"{patches}\nimport wal\nfrom wal.stores import MemoryStore{WAITS[kind]}{start}", tmp_path)
+
+
+@pytest.mark.skipif(not find_spec("eventlet"), reason="eventlet is not installed")
+@pytest.mark.posix("a loop never pauses on Windows")
+@pytest.mark.slow
+def test_a_busy_loop_can_pause_in_the_asyncio_hub_of_eventlet(tmp_path):
+    run(PAUSE_IN_THE_HUB, tmp_path)
 
 
 @pytest.mark.posix("setitimer")
