@@ -190,7 +190,7 @@ def test_a_save_that_must_be_alone_is_a_group_by_itself() -> None:
 
 def test_a_thread_that_waits_sleeps_until_its_save_is_done(monkeypatch: pytest.MonkeyPatch) -> None:
     """Without the timeout that covers for interrupted threads, all must still be woken."""
-    monkeypatch.setattr(commit, "MAX_SLEEP_S", HANG)
+    monkeypatch.setattr(commit, "MAX_SLEEP_S", 2 * HANG)
     started, go_on, groups = threading.Event(), threading.Event(), []
 
     def write(group: list[PendingSave]) -> None:
@@ -212,7 +212,7 @@ def test_a_thread_that_waits_sleeps_until_its_save_is_done(monkeypatch: pytest.M
 
 def test_a_woken_thread_leads_even_if_the_previous_leader_stalls_after_waking_it(monkeypatch):
     """If it still saw a leader, it would go back to sleep, and nobody would wake it again."""
-    monkeypatch.setattr(commit, "MAX_SLEEP_S", HANG)
+    monkeypatch.setattr(commit, "MAX_SLEEP_S", 2 * HANG)
     threads, sleeps = [], []
 
     class Waker(Queue):
@@ -239,7 +239,7 @@ def test_a_woken_thread_leads_even_if_the_previous_leader_stalls_after_waking_it
 
 
 def test_many_threads_lose_no_save_and_no_wake_up(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(commit, "MAX_SLEEP_S", HANG)
+    monkeypatch.setattr(commit, "MAX_SLEEP_S", 2 * HANG)
     written: list[int] = []
     commits = group_commit(lambda group: written.extend(save.state for save in group))
 
