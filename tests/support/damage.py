@@ -33,11 +33,6 @@ def zero(path: Path, start: int, stop: int) -> None:
     overwrite(path, start, bytes(stop - start))
 
 
-def zero_sector(path: Path, number: int) -> None:
-    """Lose one sector of 512 bytes: it reads as zeros."""
-    zero(path, number * SECTOR, (number + 1) * SECTOR)
-
-
 def noise(length: int) -> bytes:
     """Return bytes that mean nothing, the same ones for each length."""
     return random.Random(length).randbytes(length)

@@ -1,5 +1,5 @@
 """
-Real file systems that are small: to be filled to the last byte, to lose their power, to become read-only.
+Real file systems that are small: to be filled to the last byte, or to become read-only.
 
 They live in a file and are mounted in a private place, which takes root.
 """
@@ -8,20 +8,13 @@ from __future__ import annotations
 
 import os
 import shutil
-import struct
 import subprocess
 import sys
 import tempfile
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from functools import cache
 from pathlib import Path
-from typing import Any, Self
-
-from support.faults import FaultyFileSystem
-
-if os.name == "posix":
-    import fcntl
+from typing import Self
 
 KIB = 1 << 10
 MIB = 1 << 20
@@ -123,24 +116,12 @@ class Ext4(Volume):
         """The file that it lives in."""
         return self.root / "image"
 
-    def mount(self, *options: str, image: Path | None = None, path: Path | None = None) -> None:
+    def mount(self, *options: str) -> None:
         if not self.image.exists():
             with self.image.open("wb") as file:
                 file.truncate(self.size)
             run("mkfs.ext4", "-q", "-F", "-b", "1024", "-m", "0", self.image)
-        run("mount", "-o", ",".join(["loop", "errors=remount-ro", *options]), image or self.image, path or self.path)
-
-    def cut_power(self) -> None:
-        """
-        Let nothing that is not on the disk get there any more, the journal included; all later calls fail.
-
-        That is what the file system's own tests of its recovery do.
-        """
-        directory = os.open(self.path, os.O_RDONLY)
-        try:
-            fcntl.ioctl(directory, _SHUTDOWN, struct.pack("I", _WITHOUT_THE_JOURNAL))
-        finally:
-            os.close(directory)
+        run("mount", "-o", ",".join(["loop", "errors=remount-ro", *options]), self.image, self.path)
 
     def become_read_only(self) -> None:
         """Meet an error, on which it was told to become read-only, whoever is writing."""
@@ -148,47 +129,12 @@ class Ext4(Volume):
         name = Path(os.path.realpath(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}")).name
         Path("/sys/fs/ext4", name, "trigger_fs_error").write_text("as ordered by a test")
 
-    @contextmanager
-    def as_if_cut_now(self) -> Iterator[Path]:
-        """Mount a copy of the disk as it is at this moment, which replays the journal; yield where."""
-        image, path = self.root / "copied image", self.root / "copy"
-        path.mkdir()
-        while True:  # until nothing was written while it was copied
-            shutil.copyfile(self.image, image)
-            if self.image.read_bytes() == image.read_bytes():
-                break
-        self.mount(image=image, path=path)
-        try:
-            yield path
-        finally:
-            run("umount", path)
-            path.rmdir()
-            image.unlink()
-
-
-_SHUTDOWN = 0x8004587D  # _IOR('X', 125, __u32)
-_WITHOUT_THE_JOURNAL = 2
-
 
 class Memory(Volume):
     """tmpfs, with a limit."""
 
     def mount(self, *options: str) -> None:
         run("mount", "-t", "tmpfs", "-o", ",".join([f"size={self.size}", *options]), "tmpfs", self.path)
-
-
-class PowerCut(FaultyFileSystem):
-    """Cuts the power of a volume before the n-th call, and does not notice."""
-
-    def __init__(self, volume: Ext4, number: int) -> None:
-        super().__init__()
-        self.volume = volume
-        self.number = number
-
-    def _run(self, name: str, call: Callable[..., Any], *args: Any) -> Any:
-        if len(self.trace) + 1 == self.number:
-            self.volume.cut_power()
-        return super()._run(name, call, *args)
 
 
 @cache
