@@ -75,7 +75,7 @@ jobs:
         with:
           python-version: "3.11"
       - run: make check check-api docs package
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: dist
           path: dist/
