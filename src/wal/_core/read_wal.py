@@ -98,6 +98,7 @@ def read_wal(
         create: Create the log if there is none, unless ``snapshot`` shows that there should be one.
         metadata: The metadata of a new log. An existing log keeps its own.
         lazy: Return the entries as a sequence that reads them from disk on demand. Use it while the log is open.
+            It reflects later replacements, and a dropped entry raises the same error as in ``WAL.entry``.
         options: ``sync=True``, ``packed=False``, ``segment_bytes=64_000_000``, ``max_record_bytes=10_000_000``,
             ``save_marks=True``, ``replace``, ``lock_timeout_s=0``, ``observer``, and ``fs``. See ``wal.Options``.
 
