@@ -26,7 +26,7 @@ ROOT = Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(ROOT / "tests"))
 
 from benchmarks import ours, pages, peers, pickles, report, services, snapshots, state_readers, states, sustained, web  # noqa: E402
-from benchmarks.rows import TABLES  # noqa: E402
+from benchmarks.rows import TABLES, Row  # noqa: E402
 
 OURS = {
     "WAL": ours.WAL,
@@ -82,21 +82,42 @@ def measure(name, row, server, directory):
     return None
 
 
-def measure_all(checkouts, names_by_row, fixed_rounds, directory):
-    """Return the medians by row and subject."""
-    figures, rounds = defaultdict(list), fixed_rounds or max((row.rounds for row in names_by_row), default=0)
-    for round in range(rounds):
-        print(f"round {round + 1} of {rounds}", file=sys.stderr)
+class Rounds:
+    """The measurement of some rows. A turn is one round, so that ``sustained`` can run services in between."""
+
+    def __init__(
+        self, checkouts: dict[str, Path], names_by_row: dict[Row, list[str]], fixed_rounds: int | None, directory: Path
+    ) -> None:
+        self._checkouts, self._names_by_row, self._directory = checkouts, names_by_row, directory
+        self._fixed_rounds = fixed_rounds
+        self._needed = max((fixed_rounds or row.rounds for row in names_by_row), default=0)
+        self._done, self._figures = 0, defaultdict(list)
+
+    @property
+    def progress(self) -> float:
+        return sustained.share_of(self._done, self._needed)
+
+    def _is_due(self, row: Row) -> bool:
+        """Spread the row's rounds over the whole run."""
+        return bool(self._fixed_rounds) or self._done * row.rounds % self._needed < row.rounds
+
+    def take_turn(self) -> None:
+        print(f"round {self._done + 1} of {self._needed}", file=sys.stderr)
         with ExitStack() as stack:  # new servers each round, so that none keeps a lucky memory layout
-            servers = {checkout: stack.enter_context(start_server(checkout)) for checkout in set(checkouts.values())}
-            for row, names in names_by_row.items():
-                if (
-                    fixed_rounds or round * row.rounds % rounds < row.rounds
-                ):  # spread the row's rounds over the whole run
-                    first = round % max(len(names), 1)
+            servers = {each: stack.enter_context(start_server(each)) for each in set(self._checkouts.values())}
+            for row, names in self._names_by_row.items():
+                if self._is_due(row):
+                    first = self._done % max(len(names), 1)
                     for name in names[first:] + names[:first]:
-                        figures[row, name].append(measure(name, row, servers[checkouts[name]], directory))
-    return {key: median(values) for key, values in figures.items() if None not in values}
+                        server = servers[self._checkouts[name]]
+                        self._figures[row, name].append(measure(name, row, server, self._directory))
+        os.sync()  # a service may have the next turn
+        self._done += 1
+
+    def finish(self) -> dict[tuple[Row, str], float]:
+        """Run the remaining rounds, and return the medians by row and subject."""
+        sustained.take_turns([self])
+        return {key: median(values) for key, values in self._figures.items() if None not in values}
 
 
 def installed_subjects():
@@ -124,23 +145,24 @@ def choose_services(offered, names, against):
     return subjects
 
 
-def run_services(table, options, names, directory):
+def run_services(table, options, names, directory, headlines):
     """Measure and report the services of a table that are among these subjects."""
     subjects = choose_services(services.TABLES[table], names, options.against)
     settings = pages.SETTINGS if options.write else sustained.SETTINGS
     settings = [each for each in settings if is_wanted(f"{each.who}, {each.machine}", options.only)]
     if not subjects or not settings:
         return
-    found = {}
-    for group in pages.JOBS.values() if table == "services" else [services.TABLES[table]]:  # one table of the page each
-        if together := {title: subject for title, subject in subjects.items() if subject[0] in group}:
-            found |= sustained.measure_all(together, settings, directory)
+    beside = [headlines] if table == "services" else []  # the README shows both in one table
+    found = sustained.measure_all(subjects, settings, directory, beside)
     print("Calls per second (calls per sync; p99 in ms):", sustained.figure_table(found), sep="\n\n", end="\n\n")
     print("Calls per sync, last window / first:", sustained.sharing_table(found), sep="\n\n", end="\n\n")
     if options.write and table == "reads":
         pages.write_reads(found)
+    elif options.write and table == "values":
+        pages.write_rates("values", found)
     elif options.write:
         pages.write_services(found)
+        pages.write_summary(headlines.finish(), found)
         pages.write_machine(sync_us=peers.Disk(directory / "disk").save(1))
 
 
@@ -198,6 +220,8 @@ def main():
         return
     if options.write and (options.only or options.subjects or options.rounds):
         parser.error("--write needs whole tables, so it excludes --only, --subjects and --rounds")
+    if options.write and ("services" in options.tables) != ("headlines" in options.tables):
+        parser.error("--write needs services and headlines together, because the README's table has both")
     names = options.subjects or installed_subjects()
     checkouts = {name: ROOT for name in names if name in SUBJECTS}
     baselines = [name for name in PEERS if name in checkouts]
@@ -214,13 +238,15 @@ def main():
         ]
         for row in rows
     }
+    names_by_headline = {row: names_by_row.pop(row) for row in TABLES["headlines"] if row in names_by_row}
     with tempfile.TemporaryDirectory(prefix=".bench-", dir=options.directory) as directory:
+        headlines = Rounds(checkouts, names_by_headline, options.rounds, Path(directory))
         for table in services.TABLES:
             if table in options.tables:
-                run_services(table, options, names, Path(directory))
+                run_services(table, options, names, Path(directory), headlines)
         if "web" in options.tables:
             run_web(options, names, Path(directory))
-        medians = measure_all(checkouts, names_by_row, options.rounds, Path(directory))
+        medians = headlines.finish() | Rounds(checkouts, names_by_row, options.rounds, Path(directory)).finish()
     if medians:
         print(report.figure_table(medians, checkouts, rows), end="\n\n")
         print(report.ratio_table(medians, OURS, baselines, rows))

@@ -1,7 +1,7 @@
 """
-What ``--write`` puts in ``docs/performance.md`` and in the README, which mostly has ratios of the same figures.
+What ``--write`` puts in ``docs/performance.md`` and in the README, which repeats some of the figures.
 
-Each figure depends on one of the ``--tables``, so these can be written separately.
+The ``--tables`` can be written separately, except that the README's table needs ``services`` and ``headlines``.
 """
 
 import os
@@ -11,13 +11,15 @@ from statistics import median
 
 from benchmarks import report, state_readers, web
 from benchmarks.report import rounded
-from benchmarks.rows import CLASS_ROWS, HEADLINES, MODEL_SAVES, TABLES
+from benchmarks.rows import CLASS_ROWS, HEADLINES, LARGE_SAVE, MODEL_SAVES, REPLAY, SINGLE_SAVE, TABLES, Row
 from benchmarks.services import IN_SQLITE, READING
 from benchmarks.states import BLOCKING, STATES
-from benchmarks.sustained import Setting
+from benchmarks.sustained import Figures, Setting
 
 README = Path(__file__).parents[2] / "README.md"
 PAGE = README.parent / "docs" / "performance.md"
+
+Services = dict[tuple[Setting, str], Figures]
 
 UNALTERED = Setting(64, "threads", "all cores", 0)
 SLOW_DISK = UNALTERED._replace(sync_ms=1)
@@ -28,7 +30,7 @@ SETTINGS = {
     UNALTERED._replace(cores="one core"): "64 threads, one core",
     UNALTERED._replace(callers=256, kind="tasks"): "256 tasks",
 }
-"""The rows of each table of services."""
+"""The columns of each table of services."""
 
 JOBS = {
     "payments": {
@@ -37,15 +39,13 @@ JOBS = {
         "Batcher": "`Batcher`",
         "sqlite3 upserts": "sqlite3",
         "grouped upserts": "grouped sqlite3",
-    },
-    "transactions": {
         "transact": "`transact`",
-        "sqlite3 transactions": "sqlite3",
-        "grouped transactions": "grouped sqlite3",
+        "sqlite3 transactions": "sqlite3, with check",
+        "grouped transactions": "grouped, with check",
     },
     "values": {"append": "`append`", "Queue": "`Queue`", "persist-queue": "persist-queue"},
 }
-"""For each table, the services and the titles of their columns."""
+"""For each table, the services and the titles of their rows."""
 
 
 def span(figures):
@@ -59,54 +59,62 @@ def write_machine(sync_us):
     report.fill(README, cores=str(os.cpu_count()), sync=rounded(sync_us / 1000))
 
 
-def write_rates(name, columns, found):
-    columns = {service: title for service, title in columns.items() if (UNALTERED, service) in found}
-    lines = [
-        [title, *(rounded(found[setting, service].calls_per_s) for service in columns)]
-        for setting, title in SETTINGS.items()
-    ]
-    report.write_table(PAGE, name, report.markdown(["calls/s", *columns.values()], lines, labels=1))
+def rate_table(rates: dict[str, list[float]]) -> str:
+    """Return a table with a row for each title, and a column for each of the settings."""
+    lines = [[title, *map(rounded, figures)] for title, figures in rates.items()]
+    return report.markdown(["calls/s", *SETTINGS.values()], lines, labels=1)
+
+
+def rates_of(service: str, found: Services) -> list[float]:
+    return [found[setting, service].calls_per_s for setting in SETTINGS]
+
+
+def write_rates(name: str, found: Services) -> None:
+    rates = {title: rates_of(service, found) for service, title in JOBS[name].items() if (UNALTERED, service) in found}
+    report.write_table(PAGE, name, rate_table(rates))
 
 
 def write_services(found):
-    def speeds(ours, theirs):
-        return [found[each, ours].calls_per_s / found[each, theirs].calls_per_s for each in (UNALTERED, SLOW_DISK)]
-
-    for name, columns in JOBS.items():
-        write_rates(name, columns, found)
+    write_rates("payments", found)
     ours, plain, grouped = (rounded(found[UNALTERED, name].p99_ms) for name in ("save", *IN_SQLITE["save"]))
     report.fill(PAGE, p99_save=ours, p99_sqlite=plain, p99_grouped=grouped)
 
+
+def write_summary(medians: dict[tuple[Row, str], float], found: Services) -> None:
+    """Write the README's table, from the medians of the headlines and the figures of the services."""
+
+    def one_caller(title: str, row: Row) -> list[str]:
+        second = {"µs": 1e6, "ms": 1e3}[row.unit]
+        return [title, *(rounded(second / medians[row, name]) for name in ("WAL", "sqlite3")), ""]
+
+    def many_callers(ours: str) -> list[str]:
+        rates = (found[UNALTERED, name].calls_per_s for name in (ours, *IN_SQLITE[ours]))
+        return [f"`{ours}`, {UNALTERED.who}", *map(rounded, rates)]
+
     lines = [
-        [
-            f"`{name}`",
-            rounded(found[UNALTERED, name].calls_per_s),
-            *("{} ({})".format(*map(rounded, speeds(name, peer))) for peer in peers),
-        ]
-        for name, peers in IN_SQLITE.items()
+        one_caller("`save`, one caller", SINGLE_SAVE),
+        one_caller("`read_wal` of 20,000 such saves", REPLAY),
+        one_caller("`save` of 1,000 entries", LARGE_SAVE),
+        *map(many_callers, IN_SQLITE),
     ]
-    head = ["64 threads", "calls/s", "relative to sqlite3", "to grouped sqlite3"]
-    report.write_table(README, "services", report.markdown(head, lines, labels=1))
+    head = ["calls/s", "`wal`", "sqlite3", "grouped sqlite3"]
+    report.write_table(README, "summary", report.markdown(head, lines, labels=1))
 
 
 def write_reads(found):
-    def rates(setting):
-        best = max(found[setting, name].calls_per_s for name, service in READING.items() if not service.is_ours)
-        return found[setting, "transact reads"].calls_per_s, found[setting, "peek"].calls_per_s, best
-
-    lines = [[title, *map(rounded, rates(setting))] for setting, title in SETTINGS.items()]
-    head = ["calls/s", "`transact`", "`peek`", "grouped sqlite3"]
-    report.write_table(PAGE, "reads", report.markdown(head, lines, labels=1))
+    peers = [rates_of(name, found) for name, service in READING.items() if not service.is_ours]
+    rates = {
+        "`transact`": rates_of("transact reads", found),
+        "`peek`": rates_of("peek", found),
+        "grouped sqlite3": [max(column) for column in zip(*peers, strict=True)],
+    }
+    report.write_table(PAGE, "reads", rate_table(rates))
 
 
 def write_web(found):
-    def speed_of_save(peer):
-        return rounded(found["save"][0].requests_per_s / found[peer][0].requests_per_s)
-
-    titles = JOBS["payments"] | JOBS["transactions"]
+    titles = JOBS["payments"]
     ours_and_peers = {titles.get(name, name): found[name] for name in web.ENDPOINTS}
     report.write_table(PAGE, "web", web.figure_table(ours_and_peers))
-    report.fill(README, web_aiosqlite=speed_of_save("aiosqlite"), web_grouped=speed_of_save("grouped upserts"))
 
 
 def write_states(found):
@@ -121,12 +129,7 @@ def write_states(found):
     head = ["state", "snapshots", "longest call, s", "others wait, s", "peak memory, MB", "worst restart, s"]
     report.write_table(PAGE, "states", report.markdown(head, lines))
     comfortable, million = (found[state, "default"] for state in STATES[:2])
-    report.fill(
-        README,
-        pause=rounded(comfortable.longest_s),
-        memory=rounded(comfortable.peak_mb),
-        million_pause=rounded(million.longest_s),
-    )
+    report.fill(README, pause=rounded(comfortable.longest_s), million_pause=rounded(million.longest_s))
 
 
 def write_pickle(figures):
@@ -148,12 +151,12 @@ def write_readers(figures):
 
 
 def write_rows(medians, tables, ours, peers):
-    """Write those of the tables that ``rows.py`` defines. The overheads are for developers, who run them."""
+    """Write those of the tables that ``rows.py`` defines. The details and overheads are for developers."""
     for name in tables:
         if name == "headlines":
             report.draw_chart(medians, ours, peers, HEADLINES, PAGE.with_suffix(".svg"))
         elif name == "classes":
             report.write_table(PAGE, name, report.class_table(medians, CLASS_ROWS))
-            report.fill(README, models=span(medians[row, "sqlite3"] / medians[row, "WAL"] for row in MODEL_SAVES))
-        elif name in TABLES and name != "overheads":
-            report.write_table(PAGE, name, report.figure_table(medians, [*ours, *peers, "disk"], TABLES[name]))
+            report.fill(README, models=span(medians[row, "WAL"] / medians[row, "sqlite3"] for row in MODEL_SAVES))
+        elif name in TABLES and name not in ("details", "overheads"):
+            report.write_table(PAGE, name, report.figure_table(medians, [*ours, *peers, "disk"], TABLES[name], rounded))

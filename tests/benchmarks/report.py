@@ -19,17 +19,20 @@ def rounded(figure):
     return f"{figure:,.0f}" if figure >= 10 else f"{figure:#.2g}"
 
 
-def figure_table(medians, names, rows):
+def figure_table(medians, names, rows, show=cell):
     """Return the figures, with a column for each subject that has any."""
     names = [name for name in names if any((row, name) in medians for row in rows)]
-    lines = [[f"{row.title}, {row.unit}", *(cell(medians.get((row, name))) for name in names)] for row in rows]
+    lines = [
+        [f"{row.title}, {row.unit}", *(show(medians[row, name]) if (row, name) in medians else "" for name in names)]
+        for row in rows
+    ]
     return markdown(["workload", *names], lines, labels=1)
 
 
 def class_table(medians, rows_by_style):
     """Return the figures of the record classes, with one line for each class."""
     lines = [
-        [style, *(cell(medians[row, name]) for row in rows for name in ("WAL", "sqlite3"))]
+        [style, *(rounded(medians[row, name]) for row in rows for name in ("WAL", "sqlite3"))]
         for style, rows in rows_by_style.items()
     ]
     return markdown(["class", "save 1,000, µs", "in sqlite3", "replay 20,000, ms", "in sqlite3"], lines, labels=1)
@@ -59,7 +62,7 @@ def draw_chart(medians, ours, peers, rows, path):
         names = [name for name in [*ours, *peers] if (row, name) in medians]
         figures = [medians[row, name] for name in names]
         bars = axes.barh(names, figures, color=["#2563eb" if name in ours else "#9ca3af" for name in names])
-        axes.bar_label(bars, [f"{cell(figure)} {row.unit}" for figure in figures], padding=3)
+        axes.bar_label(bars, [f"{rounded(figure)} {row.unit}" for figure in figures], padding=3)
         axes.set_title(row.title.replace("`", ""), loc="left", fontweight="bold")
         axes.set(xlim=(0, max(figures) * 1.45), xticks=[])
         axes.invert_yaxis()

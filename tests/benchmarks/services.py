@@ -455,7 +455,7 @@ def sqlite_reads(readers):
     return Service(partial(sqlite_reads_in_threads, readers), partial(sqlite_reads_in_tasks, readers))
 
 
-WRITING = {
+PAYING = {
     "save": Service(save_in_threads, save_in_tasks, 4 * SNAPSHOT_EVERY),
     "submit": Service(submit_in_threads, submit_in_tasks, 4 * SNAPSHOT_EVERY),
     "Batcher": Service(batch_in_threads, batch_in_tasks, 4 * SNAPSHOT_EVERY),
@@ -464,6 +464,8 @@ WRITING = {
     "transact": Service(transact_in_threads, transact_in_tasks, 4 * SNAPSHOT_EVERY),  # the second one releases
     "sqlite3 transactions": blocking(partial(sqlite_in_threads, Database.check_and_pay)),
     "grouped transactions": grouped_sqlite(Database.check_and_pay),
+}
+VALUES = {
     "append": Service(append_in_threads, append_in_tasks, 3 * KEEP.bytes // len(VALUE)),
     "Queue": Service(queue_in_threads, queue_in_tasks, 16_000),  # three segments of 2 MB are filled and removed
     "persist-queue": blocking(persist_queue_in_threads),
@@ -475,8 +477,8 @@ READING = {
     "sqlite3, pool of 4": sqlite_reads(partial(pool_of_readers, 4)),
     "sqlite3, pool of 1": sqlite_reads(partial(pool_of_readers, 1)),
 }
-SERVICES = WRITING | READING
-TABLES = {"services": WRITING, "reads": READING}
+SERVICES = PAYING | VALUES | READING
+TABLES = {"services": PAYING, "values": VALUES, "reads": READING}
 
 IN_SQLITE = {
     "save": ("sqlite3 upserts", "grouped upserts"),

@@ -26,7 +26,7 @@ from statistics import median
 from time import monotonic
 from typing import NamedTuple
 
-from benchmarks import report, syncs
+from benchmarks import pages, report, syncs
 
 ROOT = Path(__file__).parents[2]
 PROCESSES, STOCK = 4, 1_000_000
@@ -136,12 +136,33 @@ def measure(directory, library, writers, sync_ms, rounds, window_s):
     return windows[::2], windows[1::2]
 
 
+def speed(ours: list[Window], theirs: list[Window]) -> float:
+    return median(one.sales_per_s / other.sales_per_s for one, other in zip(ours, theirs, strict=True))
+
+
+def longest_wait_s(windows: list[Window]) -> float:
+    return max(window.longest_wait_s for window in windows)
+
+
 def cells(ours, theirs):
     """Return the median rates, the median of the rounds' ratios, and the longest waits."""
     rates = [median(window.sales_per_s for window in windows) for windows in (ours, theirs)]
-    ratio = median(one.sales_per_s / other.sales_per_s for one, other in zip(ours, theirs, strict=True))
-    waits = [max(window.longest_wait_s for window in windows) for windows in (ours, theirs)]
-    return [report.cell(figure) for figure in [*rates, ratio, *waits]]
+    figures = [*rates, speed(ours, theirs), longest_wait_s(ours), longest_wait_s(theirs)]
+    return [report.cell(figure) for figure in figures]
+
+
+def write_page(found: dict[tuple[int, int], tuple[list[Window], list[Window]]]) -> None:
+    """Update the manual. ``found`` has the result of ``measure`` for each number of writers and length of a sync."""
+    (ours, theirs), (ours_slow, theirs_slow) = found[32, 0], found[32, 1]
+    figures = {
+        "writers_4": speed(*found[4, 0]),
+        "writers_4_slow": speed(*found[4, 1]),
+        "writers_32": speed(ours, theirs),
+        "writers_32_slow": speed(ours_slow, theirs_slow),
+        "writers_wait": longest_wait_s(ours + ours_slow),
+        "writers_sqlite_wait": longest_wait_s(theirs + theirs_slow),
+    }
+    report.fill(pages.PAGE, **{name: report.rounded(figure) for name, figure in figures.items()})
 
 
 def main():
@@ -149,14 +170,18 @@ def main():
     parser.add_argument("--directory", default=".", help="a directory on the disk to measure")
     parser.add_argument("--rounds", type=int, default=4)
     parser.add_argument("--window", type=float, default=3, help="in seconds; no wait can be much longer")
-    options, lines = parser.parse_args(), []
+    parser.add_argument("--write", action="store_true", help="update docs/performance.md")
+    options, lines, found = parser.parse_args(), [], {}
     with tempfile.TemporaryDirectory(dir=options.directory) as root:
         library = syncs.build(root)
         for writers, sync_ms in product([4, 32], [0, 1]):
             windows = measure(tempfile.mkdtemp(dir=root), library, writers, sync_ms, options.rounds, options.window)
+            found[writers, sync_ms] = windows
             lines.append([str(writers), f"{sync_ms} ms" if sync_ms else "disk", *cells(*windows)])
     head = ["writers", "sync", "example, sales/s", "sqlite3", "ratio", "example, longest wait in s", "sqlite3"]
     print(report.markdown(head, lines))
+    if options.write:
+        write_page(found)
 
 
 if __name__ == "__main__":

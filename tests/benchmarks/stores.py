@@ -29,7 +29,7 @@ from wal.stores import DirectoryStore
 ROOT = Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(ROOT / "tests"))
 
-from benchmarks.report import write_table  # noqa: E402
+from benchmarks.report import rounded, write_table  # noqa: E402
 from benchmarks.timing import VALUE, median_us, rate_of_threads, seconds  # noqa: E402
 from support.servers import S3, Etcd, Postgres  # noqa: E402
 
@@ -153,7 +153,7 @@ def main() -> None:
                 )
                 cells = (
                     f"{median(one):.1f} ms",
-                    f"{median(many):,.0f}/s",
+                    f"{rounded(median(many))}/s",
                     f"{max(taken):.1f} s",
                     f"{median(opened):.1f} s",
                 )

@@ -242,8 +242,12 @@ def figures_of(windows, all_times):
     )
 
 
-def measure_all(subjects, settings, directory):
-    """Return the figures by setting and title. ``subjects`` has the name of a service and a checkout for each title."""
+def measure_all(subjects, settings, directory, beside=()):
+    """
+    Return the figures by setting and title. ``subjects`` has the name of a service and a checkout for each title.
+
+    The measurements in ``beside`` take their turns among the services.
+    """
     print(f"services: {', '.join(subjects)}", file=sys.stderr)
     library = syncs.build(directory)
     os.sync()
@@ -253,7 +257,7 @@ def measure_all(subjects, settings, directory):
             for setting in settings
             for title, (name, checkout) in subjects.items()
         }
-        take_turns(running.values())
+        take_turns([*running.values(), *beside])
         return {key: each.finish() for key, each in running.items()}
 
 
