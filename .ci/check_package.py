@@ -1,5 +1,7 @@
 """
-Run the README's first example outside the checkout: from the wheel in dist/, from a git URL, and frozen by PyInstaller.
+Install the package outside the checkout, from the wheel in dist/ and from a git URL, and run the manual's programs.
+
+The program of custom-format.md runs without extras. The README's first program is also frozen by PyInstaller.
 """
 
 import re
@@ -9,8 +11,12 @@ import tempfile
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
-EXAMPLE = re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text(encoding="utf-8"), re.DOTALL)[0]
 LOAD_EVERY_NAME = "\nfor name in [*wal.__all__, 'aio', 'stores']:\n    getattr(wal, name)\n"
+REQUIRE_NO_MSGSPEC = "\nimport importlib.util\nassert importlib.util.find_spec('msgspec') is None\n"
+
+
+def programs_of(name: str) -> list[str]:
+    return re.findall(r"```python\n(.*?)```", (ROOT / name).read_text(encoding="utf-8"), re.DOTALL)
 
 
 def check(url: str, *, freeze: bool) -> None:
@@ -19,16 +25,24 @@ def check(url: str, *, freeze: bool) -> None:
         def run(*command: str | Path) -> None:
             subprocess.run(command, cwd=directory, check=True)
 
-        print(f"The first example, from {url}:", flush=True)
-        Path(directory, "example.py").write_text(EXAMPLE + LOAD_EVERY_NAME, encoding="utf-8")
+        def run_program(name: str, code: str) -> None:
+            print(f"{name}, from {url}:", flush=True)
+            Path(directory, name).write_text(code, encoding="utf-8")
+            run("env/bin/python", "-I", "-W", "error", name)
+
         run(sys.executable, "-m", "venv", "env")
         install = "env/bin/pip", "install", "--quiet", "--constraint", ROOT / "constraints.txt"
+        run(*install, f"wal @ {url}")
+        run_program("custom_format.py", programs_of("docs/custom-format.md")[0] + REQUIRE_NO_MSGSPEC)
+
         run(*install, f"wal[json] @ {url}")
-        run("env/bin/python", "-W", "error", "example.py")
+        for number, code in enumerate(programs_of("README.md"), 1):
+            for _ in range(2):  # the second run recovers
+                run_program(f"readme_{number}.py", code + LOAD_EVERY_NAME)
         if freeze:
             run(*install, "pyinstaller")
-            run("env/bin/pyinstaller", "--log-level", "ERROR", "example.py")
-            run("dist/example/example")
+            run("env/bin/pyinstaller", "--log-level", "ERROR", "readme_1.py")
+            run("dist/readme_1/readme_1")
 
 
 check(next((ROOT / "dist").glob("*.whl")).as_uri(), freeze=True)
