@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import math
 import os
 import random
 import re
@@ -94,6 +95,51 @@ with wal.StateMachine(LOG, apply, Shop(), codec=CODEC, version=VERSION, lock_tim
     serve(machine, SOCKET, [restock, sell, sell_and_refuse, sell_and_return_a_set, sell_on_a_bad_disk, sell_slowly])
 """
 
+# An owner whose transactions fork or exit. After SIGTERM, it moves on to any socket in its arguments.
+UNRULY_OWNER = """
+import asyncio, multiprocessing, os, signal, sys
+import wal
+from machine_socket import serve
+from shop_owner import CODEC, LOG, SOCKET, VERSION, Shop, apply, restock
+from support.waiting import wait_until
+
+children = []
+os.register_at_fork(after_in_child=lambda: wait_until(lambda: not os.path.exists("hold the child")))
+
+def fork(tx):
+    children.append(multiprocessing.get_context("fork").Process(target=signal.pause, daemon=True))
+    children[-1].start()
+    return children[-1].pid
+
+def join(tx):
+    children[-1].join()
+    return children[-1].exitcode
+
+def fork_and_wait(tx):
+    fork(tx)
+    open("begun", "w").close()
+    raise ChildProcessError(join(tx))
+
+def fork_and_exit(tx):
+    if not (child := os.fork()):
+        sys.exit()
+    os.waitpid(child, 0)
+    return restock(tx, "lamp", 1)
+
+def restock_and_raise(tx, name):
+    restock(tx, "lamp", 1)
+    errors = SystemExit, KeyboardInterrupt, GeneratorExit, asyncio.CancelledError
+    raise next(error for error in errors if error.__name__ == name)
+
+def change_directory(tx):
+    os.chdir(LOG)
+
+signal.signal(signal.SIGHUP, lambda *_: sys.exit())
+with wal.StateMachine(LOG, apply, Shop(), codec=CODEC, version=VERSION) as machine:
+    for path in SOCKET, *sys.argv[1:]:
+        serve(machine, path, [restock, fork, join, fork_and_wait, fork_and_exit, restock_and_raise, change_directory])
+"""
+
 client = Client(SOCKET, HANG)
 
 
@@ -147,6 +193,11 @@ def owner(start):
     process = start("-c", OWNER)
     assert client.call(restock, "lamp", 10) == 10
     return process
+
+
+def start_changed_shop(start, change, **options):
+    """Start the example's owner, after some code that changes the module ``shop``."""
+    return start("-c", f"import shop_owner as shop\n{change}\nshop.main()", **options)
 
 
 def lamps():
@@ -322,6 +373,18 @@ def test_answers_last_for_keep_s_and_never_pile_up(path, monkeypatch):
         machine.verify(rebuild=True)
 
 
+@pytest.mark.parametrize("forgets", [True, False])
+def test_an_apply_that_forgets_remember_is_reported_once(start, forgets):
+    owner = start_changed_shop(start, "shop.remember = lambda *_: None" if forgets else "", stderr=subprocess.PIPE)
+    assert [client.call(restock, "lamp", 1) for _ in range(3)] == [1, 2, 3]
+    owner.terminate()
+    assert owner.communicate(timeout=HANG)[1].count(b"apply must pass each Answered to remember") == int(forgets)
+
+
+def test_an_empty_key_counts_as_none(owner):
+    assert [client.call(restock, "lamp", 1, key="") for _ in range(2)] == [11, 12]
+
+
 # ----------------------------------------------------------------------------------------------------- failures
 
 
@@ -384,7 +447,142 @@ def test_the_wait_for_a_thread_counts_towards_the_timeout(tmp_path, monkeypatch)
         impatient._threads.shutdown(cancel_futures=True)
 
 
+@pytest.mark.parametrize("name", ["SystemExit", "KeyboardInterrupt", "GeneratorExit", "CancelledError"])
+def test_no_exception_of_a_transaction_ends_a_thread(start, name):
+    start("-c", UNRULY_OWNER)
+    for _ in range(machine_socket.THREADS + 1):
+        with pytest.raises(RuntimeError, match=name):
+            client.call(named("restock_and_raise"), name)
+    assert client.call(restock, "lamp", 1) == lamps() == 1
+
+
+@pytest.mark.parametrize("timeout_s", [0, -1, math.nan, math.inf, sys.maxsize, None, "10"])
+def test_a_client_refuses_a_timeout_that_it_cannot_use(timeout_s):
+    with pytest.raises(ValueError if isinstance(timeout_s, int | float) else TypeError, match="timeout_s must be"):
+        Client(SOCKET, timeout_s)
+
+
+# -------------------------------------------------------------------------------------------------------- forks
+
+
+def test_a_child_of_the_owner_holds_up_neither_a_client_nor_the_next_owner(start):
+    owner = start("-c", UNRULY_OWNER)
+    with ThreadPoolExecutor(1) as pool:
+        call = pool.submit(client.call, named("fork_and_wait"))
+        wait_until(os.path.exists, "begun")
+        owner.kill()
+        start("-m", "shop_owner")
+        with pytest.raises(RuntimeError, match="no transaction named fork_and_wait"):  # says the next owner
+            call.result()
+
+
+@pytest.mark.parametrize("path", [SOCKET, "second.socket"], ids=["first serve", "second serve"])
+def test_a_child_of_the_owner_ends_on_sigterm_even_straight_after_the_fork(start, path):
+    owner = start("-c", UNRULY_OWNER, "second.socket")
+    client.call(restock, "lamp", 1)
+    if path != SOCKET:
+        owner.terminate()
+    Path("hold the child").touch()  # so it still has the owner's handlers, and this call's connection
+    os.kill(Client(path, HANG).call(named("fork")), signal.SIGTERM)
+    Path("hold the child").unlink()
+    assert Client(path, HANG).call(named("join")) == -signal.SIGTERM
+
+
+def test_a_child_that_exits_inside_a_transaction_neither_answers_nor_logs_a_failure(start):
+    owner = start("-W", "ignore::DeprecationWarning", "-c", UNRULY_OWNER, stderr=subprocess.PIPE)
+    assert [client.call(named("fork_and_exit")) for _ in range(2)] == [1, 2]
+    owner.terminate()
+    assert owner.communicate(timeout=HANG)[1] == b""
+
+
+def test_a_request_that_fails_while_the_owner_stops_is_left_to_the_next_owner(path):
+    def use_a_pool(tx):
+        owner.stop()
+        raise ChildProcessError("SIGTERM has ended the pool too")
+
+    with wal.StateMachine(path, shop_owner.apply, Shop(), codec=CODEC) as machine:
+        owner = machine_socket._Owner(machine, {"use_a_pool": use_a_pool}, Answered, keep_s=600)
+        assert owner._reply("key", json.dumps(["use_a_pool", []])) == ""
+        assert machine.state == Shop()
+
+
+FORKING_CLIENT = """
+import asyncio, os, sys
+from machine_socket import THREADS, Client
+from shop_owner import SOCKET, restock
+from support.logs import HANG
+
+client = Client(SOCKET, HANG)
+
+async def add_lamps(number):
+    await asyncio.gather(*(client.call_async(restock, "lamp", 1) for _ in range(number)))
+
+asyncio.run(add_lamps(THREADS))
+for generation in "child", "grandchild":
+    if os.fork():
+        sys.exit(os.waitstatus_to_exitcode(os.wait()[1]))
+    asyncio.run(add_lamps(1))
+"""
+
+
+def test_call_async_works_in_the_children_of_a_client_that_has_used_it(start, owner):
+    assert start("-c", FORKING_CLIENT).wait(HANG) == 0
+    assert lamps() == 10 + machine_socket.THREADS + 2
+
+
 # ---------------------------------------------------------------------------------------- starting and stopping
+
+
+def test_two_transactions_of_one_name_are_refused(start):
+    owner = start_changed_shop(start, "shop.sell.__name__ = 'restock'", stderr=subprocess.PIPE)
+    assert b"ValueError: two transactions are named restock" in owner.communicate(timeout=HANG)[1]
+    assert not os.path.exists(SOCKET)
+
+
+def test_one_transaction_may_be_listed_twice(start):
+    start_changed_shop(start, "shop.sell = shop.restock")
+    assert client.call(restock, "lamp", 1) == 1
+
+
+def test_the_socket_can_be_given_as_a_path_object(start):
+    with socket.socket(socket.AF_UNIX) as left_behind:
+        left_behind.bind(SOCKET)
+    start_changed_shop(start, "import pathlib; shop.SOCKET = pathlib.Path(shop.SOCKET)")
+    assert Client(Path(SOCKET), HANG).call(restock, "lamp", 1) == 1
+
+
+@pytest.mark.parametrize("successor", ["nothing", "a file", "a socket"])
+def test_an_owner_stops_without_its_socket_and_spares_what_has_replaced_it(owner, successor):
+    os.unlink(SOCKET)
+    with socket.socket(socket.AF_UNIX) as listener:
+        if successor == "a file":
+            Path(SOCKET).touch()
+        elif successor == "a socket":
+            listener.bind(SOCKET)
+            listener.listen()
+        owner.terminate()
+        assert owner.wait(HANG) == 0
+    assert os.path.exists(SOCKET) == (successor != "nothing")
+
+
+@pytest.mark.parametrize("ending", ["SIGTERM", "SIGINT", "SIGHUP"], ids=["SIGTERM", "Ctrl-C", "a handler that raises"])
+def test_an_owner_removes_its_socket_even_from_another_working_directory(start, ending):
+    owner = start("-c", UNRULY_OWNER)
+    client.call(named("change_directory"))
+    owner.send_signal(signal.Signals[ending])
+    assert owner.wait(HANG) == 0
+    assert not os.path.exists(SOCKET)
+
+
+def test_a_socket_that_the_owner_may_not_try_is_kept_and_the_error_says_what_to_do(start):
+    with socket.socket(socket.AF_UNIX) as left_behind:
+        left_behind.bind(SOCKET)
+    os.chmod(SOCKET, 0)
+    os.chmod(".", 0o777)
+    code = f"import os, machine_socket; os.setuid(os.getuid() or 61234); machine_socket.serve(None, {SOCKET!r}, [])"
+    errors = start("-c", code, stderr=subprocess.PIPE).communicate(timeout=HANG)[1]
+    assert f"{SOCKET} belongs to another user. Remove it" in errors.decode()
+    assert os.path.exists(SOCKET)
 
 
 def test_only_the_user_of_the_owner_can_connect(start):
