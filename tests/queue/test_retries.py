@@ -123,8 +123,9 @@ def test_a_program_that_runs_for_a_moment_tries_a_job_again_in_time(backend) -> 
             with queue.take(timeout_s=0):
                 attempts.append(time.monotonic())
                 raise ConnectionError
-    assert 0.2 <= attempts[1] - attempts[0] < 10
-    assert 0.4 <= attempts[2] - attempts[1] < 10
+    tick_s = 0.02  # on Windows, the queue's clock and this test's advance at different moments
+    assert 0.2 - tick_s <= attempts[1] - attempts[0] < 10
+    assert 0.4 - tick_s <= attempts[2] - attempts[1] < 10
 
 
 def test_fewer_attempts_than_before_do_not_put_a_job_aside(backend) -> None:
