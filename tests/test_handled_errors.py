@@ -255,12 +255,26 @@ def wrap_in_a_generator(step):
         next(step() for _ in range(1))
 
 
+def wrap_and_drop_the_traceback(step):
+    def wrapped():
+        try:
+            yield step()
+        except Exception as error:
+            raise ValueError("invalid") from error
+
+    try:
+        next(wrapped())
+    except ValueError as error:
+        error.__traceback__ = None
+        raise
+
+
 def wrap_twice(step):
     wrap_in_a_function(lambda: wrap_in_a_generator(step))
 
 
 @pytest.mark.parametrize("handle", [lambda call: call(), *HANDLERS])
-@pytest.mark.parametrize("wrap", [wrap_in_a_function, wrap_in_a_generator, wrap_twice])
+@pytest.mark.parametrize("wrap", [wrap_in_a_function, wrap_in_a_generator, wrap_and_drop_the_traceback, wrap_twice])
 def test_a_new_signal_error_comes_through_although_a_codec_wraps_it(memory, wrap, handle):
     class Interrupted(Incomparable):
         @classmethod
