@@ -63,3 +63,13 @@ def test_a_data_frame_is_saved(log, name, dtype):
     frame.describe()  # fills caches
     log.save(None, [Added(frame)])
     assert log.entry(1).value.equals(frame)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["price", "index", "value"])
+def test_a_column_of_a_data_frame_is_saved(log, name):
+    pandas = pytest.importorskip("pandas")
+    series = pandas.DataFrame({name: [1, 2, 3]}, index=["a", "b", "c"])[name]
+    assert series["b"] == 2  # fills caches
+    log.save(None, [Added(series)])
+    assert log.entry(1).value.equals(series)
