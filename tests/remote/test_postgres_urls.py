@@ -107,6 +107,7 @@ def test_no_command_shows_a_password(path):
     "conninfo",
     [
         *(f"{key}= password=Zm9v" for key in ("host", "hostaddr", "port", "dbname", "user", "service")),
+        *(f"{key}= password=Zm9v" for key in ("sslmode", "connect_timeout", "target_session_attrs")),
         "host=127.0.0.1;Password=Zm9v",
         "host=127.0.0.1 user=app,password=Zm9v",
         "postgresql://127.0.0.1/shop&password=Zm9v",
