@@ -151,12 +151,12 @@ def write_readers(figures):
 
 
 def write_rows(medians, tables, ours, peers):
-    """Write those of the tables that ``rows.py`` defines. The details and overheads are for developers."""
+    """Write those of the tables that ``rows.py`` defines. The overheads are for developers."""
     for name in tables:
         if name == "headlines":
             report.draw_chart(medians, ours, peers, HEADLINES, PAGE.with_suffix(".svg"))
         elif name == "classes":
             report.write_table(PAGE, name, report.class_table(medians, CLASS_ROWS))
             report.fill(README, models=span(medians[row, "WAL"] / medians[row, "sqlite3"] for row in MODEL_SAVES))
-        elif name in TABLES and name not in ("details", "overheads"):
+        elif name in TABLES and name != "overheads":
             report.write_table(PAGE, name, report.figure_table(medians, [*ours, *peers, "disk"], TABLES[name], rounded))

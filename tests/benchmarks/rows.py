@@ -33,6 +33,7 @@ LARGE_SAVE = Row("save 1,000 `Put`", "µs", "save_puts", 1000, 5)
 REPLAY = Row("replay 20,000 single saves", "ms", "replay_single_saves", 20_000, 5)
 HEADLINES = [SINGLE_SAVE, LARGE_SAVE, Row("save 1,000 nested `Order`", "µs", "save_class", "Order"), REPLAY]
 RECORDS = [
+    Row("save 100 `Put`", "µs", "save_puts", 100),
     Row("replay 100 saves of 1,000 `Put`", "ms", "replay_batches", 100_000),
     Row("replay 20 saves of 1,000 `Order`", "ms", "replay_class", "Order", subjects=("WAL", "sqlite3")),
     Row("look up one of the last 1,000 `Put`", "µs", "look_up_recent", 300_000),
@@ -66,6 +67,8 @@ BYTES = [
     Row("save 1,000 `Entry`", "µs", "save", 1000),
     Row("replay 100 saves of 1,000 `Entry`", "ms", "read", 100_000),
     Row("open a log of 300,000", "ms", "open", 300_000),
+    Row("first truncation, after saving 500,000", "ms", "truncate", 500_000),
+    Row("p99 latency of a single save", "µs", "save_p99", 1000),
     Row("peak memory to save 50 MB", "MB", "save_memory", 50, 1),
     Row("peak memory to replay 100 MB", "MB", "replay_memory", 100, 1),
 ]
@@ -73,11 +76,6 @@ SNAPSHOTS = [
     Row(f"{action} 20,000 {style}", "ms", f"{action}_snapshot", style)
     for style in ("dataclasses", "pydantic models")
     for action in ("save", "recover")
-]
-DETAILS = [
-    Row("save 100 `Put`", "µs", "save_puts", 100),
-    Row("first truncation, after saving 500,000", "ms", "truncate", 500_000),
-    Row("p99 latency of a single save", "µs", "save_p99", 1000),
 ]
 OVERHEADS = [  # each alternates two calls in one process, and 1 means equal speed
     Row("1,000 of `Put` and `Delete` in turn, relative to `Put`", "speed", "compare_union", 1000),
@@ -93,6 +91,5 @@ TABLES = {
     "blobs": BLOBS,
     "bytes": BYTES,
     "snapshots": SNAPSHOTS,
-    "details": DETAILS,
     "overheads": OVERHEADS,
 }
