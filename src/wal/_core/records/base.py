@@ -52,8 +52,8 @@ class LogEntry(Record):
     Base class of entries.
 
     The log takes an integer field named ``term`` for a Raft term. Without ``replace=``, it usually refuses a save at an
-    explicit ``last_index + 1`` that a concurrent save has just taken. An entry with a new ``term`` replaces that save
-    instead. This never happens with ``wal.NEXT``.
+    explicit ``last_index + 1`` that a concurrent save has just taken. An entry with a new ``term`` may replace that
+    save instead. This never happens with ``wal.NEXT``.
 
     Attributes:
         index: The entry's position in the log, starting at 1. Define it as a field or a property.

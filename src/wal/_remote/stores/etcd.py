@@ -179,8 +179,8 @@ class EtcdStore(Store):
 
     Args:
         endpoints: Member addresses, such as ``10.0.0.1:2379``. Unreachable members and learners are skipped.
-        name: The name of the log, used as the prefix of its keys. Bytes in the name that are not UTF-8 become U+FFFD,
-            with a ``RuntimeWarning``.
+        name: The name of the log, used as the prefix of its keys. If the name comes from a URL, escapes that are not
+            UTF-8 become U+FFFD, with a ``RuntimeWarning``.
         ca: The PEM certificates that verify the members. Passing ``ca`` or ``certificate`` enables TLS.
         certificate: The client's PEM certificate.
         key: The client's PEM private key.
