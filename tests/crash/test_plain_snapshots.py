@@ -91,7 +91,7 @@ def test_after_a_crash_at_any_step_the_recipe_applies_every_entry_once(runs):
 
 @pytest.mark.slow
 def test_with_a_plain_load_a_crash_applies_an_entry_twice():
-    careless = RECIPE.replace("load([marker.index])", "load()")
+    careless = RECIPE.replace("read(marker.index)", "load()")
     assert "the total is wrong" in crash_at_every_step(careless, disk_after(1), 1).failure
 
 
