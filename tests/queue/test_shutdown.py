@@ -210,7 +210,12 @@ def work(job):
     time.sleep(float(job))
     print("done", flush=True)
 
+def interrupt(*_):
+    print("interrupted", file=sys.stderr, flush=True)
+    raise KeyboardInterrupt
+
 queue = wal.Queue(sys.argv[1], attempts=1)
+signal.signal(signal.SIGINT, interrupt)
 signal.signal(signal.SIGTERM, lambda *_: queue.close())
 queue.run(work, workers=2)
 """
@@ -231,7 +236,7 @@ def test_a_service_can_be_stopped(path: Path, signals: list[signal.Signals], sec
     """A job in progress is completed, or delivered again without losing its only attempt."""
     with wal.Queue(path) as queue:
         queue.put(seconds)
-    stopped = stop_service([sys.executable, "-c", SERVICE, str(path)], signals)
+    stopped = stop_service([sys.executable, "-c", SERVICE, str(path)], signals, confirms_ctrl_c=True)
     assert stopped.stdout == output
     assert (stopped.returncode == 0) == (signals == [signal.SIGTERM])
     with wal.Queue(path, attempts=1) as queue:

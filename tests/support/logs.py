@@ -312,14 +312,22 @@ def refused_in_child(calls: Sequence[Callable[[], object]], close: Callable[[], 
     return in_child(call_all) == "True"
 
 
-def stop_service(command: list[str], signals: Iterable[signal.Signals]) -> subprocess.CompletedProcess[str]:
-    """Start a program, and send it signals once it has printed ``started``. Return what it has printed after that."""
+def stop_service(
+    command: list[str], signals: Iterable[signal.Signals], *, confirms_ctrl_c: bool = False
+) -> subprocess.CompletedProcess[str]:
+    """
+    Start a program, and send it signals once it has printed ``started``. Return what it has printed after that.
+
+    With ``confirms_ctrl_c``, wait after each SIGINT until the program's handler has written a line to stderr.
+    """
     pipe = subprocess.PIPE
     with subprocess.Popen(command, stdout=pipe, stderr=pipe, text=True) as service:
         assert service.stdout
         assert service.stdout.readline() == "started\n"
         for number in signals:
             service.send_signal(number)
+            if confirms_ctrl_c and number == signal.SIGINT:
+                assert service.stderr.readline()
             time.sleep(0.1)  # two that come at the same time are one
         output, errors = service.communicate(timeout=30)
     return subprocess.CompletedProcess(command, service.returncode, output, errors)
