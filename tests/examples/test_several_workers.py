@@ -72,6 +72,9 @@ from support.waiting import wait_until
 
 fs = FaultyFileSystem()
 
+def echo(tx, text):
+    return text
+
 def sell_and_refuse(tx):
     sell(tx, "lamp")
     raise Refused("too late")
@@ -92,7 +95,8 @@ def sell_slowly(tx):
 
 pathlib.Path(f"opening {os.getpid()}").touch()
 with wal.StateMachine(LOG, apply, Shop(), codec=CODEC, version=VERSION, lock_timeout_s=math.inf, fs=fs) as machine:
-    serve(machine, SOCKET, [restock, sell, sell_and_refuse, sell_and_return_a_set, sell_on_a_bad_disk, sell_slowly])
+    sales = [sell, sell_and_refuse, sell_and_return_a_set, sell_on_a_bad_disk, sell_slowly]
+    serve(machine, SOCKET, [echo, restock, *sales])
 """
 
 # An owner whose transactions fork or exit. After SIGTERM, it moves on to any socket in its arguments.
@@ -379,6 +383,13 @@ def test_an_apply_that_forgets_remember_is_reported_once(start, forgets):
     assert [client.call(restock, "lamp", 1) for _ in range(3)] == [1, 2, 3]
     owner.terminate()
     assert owner.communicate(timeout=HANG)[1].count(b"apply must pass each Answered to remember") == int(forgets)
+
+
+@pytest.mark.parametrize("length", [65_536 - len('["done", ""]'), 300_000])
+def test_a_request_and_its_reply_can_take_several_reads(owner, length):
+    text = ("0123456789" * length)[:length]
+    assert client.call(named("echo"), text) == text
+    assert client.call(named("echo"), f"é\n{text}") == f"é\n{text}"
 
 
 def test_an_empty_key_counts_as_none(owner):
