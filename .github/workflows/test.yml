@@ -40,7 +40,7 @@ jobs:
           python-version: ${{ matrix.python }}
           cache: pip
           cache-dependency-path: constraints.txt
-      - name: Install # as the Makefile does, which does not run on Windows
+      - name: Install # the same packages as the Makefile, which does not run on Windows
         run: |
           python -m pip install --constraint constraints.txt pip
           python -m pip install --constraint constraints.txt --group build
