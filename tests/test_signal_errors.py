@@ -8,6 +8,7 @@ handler's error for one of those, a program would miss its timeout, or get a wro
 import gc
 import sys
 from contextlib import ExitStack, suppress
+from contextvars import copy_context
 from dataclasses import dataclass
 from itertools import count
 from operator import add
@@ -41,7 +42,7 @@ def is_delivered(call, number):
     try:
         # Python can only print an error that is raised while a generator is being freed.
         with patch("sys.unraisablehook", lambda found: printed.append(found.exc_type)), interrupt:
-            call()
+            copy_context().run(call)
     except Alarm:
         return True
     except wal.WALFailedError as error:  # an interrupted write stops the log

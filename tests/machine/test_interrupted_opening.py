@@ -1,6 +1,7 @@
 """What a signal handler raises while a machine or a reader opens never leads to a wrong state."""
 
 import sys
+from contextvars import copy_context
 
 import pytest
 
@@ -32,7 +33,7 @@ def test_an_error_of_a_signal_handler_does_not_pass_for_the_end_of_the_log(memor
     for number in numbers:
         try:
             with Interrupt(number, raise_in_handler):
-                reader = shops.reader()
+                reader = copy_context().run(shops.reader)
         except Exception:
             continue
         with reader:

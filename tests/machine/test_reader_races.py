@@ -5,6 +5,7 @@ import shutil
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from contextvars import copy_context
 
 import pytest
 
@@ -154,7 +155,7 @@ def test_ctrl_c_at_any_place_leaves_a_reader_that_answers_correctly(form, memory
         for number in places.different:
             machine.transact(place, 1, 2)
             with suppress(KeyboardInterrupt), Interrupt(number):
-                reader.peek(len)
+                copy_context().run(reader.peek, len)
             assert reader.peek(list) == machine.state
             machine.snapshot()
 

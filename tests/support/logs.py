@@ -171,6 +171,9 @@ class Interrupt:
 
     The interpreter looks for signals when a Python function starts and after each call into C. A profiler is called
     at the same places, and may raise.
+
+    The exception can leave one of the library's context variables set, which later tests would see. If a call opens
+    a state machine, takes its snapshot or uses a store, make it through ``contextvars.copy_context().run``.
     """
 
     def __init__(self, number: int, handler: Callable[[], object] = interrupt) -> None:
