@@ -13,12 +13,15 @@ from wal.stores import DirectoryStore
 
 
 def peak_bytes(call):
+    trace = sys.gettrace()
+    sys.settrace(None)  # coverage.py allocates memory for each new line
     tracemalloc.start()
     try:
         call()
         return tracemalloc.get_traced_memory()[1]
     finally:
         tracemalloc.stop()
+        sys.settrace(trace)
 
 
 def count_calls(call):
