@@ -17,7 +17,7 @@ from unittest.mock import patch
 import pytest
 
 import wal
-from support.logs import Interrupt
+from support.interrupts import Interrupt
 
 pytestmark = [
     pytest.mark.slow,

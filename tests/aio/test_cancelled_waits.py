@@ -10,7 +10,8 @@ from itertools import count
 import pytest
 
 import wal.aio
-from support.logs import HANG, Interrupt
+from support.interrupts import Interrupt
+from support.logs import HANG
 from support.tasks import run
 from wal._aio.follower import AsyncFollower
 from wal._aio.waiting import Waiting

@@ -8,7 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 import wal.aio
-from support.logs import in_child
+from support.processes import in_child
 from support.tasks import run
 from wal._aio.grouping import Grouper
 

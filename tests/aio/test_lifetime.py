@@ -13,7 +13,8 @@ from pathlib import Path
 import pytest
 
 import wal.aio
-from support.logs import HANG, HeldDisk, in_child
+from support.logs import HANG, HeldDisk
+from support.processes import in_child
 from support.tasks import in_sync, run, threads
 from wal._aio.log import Log
 

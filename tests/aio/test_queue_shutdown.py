@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 
 import wal.aio
-from support.logs import HANG, stop_service
+from support.logs import HANG
+from support.processes import stop_service
 from support.tasks import run
 
 

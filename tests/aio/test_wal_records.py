@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 import wal
-from support.logs import in_child
+from support.processes import in_child
 from support.tasks import run
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry

@@ -15,7 +15,8 @@ import pytest
 import wal
 from support.batchers import REGISTRY, Put, Threads, batcher_threads, in_thread, outcome
 from support.faults import FaultyFileSystem
-from support.logs import HANG, in_child
+from support.logs import HANG
+from support.processes import in_child
 from support.waiting import wait_until
 from wal._core.save import marshal
 

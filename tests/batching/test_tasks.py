@@ -11,8 +11,9 @@ import pytest
 import wal
 from support.batchers import REGISTRY, Gate, Put, Tasks, open_async, outcome
 from support.failing_store import FailingStore
-from support.interrupts import interrupted_after, time_out_in_handler
-from support.logs import HANG, Interrupt, in_child
+from support.interrupts import Interrupt, interrupted_after, time_out_in_handler
+from support.logs import HANG
+from support.processes import in_child
 from support.waiting import wait_until
 from wal._aio import batcher as module
 from wal._core.save.requests import NumberedRequest

@@ -16,7 +16,9 @@ import pytest
 
 import wal
 from support.batchers import REGISTRY, Put, Threads, batcher_threads, in_thread, outcome
-from support.logs import HANG, Interrupt, in_child, interrupt
+from support.interrupts import Interrupt, interrupt
+from support.logs import HANG
+from support.processes import in_child
 from support.races import just_before
 from support.waiting import wait_until
 from wal import _calls

@@ -17,7 +17,8 @@ import pytest
 import wal
 from support.formats import BOTH_FORMATS
 from support.locks import directory_lock, go_lock, linux, lock_of_another
-from support.logs import HANG, SMALL, Child, in_child, indexes, read, segments
+from support.logs import HANG, SMALL, indexes, read, segments
+from support.processes import Child, in_child
 from support.unsynced import UNSYNCED, Unsynced
 from wal import CommitState, Entry, SnapshotMarker
 

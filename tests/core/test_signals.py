@@ -17,7 +17,8 @@ import wal
 from support.damage import overwrite
 from support.formats import BOTH_FORMATS
 from support.frames import frames
-from support.logs import SMALL, Disk, Interrupt, comes_to_its_end, indexes, segments
+from support.interrupts import Interrupt
+from support.logs import SMALL, Disk, comes_to_its_end, indexes, segments
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, SnapshotMarker
 

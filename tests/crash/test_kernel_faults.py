@@ -22,7 +22,7 @@ import pytest
 import wal
 from crash.plan import NO_LOG, SMALL, Plan, recovered_steps, write
 from support.formats import BOTH_FORMATS
-from support.logs import fork
+from support.processes import fork
 
 pytestmark = BOTH_FORMATS
 

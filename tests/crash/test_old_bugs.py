@@ -16,7 +16,8 @@ import wal
 from crash.plan import SMALL
 from support.formats import BOTH_FORMATS
 from support.frames import ENTRY, frames
-from support.logs import Child, Disk
+from support.logs import Disk
+from support.processes import Child
 from wal import CommitState, Entry
 
 pytestmark = BOTH_FORMATS

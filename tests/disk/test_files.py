@@ -13,7 +13,7 @@ import pytest
 
 import wal
 from support.faults import FaultyFileSystem
-from support.logs import in_child
+from support.processes import in_child
 from wal._disk.files import (
     CREATE,
     OPERATING_SYSTEM,

@@ -8,7 +8,7 @@ import sys
 import pytest
 
 import wal
-from support.logs import Child, fork
+from support.processes import Child, fork
 from wal._core.engine.locks import has_writer
 
 

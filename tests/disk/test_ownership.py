@@ -11,7 +11,8 @@ from itertools import count
 import pytest
 
 import wal
-from support.logs import in_child, open_descriptors
+from support.logs import open_descriptors
+from support.processes import in_child
 from wal._disk.files import CREATE, OPERATING_SYSTEM, File
 from wal._disk.watch import Watch
 

@@ -8,7 +8,7 @@ import pytest
 
 import wal
 from support.commands import run
-from support.logs import in_child
+from support.processes import in_child
 from wal._disk.system import is_root
 
 pytestmark = pytest.mark.posix("file modes and groups")

@@ -9,7 +9,9 @@ from contextlib import closing
 import pytest
 
 import wal
-from support.logs import HANG, Interrupt, in_child, open_descriptors
+from support.interrupts import Interrupt
+from support.logs import HANG, open_descriptors
+from support.processes import in_child
 from wal._disk import watch
 from wal._disk.watch import Watch
 

@@ -12,7 +12,8 @@ import pytest
 import wal
 from crash.crashes import PATH, Watch, check
 from crash.plan import SMALL, Plan, write
-from support.logs import Interrupt, open_descriptors
+from support.interrupts import Interrupt
+from support.logs import open_descriptors
 from support.ntfs import BAD_NETPATH, NTFS, ModelledWindows, refusal
 from wal._disk import windows
 from wal._disk.files import CREATE, OPERATING_SYSTEM, READ, READ_WRITE, File, open_directory, sync_directory

@@ -24,7 +24,7 @@ from endurance import services
 from endurance.boards import EXITING, Boards
 from endurance.rounds import BURST_S, CYCLE_S, Round, fail, fail_with, run_blocking, since_burst_s
 from endurance.watchdog import OVERSTAY_S
-from support.logs import fork
+from support.processes import fork
 from support.tasks import threads
 from wal._aio import lending
 

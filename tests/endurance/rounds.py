@@ -24,7 +24,7 @@ from dataclasses import dataclass
 import wal
 from endurance.boards import COUNTED, EXITING, RUNNING
 from endurance.watchdog import LATE_S, OVERSTAY_S, STALL_S, report_memory
-from support.logs import fork
+from support.processes import fork
 
 CYCLE_S, BURST_S = 5, 0.4
 SILENCE_S = 1.5

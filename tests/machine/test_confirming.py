@@ -9,8 +9,9 @@ import pytest
 
 import wal
 from support.failing_store import FailingStore
-from support.logs import HANG, refused_in_child
+from support.logs import HANG
 from support.machines import count
+from support.processes import refused_in_child
 from support.waiting import wait_until
 from wal._remote import shared_check
 

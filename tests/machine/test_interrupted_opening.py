@@ -5,8 +5,7 @@ from contextvars import copy_context
 
 import pytest
 
-from support.interrupts import time_out_in_handler
-from support.logs import Interrupt
+from support.interrupts import Interrupt, time_out_in_handler
 from support.shops import Shops, order
 from wal._disk.processes import boot_id
 from wal._disk.system import OperatingSystem

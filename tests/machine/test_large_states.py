@@ -11,8 +11,9 @@ import pytest
 
 import wal
 from support.failing_store import FailingStore
-from support.logs import HANG, logged, refused_in_child
+from support.logs import HANG, logged
 from support.machines import REGISTRY, nothing
+from support.processes import refused_in_child
 from support.shops import Gate, Shop, SlowSnapshots, careful, careless, order, place
 from support.waiting import wait_until
 from wal._machine import snapshots

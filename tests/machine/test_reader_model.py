@@ -13,7 +13,7 @@ from dataclasses import astuple, dataclass
 import pytest
 
 import wal
-from support.logs import Child
+from support.processes import Child
 from support.waiting import wait_until
 
 pytestmark = [pytest.mark.proof, pytest.mark.posix("fork"), pytest.mark.usefixtures("small_segments")]

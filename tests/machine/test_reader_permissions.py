@@ -7,7 +7,8 @@ from functools import partial
 
 import pytest
 
-from support.logs import in_child, tree
+from support.logs import tree
+from support.processes import in_child
 from support.shop_kinds import both_kinds, count_orders, open_owner, open_reader
 from support.shops import order, place
 from support.volumes import run

@@ -11,8 +11,10 @@ import pytest
 
 import wal
 from support.failing_store import FailingStore
-from support.logs import HANG, Interrupt, in_child
+from support.interrupts import Interrupt
+from support.logs import HANG
 from support.machines import count
+from support.processes import in_child
 from support.shops import Gate, Shops, order, place
 from support.waiting import wait_until
 from wal._disk.files import OperatingSystem

@@ -11,7 +11,7 @@ import pytest
 
 import wal
 from support.backends import running
-from support.logs import in_child
+from support.processes import in_child
 from support.servers import Etcd, MinIO
 from support.shop_kinds import both_kinds, count_orders, open_owner, open_reader
 from support.shops import order, place

@@ -16,8 +16,9 @@ import pytest
 
 import wal
 from support.failing_store import FailingStore
-from support.logs import fork, logged
+from support.logs import logged
 from support.machines import count, tally
+from support.processes import fork
 from support.unreliable import UnreliableStore
 from support.waiting import Period
 from wal.stores import DirectoryStore, MemoryStore, Store

@@ -9,8 +9,7 @@ import pytest
 
 import wal
 from support.failing_store import FailingStore
-from support.interrupts import interrupted_after
-from support.logs import Interrupt, interrupt
+from support.interrupts import Interrupt, interrupt, interrupted_after
 from support.queues import fail, is_empty, take
 from support.races import just_before
 from wal._disk import processes

@@ -13,7 +13,8 @@ import pytest
 
 import wal
 from support.locks import holder_pattern
-from support.logs import Child, comes_to_its_end, fork
+from support.logs import comes_to_its_end
+from support.processes import Child, fork
 from support.queues import take
 from wal._core.engine.directory import CHECK_S
 from wal._disk.files import OPERATING_SYSTEM

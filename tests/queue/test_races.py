@@ -11,7 +11,8 @@ import pytest
 
 import wal
 from support.interrupts import interrupted_after
-from support.logs import HANG, in_child
+from support.logs import HANG
+from support.processes import in_child
 from support.queues import fail, is_empty, take
 from support.races import just_before
 from support.turns import Turns

@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 
 import wal
-from support.logs import HANG, comes_to_its_end, fork, open_descriptors
+from support.logs import HANG, comes_to_its_end, open_descriptors
+from support.processes import fork
 from support.queues import is_empty, take
 from support.servers import Postgres
 

@@ -19,7 +19,8 @@ import pytest
 import wal
 import wal.aio
 from support.failing_store import FailingStore
-from support.logs import HANG, refused_in_child
+from support.logs import HANG
+from support.processes import refused_in_child
 from support.queues import fail, is_empty, take
 from support.tasks import run
 from support.unreliable import UnreliableStore

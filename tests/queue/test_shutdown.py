@@ -16,7 +16,9 @@ import pytest
 
 import wal
 from support.faults import FaultyFileSystem
-from support.logs import Interrupt, comes_to_its_end, stop_service
+from support.interrupts import Interrupt
+from support.logs import comes_to_its_end
+from support.processes import stop_service
 from support.queues import is_empty, take
 
 

@@ -21,7 +21,8 @@ import pytest
 import wal
 from support.faults import FaultyFileSystem
 from support.locks import holder_pattern
-from support.logs import HANG, fork, logged
+from support.logs import HANG, logged
+from support.processes import fork
 from support.queues import take
 from support.waiting import wait_until
 

@@ -18,7 +18,8 @@ from support import frames
 from support.damage import flip_bit, overwrite, truncate
 from support.faults import FaultyFileSystem
 from support.formats import BOTH_FORMATS
-from support.logs import HANG, SMALL, Child, comes_to_its_end, in_child, open_descriptors, segments
+from support.logs import HANG, SMALL, comes_to_its_end, open_descriptors, segments
+from support.processes import Child, in_child
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, LogRecord, RecordType, SnapshotMarker, WALReader
 from wal._disk import watch

@@ -17,7 +17,8 @@ import pytest
 import wal
 from support.damage import flip_bit, truncate, zero
 from support.formats import BOTH_FORMATS, REPLACES_COMMITTED
-from support.logs import Disk, files_in, in_child, segments, tree, untouched
+from support.logs import Disk, files_in, segments, tree, untouched
+from support.processes import in_child
 from support.storages import (
     Held,
     entries,

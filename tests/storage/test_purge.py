@@ -20,7 +20,8 @@ from crash.crashes import Watch
 from storage.test_release import locked
 from support.damage import flip_bit, truncate
 from support.formats import BOTH_FORMATS
-from support.logs import Child, Disk, segments, tree
+from support.logs import Disk, segments, tree
+from support.processes import Child
 from support.sample_logs import markers_anywhere
 from support.storages import entries, entry, first_indexes, grown, reopened, snapshot, snapshot_file
 from support.unsynced import UNSYNCED, Unsynced

@@ -16,7 +16,8 @@ from typing import Any
 import pytest
 
 import wal
-from support.logs import Disk, refused_in_child
+from support.logs import Disk
+from support.processes import refused_in_child
 from support.storages import Held, entries, entry, grow, reopened, snapshot
 from wal import CommitState, Entry, SnapshotData, SnapshotMarker
 

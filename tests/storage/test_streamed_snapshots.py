@@ -23,7 +23,8 @@ from storage.test_growth import peak_bytes
 from support.damage import flip_bit
 from support.failing_store import FailingStore
 from support.interrupts import interrupted_after
-from support.logs import Disk, in_child, open_descriptors, refused_in_child
+from support.logs import Disk, open_descriptors
+from support.processes import in_child, refused_in_child
 from support.storages import entries, snapshot_file
 from support.unsynced import UNSYNCED
 from wal import CommitState, SnapshotData, SnapshotMarker

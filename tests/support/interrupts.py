@@ -1,12 +1,79 @@
-"""Leave a caller in doubt about the outcome of a call."""
+"""Interrupt a call as a signal handler would."""
 
+from __future__ import annotations
+
+import contextlib
+import gc
 import sys
-from contextlib import contextmanager
+from collections.abc import Callable
+from pathlib import Path
+from types import FrameType
+from typing import Any
 
 import pytest
 
+import wal
 
-@contextmanager
+INTERRUPTED_FILES = (str(Path(wal.__file__).parent), contextlib.__file__)
+
+
+def interrupt() -> None:
+    raise KeyboardInterrupt
+
+
+class Interrupt:
+    """
+    Calls a signal handler at the n-th place where a signal could arrive in this package; 0: never.
+
+    The interpreter looks for signals when a Python function starts and after each call into C. A profiler is called
+    at the same places, and may raise.
+
+    The exception can leave one of the library's context variables set, which later tests would see. If a call opens
+    a state machine, takes its snapshot or uses a store, make it through ``contextvars.copy_context().run``.
+    """
+
+    def __init__(self, number: int, handler: Callable[[], object] = interrupt) -> None:
+        self.number = number
+        self.handler = handler
+        self.places: list[str] = []
+
+    def start(self) -> None:
+        gc.disable()  # an exception during garbage collection is lost
+        sys.setprofile(self._profile)
+
+    def stop(self) -> None:
+        sys.setprofile(None)
+        gc.enable()
+
+    def __enter__(self) -> Interrupt:
+        self.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.stop()
+
+    def _profile(self, frame: FrameType, event: str, _: Any) -> None:
+        code = frame.f_code
+        if event not in ("call", "c_return") or not code.co_filename.startswith(INTERRUPTED_FILES):
+            return
+        if code.co_name in ("__del__", "<genexpr>"):  # an exception while an object is freed is lost, too
+            return
+        self.places.append(f"{event} {code.co_filename}:{frame.f_lineno}")
+        if len(self.places) == self.number:
+            self.handler()
+
+    @property
+    def missed(self) -> bool:
+        """Whether there were fewer places."""
+        return len(self.places) < self.number
+
+    @property
+    def different(self) -> list[int]:
+        """The numbers at which a place was reached for the first time, so that a loop counts once."""
+        return [number for number, place in enumerate(self.places, 1) if place not in self.places[: number - 1]]
+
+
+@contextlib.contextmanager
 def interrupted_after(target, method):
     """Expect the block to be ended by a Ctrl-C that arrives just when a method has done its work."""
     call = getattr(target, method)

@@ -1,23 +1,14 @@
-"""Logs on disk, and what may happen to a process that writes one."""
+"""Logs on disk: their files and contents, and disks that record or hold up their calls."""
 
 from __future__ import annotations
 
 import contextlib
-import gc
 import logging
 import os
-import signal
-import subprocess
-import sys
 import threading
-import time
-import warnings
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from pathlib import Path
-from types import FrameType
 from typing import Any
-
-import pytest
 
 import wal
 from support.faults import FaultyFileSystem
@@ -158,127 +149,6 @@ def indexes(path: Path) -> list[int]:
     return [entry.index for entry in read(path).entries]
 
 
-INTERRUPTED_FILES = (str(Path(wal.__file__).parent), contextlib.__file__)
-
-
-def interrupt() -> None:
-    raise KeyboardInterrupt
-
-
-class Interrupt:
-    """
-    Calls a signal handler at the n-th place where a signal could arrive in this package; 0: never.
-
-    The interpreter looks for signals when a Python function starts and after each call into C. A profiler is called
-    at the same places, and may raise.
-
-    The exception can leave one of the library's context variables set, which later tests would see. If a call opens
-    a state machine, takes its snapshot or uses a store, make it through ``contextvars.copy_context().run``.
-    """
-
-    def __init__(self, number: int, handler: Callable[[], object] = interrupt) -> None:
-        self.number = number
-        self.handler = handler
-        self.places: list[str] = []
-
-    def start(self) -> None:
-        gc.disable()  # an exception during garbage collection is lost
-        sys.setprofile(self._profile)
-
-    def stop(self) -> None:
-        sys.setprofile(None)
-        gc.enable()
-
-    def __enter__(self) -> Interrupt:
-        self.start()
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.stop()
-
-    def _profile(self, frame: FrameType, event: str, _: Any) -> None:
-        code = frame.f_code
-        if event not in ("call", "c_return") or not code.co_filename.startswith(INTERRUPTED_FILES):
-            return
-        if code.co_name in ("__del__", "<genexpr>"):  # an exception while an object is freed is lost, too
-            return
-        self.places.append(f"{event} {code.co_filename}:{frame.f_lineno}")
-        if len(self.places) == self.number:
-            self.handler()
-
-    @property
-    def missed(self) -> bool:
-        """Whether there were fewer places."""
-        return len(self.places) < self.number
-
-    @property
-    def different(self) -> list[int]:
-        """The numbers at which a place was reached for the first time, so that a loop counts once."""
-        return [number for number, place in enumerate(self.places, 1) if place not in self.places[: number - 1]]
-
-
-def fork() -> int:
-    """
-    ``os.fork()``, without its warning about threads, of which the child has none.
-
-    Coverage does not measure the child. Nobody would read the result, and coverage hangs after a signal handler that
-    raises while it holds its lock.
-    """
-    if not hasattr(os, "fork"):
-        pytest.skip("posix only: fork")
-    with warnings.catch_warnings():
-        warnings.simplefilter("ignore", DeprecationWarning)
-        child = os.fork()
-    if child == 0:
-        sys.settrace(None)
-    return child
-
-
-class Child:
-    """
-    A forked process that makes one call. It inherits all open files of the parent.
-
-    It is killed at the end of the block, unless you have called ``wait()``.
-    """
-
-    def __init__(self, call: Callable[[], object]) -> None:
-        reading, writing = os.pipe()
-        self.process = fork()
-        if self.process == 0:
-            outcome = "nothing"
-            try:
-                outcome = repr(call())
-            except BaseException as error:
-                outcome = type(error).__name__
-            finally:
-                os.write(writing, outcome.encode())
-                os._exit(0)
-        os.close(writing)
-        self._reading = reading
-
-    def wait(self) -> str:
-        """Return the ``repr`` of what the call returned or the name of the exception; empty if it was killed."""
-        with os.fdopen(self._reading) as pipe:
-            outcome = pipe.read()
-        os.waitpid(self.process, 0)
-        self.process = 0
-        return outcome
-
-    def __enter__(self) -> Child:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        if self.process:
-            os.kill(self.process, signal.SIGKILL)
-            self.wait()
-
-
-def in_child(call: Callable[[], object]) -> str:
-    """Make a call in a forked child, and return what ``Child.wait`` does."""
-    with Child(call) as child:
-        return child.wait()
-
-
 @contextlib.contextmanager
 def logged() -> Iterator[list[str]]:
     """Collect what the library logs."""
@@ -299,38 +169,3 @@ def comes_to_its_end(call: Callable[[], object]) -> bool:
     thread.start()
     thread.join(timeout=HANG)
     return not thread.is_alive()
-
-
-def refused_in_child(calls: Sequence[Callable[[], object]], close: Callable[[], None]) -> bool:
-    """Return whether a forked child gets ``WALClosedError`` from each of these calls. It can always close."""
-
-    def call_all() -> bool:
-        for call in calls:
-            with contextlib.suppress(wal.WALClosedError):
-                call()
-                return False
-        close()
-        return True
-
-    return in_child(call_all) == "True"
-
-
-def stop_service(
-    command: list[str], signals: Iterable[signal.Signals], *, confirms_ctrl_c: bool = False
-) -> subprocess.CompletedProcess[str]:
-    """
-    Start a program, and send it signals once it has printed ``started``. Return what it has printed after that.
-
-    With ``confirms_ctrl_c``, wait after each SIGINT until the program's handler has written a line to stderr.
-    """
-    pipe = subprocess.PIPE
-    with subprocess.Popen(command, stdout=pipe, stderr=pipe, text=True) as service:
-        assert service.stdout
-        assert service.stdout.readline() == "started\n"
-        for number in signals:
-            service.send_signal(number)
-            if confirms_ctrl_c and number == signal.SIGINT:
-                assert service.stderr.readline()
-            time.sleep(0.1)  # two that come at the same time are one
-        output, errors = service.communicate(timeout=30)
-    return subprocess.CompletedProcess(command, service.returncode, output, errors)

@@ -20,7 +20,7 @@ import pytest
 
 import wal
 from support.faults import Mortal
-from support.logs import fork
+from support.processes import fork
 from wal._values.log import Log
 
 pytestmark = pytest.mark.proof

@@ -7,7 +7,7 @@ import pytest
 
 import wal
 from support.faults import FaultyFileSystem
-from support.logs import in_child
+from support.processes import in_child
 from support.unsynced import UNSYNCED
 from wal._disk import system
 from wal._values.local import shared_writer

@@ -16,7 +16,8 @@ import pytest
 import wal
 from support.faults import FaultyFileSystem
 from support.formats import BOTH_FORMATS
-from support.logs import HANG, Disk, HeldDisk, in_child, read
+from support.logs import HANG, Disk, HeldDisk, read
+from support.processes import in_child
 from support.waiting import wait_until
 from wal import CommitState, Entry, SnapshotMarker
 from wal._core.engine import commit

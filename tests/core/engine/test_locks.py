@@ -18,7 +18,8 @@ import pytest
 import wal
 from support.formats import BOTH_FORMATS
 from support.locks import directory_lock, go_lock, linux, lock_of_another, old_lock
-from support.logs import HANG, SMALL, Child, Disk, alias, fork, in_child, indexes, read, segments, tree, untouched
+from support.logs import HANG, SMALL, Disk, alias, indexes, read, segments, tree, untouched
+from support.processes import Child, fork, in_child
 from support.unsynced import UNSYNCED, Unsynced
 from wal import CommitState, Entry, SnapshotMarker
 from wal._core.engine.directory import LogDirectory, SegmentName

@@ -15,7 +15,8 @@ import wal
 from support.damage import overwrite
 from support.formats import BOTH_FORMATS
 from support.frames import frames
-from support.logs import SMALL, Disk, comes_to_its_end, in_child, indexes, segments
+from support.logs import SMALL, Disk, comes_to_its_end, indexes, segments
+from support.processes import in_child
 from support.unsynced import UNSYNCED
 from wal import Commit, CommitState, Entry, Rotation, SnapshotMarker
 

@@ -20,7 +20,8 @@ from support import frames
 from support.damage import append, flip_bit, overwrite, remove_footer, truncate, zero
 from support.faults import FaultyFileSystem
 from support.formats import BOTH_FORMATS, ETCD_FORMAT
-from support.logs import SMALL, Disk, Interrupt, files_in, segments, tree, untouched
+from support.interrupts import Interrupt
+from support.logs import SMALL, Disk, files_in, segments, tree, untouched
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, SnapshotMarker
 from wal.testing import SimulatedDisk

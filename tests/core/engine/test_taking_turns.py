@@ -10,7 +10,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from support.logs import HANG, Interrupt
+from support.interrupts import Interrupt
+from support.logs import HANG
 from support.waiting import wait_until
 from wal._core.engine import commit
 from wal._core.engine.commit import GroupCommit

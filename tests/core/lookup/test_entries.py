@@ -19,7 +19,8 @@ import wal
 from support.damage import flip_bit, overwrite
 from support.faults import FaultyFileSystem
 from support.formats import BOTH_FORMATS, REPLACES_COMMITTED
-from support.logs import HANG, SMALL, Child, HeldDisk, comes_to_its_end, segments
+from support.logs import HANG, SMALL, HeldDisk, comes_to_its_end, segments
+from support.processes import Child
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, SnapshotMarker, WALReader
 from wal._core.recovery.unindexed import RANGE_BYTES

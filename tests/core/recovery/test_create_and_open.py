@@ -20,7 +20,9 @@ import wal
 from support.damage import overwrite
 from support.formats import BOTH_FORMATS, REPLACES_COMMITTED
 from support.frames import FIRST_HEAD, SNAPSHOT, frames, segment, varint
-from support.logs import SMALL, Disk, Interrupt, in_child, indexes, read, segments, tree, untouched
+from support.interrupts import Interrupt
+from support.logs import SMALL, Disk, indexes, read, segments, tree, untouched
+from support.processes import in_child
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, SnapshotMarker
 

@@ -19,7 +19,8 @@ from google_crc32c import extend
 import wal
 from support.formats import BOTH_FORMATS, ETCD_FORMAT, REPLACES_COMMITTED
 from support.frames import CRC, ENTRY, METADATA, SNAPSHOT, STATE, frames, record_types, types
-from support.logs import SMALL, Disk, files_in, in_child, indexes, read, segments
+from support.logs import SMALL, Disk, files_in, indexes, read, segments
+from support.processes import in_child
 from wal import CommitState, Entry, SnapshotMarker
 
 pytestmark = BOTH_FORMATS

@@ -23,7 +23,7 @@ import wal
 from crash.powercut.cuts import Note, Work, cut_power
 from crash.powercut.disks import CANNOT_DELETE, TYPES, why_not
 from support.faults import Mortal
-from support.logs import Child, in_child
+from support.processes import Child, in_child
 from wal._disk.files import OPERATING_SYSTEM, FileSystem
 from wal._queue.attempts import Job
 from wal._queue.dispatcher import Dispatcher

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 import wal
-from support.logs import Child, fork
+from support.processes import Child, fork
 from support.value_logs import small, values
 from wal._disk.files import OperatingSystem
 from wal._disk.forks import call_in_child

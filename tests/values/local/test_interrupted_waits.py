@@ -11,7 +11,8 @@ import pytest
 import wal
 from support.damage import overwrite
 from support.faults import FaultyFileSystem
-from support.logs import HANG, Interrupt
+from support.interrupts import Interrupt
+from support.logs import HANG
 from support.value_logs import values
 from support.waiting import wait_until
 from wal._core.engine import commit

@@ -14,7 +14,8 @@ import wal
 from support.damage import overwrite
 from support.faults import FaultyFileSystem
 from support.locks import holder_pattern
-from support.logs import files_in, fork
+from support.logs import files_in
+from support.processes import fork
 from support.value_logs import fill, indexes
 from wal._core.engine import directory
 from wal._disk.files import File

@@ -12,7 +12,8 @@ import pytest
 
 import wal
 from support.faults import FaultyFileSystem
-from support.logs import HANG, Child, comes_to_its_end
+from support.logs import HANG, comes_to_its_end
+from support.processes import Child
 from support.value_logs import small, values
 from wal._disk import watch
 from wal._disk.files import OPERATING_SYSTEM

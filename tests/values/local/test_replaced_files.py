@@ -6,7 +6,7 @@ from contextlib import suppress
 import pytest
 
 import wal
-from support.logs import in_child
+from support.processes import in_child
 from support.races import just_before
 from wal._core.engine.locks import has_writer
 from wal._values.local import shared_writer

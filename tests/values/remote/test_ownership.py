@@ -16,7 +16,8 @@ import pytest
 
 import wal
 from support.failing_store import FailingStore
-from support.logs import HANG, fork, refused_in_child
+from support.logs import HANG
+from support.processes import fork, refused_in_child
 from support.servers import S3
 from wal._remote import log as remote_log
 from wal._remote import values

@@ -9,7 +9,8 @@ from itertools import count
 
 import pytest
 
-from support.logs import HANG, Interrupt
+from support.interrupts import Interrupt
+from support.logs import HANG
 from wal._disk.threads import Lock, RLock
 
 
