@@ -1,11 +1,11 @@
 """What a signal handler raises while a machine or a reader opens never leads to a wrong state."""
 
 import sys
+from contextvars import copy_context
 
 import pytest
 
-from support.interrupts import time_out_in_handler
-from support.logs import Interrupt
+from support.interrupts import Interrupt, time_out_in_handler
 from support.shops import Shops, order
 from wal._disk.processes import boot_id
 from wal._disk.system import OperatingSystem
@@ -32,7 +32,7 @@ def test_an_error_of_a_signal_handler_does_not_pass_for_the_end_of_the_log(memor
     for number in numbers:
         try:
             with Interrupt(number, raise_in_handler):
-                reader = shops.reader()
+                reader = copy_context().run(shops.reader)
         except Exception:
             continue
         with reader:

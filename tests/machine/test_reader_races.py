@@ -5,13 +5,16 @@ import shutil
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from contextvars import copy_context
 
 import pytest
 
 import wal
 from support.failing_store import FailingStore
-from support.logs import HANG, Interrupt, in_child
+from support.interrupts import Interrupt
+from support.logs import HANG
 from support.machines import count
+from support.processes import in_child
 from support.shops import Gate, Shops, order, place
 from support.waiting import wait_until
 from wal._disk.files import OperatingSystem
@@ -154,7 +157,7 @@ def test_ctrl_c_at_any_place_leaves_a_reader_that_answers_correctly(form, memory
         for number in places.different:
             machine.transact(place, 1, 2)
             with suppress(KeyboardInterrupt), Interrupt(number):
-                reader.peek(len)
+                copy_context().run(reader.peek, len)
             assert reader.peek(list) == machine.state
             machine.snapshot()
 
