@@ -237,20 +237,31 @@ def test_a_truncated_storage_without_snapshots_does_not_break_its_replica(memory
 
 @pytest.mark.proof
 def test_the_check_agrees_with_recovery_after_the_first_segment_is_lost(memory, packed, effort):
-    for seed in range(effort(quick=6, full=200, deep=2000)):
+    for seed in sorted({*range(effort(quick=6, full=200, deep=2000)), 141}):  # that one loses its only marker
         path = memory / str(seed)
         with wal.open_storage(path, packed=packed, segment_bytes=SMALL, sync=False)[0] as storage:
             list(random_history(storage, seed, 20 + seed % 50))
         if len(segments(path)) < 2:
             continue
-        segments(path)[0].unlink()
-        code, _ = run("verify", path)
+        with_markers = {record.path for record in wal.salvage(path) if record.type is wal.RecordType.SNAPSHOT}
+        (lost := segments(path)[0]).unlink()
+        code, output = run("verify", path)
         try:
             recover(path, None)
         except (wal.CorruptionError, wal.SnapshotNotFoundError):
             assert code == Exit.FOUND, seed
         else:
-            assert code == Exit.OK, seed
+            # Recovery can use the copy of a marker in a truncation record, whereas verify reports the lost original.
+            misses_marker = with_markers == {lost} and "the segments before this one are missing" in output
+            assert code == (Exit.FOUND if misses_marker else Exit.OK), seed
+
+
+def test_salvage_keeps_a_snapshot_after_a_truncation_back_beyond_the_first_segment(memory):
+    with wal.open_storage("log", segment_bytes=SMALL, sync=False)[0] as storage:
+        *_, expected = random_history(storage, 26, 57)
+    assert expected[0] > 0
+    assert run("salvage", "log", "new")[0] == Exit.OK
+    assert recover("new", None) == expected
 
 
 @pytest.mark.parametrize("is_truncated", [False, True])

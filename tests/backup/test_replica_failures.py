@@ -30,6 +30,7 @@ from wal import Entry
 from wal._backup.replication.replica_writer import ReplicaWriter
 from wal._disk.files import OPERATING_SYSTEM
 from wal._disk.processes import process_state
+from wal._remote.objects import LogObjects
 from wal._remote.stores.memory import MemorySeries
 from wal.stores import MemoryStore
 
@@ -261,7 +262,7 @@ class Chaos:
                 if luck > 0.9:
                     copier, replaced = None, copier
                 if replaced and luck > 0.7:
-                    replaced = self.copy(replaced)
+                    replaced = self.copy_after_takeover(replaced)
                 self.store.carry_out_a_late_request()
             while (copier := self.copy(copier)) is None:
                 pass
@@ -275,13 +276,28 @@ class Chaos:
             return copier
         return None
 
+    def copy_after_takeover(self, replaced: ReplicaWriter) -> ReplicaWriter | None:
+        """Its successor lets the log trim the end that it knows. It may notice that before it reaches the fence."""
+        before = self.written()
+        try:
+            return self.copy(replaced)
+        except wal.WALExistsError:
+            assert LogObjects(self.memory).read_last().owner != replaced.owner
+            assert self.written() == before
+            return None
+
+    def written(self) -> list[dict[Any, bytes]]:
+        """Return what replicators have written: to the store, and beside the log."""
+        notes = {file: file.read_bytes() for file in self.path.glob("copied-*")}
+        return [notes, *(dict(series.objects(1)) for series in self.memory._series.values())]
+
 
 @pytest.mark.usefixtures("short_chains")
 @pytest.mark.slow
 def test_a_failing_store_and_killed_replicators_lose_nothing(
     tmp_path: Path, effort: Callable[..., int], count: Callable[..., None]
 ) -> None:
-    for seed in range(effort(quick=1, full=50, deep=500)):
+    for seed in sorted({*range(effort(quick=1, full=50, deep=500)), 36}):  # that one trims a replaced replicator's end
         chaos = Chaos(tmp_path / str(seed), seed)
         chaos.run(150)
         wal.restore(chaos.memory, tmp_path / f"{seed}-new")

@@ -40,8 +40,8 @@ def _switch_threads_often() -> Iterator[None]:
     sys.setswitchinterval(before)
 
 
-def run_together(*calls: Callable[[], object]) -> None:
-    """Make each call in a thread, all at the same moment. Raise the first error."""
+def run_together(*calls: Callable[[], object], progress: Callable[[], int] = lambda: 0) -> None:
+    """Make each call in a thread, all at once. Raise the first error. Keep waiting as long as ``progress`` grows."""
     start, errors = threading.Barrier(len(calls)), []
 
     def run(call: Callable[[], object]) -> None:
@@ -55,8 +55,10 @@ def run_together(*calls: Callable[[], object]) -> None:
     for thread in threads:
         thread.start()
     for thread in threads:
-        thread.join(HANG)
-        assert not thread.is_alive(), "a thread hangs"
+        while thread.is_alive():
+            before = progress()
+            thread.join(HANG)
+            assert not thread.is_alive() or progress() > before, "a thread hangs"
     if errors:
         raise errors[0]
 
@@ -261,7 +263,7 @@ def test_the_lock_is_never_dropped_in_a_rotation(path: Path, effort: Effort) -> 
 @pytest.mark.slow
 def test_children_forked_while_threads_save_do_no_harm(path: Path, effort: Effort) -> None:
     """Wherever the threads of the parent are, a child neither hangs, nor writes, nor unlocks."""
-    done = threading.Event()
+    done, rounds = threading.Event(), 0
 
     def use() -> list[str]:
         accepted = []
@@ -275,10 +277,12 @@ def test_children_forked_while_threads_save_do_no_harm(path: Path, effort: Effor
         return accepted
 
     def fork() -> None:
+        nonlocal rounds
         try:
             for _ in range(effort(quick=8, full=300, deep=3000)):
                 assert in_child(use) == "[]"
                 assert in_child(partial(wal.WAL.open, path)) == "WALLockedError"
+                rounds += 1
         finally:
             done.set()
 
@@ -288,7 +292,7 @@ def test_children_forked_while_threads_save_do_no_harm(path: Path, effort: Effor
 
     with wal.WAL.create(path, segment_bytes=8 * SMALL, fs=UNSYNCED) as log:
         numbered = Numbered(log)
-        run_together(save, save, save, fork)
+        run_together(save, save, save, fork, progress=lambda: rounds)
     assert indexes(path) == list(range(1, numbered.last + 1))
 
 
