@@ -77,3 +77,8 @@ def test_nothing_is_kept_of_the_values_that_were_read():
     finally:
         gc.enable()
     assert blocks[-1] - blocks[1] < 1000
+
+
+def test_a_batch_remembers_an_unset_field_although_a_foreign_name_is_set():
+    codec, user = wal.JSON(User), User.model_construct({"name", "rowid"}, name="ada")
+    assert given(codec.decode_many(codec.encode_many([user] * 3))) == [{"name"}] * 3

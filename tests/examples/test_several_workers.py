@@ -499,6 +499,26 @@ def test_a_child_of_the_owner_ends_on_sigterm_even_straight_after_the_fork(start
     assert Client(path, HANG).call(named("join")) == -signal.SIGTERM
 
 
+OWNER_OF_A_CATALOG = """
+import signal, wal
+from machine_socket import serve
+from shop_owner import CODEC, LOG, SOCKET, Shop, apply
+
+class Catalog:
+    def show_handler(self, tx):
+        return repr(signal.getsignal(signal.SIGTERM))
+
+with wal.StateMachine(LOG, apply, Shop(), codec=CODEC) as machine:
+    serve(machine, SOCKET, [Catalog().show_handler])
+"""
+
+
+def test_formatting_the_signal_handler_does_not_format_the_transactions(start):
+    """Some versions of Python do that whenever a handler is replaced, and so in each forked child."""
+    start("-c", OWNER_OF_A_CATALOG)
+    assert "Catalog" not in client.call(named("show_handler"))
+
+
 def test_a_child_that_exits_inside_a_transaction_neither_answers_nor_logs_a_failure(start):
     owner = start("-W", "ignore::DeprecationWarning", "-c", UNRULY_OWNER, stderr=subprocess.PIPE)
     assert [client.call(named("fork_and_exit")) for _ in range(2)] == [1, 2]

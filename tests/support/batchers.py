@@ -91,12 +91,12 @@ class Callers:
         return [put.key for put in self.blocking.entries()]
 
     @contextmanager
-    def one_batch(self, entries):
+    def one_batch(self, entries, first=None):
         """Yield the futures of entries that wait behind a first one. They are saved when the block ends."""
         self.gate.is_open.clear()
         self.gate.is_reached.clear()
         try:
-            first = self.save(self.blocking.registry.entry("first"))
+            first = self.save(first or self.blocking.registry.entry("first"))
             assert self.gate.is_reached.wait(HANG)
             futures = []
             for entry in entries:

@@ -101,7 +101,7 @@ def read(root, seeds):
     for name, use, cls, value in samples(seeds):
         if name in saved:
             try:
-                assert_same(value, USES[use][1](root / name, cls))
+                assert_same(value, USES[use][1](root / name, cls), is_state=use == "snapshot")
                 counts[use] += 1
             except Exception as error:
                 wrong.append(f"{name}: {error!r:.200}")

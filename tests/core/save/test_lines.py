@@ -147,3 +147,24 @@ def test_a_large_list_is_not_held_twice(path):
         finally:
             tracemalloc.stop()
     assert peak < 1.6 * 20_000_000
+
+
+class Undecorated(Attrs):
+    pass
+
+
+@dataclasses.dataclass
+class Outer(wal.JSONRecord, wal.LogEntry):
+    inner: Undecorated
+    index: int = wal.NEXT
+
+
+@pytest.mark.parametrize("size", [1, 2, PART_ENTRIES + 2])
+@pytest.mark.parametrize(
+    "entry", [Undecorated("a", wal.NEXT, 5), Outer(Undecorated("a", 1, 5))], ids=["whole", "field"]
+)
+def test_an_undecorated_attrs_subclass_is_never_stored_as_an_index(path, entry, size):
+    with wal.WAL.create(path, registry=wal.RecordRegistry(entry=type(entry))) as log:
+        with pytest.raises(wal.RecordTypeError):
+            log.save(None, [entry] * size)
+        assert log.last_index == 0
