@@ -39,7 +39,7 @@ JOBS = {
         "Batcher": "`Batcher`",
         "sqlite3 upserts": "sqlite3",
         "grouped upserts": "grouped sqlite3",
-        "transact": "`transact`",
+        "transact": "`transact`, with check",
         "sqlite3 transactions": "sqlite3, with check",
         "grouped transactions": "grouped, with check",
     },
@@ -85,7 +85,8 @@ def write_summary(medians: dict[tuple[Row, str], float], found: Services) -> Non
 
     def one_caller(title: str, row: Row) -> list[str]:
         second = {"µs": 1e6, "ms": 1e3}[row.unit]
-        return [title, *(rounded(second / medians[row, name]) for name in ("WAL", "sqlite3")), ""]
+        entries = row.argument
+        return [title, *(rounded(entries * second / medians[row, name]) for name in ("WAL", "sqlite3")), ""]
 
     def many_callers(ours: str) -> list[str]:
         rates = (found[UNALTERED, name].calls_per_s for name in (ours, *IN_SQLITE[ours]))
@@ -97,7 +98,7 @@ def write_summary(medians: dict[tuple[Row, str], float], found: Services) -> Non
         one_caller("`save` of 1,000 entries", LARGE_SAVE),
         *map(many_callers, IN_SQLITE),
     ]
-    head = ["calls/s", "`wal`", "sqlite3", "grouped sqlite3"]
+    head = ["entries/s", "`wal`", "sqlite3", "grouped sqlite3"]
     report.write_table(README, "summary", report.markdown(head, lines, labels=1))
 
 

@@ -99,7 +99,7 @@ def test_every_figure_has_one_place_in_the_documents_and_every_place_a_figure(bl
         assert page.count(f"{figures.calls_per_s:,}") == (name not in slower_rivals), (setting, name)
 
 
-def test_the_readme_shows_calls_per_second_on_the_unaltered_host(blank_pages):
+def test_the_readme_shows_entries_per_second_on_the_unaltered_host(blank_pages):
     found = dict.fromkeys(product(sustained.SETTINGS, services.PAYING), sustained.Figures(1000, 1, 1, 1))
     for sync_ms, name, rate in (0, "save", 2040), (1, "save", 9990), (0, "grouped upserts", 4080):
         found[sustained.Setting(64, "threads", "all cores", sync_ms), name] = sustained.Figures(rate, 1, 1, 1)
@@ -108,5 +108,6 @@ def test_the_readme_shows_calls_per_second_on_the_unaltered_host(blank_pages):
 
     readme = pages.README.read_text("utf-8")
     assert "| `save`, one caller | 20,000 | 25,000 |  |" in readme
-    assert "| `read_wal` of 20,000 such saves | 20 | 25 |  |" in readme
+    assert "| `read_wal` of 20,000 such saves | 400,000 | 500,000 |  |" in readme
+    assert "| `save` of 1,000 entries | 20,000,000 | 25,000,000 |  |" in readme
     assert "| `save`, 64 threads | 2,000 | 1,000 | 4,100 |" in readme
