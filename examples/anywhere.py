@@ -57,4 +57,6 @@ def run(location: str) -> None:
 
 
 if __name__ == "__main__":
+    if len(sys.argv) < 2:
+        sys.exit("usage: python anywhere.py DIRECTORY_OR_URL")
     run(sys.argv[1])

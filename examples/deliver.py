@@ -31,9 +31,17 @@ def send(number: int, order: Order) -> None:
 
 
 if __name__ == "__main__":
+    if sys.argv[1:] in ([], ["warehouse"]):
+        sys.exit("usage: python deliver.py database, or python deliver.py warehouse URL")
+    if not wal.exists("orders"):
+        sys.exit('There is no log "orders" yet. First run: python produce.py')
     deliver = send if sys.argv[1] == "warehouse" else save
     with wal.consumer("orders", sys.argv[1], codec=wal.JSON(Order)) as orders:
         while True:
             for number, order in orders.poll(max_values=1, timeout_s=None):
-                deliver(number, order)
+                try:
+                    deliver(number, order)
+                except httpx.HTTPError as error:
+                    sys.exit(f"Order {number} failed: {error}. Check the service at that URL, and run this again.")
                 orders.commit()
+                print("delivered order", number, flush=True)

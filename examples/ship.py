@@ -12,6 +12,11 @@ import httpx
 
 import wal
 
+if len(sys.argv) < 2:
+    sys.exit("usage: python ship.py URL")
+if not wal.exists("events"):
+    sys.exit('There is no log "events" yet. First run: python produce.py')
+
 with wal.consumer("events", "shipper") as events:
     while True:
         batch = events.poll(max_values=500, timeout_s=None)

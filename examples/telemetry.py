@@ -31,6 +31,10 @@ class DiskExporter(SpanExporter):
 
 
 if __name__ == "__main__":
+    if len(sys.argv) < 2:
+        sys.exit("usage: python telemetry.py URL")
+    if not wal.exists("spans"):
+        sys.exit('There is no log "spans" yet. First run a program that traces with DiskExporter("spans").')
     headers = {"Content-Type": "application/x-protobuf"}
     with wal.consumer("spans", "collector") as spans:
         while True:

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import re
+import runpy
 import shutil
 import subprocess
 import sys
 from contextlib import closing
 from pathlib import Path
 
+import httpx
 import kvstore
 import pytest
 
@@ -49,3 +51,54 @@ def test_the_key_value_store_recovers_from_a_snapshot_after_purging(path):
         assert recovered.recovered_from == "snapshot  1500 and 200 later entries"
     assert wal.Snapshotter(path).indexes() == [1500, 1000]
     assert not list(path.glob("0000000000000000-*.wal"))
+
+
+@pytest.fixture
+def run_example(tmp_path, monkeypatch):
+    """Run a command line in this process, in a directory that is empty at first."""
+    monkeypatch.chdir(tmp_path)
+
+    def run(command):
+        monkeypatch.setattr(sys, "argv", command.split())
+        runpy.run_path(str(EXAMPLES / sys.argv[0]), run_name="__main__")
+
+    return run
+
+
+@pytest.mark.parametrize(
+    ("command", "advice"),
+    [
+        ("anywhere.py", "usage"),
+        ("batching.py", "usage"),
+        ("deliver.py", "usage"),
+        ("deliver.py warehouse", "usage"),
+        ("deliver.py database", "produce.py"),
+        ("ship.py", "usage"),
+        ("ship.py URL", "produce.py"),
+        ("telemetry.py", "usage"),
+        ("telemetry.py URL", "DiskExporter"),
+    ],
+)
+def test_a_program_without_its_argument_or_its_log_says_what_to_do(run_example, tmp_path, command, advice):
+    with pytest.raises(SystemExit, match=advice):
+        run_example(command)
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_produced_orders_are_delivered_until_the_warehouse_fails(run_example, monkeypatch, capsys):
+    def put(url, json):
+        return httpx.Response(200 if json["item"] == "lamp" else 503, request=httpx.Request("PUT", url))
+
+    monkeypatch.setattr(httpx, "put", put)
+    run_example("produce.py")
+    for _ in range(2):  # a restart resumes at the order that failed
+        with pytest.raises(SystemExit, match="Order 2 failed"):
+            run_example("deliver.py warehouse URL")
+    assert capsys.readouterr().out.splitlines() == ["The logs have 2 orders and 2 events.", "delivered order 1"]
+
+
+def test_produced_events_are_shipped(run_example, monkeypatch):
+    monkeypatch.setattr(httpx, "post", lambda url, json: sys.exit(str(json)))
+    run_example("produce.py")
+    with pytest.raises(SystemExit, match=r"signed up.*logged in"):
+        run_example("ship.py URL")
