@@ -42,6 +42,6 @@ if __name__ == "__main__":
                 try:
                     deliver(number, order)
                 except httpx.HTTPError as error:
-                    sys.exit(f"Order {number} failed: {error}. Check the service at that URL, and run this again.")
+                    sys.exit(f"Order {number} failed: {error}\nCheck the service at that URL, and run this again.")
                 orders.commit()
                 print("delivered order", number, flush=True)
