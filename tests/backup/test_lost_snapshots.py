@@ -264,6 +264,22 @@ def test_salvage_keeps_a_snapshot_after_a_truncation_back_beyond_the_first_segme
     assert recover("new", None) == expected
 
 
+@pytest.mark.parametrize("is_reset", [False, True])
+def test_salvage_prefers_the_final_snapshot_to_entries_that_were_dropped_before_it(memory, is_reset):
+    with wal.open_storage("log", segment_bytes=SMALL, replace=True)[0] as storage:
+        if is_reset:
+            storage.save(None, entries(1, 5))
+            storage.reset(1)
+        for index in range(1, 6):
+            storage.save(None, [Entry(index, b"old%d" % index * 600)])
+        storage.save(None, [Entry(2, b"new")])
+        storage.save_snap(SnapshotData(2, b"state"))
+    for segment in segments(memory / "log"):
+        segment.write_bytes(segment.read_bytes().replace(b"old4", b"oops", 1))
+    assert run("salvage", "log", "new")[0] == Exit.OK
+    assert recover("new", None) == recover("log", None) == (2, [], 2)
+
+
 @pytest.mark.parametrize("is_truncated", [False, True])
 def test_a_salvaged_log_lists_its_first_marker_once(memory, packed, is_truncated):
     with wal.open_storage("log", packed=packed)[0] as storage:
