@@ -141,6 +141,14 @@ def test_an_own_format_that_keeps_the_instant_is_accepted_without_a_warning(memo
     assert [entry.at.timestamp() for entry in recovered] == [moment.timestamp() for moment in moments] * 2
 
 
+def test_an_own_format_may_have_zoned_times_as_keys(memory, moments):
+    cls = own_format(lambda times: min(times).isoformat(), lambda text: {datetime.fromisoformat(text): 1}, 12)
+    recovered = save_and_recover(memory / "whole", [cls({moment: 1}) for moment in moments])
+    assert [min(entry.at).timestamp() for entry in recovered] == [moment.timestamp() for moment in moments] * 2
+    with pytest.raises(wal.RecordTypeError):
+        save_and_recover(memory / "changed", [cls({moment: 2}) for moment in moments if moment.fold])
+
+
 def test_an_own_format_that_confuses_the_two_hours_is_refused(memory, moments):
     cls = own_format(lambda at: at.replace(fold=0).isoformat(), datetime.fromisoformat, 12)
     with pytest.raises(wal.RecordTypeError, match=r"\.at"):
