@@ -30,13 +30,14 @@ def ip(command: str, prefix: Collection[str] = ()) -> None:
 
 def add_host(number: int, host: str, undo: ExitStack) -> list[str]:
     """Create the network namespace of a member. Return what must precede a command that runs there."""
-    holder = subprocess.Popen(
-        ["unshare", "--net", "sh", "-c", "echo; exec sleep infinity"], stdout=subprocess.PIPE, text=True
-    )
+    # /proc has the process ids of the host. Mounting another would take a mount namespace, which would keep the file
+    # systems of concurrent power-cut tests mounted.
+    script = "read id rest </proc/self/stat; echo $id; exec sleep infinity"
+    holder = subprocess.Popen(["unshare", "--net", "sh", "-c", script], stdout=subprocess.PIPE, text=True)
     undo.callback(holder.kill)
     assert holder.stdout is not None
-    holder.stdout.readline()  # now the namespace exists
-    prefix = ["nsenter", f"--net=/proc/{holder.pid}/ns/net"]
+    id_on_host = int(holder.stdout.readline())  # now the namespace exists
+    prefix = ["nsenter", f"--net=/proc/{id_on_host}/ns/net"]
     ip(f"link add member{number} type veth peer name eth0 netns {holder.pid}")
     for command in ("link set lo up", f"addr add {host}/24 dev eth0", "link set eth0 up"):
         ip(command, prefix)

@@ -64,7 +64,7 @@ def test_a_minority_acknowledges_nothing(
 ) -> None:
     """Members are cut off from each other, and from the storage. See ``partitions``."""
     rounds = effort(quick=0, full=6, deep=100)
-    own_network = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
+    own_network = ["unshare", "--net", "--pid", "--fork", "--kill-child"]
     if not rounds:
         pytest.skip("this takes long; run it with --effort full")
     if Etcd.missing or not is_root() or not shutil.which("ip") or not shutil.which("unshare"):
