@@ -6,15 +6,15 @@ from importlib.util import module_from_spec, spec_from_file_location
 import pytest
 
 import wal
-from compat.released import DATA, working_in
+from compat.released import DATA, RELEASES, working_in
 
 pytestmark = pytest.mark.slow
 
 
-@pytest.fixture(scope="module")
-def samples():
+@pytest.fixture(scope="module", params=RELEASES[RELEASES.index("0.11") :])
+def samples(request):
     spec = spec_from_file_location("format12", DATA / "0.11/make.py")
-    with pytest.MonkeyPatch.context() as patch, working_in("0.11/logs.tar.xz", "format12"):
+    with pytest.MonkeyPatch.context() as patch, working_in(f"{request.param}/logs.tar.xz", "format12"):
         patch.setitem(sys.modules, "format12", module := module_from_spec(spec))
         spec.loader.exec_module(module)
         yield module

@@ -6,15 +6,15 @@ from importlib.util import module_from_spec, spec_from_file_location
 import pytest
 
 import wal
-from compat.released import DATA, working_in
+from compat.released import DATA, RELEASES, working_in
 
 pytestmark = [pytest.mark.slow, pytest.mark.parametrize("kind", ["local", "remote"])]
 
 
-@pytest.fixture(scope="module")
-def samples():
+@pytest.fixture(scope="module", params=RELEASES[RELEASES.index("0.12") :])
+def samples(request):
     spec = spec_from_file_location("format13", DATA / "0.12/make.py")
-    with pytest.MonkeyPatch.context() as patch, working_in("0.12/logs.tar.xz", "format13"):
+    with pytest.MonkeyPatch.context() as patch, working_in(f"{request.param}/logs.tar.xz", "format13"):
         patch.setitem(sys.modules, "format13", module := module_from_spec(spec))
         spec.loader.exec_module(module)
         for name, value in vars(module).items():
