@@ -201,6 +201,12 @@ def test_a_wait_lets_greenlets_run_if_gevent_has_left_threads_alone(tmp_path, ki
     run(f"{patches}\nimport wal\nfrom wal.stores import MemoryStore{WAITS[kind]}{start}", tmp_path)
 
 
+@pytest.mark.skipif(not find_spec("gevent"), reason="gevent is not installed")
+def test_a_wait_blocks_instead_of_spinning_if_no_greenlet_has_work(tmp_path):
+    patches = "from gevent import monkey; monkey.patch_all(thread=False)"
+    run(f"{patches}\nfrom wal._disk.threads import yield_to_greenlets\nassert yield_to_greenlets(5) == 5", tmp_path)
+
+
 @pytest.mark.skipif(not find_spec("eventlet"), reason="eventlet is not installed")
 @pytest.mark.posix("a loop never pauses on Windows")
 @pytest.mark.slow

@@ -19,7 +19,7 @@ import wal
 import wal.aio
 from support.logs import HANG
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(HANG)]
+pytestmark = pytest.mark.timeout(HANG)
 
 
 class Shutdown(Exception):
@@ -269,12 +269,33 @@ def wrap_and_drop_the_traceback(step):
         raise
 
 
+def wrap_without_cause_or_traceback(step):
+    """The interrupt's traceback starts in a finished generator, which has no caller. Only its later frames have one."""
+
+    @contextmanager
+    def translated():
+        try:
+            yield
+        except Exception:
+            raise ValueError("invalid") from None
+
+    try:
+        with translated():
+            step()
+    except ValueError as error:
+        error.__traceback__ = None
+        raise
+
+
 def wrap_twice(step):
     wrap_in_a_function(lambda: wrap_in_a_generator(step))
 
 
 @pytest.mark.parametrize("handle", [lambda call: call(), *HANDLERS])
-@pytest.mark.parametrize("wrap", [wrap_in_a_function, wrap_in_a_generator, wrap_and_drop_the_traceback, wrap_twice])
+@pytest.mark.parametrize(
+    "wrap",
+    [wrap_in_a_function, wrap_in_a_generator, wrap_and_drop_the_traceback, wrap_without_cause_or_traceback, wrap_twice],
+)
 def test_a_new_signal_error_comes_through_although_a_codec_wraps_it(memory, wrap, handle):
     class Interrupted(Incomparable):
         @classmethod

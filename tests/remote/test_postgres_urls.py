@@ -6,7 +6,7 @@ import wal
 from support.commands import run
 from wal.stores import PostgresStore
 
-pytest.importorskip("psycopg")
+psycopg = pytest.importorskip("psycopg")
 
 PARTS = "Zm9v", "cXV4", "4711"
 UNESCAPED = [
@@ -109,6 +109,7 @@ def test_no_command_shows_a_password(path):
         *(f"{key}= password=Zm9v" for key in ("host", "hostaddr", "port", "dbname", "user", "service")),
         *(f"{key}= password=Zm9v" for key in ("sslmode", "connect_timeout", "target_session_attrs")),
         "host=127.0.0.1;Password=Zm9v",
+        "host=127.0.0.1 Password:Zm9v",
         "host=127.0.0.1 user=app,password=Zm9v",
         "postgresql://127.0.0.1/shop&password=Zm9v",
         "postgresql:/app:Zm9v@127.0.0.1/shop",
@@ -118,6 +119,16 @@ def test_no_command_shows_a_password(path):
 def test_a_mistyped_connection_string_is_refused_without_its_password(conninfo):
     with pytest.raises(ValueError, match="not a valid PostgreSQL") as caught:
         PostgresStore(conninfo, "orders")
+    assert not shows_password(with_causes(caught.value))
+
+
+def test_a_translated_error_of_libpq_shows_no_password(monkeypatch):
+    def refuse(conninfo):
+        raise psycopg.ProgrammingError("fehlendes Zeichen nach »password:Zm9v«")
+
+    monkeypatch.setattr(psycopg.conninfo, "conninfo_to_dict", refuse)
+    with pytest.raises(ValueError, match=r"not a valid PostgreSQL.*fehlendes Zeichen") as caught:
+        PostgresStore("host=127.0.0.1 password:Zm9v", "orders")
     assert not shows_password(with_causes(caught.value))
 
 

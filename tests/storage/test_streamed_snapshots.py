@@ -382,6 +382,12 @@ def test_text_in_a_wrapper_that_is_left_open_is_saved_in_asyncio(memory):
     assert [asyncio.run(main()) for _ in range(2)] == [None, SnapshotData(1, b"state")]
 
 
+def test_a_snapshot_without_a_wrapper_does_not_search_all_objects_for_one(location):
+    with patch("gc.get_referrers") as search, location()[0] as storage, storage.write_snapshot(1) as file:
+        file.write(b"state")
+    search.assert_not_called()
+
+
 def test_the_error_for_text_shows_how_to_write_it(location):
     with location()[0] as storage, pytest.raises(TypeError, match=r"with io\.TextIOWrapper\(file"):
         with storage.write_snapshot(1) as file:

@@ -54,6 +54,34 @@ def test_a_private_value_that_changes_is_still_refused(log):
         log.save(None, [Added(column)])
 
 
+def test_a_public_attribute_that_pickle_leaves_out_is_refused(log):
+    column = Column("index", [1])
+    column.unit = "kg"
+    with pytest.raises(wal.RecordTypeError, match="unit"):
+        log.save(None, [Added(column)])
+
+
+def test_reduce_excuses_no_loss_in_a_record_that_is_not_pickled(memory):
+    class Account:
+        def __init__(self, balance=0):
+            self._balance = balance
+
+        def __reduce__(self):
+            return Account, ()
+
+    class Opened(Added):
+        def marshal(self):
+            return b"%d %d" % (self.index, self.value._balance)
+
+        @classmethod
+        def unmarshal(cls, data):
+            return cls(Account(), int(data.split()[0]))
+
+    with wal.WAL.create(memory / "log", registry=wal.RecordRegistry(entry=Opened)) as log:
+        with pytest.raises(wal.RecordTypeError, match=r"\._balance"):
+            log.save(None, [Opened(Account(5))])
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["price", "index", "value"])
 @pytest.mark.parametrize("dtype", ["int64", "Int64", "float64", "str", "object", "category", "datetime64[ns]"])
