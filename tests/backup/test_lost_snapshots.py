@@ -264,6 +264,19 @@ def test_salvage_keeps_a_snapshot_after_a_truncation_back_beyond_the_first_segme
     assert recover("new", None) == expected
 
 
+def test_a_truncation_into_a_lost_segment_does_not_keep_a_storage_from_being_salvaged(memory):
+    with wal.open_storage("log", segment_bytes=SMALL)[0] as storage:
+        for index in range(1, 7):
+            storage.save(None, [Entry(index, bytes(1100))])
+        storage.truncate_before(2)
+        storage.truncate_after(3)
+        storage.save_snap(SnapshotData(3, b"state"))
+        storage.save(None, entries(4, 5))
+    segments(memory / "log")[0].unlink()
+    assert run("salvage", "log", "new")[0] == Exit.OK
+    assert recover("new", None)[1][-2:] == entries(4, 5)
+
+
 @pytest.mark.parametrize("is_reset", [False, True])
 def test_salvage_prefers_the_final_snapshot_to_entries_that_were_dropped_before_it(memory, is_reset):
     with wal.open_storage("log", segment_bytes=SMALL, replace=True)[0] as storage:
