@@ -256,9 +256,12 @@ def test_the_check_agrees_with_recovery_after_the_first_segment_is_lost(memory, 
             assert code == (Exit.FOUND if misses_marker else Exit.OK), seed
 
 
-def test_salvage_keeps_a_snapshot_after_a_truncation_back_beyond_the_first_segment(memory):
+@pytest.mark.parametrize("torn_write", [b"", b"U" * 30], ids=["intact", "torn"])
+def test_salvage_keeps_a_snapshot_after_a_truncation_back_beyond_the_first_segment(memory, torn_write):
     with wal.open_storage("log", segment_bytes=SMALL, sync=False)[0] as storage:
         *_, expected = random_history(storage, 26, 57)
+    last = wal.inspect("log").segments[-1]
+    last.path.write_bytes(last.path.read_bytes()[: last.bytes] + torn_write)
     assert expected[0] > 0
     assert run("salvage", "log", "new")[0] == Exit.OK
     assert recover("new", None) == expected
@@ -277,12 +280,11 @@ def test_a_truncation_into_a_lost_segment_does_not_keep_a_storage_from_being_sal
     assert recover("new", None)[1][-2:] == entries(4, 5)
 
 
-@pytest.mark.parametrize("is_reset", [False, True])
-def test_salvage_prefers_the_final_snapshot_to_entries_that_were_dropped_before_it(memory, is_reset):
+def test_salvage_keeps_the_final_snapshot_of_a_reset_storage_whose_replaced_entries_are_damaged(memory):
     with wal.open_storage("log", segment_bytes=SMALL, replace=True)[0] as storage:
-        if is_reset:
-            storage.save(None, entries(1, 5))
-            storage.reset(1)
+        for entry in entries(1, 5):
+            storage.save(None, [entry])
+        storage.reset(1)
         for index in range(1, 6):
             storage.save(None, [Entry(index, b"old%d" % index * 600)])
         storage.save(None, [Entry(2, b"new")])

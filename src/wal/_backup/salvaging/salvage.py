@@ -13,9 +13,10 @@ from ..._calls import suppress_unless_interrupt
 from ..._core.engine.findings import LostSnapshotError
 from ..._core.records.defaults import Entry
 from ..._core.records.registry import RecordRegistry
+from ..._core.recovery.coverage import Coverage
 from ..._core.segment.batch import LOG, Batch
 from ..._core.segment.format import RecordType
-from ..._errors import CorruptionError, WALError
+from ..._errors import CorruptionError, TornWriteError, WALError
 from ..._storage.inspection import RawRecord, expand_batches
 from ..._storage.log_start import LogStart
 from ..._storage.progress import SegmentProgress
@@ -88,11 +89,12 @@ def salvage_wal(scan: LogScan, target: Path, registry: RecordRegistry[Any] | Non
 
 def _salvage_wal(scan: LogScan, target: Path, registry: RecordRegistry[Any] | None) -> Salvaged:
     survey = _survey(scan, registry)
-    later = survey.sections[1:]
-    has_lost_end = survey.current and survey.survivor() is None and not any(section.spans for section in later)
-    if (not later or has_lost_end) and (lost_start := _lost_start(scan, survey)):
+    section, later = survey.survivor(), survey.sections[1:]
+    has_lost_end = survey.current and section is None and not any(each.spans for each in later)
+    if _opens_before_first_segment(scan, survey):
+        section = survey.sections[0]
+    elif (not later or has_lost_end) and (lost_start := _lost_start(scan, survey)):
         return _salvage_truncated(scan, survey, target, registry, lost_start)
-    section = survey.survivor()
     if section is None:
         raise UnsalvageableError(f"{scan.path}: no intact snapshot marker was found at which a new log could start")
     rewrite_section(survey, section, target, SegmentProgress(scan.path, scan.names, scan.progress))
@@ -124,6 +126,22 @@ def _lost_entries(survey: Survey, section: Section, saved: range) -> list[range]
         return None
     expected = range(min(survey.first_index, saved.start), survey.last_index + 1)
     return missing_ranges([saved] if saved else [], expected)
+
+
+def _opens_before_first_segment(scan: LogScan, survey: Survey) -> bool:
+    """
+    Return whether a log without gaps opens only because a truncation has reached back beyond its first segment.
+
+    A later segment then starts at a lower index. Recovery can use a snapshot from there on, which ``survey`` overlooks.
+    """
+    has_gaps = any(not isinstance(damage, TornWriteError) for damage in survey.damage)
+    if has_gaps or survey.sections[0].base is not None:
+        return False
+    start = LogStart.read(scan.path)
+    if start.metadata is None or start.find_loss(scan.snapshots):  # without metadata, a segment head is unreadable
+        return False
+    coverage = Coverage(start.complete_after, start.first_entry, max([start.newest or 0, *survey.markers]))
+    return any(coverage.opens_at(index) for index in survey.markers)
 
 
 def _lost_start(scan: LogScan, survey: Survey) -> CorruptionError | None:
