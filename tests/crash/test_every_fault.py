@@ -52,6 +52,22 @@ def every_fault(calls: list[str]) -> Iterator[tuple[str, Arm]]:
             yield what, fill
 
 
+def stopping_call(disk: Disk) -> int:
+    """
+    Return the position of the failed call that has stopped a log, which is usually the first.
+
+    However, a log goes on if a reset cannot create its segment. It deletes both names of that segment, and syncs the
+    directory. If the deletions report that there is no such file, it is only the failure of this sync that stops it.
+    """
+    first, trace = disk.failed[0], disk.trace
+    write = next((at for at in range(first + 1, len(trace)) if trace[at] in WRITES), None)
+    if write not in disk.failed or trace[first] in ("fsync", "fdatasync"):
+        return first
+    segment = Path(disk.calls[write - 2][1])
+    clean_up = [("unlink", str(segment)), ("unlink", f"{segment}.tmp"), ("fsync", str(segment.parent))]
+    return write if disk.calls[write - 2 : write + 1] == clean_up else first
+
+
 def check_fault(path: Path, plan: Plan, arm: Arm) -> None:
     """Write to a log on a disk that fails, and recover it on one that works."""
     disk = Disk()
@@ -60,7 +76,7 @@ def check_fault(path: Path, plan: Plan, arm: Arm) -> None:
     try:
         write(path, plan, NO_LOG, STEPS, promised.__setitem__, fs=disk, **SMALL)
     except wal.WALFailedError:
-        after = disk.trace[disk.failed[0] + 1 :]
+        after = disk.trace[stopping_call(disk) + 1 :]
         assert not WRITES & set(after), f"a log that has stopped must not write or sync: {after}"
     except (OSError, wal.WALError):
         pass
@@ -79,6 +95,8 @@ def test_no_fault_loses_an_acknowledged_save(
     write(memory / "rehearsal", plan, NO_LOG, STEPS, lambda *_: None, fs=rehearsal, **SMALL)
     every = effort(quick=97, full=1, deep=1)
     faults = list(every_fault(rehearsal.trace))[seed % every :: every]
+    if seed == 2 and every > 1:  # this plan has the reset of ``stopping_call``
+        faults += [fault for fault in every_fault(rehearsal.trace) if "is_at, fails with ENOENT from" in fault[0]]
     for what, arm in faults:
         try:
             check_fault(memory / "log", plan, arm)
