@@ -150,3 +150,17 @@ def test_reading_with_a_model_whose_annotation_only_type_checkers_see():
     cls = pydantic.create_model("Sale", price=("Money", ...))
     with pytest.raises(wal.RecordTypeError, match=r"Money.* not under TYPE_CHECKING$"):
         wal.JSON(cls).decode(b'{"Sale":{"price":1}}')
+
+
+def test_an_undeclared_attribute_in_an_extra_field_of_a_model_is_named():
+    @dataclass
+    class Item:
+        price: int
+
+    class Cart(pydantic.BaseModel, extra="allow"):
+        __pydantic_extra__: dict[str, Item]
+
+    cart = Cart(apple=Item(1))
+    cart.apple.note = "ripe"
+    with pytest.raises(wal.RecordTypeError, match=r"\['apple'\]\.note is not a field.*Give it an annotation"):
+        wal.JSON(Cart).encode(cart)

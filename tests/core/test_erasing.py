@@ -15,6 +15,7 @@ from support.erasing import SECRET, erase, fill, holders
 from support.formats import BOTH_FORMATS
 from support.frames import frames
 from support.logs import HANG, Disk, files_in, segments, tree
+from support.races import just_before
 from support.replicas import replicator
 from support.unsynced import UNSYNCED
 from support.waiting import wait_until
@@ -365,3 +366,12 @@ def test_a_repeat_makes_earlier_saves_durable():
         log.save_state(CommitState(4))
         erase(log)
         assert wal.WALReader(log.path, fs=SimulatedDisk(disk.synced_files())).read_all().state == CommitState(4)
+
+
+def test_erasing_goes_on_if_a_purge_has_just_removed_a_segment(path, monkeypatch):
+    with create(path) as log:
+        fill(log, 12)
+        assert len(segments(path)) > 1
+        just_before(monkeypatch, removal, "_remove_segment", segments(path)[0].unlink)
+        log.reset(log.last_index + 1, erase=True)
+        assert (holders(path), len(segments(path))) == ([], 1)

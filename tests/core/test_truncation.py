@@ -399,3 +399,13 @@ def test_the_last_truncation_is_found_among_large_saves(path):
             log.truncate_before(index)
         log.save(None, entries(4, 4, 300_000))
     assert read_truncation(UNSYNCED, path, list_segments(UNSYNCED, path)[-1]) == ((3, 3), SnapshotMarker(0).marshal())
+
+
+def test_a_truncation_stands_if_the_log_is_closed_before_its_segments_are_removed(log, path, monkeypatch):
+    for index in range(11, 21):
+        log.save(None, entries(index, index, SMALL))
+    before = segments(path)
+    just_before(monkeypatch, log._backend, "release", log.close)
+    log.truncate_before(20)
+    assert log.closed and set(before) <= set(segments(path))
+    assert read(path).entries == entries(20, 20, SMALL)

@@ -24,6 +24,7 @@ from support.archives import extract
 from support.damage import truncate
 from support.formats import stream_in_chunks_of
 from support.logs import Disk, tree, untouched
+from support.races import just_before
 from support.storages import snapshot, snapshot_file
 from support.unsynced import UNSYNCED
 from wal import SnapshotData, Snapshotter
@@ -334,3 +335,11 @@ def test_save_does_not_call_the_indexes_of_a_subclass(memory):
     for index in 1, 2:
         Snapshots(memory).save(wal.SnapshotData(index, b"state"))
     assert wal.Snapshotter(memory).indexes() == [2, 1]
+
+
+def test_a_snapshot_that_is_removed_during_a_load_does_not_count_as_damaged(path: Path, monkeypatch) -> None:
+    snapshotter = Snapshotter(path, fs=UNSYNCED)
+    for index in 1, 2:
+        snapshotter.save(snapshot(index))
+    just_before(monkeypatch, snapshotter, "read", snapshot_file(path, 2).unlink)
+    assert (snapshotter.load(), snapshotter.skipped) == (snapshot(1), ())

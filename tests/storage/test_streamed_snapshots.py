@@ -392,3 +392,23 @@ def test_the_error_for_text_shows_how_to_write_it(location):
     with location()[0] as storage, pytest.raises(TypeError, match=r"with io\.TextIOWrapper\(file"):
         with storage.write_snapshot(1) as file:
             file.write("text")
+
+
+def test_a_write_of_something_other_than_bytes_is_refused_and_adds_nothing(location):
+    with location()[0] as storage, storage.write_snapshot(1) as file:
+        with pytest.raises(TypeError, match="bytes-like"):
+            file.write(5)
+        file.write(b"state")
+    storage, recovered = location()
+    with storage:
+        assert recovered.snapshot == SnapshotData(1, b"state")
+
+
+def test_a_seek_before_the_start_of_a_lazy_snapshot_is_refused(location):
+    with location()[0] as storage, storage.write_snapshot(1) as file:
+        file.write(DATA)
+    storage, recovered = location(lazy=True)
+    with storage, recovered.snapshot.open() as file:
+        with pytest.raises(OSError, match="before the start"):
+            file.seek(-len(DATA) - 1, io.SEEK_END)
+        assert file.read() == DATA

@@ -161,6 +161,20 @@ def test_a_heartbeat_during_the_block_gets_no_warning(location, cls, meanwhile, 
         assert values(storage.state) == final
 
 
+def test_a_state_that_loses_an_attribute_during_the_block_does_not_pass_for_a_heartbeat(location):
+    class Sparse(Ported):
+        vote = 0
+
+        def __init__(self, term=0, vote=0, committed=0):
+            self.term, self.commit = term, committed
+            if vote:
+                self.vote = vote
+
+    with voted(location, Sparse) as storage, pytest.warns(RuntimeWarning, match=UNDONE):
+        with storage.write_snapshot(900, state=Sparse(4, 1, 900)):
+            storage.save_state(Sparse(4, 0, 1))
+
+
 def test_as_an_error_the_warning_keeps_the_vote_and_leaves_no_snapshot(location):
     with voted(location) as storage:
         with pytest.raises(RuntimeWarning, match=UNDONE), storage.write_snapshot(900, state=Ballot(4, 1, 900)) as file:

@@ -20,9 +20,11 @@ from support.formats import BOTH_FORMATS
 from support.locks import directory_lock, go_lock, linux, lock_of_another, old_lock
 from support.logs import HANG, SMALL, Disk, alias, indexes, read, segments, tree, untouched
 from support.processes import Child, fork, in_child
+from support.races import just_before
 from support.unsynced import UNSYNCED, Unsynced
 from wal import CommitState, Entry, SnapshotMarker
 from wal._core.engine.directory import LogDirectory, SegmentName
+from wal._core.engine.locks import retention_lock
 from wal._disk.files import OPERATING_SYSTEM, OperatingSystem, open_directory
 
 pytestmark = BOTH_FORMATS
@@ -439,3 +441,12 @@ def test_a_closed_log_of_values_stays_closed_in_a_forked_child(path: Path) -> No
     log = wal.open(path)
     log.close()
     assert [in_child(partial(call, [b"late"])) for call in (log.extend, log.submit)] == ["WALClosedError"] * 2
+
+
+@pytest.mark.parametrize("is_overtaken", [False, True], ids=["alone", "just after another process"])
+def test_the_retention_lock_creates_a_missing_directory_of_consumers(memory: Path, monkeypatch, is_overtaken) -> None:
+    fs, consumers = Unsynced(), memory / "consumers"
+    if is_overtaken:
+        just_before(monkeypatch, fs, "mkdir", consumers.mkdir)
+    with retention_lock(memory, fs=fs):
+        assert consumers.is_dir()

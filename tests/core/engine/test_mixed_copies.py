@@ -161,3 +161,13 @@ def test_a_backup_over_a_truncated_storage_is_refused(memory):
     copy_over(memory / "backup", memory / "log")
     with pytest.raises(wal.CorruptionError, match="backup"):
         day(small_storage, memory / "log", 0)
+
+
+def test_a_backup_that_ends_with_its_footer_is_refused_over_its_log_even_without_a_mark(memory):
+    day(storage, memory / "log", 2)
+    copy_log(memory / "log", memory / "backup")
+    day(storage, memory / "log", 5)
+    copy_over(memory / "backup", memory / "log")
+    (memory / "log/live").unlink()
+    with pytest.raises(wal.CorruptionError, match="the log ended in this segment"):
+        day(storage, memory / "log", 0)

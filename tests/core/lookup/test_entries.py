@@ -494,3 +494,21 @@ def test_lookups_know_of_a_marker_among_the_saves_that_they_skip(path):
         log.save_state(CommitState(5))
         log.save(None, [Entry(6)])
         assert log.entry(6) == Entry(6)
+
+
+def test_a_lookup_returns_no_entry_whose_index_has_changed_since_the_log_was_indexed(path: Path) -> None:
+    shift = 0
+
+    class Shifting(Entry):
+        @classmethod
+        def unmarshal(cls, data: bytes) -> Shifting:
+            return cls(Entry.unmarshal(data).index + shift)
+
+    with wal.WAL.create(path, registry=wal.RecordRegistry(entry=Shifting), fs=UNSYNCED) as log:
+        log.save(None, [Shifting(1), Shifting(2)])
+        for _ in range(20):  # until it is cached
+            assert log.entry(1) == Shifting(1)
+        shift = 5
+        with pytest.raises(wal.CorruptionError, match=r"entry 1 has disappeared|entry 6 in place of 1") as caught:
+            log.entry(1)
+        assert [caught.value.path] == segments(path)

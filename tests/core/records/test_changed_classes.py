@@ -246,3 +246,41 @@ def test_a_generic_entry_class_has_a_way_out():
     with pytest.raises(wal.RecordTypeError, match=r"register a subclass: class Concrete\(Put\["):
         wal.RecordRegistry(entry=Put[Decimal])
     assert Price.unmarshal(Price(1, Decimal(2)).marshal()) == Price(1, Decimal(2))
+
+
+def test_a_state_of_another_class_is_refused_with_the_registry_that_reads_it(path):
+    old, new = (record(name, wal.HardState, ("committed", int, 0)) for name in ("Vote", "Ballot"))
+    with wal.WAL.create(path, registry=wal.RecordRegistry(state=old)) as log:
+        log.save(old(1), [wal.Entry(1)])
+    with pytest.raises(wal.RecordDecodeError, match="a registry with Vote in place of Ballot"):
+        wal.read_wal(path, registry=wal.RecordRegistry(state=new))
+
+
+def test_a_commit_state_is_not_read_as_a_class_that_changes_its_number(path):
+    @dataclass
+    class Vote(wal.JSONRecord, wal.HardState):
+        committed: int = 0
+        last: int = 0
+
+        def __post_init__(self):
+            self.committed = min(self.committed, self.last)
+
+    with wal.WAL.create(path) as log:
+        log.save(wal.CommitState(1), [wal.Entry(1)])
+    with pytest.raises(wal.RecordDecodeError, match="Vote cannot be built from `committed`"):
+        wal.read_wal(path, registry=wal.RecordRegistry(state=Vote))
+
+
+def test_an_unreadable_entry_whose_index_is_no_number_is_refused(path):
+    class Foreign(wal.Entry):
+        def marshal(self):
+            return b'{"Posted":{"index":"first","amount":5}}'
+
+        @classmethod
+        def unmarshal(cls, data):
+            return cls(1)
+
+    with wal.WAL.create(path, registry=wal.RecordRegistry(entry=Foreign)) as log:
+        log.save(None, [Foreign(1)])
+    with pytest.raises(wal.RecordDecodeError, match="index"):
+        wal.read_wal(path, registry=wal.RecordRegistry(entry=Posted))

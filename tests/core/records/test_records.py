@@ -235,3 +235,8 @@ def test_entry_data_must_be_bytes(tmp_path, data):
         with pytest.raises(wal.RecordTypeError, match="data of an Entry must be bytes"):
             log.save(None, [Entry(1, b"a"), Entry(2, data)])
         assert log.last_index == 0
+
+
+def test_an_entry_whose_data_is_cut_short_is_refused() -> None:
+    with pytest.raises(ValueError):
+        wal.Entry.unmarshal(wal.Entry(1, b"data").marshal()[:-1])

@@ -7,6 +7,7 @@ import subprocess
 import sys
 import tracemalloc
 from collections.abc import Sequence
+from types import SimpleNamespace
 
 import pytest
 
@@ -156,3 +157,37 @@ def test_entries_that_start_after_a_purge_get_a_warning_unless_the_snapshot_is_g
     with wal.read_wal(path, marker, lazy=lazy).wal as log:
         log.truncate_before(3)
     wal.read_wal(path, lazy=lazy).wal.close()  # now the application has chosen the start
+
+
+def test_lazy_entries_give_no_position_for_what_is_not_among_them(path):
+    with wal.WAL.create(path, fs=UNSYNCED) as log:
+        log.save(None, [Entry(1), Entry(2)])
+    log, _, _, entries = wal.read_wal(path, lazy=True)
+    with log:
+        for arguments in [Entry(3)], [Entry(1, b"other")], ["no entry"], [Entry(1), 1], [Entry(2), 0, 1]:
+            with pytest.raises(ValueError, match="is not among the entries"):
+                entries.index(*arguments)
+
+
+def test_a_wrong_index_between_two_right_ones_is_refused(path):
+    class Misread(Entry):
+        @classmethod
+        def unmarshal(cls, data):
+            index = Entry.unmarshal(data).index
+            return cls(7 if index == 2 else index)
+
+    with wal.WAL.create(path, fs=UNSYNCED) as log:
+        log.save(None, [Entry(1), Entry(2), Entry(3)])
+    with pytest.raises(wal.CorruptionError, match="found entry 7 in place of 2") as caught:
+        wal.read_wal(path, registry=wal.RecordRegistry(entry=Misread))
+    assert [caught.value.path] == segments(path)
+
+
+def test_recovery_does_not_skip_a_record_type_for_which_it_has_no_rule(path, monkeypatch):
+    """As if the type had been added to the format, but not to recovery."""
+    with wal.WAL.create(path, fs=UNSYNCED) as log:
+        log.save(wal.CommitState(1), [Entry(1)])
+    without_states = SimpleNamespace(**wal.RecordType.__members__ | {"STATE": None})
+    monkeypatch.setattr("wal._core.recovery.rules.RecordType", without_states)
+    with pytest.raises(wal.CorruptionError, match="record type 3 is unknown"):
+        wal.read_wal(path)

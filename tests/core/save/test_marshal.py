@@ -1,6 +1,7 @@
 """What a save checks about its records, and what it warns about."""
 
 import os
+from collections import UserList
 from dataclasses import dataclass
 from itertools import count
 
@@ -106,3 +107,24 @@ def test_a_reused_buffer_is_saved_as_it_was(path):
     with wal.WAL.create(path) as log:
         log.save(None, source(bytearray(1)))
     assert [entry.data for entry in read(path).entries] == [b"\1", b"\2", b"\3"]
+
+
+def test_a_lack_of_memory_is_not_blamed_on_the_record(path):
+    class Huge(Sealed):
+        @classmethod
+        def unmarshal(cls, data):
+            raise MemoryError
+
+    with wal.WAL.create(path, registry=RecordRegistry(entry=Huge)) as log:
+        with pytest.raises(MemoryError):
+            log.save(None, [Huge(1, "text")])
+        assert log.last_index == 0
+
+
+def test_a_type_error_in_iter_does_not_pass_for_a_save_without_entries(path):
+    class Pending(UserList):
+        def __iter__(self):
+            raise TypeError("the program's own")
+
+    with wal.WAL.create(path) as log, pytest.raises(TypeError, match="the program's own"):
+        log.save(None, Pending())

@@ -331,3 +331,42 @@ def test_a_thread_that_watches_the_log_does_not_make_a_replacement_fail(path):
         with pytest.warns(RuntimeWarning, match=r"save in progress.*wal\.NEXT") as caught:
             log.save(None, [Entry(1, b"new")])
         assert (caught[0].filename, log.entry(1).data) == (__file__, b"new")
+
+
+class OwnCopy(Wrapper):
+    def __deepcopy__(self, memo):
+        return self
+
+
+class Uncopyable(Wrapper):
+    def __deepcopy__(self, memo):
+        raise copy.Error("it holds a lock")
+
+
+class IgnoredSetter(Wrapper):
+    index = property(lambda self: self.message["index"], lambda self, index: None)
+
+
+@pytest.mark.parametrize(
+    ("cls", "reason"),
+    [
+        (OwnCopy, "cannot be copied.*the object itself"),
+        (Uncopyable, "cannot be copied.*holds a lock"),
+        (IgnoredSetter, "cannot be set.*has no effect"),
+    ],
+)
+def test_an_entry_is_refused_unchanged_if_no_copy_of_it_takes_the_index(path, cls, reason):
+    entry = cls(NEXT, b"data")
+    with wal.WAL.create(path, registry=wal.RecordRegistry(entry=cls), fs=UNSYNCED) as log:
+        with pytest.raises(wal.RecordTypeError, match=reason):
+            log.save(None, [entry])
+        assert entry.index is NEXT and log.last_index == 0
+
+
+def test_an_entry_with_an_empty_slot_gets_its_index(path):
+    class Cached(Plain):
+        __slots__ = ("cache",)
+
+    with wal.WAL.create(path, registry=wal.RecordRegistry(entry=Cached), fs=UNSYNCED) as log:
+        log.save(None, [Cached(NEXT, b"data")])
+        assert vars(log.entry(1)) == {"index": 1, "data": b"data"}

@@ -101,3 +101,49 @@ def test_a_column_of_a_data_frame_is_saved(log, name):
     assert series["b"] == 2  # fills caches
     log.save(None, [Added(series)])
     assert log.entry(1).value.equals(series)
+
+
+class Tagged:
+    __slots__ = ("tags",)
+
+    def __init__(self, tags):
+        self.tags = tags
+
+    def __setstate__(self, state):
+        self.tags = state[1]["tags"] | {"loaded"}
+
+
+def test_a_set_in_a_slot_that_comes_back_with_another_member_is_refused(log):
+    with pytest.raises(wal.RecordTypeError, match=r"Added\.value\.tags would be read back"):
+        log.save(None, [Added(Tagged({"new"}))])
+
+
+def test_a_private_loss_is_refused_in_a_record_that_only_looks_pickled(memory):
+    class Local(Added):  # pickle cannot name this class
+        def marshal(self):
+            return pickle.dumps((self.value, self.index))
+
+        @classmethod
+        def unmarshal(cls, data):
+            return cls(*pickle.loads(data))
+
+    column = Column("price", [])
+    column._cells.append(1.5)
+    with wal.WAL.create(memory / "log", registry=wal.RecordRegistry(entry=Local)) as log:
+        with pytest.raises(wal.RecordTypeError, match=r"\._cells"):
+            log.save(None, [Local(column)])
+
+
+class Appended(Column):
+    def append(self, cell):
+        self._cells.append(int(cell))
+
+    def __reduce__(self):
+        return Appended, (self.name, []), None, (cell for cell in self._cells)
+
+
+def test_a_private_value_that_changes_is_refused_if_reduce_returns_it_in_an_iterator(log):
+    column = Appended("price", [])
+    column._cells.append(1.5)
+    with pytest.raises(wal.RecordTypeError, match=r"\._cells"):
+        log.save(None, [Added(column)])

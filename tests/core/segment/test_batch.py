@@ -43,3 +43,12 @@ def test_long_saves_are_divided() -> None:
     assert [value for part in parts for value in part] == values
     assert len(parts) == 3
     assert all(sum(map(len, part)) <= MAX_BATCH_BYTES for part in parts)
+
+
+def test_an_entry_that_only_starts_like_a_batch_has_no_values() -> None:
+    def values_of(data: bytes) -> list[tuple[int, bytes]]:
+        return wal.RawRecord(wal.RecordType.ENTRY, data, Path("segment"), 0, len(data)).values
+
+    whole = pack(1, 5, 0, [b"a", b"bc"])
+    assert values_of(whole) == [(5, b"a"), (6, b"bc")]
+    assert [length for length in range(len(whole)) if values_of(whole[:length])] == []
