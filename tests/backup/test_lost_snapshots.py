@@ -280,6 +280,16 @@ def test_a_truncation_into_a_lost_segment_does_not_keep_a_storage_from_being_sal
     assert recover("new", None)[1][-2:] == entries(4, 5)
 
 
+def test_the_entries_after_a_damaged_snapshot_beyond_the_log_are_salvaged(memory):
+    with wal.open_storage("log")[0] as storage:
+        storage.save(None, entries(1, 6))
+        storage.save_snap(SnapshotData(9, b"state"))
+        storage.save(None, entries(10, 11))
+    flip_bit(next((memory / "log").glob("*.snap")), 80)
+    assert run("salvage", "log", "new")[0] == Exit.OK
+    assert recover("new", None) == (0, entries(10, 11), 11)
+
+
 def test_salvage_keeps_the_final_snapshot_of_a_reset_storage_whose_replaced_entries_are_damaged(memory):
     with wal.open_storage("log", segment_bytes=SMALL, replace=True)[0] as storage:
         for entry in entries(1, 5):

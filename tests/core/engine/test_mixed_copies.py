@@ -9,7 +9,7 @@ import wal
 from support.logs import segments
 from wal._backup.copy import copy_log
 
-LARGE = bytes(200_000)  # a large save writes no zeros ahead, so the footer ends the file
+LARGE = bytes(200_000)
 
 
 @contextmanager

@@ -134,14 +134,15 @@ def _opens_before_first_segment(scan: LogScan, survey: Survey) -> bool:
 
     A later segment then starts at a lower index. Recovery can use a snapshot from there on, which ``survey`` overlooks.
     """
-    has_gaps = any(not isinstance(damage, TornWriteError) for damage in survey.damage)
-    if has_gaps or survey.sections[0].base is not None:
+    section = survey.sections[0]
+    if section.base is not None or any(not isinstance(damage, TornWriteError) for damage in survey.damage):
         return False
-    start = LogStart.read(scan.path)
-    if start.metadata is None or start.find_loss(scan.snapshots):  # without metadata, a segment head is unreadable
+    if survey.damage and not survey.current:  # no entry is left, so rule 3 keeps the snapshot alone
         return False
-    coverage = Coverage(start.complete_after, start.first_entry, max([start.newest or 0, *survey.markers]))
-    return any(coverage.opens_at(index) for index in survey.markers)
+    lowest = min(name.first_index for name in scan.names)
+    coverage = Coverage(lowest, section.floor + 1, survey.newest_marker)
+    reaches_back = lowest < section.before and any(coverage.opens_at(index) for index in survey.markers)
+    return reaches_back and LogStart.read(scan.path).find_loss(scan.snapshots) is None
 
 
 def _lost_start(scan: LogScan, survey: Survey) -> CorruptionError | None:
