@@ -63,6 +63,7 @@ class ConsumerWorkload(Workload):
         self.patch(versions, "KEPT", self.random.choice([1, 1, 2]))
         self.patch(backend, "REMOVAL_S", 0)
         self._histories = defaultdict(partial(History, self.scheduler))
+        self._has_log = False
         self.values.trimmed_before = math.inf  # the consumers check what is removed
 
     def spawn_actors(self):
@@ -76,6 +77,7 @@ class ConsumerWorkload(Workload):
     def own(self, name, saves):
         began, at_least = self.scheduler.steps, self.values.last_index
         with wal.open(self.open_store(), keep=wal.Keep(consumed=True)) as log:
+            self._has_log = True
             tenure = self.opened(name, began, log.last_index, at_least)
             for count in range(saves):
                 began, values = self.scheduler.steps, [f"{name}.{count}.{part}".encode() for part in range(6)]
@@ -86,7 +88,11 @@ class ConsumerWorkload(Workload):
 
     def check(self):
         for name in list(self._histories):
-            self._consume("check", name, 1)
+            try:
+                self._consume("check", name, 1)
+            except wal.WALNotFoundError:
+                if self._has_log:  # otherwise every owner has failed before it could create the log
+                    raise
 
     def _consume_repeatedly(self, actor, names):
         for number, name in enumerate(names):
@@ -111,6 +117,7 @@ class ConsumerWorkload(Workload):
         if self.random.random() < 0.3:
             store.timeout_s = 0  # a lost reply fails the call, and the consumer goes on
         with wal.consumer(store, name) as consumer:
+            self._has_log = True
             possible = history.possible_positions(opening.began)
             if not possible & {consumer.position, ANYWHERE}:
                 kind = "skip" if consumer.position > max(possible) else "lost-save"
