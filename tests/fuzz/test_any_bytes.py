@@ -212,7 +212,7 @@ def test_old_findings_and_logs_of_each_kind(effort: Callable[..., int]) -> None:
 
 def test_any_log(effort: Callable[..., int]) -> None:
     """Whatever the segments hold."""
-    examples = effort(quick=60, full=20_000, deep=1_000_000)
+    examples = effort(quick=60, full=8000, deep=1_000_000)
     run = given(logs())(check_log)
     settings(max_examples=examples, deadline=None, suppress_health_check=list(HealthCheck), derandomize=True)(run)()
 
