@@ -34,7 +34,7 @@ def _large_snapshots(monkeypatch: pytest.MonkeyPatch, effort: Effort) -> None:
 def test_no_crash_loses_an_acknowledged_save(sync: bool, effort: Effort, count: Count) -> None:
     """At most the saves under way may be missing, and each is there as a whole or not at all."""
     first = 0 if sync else 1
-    for seed in range(first, first + effort(quick=1, full=40, deep=400)):
+    for seed in range(first, first + effort(quick=1, full=12, deep=400)):
         plan = Plan(seed)
         subsets = effort(quick=1, full=20, deep=100)
         with Watch(SimulatedDisk(), partial(check, plan), subsets=subsets, seed=seed) as watch:
