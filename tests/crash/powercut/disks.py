@@ -139,7 +139,9 @@ def recorded(program: Path, type: FileSystemType, image: Path, recording: Path) 
             finally:
                 os.close(notes)
         finally:
-            subprocess.run(["umount", fuse], check=False)
+            # The kernel defers the detaching while another test's ``losetup`` has the device open. A plain ``umount``
+            # would fail then, and the recorder would never end.
+            subprocess.run(["umount", "--lazy", fuse], check=False)
     fuse.rmdir()
 
 
