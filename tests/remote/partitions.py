@@ -72,10 +72,12 @@ def main(directory: str, rounds: str) -> None:
                 work.wait_for(random.randrange(1, 200))
                 leader = cluster.leader()
                 cut_off(set(range(MEMBERS)) - {leader})
+                submitted = work._number
                 time.sleep(0.5)  # answers that were on their way
                 before = len(work.acknowledged)
                 time.sleep(ELECTION_S)
-                assert len(work.acknowledged) == before, "a leader without a majority has acknowledged saves"
+                late = [*work.acknowledged.values()][before:]
+                assert not late, f"a leader without a majority has acknowledged {late}; the cut came after {submitted}"
                 cut_off([])
             work.wait_for(100)
         work.check(cluster.store("log"))
