@@ -145,3 +145,37 @@ def test_a_log_for_asyncio_whose_thread_has_ended(memory):
         "async def main(): return await wal.aio.open('log')\n"
         "log = asyncio.run(main()); service = Service(lambda run=asyncio.run, log=log: run(log.close()))",
     )
+
+
+BESIDE_A_STOPPED_WRITER = """
+import os, sys, threading, wal
+
+is_syncing = threading.Event()
+
+def stop_for_good(fd):
+    is_syncing.set()
+    threading.Event().wait()
+
+class Service:
+    def __del__(self, write=os.write):
+        write(1, b"closing")
+        self.log.close()
+
+log, other = wal.open("events"), wal.open("events")
+log.append(b"saved")
+sys.last_value = Service()  # Python clears this early in its exit, while the log's files are still open
+sys.last_value.log = log
+other._backend._writer._fs.fdatasync = stop_for_good
+threading.Thread(target=other.append, args=[b"unfinished"], daemon=True).start()
+is_syncing.wait()
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells which process holds a lock")
+def test_closing_at_exit_does_not_wait_forever_for_a_daemon_thread_with_another_handle(tmp_path):
+    command = [sys.executable, "-c", BESIDE_A_STOPPED_WRITER]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, timeout=HANG)
+    assert (done.returncode, done.stdout) == (0, b"closing"), done.stderr
+    with wal.open(tmp_path / "events") as log:
+        assert log[1] == b"saved"
