@@ -145,14 +145,14 @@ def choose_services(offered, names, against):
     return subjects
 
 
-def run_services(table, options, names, directory, headlines):
+def run_services(table, options, names, directory, rounds):
     """Measure and report the services of a table that are among these subjects."""
     subjects = choose_services(services.TABLES[table], names, options.against)
     settings = pages.SETTINGS if options.write else sustained.SETTINGS
     settings = [each for each in settings if is_wanted(f"{each.who}, {each.machine}", options.only)]
     if not subjects or not settings:
         return
-    beside = [headlines] if table == "services" else []  # the README shows both in one table
+    beside = [rounds] if table == "services" else []  # the README shows both in one table
     found = sustained.measure_all(subjects, settings, directory, beside)
     print("Calls per second (calls per sync; p99 in ms):", sustained.figure_table(found), sep="\n\n", end="\n\n")
     print("Calls per sync, last window / first:", sustained.sharing_table(found), sep="\n\n", end="\n\n")
@@ -162,7 +162,7 @@ def run_services(table, options, names, directory, headlines):
         pages.write_rates("values", found)
     elif options.write:
         pages.write_services(found)
-        pages.write_summary(headlines.finish(), found)
+        pages.write_summary(rounds.finish(), found)
         pages.write_machine(sync_us=peers.Disk(directory / "disk").save(1))
 
 
@@ -238,15 +238,14 @@ def main():
         ]
         for row in rows
     }
-    names_by_headline = {row: names_by_row.pop(row) for row in TABLES["headlines"] if row in names_by_row}
     with tempfile.TemporaryDirectory(prefix=".bench-", dir=options.directory) as directory:
-        headlines = Rounds(checkouts, names_by_headline, options.rounds, Path(directory))
+        rounds = Rounds(checkouts, names_by_row, options.rounds, Path(directory))
         for table in services.TABLES:
             if table in options.tables:
-                run_services(table, options, names, Path(directory), headlines)
+                run_services(table, options, names, Path(directory), rounds)
         if "web" in options.tables:
             run_web(options, names, Path(directory))
-        medians = headlines.finish() | Rounds(checkouts, names_by_row, options.rounds, Path(directory)).finish()
+        medians = rounds.finish()
     if medians:
         print(report.figure_table(medians, checkouts, rows), end="\n\n")
         print(report.ratio_table(medians, OURS, baselines, rows))
