@@ -20,7 +20,7 @@ from remote.work import Work
 from support.servers import Etcd
 
 MEMBERS = 3
-ELECTION_S = 2.0
+ELECTION_S = 2.5
 """After this time, a majority has a new leader."""
 
 
@@ -57,6 +57,8 @@ def main(directory: str, rounds: str) -> None:
         for bridge in ("near", "far"):
             ip(f"link add {bridge} type bridge")
             ip(f"link set {bridge} up")
+        # By default, a bridge takes the lowest address of its ports, so a cut could change it, and delay replies.
+        ip("link set near address 02:00:00:00:00:01")
         ip("addr add 10.99.0.1/24 dev near")
         hosts = [f"10.99.0.{number + 2}" for number in range(MEMBERS)]
         prefixes = [add_host(number, host, undo) for number, host in enumerate(hosts)]
@@ -72,12 +74,11 @@ def main(directory: str, rounds: str) -> None:
                 work.wait_for(random.randrange(1, 200))
                 leader = cluster.leader()
                 cut_off(set(range(MEMBERS)) - {leader})
-                submitted = work._number
-                time.sleep(0.5)  # answers that were on their way
-                before = len(work.acknowledged)
+                # The reply to a save that was committed before the cut can arrive at any time.
+                submitted = work.submitted
                 time.sleep(ELECTION_S)
-                late = [*work.acknowledged.values()][before:]
-                assert not late, f"a leader without a majority has acknowledged {late}; the cut came after {submitted}"
+                newest = max(map(int, work.acknowledged.copy().values()))
+                assert newest <= submitted, f"save {newest} was acknowledged, though the cut came after {submitted}"
                 cut_off([])
             work.wait_for(100)
         work.check(cluster.store("log"))

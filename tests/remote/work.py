@@ -24,9 +24,10 @@ class Work:
         self._open_store = open_store
         self._threads = threads
         self._lock = threading.Lock()
-        self._number = self._last_index = 0
+        self._last_index = 0
         self._end = False
         self._owner = threading.Thread(target=self._own)
+        self.submitted = 0
         self.acknowledged: dict[int, bytes] = {}
         self.opened = 0
         self.problem: BaseException | None = None
@@ -71,8 +72,8 @@ class Work:
         while not self._end:
             try:
                 with self._lock:
-                    self._number += 1
-                    entry = wal.Entry(self._last_index + 1, b"%d" % self._number)
+                    self.submitted += 1
+                    entry = wal.Entry(self._last_index + 1, b"%d" % self.submitted)
                     pending = storage.submit(None, [entry])
                     self._last_index += 1
                 pending.wait()
