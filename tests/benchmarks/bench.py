@@ -26,7 +26,7 @@ ROOT = Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(ROOT / "tests"))
 
 from benchmarks import ours, pages, peers, pickles, report, services, snapshots, state_readers, states, sustained, web  # noqa: E402
-from benchmarks.rows import TABLES, Row  # noqa: E402
+from benchmarks.rows import SINGLE_ENTRY, TABLES, Row  # noqa: E402
 
 OURS = {
     "WAL": ours.WAL,
@@ -162,8 +162,9 @@ def run_services(table, options, names, directory, rounds):
         pages.write_rates("values", found)
     elif options.write:
         pages.write_services(found)
-        pages.write_summary(rounds.finish(), found)
-        pages.write_machine(sync_us=peers.Disk(directory / "disk").save(1))
+        medians = rounds.finish()
+        pages.write_summary(medians, found)
+        pages.write_machine(sync_us=medians[SINGLE_ENTRY, "disk"])
 
 
 def run_web(options, names, directory):
@@ -220,8 +221,9 @@ def main():
         return
     if options.write and (options.only or options.subjects or options.rounds):
         parser.error("--write needs whole tables, so it excludes --only, --subjects and --rounds")
-    if options.write and ("services" in options.tables) != ("headlines" in options.tables):
-        parser.error("--write needs services and headlines together, because the README's table has both")
+    is_chosen = [table in options.tables for table in pages.COMPARED]
+    if options.write and any(is_chosen) and not all(is_chosen):
+        parser.error(f"--write needs these tables together, because readers compare them: {' '.join(pages.COMPARED)}")
     names = options.subjects or installed_subjects()
     checkouts = {name: ROOT for name in names if name in SUBJECTS}
     baselines = [name for name in PEERS if name in checkouts]

@@ -1,8 +1,4 @@
-"""
-What ``--write`` puts in ``docs/performance.md`` and in the README, which repeats some of the figures.
-
-The ``--tables`` can be written separately, except that the README's table needs ``services`` and ``headlines``.
-"""
+"""What ``--write`` puts in ``docs/performance.md`` and in the README, which repeats some of the figures."""
 
 import os
 import platform
@@ -18,6 +14,9 @@ from benchmarks.sustained import Figures, Setting
 
 README = Path(__file__).parents[2] / "README.md"
 PAGE = README.parent / "docs" / "performance.md"
+
+COMPARED = ["services", "headlines", "records", "classes", "blobs", "bytes", "snapshots"]
+"""The ``--tables`` whose figures must come from one run. The others can be written separately."""
 
 Services = dict[tuple[Setting, str], Figures]
 

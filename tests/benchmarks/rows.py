@@ -62,8 +62,9 @@ BLOBS = [
     Row("save 64 of 4 KB", "µs", "save_blobs", (64, 4000), 5),
     Row("save 1 of 1 MB", "µs", "save_blobs", (1, 1_000_000), 5),
 ]
+SINGLE_ENTRY = Row("save 1 `Entry`", "µs", "save", 1)
 BYTES = [
-    Row("save 1 `Entry`", "µs", "save", 1),
+    SINGLE_ENTRY,
     Row("save 1,000 `Entry`", "µs", "save", 1000),
     Row("replay 100 saves of 1,000 `Entry`", "ms", "read", 100_000),
     Row("open a log of 300,000", "ms", "open", 300_000),
