@@ -152,7 +152,7 @@ def run_services(table, options, names, directory, rounds):
     settings = [each for each in settings if is_wanted(f"{each.who}, {each.machine}", options.only)]
     if not subjects or not settings:
         return
-    beside = [rounds] if table == "services" else []  # the README shows both in one table
+    beside = [rounds] if table == "services" else []  # see pages.COMPARED
     found = sustained.measure_all(subjects, settings, directory, beside)
     print("Calls per second (calls per sync; p99 in ms):", sustained.figure_table(found), sep="\n\n", end="\n\n")
     print("Calls per sync, last window / first:", sustained.sharing_table(found), sep="\n\n", end="\n\n")

@@ -74,7 +74,8 @@ def main(directory: str, rounds: str) -> None:
                 work.wait_for(random.randrange(1, 200))
                 leader = cluster.leader()
                 cut_off(set(range(MEMBERS)) - {leader})
-                # The reply to a save that was committed before the cut can arrive at any time.
+                # The reply to a save that was committed before the cut can arrive at any time. Work.check finds out
+                # whether such a save was kept.
                 submitted = work.submitted
                 time.sleep(ELECTION_S)
                 newest = max(map(int, work.acknowledged.copy().values()))
