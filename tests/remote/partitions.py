@@ -57,7 +57,7 @@ def main(directory: str, rounds: str) -> None:
         for bridge in ("near", "far"):
             ip(f"link add {bridge} type bridge")
             ip(f"link set {bridge} up")
-        # By default, a bridge takes the lowest address of its ports, so a cut could change it, and delay replies.
+        # By default, a bridge takes the lowest MAC address of its ports, so a cut could change it, and delay replies.
         ip("link set near address 02:00:00:00:00:01")
         ip("addr add 10.99.0.1/24 dev near")
         hosts = [f"10.99.0.{number + 2}" for number in range(MEMBERS)]
