@@ -45,9 +45,12 @@ def check_consumer(disk: SimulatedDisk, first: int, last: int) -> None:
         assert [index for index, _ in events.poll(timeout_s=0)] == [*range(position + 1, log.last_index + 1)]
 
 
-def test_no_crash_loses_a_commit_or_what_comes_after_it(effort: Callable[..., int], count: Callable[..., None]) -> None:
+@pytest.mark.parametrize("first_seed", [0, 1])  # in halves, to stay well within the proof's timeout
+def test_no_crash_loses_a_commit_or_what_comes_after_it(
+    first_seed: int, effort: Callable[..., int], count: Callable[..., None]
+) -> None:
     every = effort(quick=5, full=1, deep=1)
-    for seed in range(effort(quick=1, full=10, deep=200)):
+    for seed in range(first_seed, effort(quick=2, full=10, deep=200), 2):
         with Watch(SimulatedDisk(), check_consumer, subsets=effort(quick=1, full=10, deep=50), seed=seed) as watch:
             watch.promised |= {"begun": 0, "done": 0, "synced": 0}
             look_sometimes(watch, every)
