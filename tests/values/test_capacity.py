@@ -13,6 +13,7 @@ import pytest
 import wal
 from support.logs import HANG
 from support.waiting import wait_until
+from wal._core.engine.kinds import value_before
 from wal._values.capacity import Capacity
 from wal._values.local.backend import LocalLogBackend
 
@@ -58,6 +59,29 @@ def test_a_full_log_can_wait_for_its_consumers(backend, caplog: pytest.LogCaptur
         thread.join()
     (warning,) = caplog.messages  # although it has waited several times
     assert "append waits: the log is full (1,000,000 bytes), and consumer 'shipper' still needs" in warning
+
+
+@pytest.mark.parametrize("wait_s", [0, None])
+def test_another_writer_may_remove_segments_while_a_full_log_is_explained(tmp_path, monkeypatch, wait_s) -> None:
+    removed = []
+
+    def remove_and_read(fs, path, name):
+        if len(removed) < 2:
+            other.trim(other.first_index + 2)
+            removed.append(path / str(name))
+        return value_before(fs, path, name)
+
+    keep = wal.Keep(consumed=True, bytes=1_000_000, wait_s=wait_s)
+    with wal.open(tmp_path, keep=keep) as log, wal.open(tmp_path) as other:
+        for _ in range(5):
+            log.append(bytes(150_000))
+        monkeypatch.setattr("wal._values.local.backend.value_before", remove_and_read)
+        if wait_s == 0:
+            with pytest.raises(wal.LogFullError, match="it has no consumer"):
+                log.append(bytes(300_000))
+        assert log.append(bytes(300_000)) == 6
+        assert [path.exists() for path in removed] == [False, False]
+        assert list(log.read()) == [(5, bytes(150_000)), (6, bytes(300_000))]
 
 
 def test_an_append_blocks_until_a_commit_or_a_close(backend) -> None:
