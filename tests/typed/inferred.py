@@ -1,4 +1,4 @@
-"""What type checkers infer. ``make check`` runs mypy and basedpyright over this file; nobody runs it."""
+"""What type checkers infer. ``make check`` runs mypy over this file, and ``make check-api`` basedpyright."""
 
 from __future__ import annotations
 
