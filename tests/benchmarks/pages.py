@@ -128,8 +128,10 @@ def write_states(found):
             lines.append([title, mode, *figures, restart] if mode == "default" else ["", mode, *figures, ""])
     head = ["state", "snapshots", "longest call, s", "others wait, s", "peak memory, MB", "worst restart, s"]
     report.write_table(PAGE, "states", report.markdown(head, lines))
-    comfortable, million = (found[state, "default"] for state in STATES[:2])
-    report.fill(README, pause=rounded(comfortable.longest_s), million_pause=rounded(million.longest_s))
+    comfortable, million = (rounded(found[state, "default"].longest_s) for state in STATES[:2])
+    report.fill(README, pause=comfortable, million_pause=million)
+    comfortable, million = (rounded(found[state, "unaudited"].longest_s) for state in STATES[:2])
+    report.fill(README, unaudited_pause=comfortable, unaudited_million_pause=million)
 
 
 def write_pickle(figures):
@@ -159,4 +161,5 @@ def write_rows(medians, tables, ours, peers):
             report.write_table(PAGE, name, report.class_table(medians, CLASS_ROWS))
             report.fill(README, models=span(medians[row, "WAL"] / medians[row, "sqlite3"] for row in MODEL_SAVES))
         elif name in TABLES and name != "overheads":
-            report.write_table(PAGE, name, report.figure_table(medians, [*ours, *peers, "disk"], TABLES[name], rounded))
+            rows = [*HEADLINES, *TABLES[name]] if name == "records" else TABLES[name]  # a chart cannot be searched
+            report.write_table(PAGE, name, report.figure_table(medians, [*ours, *peers, "disk"], rows, rounded))
