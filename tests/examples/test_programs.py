@@ -97,6 +97,11 @@ def test_produced_orders_are_delivered_until_the_warehouse_fails(run_example, mo
     assert capsys.readouterr().out.splitlines() == ["The logs have 2 orders and 2 events.", "delivered order 1"]
 
 
+def test_the_shop_ships_every_order(run_example, capsys):
+    run_example("anywhere.py data")
+    assert capsys.readouterr().out.endswith("\n100 orders were shipped\n")
+
+
 def test_produced_events_are_shipped(run_example, monkeypatch):
     monkeypatch.setattr(httpx, "post", lambda url, json: sys.exit(str(json)))
     run_example("produce.py")

@@ -66,7 +66,7 @@ class Server:
 
 
 @pytest.fixture
-def serve(tmp_path):
+def serve(tmp_path, errors):
     """Start a server. Its socket listens already, so a request waits until the server is up."""
 
     @contextmanager
@@ -74,7 +74,7 @@ def serve(tmp_path):
         (tmp_path / "service.py").write_text(source)
         environment = {**os.environ, "HALL": hall, "HOME": str(tmp_path), "PYTHONDONTWRITEBYTECODE": "1"}
         environment.pop("XDG_RUNTIME_DIR", None)  # gunicorn's control socket goes there, or else under HOME
-        with socket.create_server(("127.0.0.1", 0)) as listener, open(tmp_path / "errors.txt", "ab") as errors:
+        with socket.create_server(("127.0.0.1", 0)) as listener:
             fd, url = listener.fileno(), f"http://127.0.0.1:{listener.getsockname()[1]}"
             server = f"gunicorn --worker-class asgi --bind fd://{fd}" if gunicorn else f"uvicorn --fd {fd}"
             command = [sys.executable, "-m", *server.split(), "service:app"]
