@@ -63,7 +63,7 @@ def blank_pages(tmp_path, monkeypatch):
 
 
 def test_every_figure_has_one_place_in_the_documents_and_every_place_a_figure(blank_pages):
-    in_no_table = {*rows.OVERHEADS, *rows.HEADLINES}
+    in_no_table = {*rows.OVERHEADS}
     every_row = {row for table in rows.TABLES.values() for row in table} - in_no_table
     numbers = count(10 * 10**5, 10**5)
     medians = {(row, name): next(numbers) for row in every_row for name in ("WAL", "sqlite3")}
