@@ -130,6 +130,21 @@ class Ext4(Volume):
         Path("/sys/fs/ext4", name, "trigger_fs_error").write_text("as ordered by a test")
 
 
+class Btrfs(Volume):
+    """btrfs, which needs ``mkfs.btrfs``."""
+
+    def __init__(self, root: Path, size: int = 256 * MIB) -> None:
+        super().__init__(root, size)
+
+    def mount(self, *options: str) -> None:
+        image = self.root / "image"
+        if not image.exists():
+            with image.open("wb") as file:
+                file.truncate(self.size)
+            run("mkfs.btrfs", "-q", image)
+        run("mount", "-o", ",".join(["loop", *options]), image, self.path)
+
+
 class Memory(Volume):
     """tmpfs, with a limit."""
 
