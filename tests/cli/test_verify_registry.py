@@ -221,3 +221,11 @@ def test_a_writer_may_change_the_log_between_the_scan_and_the_decoding(memory, m
         monkeypatch.setattr(EntryReader, "page", change_first)
         code, output = verify(memory, "NOTES", "--json")
     assert (code, json.loads(output)["recovered_entries"]) == (Exit.OK, count)
+
+
+def test_a_log_that_does_not_open_is_not_said_to_have_no_damage(storage):
+    storage.save(None, [Retired(1)])
+    code, output = verify(storage.location, "NEW")
+    assert code == Exit.FOUND and "does not open" in output and "no damage" not in output
+    code, output = verify(storage.location, "OLD")
+    assert code == Exit.OK and "no damage" in output
