@@ -1,7 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Deprecated commands and flags. Their parser sees only the command lines that the current one rejects."""
 
-import os
 import sys
 import time
 import warnings
@@ -22,6 +21,7 @@ from .._cli.registries import import_registry
 from .._core.engine.kinds import is_shared
 from .._core.records.registry import DEFAULT_REGISTRY
 from .._errors import StoreError, UsageError
+from .._locations import working_directory
 from .._storage.layout import find_layout
 from .._values.local.cursor import last_index
 from . import archive as archives
@@ -91,8 +91,8 @@ def _registry(options: Namespace) -> Any:
         return wal.etcd.registry() if options.etcd else DEFAULT_REGISTRY
     if options.etcd:
         raise ValueError("--records and --etcd are mutually exclusive")
-    if os.getcwd() not in sys.path:
-        sys.path.insert(0, os.getcwd())  # for good, as the record classes may import more later
+    if (here := working_directory()) is not None and str(here) not in sys.path:
+        sys.path.insert(0, str(here))  # for good, as the record classes may import more later
     return import_registry(options.records, calls=True)
 
 
