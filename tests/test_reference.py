@@ -4,8 +4,11 @@ import builtins
 import inspect
 import re
 import runpy
+import subprocess
+import sys
 from pathlib import Path
 from pkgutil import resolve_name
+from textwrap import dedent
 
 import wal
 import wal.aio
@@ -45,3 +48,9 @@ def test_the_tree_of_errors_shows_every_error_with_its_bases():
         return {cls for cls in error.__mro__ if cls in errors or cls.__module__ == "builtins"}
 
     assert drawn == {error: visible_bases(error) for error in errors}
+
+
+def test_the_example_of_the_state_machine_runs_and_remembers(tmp_path):
+    example = re.search(r"::\n\n((?:    .*\n|\n)+)", inspect.getdoc(wal.StateMachine))[1]
+    command = [sys.executable, "-c", f"from dataclasses import dataclass, field\nimport wal\n{dedent(example)}"]
+    assert [subprocess.check_output(command, cwd=tmp_path, text=True) for _ in range(2)] == ["5\n", "10\n"]
