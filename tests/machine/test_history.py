@@ -298,7 +298,7 @@ def count(total, event):
 
 @pytest.mark.parametrize(("kept_bytes", "expected"), [(10**6, 1), (0, 2)])
 def test_a_store_downloads_a_short_part_once_and_then_only_the_wanted_objects(monkeypatch, kept_bytes, expected):
-    monkeypatch.setattr("wal._machine.logs.remote_part.KEPT_BYTES", kept_bytes)
+    monkeypatch.setattr("wal._storage.remote.history_part.KEPT_BYTES", kept_bytes)
     with wal.StateMachine(store := CountingStore(), count, 0, registry=REGISTRY, snapshot_every=20) as machine:
         fill(machine, 1, 67)
     store.downloads.clear()
@@ -316,8 +316,8 @@ def test_a_store_downloads_a_short_part_once_and_then_only_the_wanted_objects(mo
 @pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("has_snapshots", [False, True])
 def test_a_rebuild_in_a_store_holds_few_events(monkeypatch, has_snapshots):
-    for module in "remote_part", "remote_records":
-        monkeypatch.setattr(f"wal._machine.logs.{module}.KEPT_BYTES", 200_000)
+    for module in "_storage.remote.history_part", "_machine.logs.remote_records":
+        monkeypatch.setattr(f"wal.{module}.KEPT_BYTES", 200_000)
     store, registry = wal.stores.MemoryStore(), wal.RecordRegistry()
     with wal.StateMachine(store, count, 0, registry=registry, snapshot_every=20 if has_snapshots else None) as machine:
         for _ in range(199):

@@ -6,7 +6,7 @@ import pytest
 
 import wal
 from support.shops import Shops, order, shop_after
-from wal._machine.logs import remote_history, remote_part
+from wal._storage.remote import history, history_part
 
 
 @pytest.fixture(params=["blocking", "asyncio"])
@@ -23,7 +23,7 @@ def shops(request):
 
 def trim_before_indexing(monkeypatch, owner):
     """Have the owner trim the log just before the next part is indexed. Fail instead of scanning forever."""
-    scans, scan = [], remote_part._Scan.run
+    scans, scan = [], history_part._Scan.run
 
     def limited_scan(self, number, *arguments, **options):
         scans.append(number)
@@ -35,10 +35,10 @@ def trim_before_indexing(monkeypatch, owner):
             with ThreadPoolExecutor(1) as other:
                 other.submit(owner.snapshot).result()
             assert values.look().start > newer.before
-        return remote_part.index_part(values, codec, older, newer, start)
+        return history_part.index_part(values, codec, older, newer, start)
 
-    monkeypatch.setattr(remote_part._Scan, "run", limited_scan)
-    monkeypatch.setattr(remote_history, "index_part", index_part)
+    monkeypatch.setattr(history_part._Scan, "run", limited_scan)
+    monkeypatch.setattr(history, "index_part", index_part)
 
 
 @pytest.mark.parametrize("start", [1, 10])
