@@ -28,10 +28,10 @@ from .._core.engine.kinds import is_shared
 from .._core.engine.replicas import file_of_copy
 from .._deprecation import LegacyFormatError, warn
 from .._disk.files import OPERATING_SYSTEM
+from .._inspection.log_start import LogStart
+from .._inspection.progress import Progress
 from .._locations import local_path
 from .._storage.location import locate
-from .._storage.log_start import LogStart
-from .._storage.progress import Progress
 from .._values.local.cursor import last_index as last_value
 from .archive_format import Archive
 from .history import History

@@ -20,9 +20,9 @@ from wal.stores import DirectoryStore
 
 from .._core.engine.directory import SegmentName
 from .._disk.files import OPERATING_SYSTEM, READ, File, list_if_present
+from .._inspection.progress import ByteProgress, Progress
 from .._remote.requests import RepeatedRequests
 from .._remote.stores.bucket import _request
-from .._storage.progress import ByteProgress, Progress
 
 _FILE_NAME = re.compile(r"[0-9a-f]{16}(-[0-9a-f]{16}\.wal|\.snap|\.snap\.db)")
 

@@ -14,9 +14,9 @@ from .._core.engine.findings import LostSnapshotError
 from .._deprecation import warn
 from .._disk.files import OPERATING_SYSTEM
 from .._disk.ownership import Closing
+from .._inspection.progress import Progress
 from .._locations import local_path
 from .._storage.layout import find_layout
-from .._storage.progress import Progress
 from .archive import connect, last_index_of
 from .archive_format import Archive
 

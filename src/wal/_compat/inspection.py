@@ -14,8 +14,8 @@ from .._core.engine.directory import first_needed, list_segments
 from .._core.segment.decoder import find_frames
 from .._deprecation import warn
 from .._disk.files import OPERATING_SYSTEM, READ, File
+from .._inspection.progress import Progress
 from .._locations import local_path
-from .._storage.progress import Progress
 
 
 @dataclass(frozen=True)

@@ -35,11 +35,11 @@ from .._core.engine.kinds import Head
 from .._core.segment.batch import QUEUE, STATE_MACHINE
 from .._core.snapshots import SnapshotData, Snapshotter
 from .._errors import CompactedError, WALNotFoundError
+from .._inspection.log_start import LogStart
+from .._inspection.progress import ByteProgress, Progress
 from .._remote.requests import RepeatedRequests
 from .._remote.store import Store, SubStore
 from .._remote.values import Extent, StoredCursor, StoredValues, ValueWriter
-from .._storage.log_start import LogStart
-from .._storage.progress import ByteProgress, Progress
 from .._storage.remote.snapshots import PART_BITS, StoredSnapshots
 from .._values.local.cursor import last_index
 
