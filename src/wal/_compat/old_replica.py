@@ -32,7 +32,7 @@ from .._backup.replication.points import OLD_KIND
 from .._backup.staging import write_file
 from .._core.engine.directory import SegmentName
 from .._core.engine.kinds import Head
-from .._core.segment.batch import QUEUE, STATE_MACHINE
+from .._core.segment.value_batch import QUEUE, STATE_MACHINE
 from .._core.snapshots import SnapshotData, Snapshotter
 from .._errors import CompactedError, WALNotFoundError
 from .._inspection.log_start import LogStart

@@ -13,7 +13,7 @@ from support.unsynced import UNSYNCED
 from wal import CommitState, Entry
 from wal._core.engine.directory import list_segments
 from wal._core.engine.findings import segments_after
-from wal._core.engine.saves import SaveReader
+from wal._core.engine.save_reader import SaveReader
 
 
 @pytest.fixture

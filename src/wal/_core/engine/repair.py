@@ -21,7 +21,7 @@ from ..segment.decoder import find_frames
 from .directory import LogDirectory, list_segments
 from .findings import ReadPurpose, judge_start, raise_fatal, segments_after
 from .high_water import has_shared_writer, remove_high_water_mark
-from .saves import SaveReader, retry_if_purged
+from .save_reader import SaveReader, retry_if_purged
 
 COPY_BYTES = 1 << 20
 NOTHING_TO_REPAIR = "nothing to repair"

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from ...._calls import suppress_unless_interrupt
 from ...._disk.files import CREATE, READ, File, FileSystem, sync_directory
-from ...segment.batch import LOG, QUEUE, STATE_MACHINE
+from ...segment.value_batch import LOG, QUEUE, STATE_MACHINE
 from ..directory import ATTEMPTS, SegmentName, list_segments
 from ..kinds import is_shared, read_metadata
 from . import live, tail
