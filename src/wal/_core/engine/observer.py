@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from ..._calls import raise_interrupt
 from ..._errors import FencedError
+from ..._interrupts import raise_interrupt
 from ..._logger import attributes, log_error, log_warning, logger
 from .repair import RepairReport
 

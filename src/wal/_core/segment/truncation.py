@@ -13,8 +13,8 @@ from pathlib import Path
 from struct import Struct
 from typing import NamedTuple
 
-from ..._calls import raise_interrupt
 from ..._errors import CorruptionError
+from ..._interrupts import raise_interrupt
 
 _BOUNDS = Struct("<QQ")
 

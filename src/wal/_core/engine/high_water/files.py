@@ -7,8 +7,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
-from ...._calls import suppress_unless_interrupt
 from ...._disk.files import CREATE, READ, File, FileSystem, sync_directory
+from ...._interrupts import suppress_unless_interrupt
 from ...segment.value_batch import LOG, QUEUE, STATE_MACHINE
 from ..directory import ATTEMPTS, SegmentName, list_segments
 from ..kinds import is_shared, read_metadata
