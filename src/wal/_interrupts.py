@@ -89,7 +89,7 @@ def causes(error: BaseException) -> Iterator[BaseException]:
         yield cause
 
 
-def is_interrupt(error: BaseException) -> bool:
+def has_handler_frame(error: BaseException) -> bool:
     """Return whether an exception has itself passed through a signal handler. This ignores its context."""
     traceback = error.__traceback__
     while traceback and (inner := traceback.tb_next):
@@ -127,9 +127,11 @@ def _causes_within_call(error: BaseException) -> Iterator[BaseException]:
 
 def find_interrupt(error: BaseException) -> BaseException | None:
     """Return what a signal handler has raised during this call, if that has led to this exception."""
-    if not any(map(is_interrupt, _contexts(error))):  # a quick check first: recovery may pass over millions of errors
+    if not any(
+        map(has_handler_frame, _contexts(error))
+    ):  # a quick check first: recovery may pass over millions of errors
         return None
-    return next(filter(is_interrupt, _causes_within_call(error)), None)
+    return next(filter(has_handler_frame, _causes_within_call(error)), None)
 
 
 def raise_interrupt(error: BaseException) -> None:
