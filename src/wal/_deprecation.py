@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import os
 import sys
-import warnings
 from collections.abc import Callable, Sequence
 from functools import wraps
 from importlib import import_module
@@ -27,6 +26,7 @@ from ._core.recovery.replay import LogContents
 from ._core.snapshots import Snapshotter
 from ._core.wal import WAL
 from ._errors import OperationalError, StoreRefusedError, UsageError
+from ._warnings import warn_caller
 
 _T = TypeVar("_T", bound=Callable[..., Any])
 
@@ -244,10 +244,7 @@ def old_replicas() -> Any:
 
 def warn(old: str, advice: str) -> None:
     """Issue a ``DeprecationWarning``, attributed to the first caller outside this package."""
-    frame, level = sys._getframe(), 1
-    while frame.f_back and frame.f_globals.get("__name__", "").partition(".")[0] == "wal":
-        frame, level = frame.f_back, level + 1
-    warnings.warn(f"{old} is deprecated; {advice}", DeprecationWarning, stacklevel=level)
+    warn_caller(f"{old} is deprecated; {advice}", DeprecationWarning, skipped=["wal"])
 
 
 def _ignore_surplus_type_arguments(owner: Any, count: int) -> None:
