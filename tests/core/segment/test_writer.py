@@ -12,8 +12,9 @@ from support.frames import ENTRY, FIRST_HEAD, STATE, Save, frames, segment, type
 from support.unsynced import Unsynced
 from wal import CommitState, CorruptionError, Entry
 from wal._core.engine.creation import seal
+from wal._core.engine.unsynced import rewrite_unsynced
 from wal._core.segment.decoder import Decoder
-from wal._core.segment.encoder import MAX_ZEROS_AHEAD, PIECE_BYTES, ZEROS_AHEAD, Encoder, rewrite_unsynced
+from wal._core.segment.encoder import MAX_ZEROS_AHEAD, PIECE_BYTES, ZEROS_AHEAD, Encoder
 from wal._disk.files import CREATE, READ_WRITE, File, sync_directory
 from wal._disk.simulated import SimulatedDisk
 
