@@ -23,7 +23,7 @@ from wal.stores import MemoryStore
 @pytest.fixture(autouse=True)
 def _measure_briefly(monkeypatch):
     monkeypatch.setattr("wal._cli.commands.ls.MEASURED_S", 0)
-    monkeypatch.setattr("wal._cli.monitoring.findings.SLOW_SYNC_S", HANG)
+    monkeypatch.setattr("wal._cli.monitoring.findings.SLOW_DISK_SYNC_S", HANG)
 
 
 def status(path):

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.posix("file modes")
 @pytest.fixture(autouse=True)
 def _measure_briefly(monkeypatch):
     monkeypatch.setattr("wal._cli.commands.ls.MEASURED_S", 0)
-    monkeypatch.setattr("wal._cli.monitoring.findings.SLOW_SYNC_S", HANG)
+    monkeypatch.setattr("wal._cli.monitoring.findings.SLOW_DISK_SYNC_S", HANG)
 
 
 @pytest.fixture(params=["directory", "files"])

@@ -15,7 +15,7 @@ from support.logs import HANG
 from support.waiting import wait_until
 from wal._core.engine.kinds import value_before
 from wal._values.capacity import Capacity
-from wal._values.local.backend import LocalLogBackend
+from wal._values.local.backend import LocalValueBackend
 
 
 def test_values_that_fill_the_log_are_saved_even_if_nobody_waits_for_them(backend) -> None:
@@ -106,7 +106,7 @@ def test_an_append_blocks_until_a_commit_or_a_close(backend) -> None:
 
 def test_one_thread_checks_the_limit_for_all(path, monkeypatch):
     """Each check lists the directory and reads the consumers, and all appends wait for it."""
-    threads, checks, take_credit, reclaim = set(), [], Capacity._take_credit, LocalLogBackend.reclaim
+    threads, checks, take_credit, reclaim = set(), [], Capacity._take_credit, LocalValueBackend.reclaim
 
     def note_thread(*arguments):
         has_credit = take_credit(*arguments)
@@ -119,7 +119,7 @@ def test_one_thread_checks_the_limit_for_all(path, monkeypatch):
         return reclaim(*arguments)
 
     monkeypatch.setattr(Capacity, "_take_credit", note_thread)
-    monkeypatch.setattr(LocalLogBackend, "reclaim", check)
+    monkeypatch.setattr(LocalValueBackend, "reclaim", check)
     with wal.open(path, keep=wal.Keep(consumed=True, bytes=1_000_000)) as log, ThreadPoolExecutor(8) as pool:
         assert sorted(pool.map(log.append, [b"value"] * 8)) == list(range(1, 9))
     assert len(checks) == 1

@@ -10,7 +10,7 @@ from support.failing_store import FailingStore
 from support.turns import Turns
 from wal._remote.stores.memory import MemorySeries
 from wal._values.remote import source, versions
-from wal._values.remote.backend import RemoteLogBackend
+from wal._values.remote.backend import RemoteValueBackend
 from wal.stores import MemoryStore
 
 
@@ -126,11 +126,11 @@ def test_one_thread_at_a_time_deletes_trimmed_objects(turns, monkeypatch):
 
 @pytest.mark.parametrize("consumed", [False, True])
 def test_threads_that_need_space_at_once_share_one_removal(turns, monkeypatch, consumed):
-    def remove(*arguments, remove=RemoteLogBackend._remove):
+    def remove(*arguments, remove=RemoteValueBackend._remove):
         turns.point()
         removals.append(remove(*arguments))
 
-    monkeypatch.setattr(RemoteLogBackend, "_remove", remove)
+    monkeypatch.setattr(RemoteValueBackend, "_remove", remove)
     removals = []
     for _ in turns:
         with wal.open(store := MemoryStore(), keep=wal.Keep(consumed=consumed, bytes=1_000_000)) as log:
