@@ -1,4 +1,4 @@
-"""``wal.aio.open``: a log of values for tasks."""
+"""``wal.aio.open``: a value log for tasks."""
 
 from __future__ import annotations
 

@@ -204,7 +204,7 @@ class Log(Subject):
         return repeat(partial(log.append, *values) if len(values) == 1 else partial(log.extend, values), number)
 
     def time_records(self, cls, size, number, state=False, explicit=False, sync=True):
-        """A log of values has no hard state, so it saves the records alone."""
+        """A value log has no hard state, so it saves the records alone."""
         with self.create(codec=wal.JSON(cls), sync=sync) as log:
             return [seconds(next(self.saves(log, records, 1))) for records in batches(cls, size, number)]
 

@@ -71,7 +71,7 @@ def promise(note: Note, name: str, number: int, call: Callable[..., object], *ar
 
 
 class StoredLog(Workload):
-    """A log of values. A consumer stays one value behind, and what it has committed is trimmed."""
+    """A value log. A consumer stays one value behind, and what it has committed is trimmed."""
 
     def live(self, path: Path, note: Note) -> None:
         with wal.open(path.as_uri()) as log, wal.consumer(path.as_uri(), "reader") as consumer:

@@ -245,7 +245,7 @@ class Jobs(Machine):
 
 
 class Events(Machine):
-    """A log of values that retains what two consumers have not read."""
+    """A value log that retains what two consumers have not read."""
 
     name = "consumers"
 

@@ -160,7 +160,7 @@ def verify(store: Any, *, progress: Progress | None = None, registry: Any = None
 
 
 def last_index_of(reader: wal.WALReader[Any, Any]) -> int:
-    """In a log of values, ``reader.last_index`` would count batches."""
+    """In a value log, ``reader.last_index`` would count batches."""
     return last_value(reader.path) if is_shared(reader.path) else reader.last_index
 
 

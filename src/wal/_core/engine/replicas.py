@@ -68,7 +68,7 @@ class Copied(NamedTuple):
     def lag(self, directory: Path) -> tuple[int, float]:
         """Return by how many values and seconds the store is behind the log."""
         if (end := read_high_water_mark(directory / TAIL)) and end.value <= self.last_index:
-            return 0, 0.0  # compare values, not offsets: opening a shared log may start a segment without adding any
+            return 0, 0.0  # compare values, not offsets: opening a value log may start a segment without adding any
         end, size = end or read_high_water_mark(directory / LIVE), math.inf if self.size is None else self.size
         if not end or (str(end.segment), end.end) <= (self.segment, size):
             return 0, 0.0

@@ -10,7 +10,7 @@ mark's ``synced_end``. A missing or outdated mark is never an error.
 ===========  ===========================================================================================
 ``format``   The fields of a mark, and how they are written and read. Both files use this format.
 ``live``     The file ``live`` of a ``WAL``, which has a single writer.
-``tail``     The file ``tail`` of a shared log: one from ``wal.open``, a queue, or a machine with a codec.
+``tail``     The file ``tail`` of a value log: one from ``wal.open``, a queue, or a machine with a codec.
 ``verdict``  What it can mean that a log ends before its mark: whole, cut record, or lost.
 ``files``    Chooses between the two files.
 ===========  ===========================================================================================
