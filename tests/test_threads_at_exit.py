@@ -74,6 +74,20 @@ def at_exit():
     wal.Replicator("log", store).close()
 """
 
+ASYNCIO = """
+import asyncio, wal.aio
+
+async def use():
+    storage, _ = await wal.aio.open_storage("log")
+    await storage.close()
+
+loop = asyncio.new_event_loop()
+loop.run_until_complete(use())  # nothing can be imported at exit
+
+def at_exit():
+    loop.run_until_complete(use())
+"""
+
 
 def run(directory, code):
     command = [sys.executable, "-c", PROGRAM.format(code)]
@@ -91,6 +105,6 @@ def test_a_background_snapshot_is_saved_by_the_caller(memory):
     assert 2 in wal.Snapshotter(memory / "log").indexes()
 
 
-@pytest.mark.parametrize("code", [QUEUE, REPLICATOR], ids=["queue", "replicator"])
+@pytest.mark.parametrize("code", [QUEUE, REPLICATOR, ASYNCIO], ids=["queue", "replicator", "asyncio"])
 def test_a_call_that_cannot_do_without_a_thread_raises(memory, code):
     assert run(memory, code) == "refused"
