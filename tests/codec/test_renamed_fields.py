@@ -1,6 +1,7 @@
 """After a required field was renamed, the advice to give it a default must not stand alone: it loses the value."""
 
-from dataclasses import field, make_dataclass
+import json
+from dataclasses import make_dataclass
 
 import pytest
 
@@ -20,15 +21,15 @@ def test_the_error_names_the_old_field():
     assert "Issued also has owner. If that was renamed" in error_for(b'{"owner":"ada"}', ("holder", str))
 
 
-def test_the_error_names_the_old_field_of_an_inner_class():
-    assert "Card also has owner. If that was renamed" in error_for(
-        b'{"cards":[{"owner":"ada"}]}', ("cards", list[CARD])
-    )
+def test_the_error_names_an_inner_class_but_none_of_its_keys():
+    message = error_for(b'{"cards":[{"secret":1}]}', ("cards", list[CARD]))
+    assert "Card also has an unknown field. If that was renamed" in message and "secret" not in message
 
 
-def test_the_error_shows_no_key_in_a_hidden_field():
-    message = error_for(b'{"card":{"token-5f3a9c":1}}', ("card", CARD, field(repr=False)))
-    assert "If that was renamed" in message and "5f3a9c" not in message
+@pytest.mark.parametrize("keys", [["ada@example.com"], [f"key{number}" for number in range(100)]])
+def test_the_error_shows_no_keys_that_are_data(keys):
+    message = error_for(json.dumps(dict.fromkeys(keys)).encode(), ("holder", str))
+    assert "If that was renamed" in message and keys[0] not in message
 
 
 @pytest.mark.parametrize("body", [b"{}", b'{"holder":1,"dropped":2}', b"[]", b"7"])
