@@ -22,7 +22,7 @@ from .._core.engine.directory import SegmentName
 from .._disk.files import OPERATING_SYSTEM, READ, File, list_if_present
 from .._inspection.progress import ByteProgress, Progress
 from .._remote.requests import RepeatedRequests
-from .._remote.stores.bucket import _request
+from .._remote.stores.bucket import bucket_request
 
 _FILE_NAME = re.compile(r"[0-9a-f]{16}(-[0-9a-f]{16}\.wal|\.snap|\.snap\.db)")
 
@@ -105,7 +105,7 @@ class Archive:
 
     def _call(self, request: Any) -> Any:
         def attempt() -> Any:
-            with _request(self._store.name):
+            with bucket_request(self._store.name):
                 return request(self._store._bucket)
 
         return RepeatedRequests(self._store.series("manifest"), self._store.timeout_s)._repeat(attempt)

@@ -98,8 +98,8 @@ class _Snapshots(StoredSnapshots):
 
     def _read(self, index: int, *, lazy: bool) -> SnapshotData:
         with suppress(FileNotFoundError):
-            return self._read_at(index << PART_BITS, lazy=lazy)
-        return self._read_at((index << PART_BITS) + _SLOT, lazy=lazy)
+            return self.read_at(index << PART_BITS, lazy=lazy)
+        return self.read_at((index << PART_BITS) + _SLOT, lazy=lazy)
 
     def download(self, index: int, directory: Path) -> None:
         snapshot = self._read(index, lazy=True)
