@@ -78,7 +78,7 @@ def main(directory: str, rounds: str) -> None:
                 # whether such a save was kept.
                 submitted = work.submitted
                 time.sleep(ELECTION_S)
-                newest = max(map(int, work.acknowledged.copy().values()))
+                newest = max(int(entry.data) for entry in work.acknowledged.copy())
                 assert newest <= submitted, f"save {newest} was acknowledged, though the cut came after {submitted}"
                 cut_off([])
             work.wait_for(100)
