@@ -122,12 +122,12 @@ def test_no_kill_makes_a_consumer_skip_a_value(
                 reports.append(["read", name, str(found[0][0]), *(value.decode().strip() for _, value in found)])
                 events.commit()
 
-    saved: dict[int, str] = {}
+    saved: set[tuple[int, str]] = set()  # not keyed by index, which a lost value would share with the next
     read: dict[str, dict[int, str]] = {name: {} for name in names}
     committed = dict.fromkeys(names, 0)
     for what, *words in reports:
         if what == "saved":
-            saved |= enumerate(words[1:], int(words[0]))
+            saved.update(enumerate(words[1:], int(words[0])))
             continue
         name, index = words[0], int(words[1])
         if what == "read":
@@ -138,7 +138,7 @@ def test_no_kill_makes_a_consumer_skip_a_value(
             assert committed[name] <= index <= len(read[name]), "a commit was lost, or too much was committed"
             committed[name] = index
     for name in names:
-        assert saved.items() <= read[name].items(), "an acknowledged value is missing"
+        assert saved <= read[name].items(), "an acknowledged value is missing"
         assert len(set(read[name].values())) == len(read[name]), "a value was saved twice"
     count(kills=kills, values_consumed=sum(map(len, read.values())))
 

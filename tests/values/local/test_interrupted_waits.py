@@ -159,9 +159,9 @@ def test_an_error_of_the_system_before_the_write_still_stops_the_log(memory, mon
 def test_ctrl_c_while_catching_up_with_another_writer_loses_nothing(memory, other_writer):
     def run(path, number):
         with wal.open(path) as log, wal.open(path) as other:
-            acknowledged = {log.append(b"first"): b"first"}
+            acknowledged = {(log.append(b"first"), b"first")}
             published = (path / "tail").read_bytes()
-            acknowledged[other.append(b"other")] = b"other"
+            acknowledged.add((other.append(b"other"), b"other"))
             if other_writer == "rotates":
                 other._backend._writer.rotate()
             elif other_writer == "dies before publishing":
@@ -169,13 +169,12 @@ def test_ctrl_c_while_catching_up_with_another_writer_loses_nothing(memory, othe
             elif other_writer == "loses the tail":
                 (path / "tail").unlink()
             with suppress(KeyboardInterrupt), Interrupt(number) as interrupt:
-                acknowledged[log.append(b"interrupted")] = b"interrupted"
+                acknowledged.add((log.append(b"interrupted"), b"interrupted"))
             for writer, value in (log, b"second"), (other, b"third"), (log, b"fourth"):
                 with suppress(wal.WALFailedError):
-                    index = writer.append(value)
-                    assert acknowledged.setdefault(index, value) == value
+                    acknowledged.add((writer.append(value), value))
         with wal.open(path) as log:
-            assert acknowledged.items() <= dict(log.read()).items(), interrupt.places[-1]
+            assert acknowledged <= set(log.read()), interrupt.places[-1]
         wal.verify(path)
         return interrupt
 

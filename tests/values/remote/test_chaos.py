@@ -69,7 +69,8 @@ class Chaos:
     def append(self, log: wal.Log[bytes], name: bytes, numbers: Iterator[int]) -> None:
         for _ in range(self.random.randrange(1, 40)):
             new = [name + b"%d" % next(numbers) for _ in range(self.random.randrange(1, 4))]
-            self.acknowledged.update(zip(log.extend(new), new, strict=True))
+            for index, value in zip(log.extend(new), new, strict=True):
+                assert self.acknowledged.setdefault(index, value) == value, f"index {index} was given out twice"
             if self.random.random() < 0.02:
                 log.trim(log.last_index - 20)
 

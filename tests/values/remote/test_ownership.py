@@ -27,14 +27,14 @@ from wal.stores import MemoryStore, Store
 
 
 def test_a_busy_log_is_taken_over(open_store: Callable[[], Store]) -> None:
-    acknowledged: dict[int, bytes] = {}
+    acknowledged: set[tuple[int, bytes]] = set()  # not keyed by index, which a lost value would share with the next
     has_started = threading.Event()
 
     def append(log: wal.Log[bytes], name: bytes) -> None:
         with suppress(wal.FencedError):
             for number in itertools.count():
                 value = name + b"%d" % number
-                acknowledged[log.append(value)] = value
+                acknowledged.add((log.append(value), value))
                 has_started.set()
 
     with wal.open(open_store()) as first, ThreadPoolExecutor(4) as pool:
@@ -43,11 +43,11 @@ def test_a_busy_log_is_taken_over(open_store: Callable[[], Store]) -> None:
         with wal.open(open_store()) as second:
             for thread in appending:
                 thread.result()
-            acknowledged[second.append(b"second")] = b"second"
+            acknowledged.add((second.append(b"second"), b"second"))
             found = dict(second)
             with pytest.raises(wal.FencedError):
                 first.append(b"late")
-    assert acknowledged.items() <= found.items()
+    assert acknowledged <= found.items()
     assert list(found) == list(range(1, len(found) + 1))
     assert len(set(found.values())) == len(found)
 
