@@ -22,5 +22,5 @@ class FromZero(wal.Entry):
 def test_an_entry_with_index_0_is_not_called_a_gap(path, read, count):
     with wal.WAL.create(path, registry=wal.RecordRegistry(entry=FromZero), save_marks=False) as log:
         log.save(None, [FromZero(index + 1, b"value") for index in range(count)])
-    with pytest.raises(wal.CorruptionError, match="an entry has index 0, but indexes start at 1"):
+    with pytest.raises(wal.CorruptionError, match="entry 0 follows index 0: indexes start at 1"):
         read(path)
