@@ -127,9 +127,8 @@ def _causes_within_call(error: BaseException) -> Iterator[BaseException]:
 
 def find_interrupt(error: BaseException) -> BaseException | None:
     """Return what a signal handler has raised during this call, if that has led to this exception."""
-    if not any(
-        map(has_handler_frame, _contexts(error))
-    ):  # a quick check first: recovery may pass over millions of errors
+    # A quick check comes first, because recovery may pass over millions of errors.
+    if not any(map(has_handler_frame, _contexts(error))):
         return None
     return next(filter(has_handler_frame, _causes_within_call(error)), None)
 
