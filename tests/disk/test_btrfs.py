@@ -69,11 +69,14 @@ def test_a_lock_is_not_taken_for_that_of_the_same_inode_in_another_subvolume(vol
         assert [*map(locking_pid, logs)] == [first, second, 0]
 
 
-def test_the_holder_is_found_although_it_belongs_to_another_user(volume):
+def test_a_process_of_another_user_is_not_blamed_for_the_same_inode(volume):
     def look_as_nobody():
         os.chdir(volume)  # the directories above it are private
         os.setuid(65534)
-        return locking_pid("log")
+        return locking_pid("idle/log")
 
-    with hung_writer(volume / "log") as writer:
-        assert in_child(look_as_nobody) == str(writer)
+    for name in "busy", "idle":
+        run("btrfs", "subvolume", "create", volume / name)
+        (volume / name / "log").mkdir()
+    with hung_writer(volume / "busy/log"):
+        assert in_child(look_as_nobody) == "0"
