@@ -70,7 +70,10 @@ def test_a_storage_decodes_with_the_settings_of_each_call(place):
             assert recovered.entries[0].settings == AT_OPENING
             with using(*LATER):
                 assert (await storage.entry(1)).settings == (await storage.entries())[0].settings == LATER
-            assert (await storage.entry(1)).settings == settings()
+            rounding, precision = settings()
+            if getattr(sys.flags, "thread_inherit_context", False):  # as on free-threaded Python
+                precision = AT_OPENING[1]  # the worker has started with this one, and no call lowers it
+            assert (await storage.entry(1)).settings == (rounding, precision)
 
     run(main)
 
