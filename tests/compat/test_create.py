@@ -1,5 +1,6 @@
 """``create=False`` changes nothing for a log of an earlier release: it opens, or fails, as without the option."""
 
+import gc
 import shutil
 
 import pytest
@@ -44,7 +45,11 @@ def outcome(open_log, sample, copy, is_store, **options):
     except wal.WALError as error:
         return type(error)
     finally:
-        shutil.rmtree(copy)
+        try:
+            shutil.rmtree(copy)
+        except OSError:  # on Windows, if an opening that was refused has left a file to the collector
+            gc.collect()
+            shutil.rmtree(copy)
 
 
 @pytest.mark.parametrize("release", ["early-0.1", *written_since("0.1")])
