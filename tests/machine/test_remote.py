@@ -270,3 +270,32 @@ def test_no_kill_loses_an_event(memory: Path, effort: Callable[..., int]) -> Non
                 assert durable <= machine.state.keys()
                 assert set(machine.state.values()) <= {1}
     assert wal.open(store, "r").first_index > 1
+
+
+def open_total(store, **options):
+    return wal.StateMachine(store, lambda total, _: total + 1, 0, registry=wal.RecordRegistry(), **options)
+
+
+def update_and_fail(tx):
+    tx.update(wal.Entry(wal.NEXT, b""))
+    raise ValueError("refused")
+
+
+@pytest.mark.parametrize("is_closed", [False, True])
+def test_a_replaced_owner_does_not_rebuild_its_state_without_its_upgrade(is_closed):
+    store, options = MemoryStore(), {"version": 1, "upgrades": {0: lambda euros: euros * 100}}
+    with open_total(store) as machine:
+        machine.update(wal.Entry(wal.NEXT, b""))
+        machine.snapshot()
+    with open_total(store, **options) as old:
+        assert old.state == 100
+        with open_total(store, **options) as new:
+            for _ in range(2):
+                new.update(wal.Entry(wal.NEXT, b""))
+                new.snapshot()
+        with pytest.raises(wal.FencedError):
+            old.transact(update_and_fail)
+        if is_closed:
+            old.close()
+        with pytest.raises(wal.FencedError):
+            _ = old.state
