@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import gc
 import signal
 import subprocess
@@ -16,6 +17,7 @@ import wal.aio
 from support.logs import HANG, HeldDisk
 from support.processes import in_child
 from support.tasks import in_sync, run, threads
+from support.waiting import wait_until
 from wal._aio.log import Log
 
 
@@ -244,3 +246,26 @@ def test_a_batcher_leaves_no_timers(path: Path, monkeypatch: pytest.MonkeyPatch)
         assert {timer.cancelled() for timer in timers} == {True}
 
     run(main)
+
+
+@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")  # the task cannot wait for the closing
+@pytest.mark.parametrize("closes_loop", [False, True])
+def test_an_abandoned_task_closes_its_machine_when_it_is_collected(path, closes_loop):
+    async def serve():
+        async with wal.aio.StateMachine(path, list.append, []) as machine:
+            await machine.update(b"awaited")
+            machine.update(b"not awaited").close()
+            loop.stop()
+            await asyncio.Event().wait()
+
+    with contextlib.closing(asyncio.new_event_loop()) as loop:
+        loop.set_exception_handler(lambda *_: None)  # a log record would keep the task alive
+        task = loop.create_task(serve())
+        loop.run_forever()
+        if closes_loop:
+            loop.close()
+        del task
+        gc.collect()
+        with wal.StateMachine(path, list.append, [], lock_timeout_s=HANG) as reopened:
+            assert reopened.state == [b"awaited", b"not awaited"]
+        wait_until(lambda: not threads())
