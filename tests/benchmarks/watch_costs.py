@@ -17,6 +17,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from statistics import median
 
+import attrs
 import pydantic
 
 import wal
@@ -24,7 +25,7 @@ import wal
 WATCHED_CALLS = 600
 """After this many updates, the budget is spent."""
 
-SIZES = {"100 B": 4, "20 KB": 850, "100,000 objects": 100_000}
+SIZES = {"100 B": 4, "2 KB": 100, "20 KB": 850, "100,000 objects": 100_000}
 
 
 @dataclass
@@ -44,6 +45,17 @@ class Shop:
     items: dict[str, Item] = field(default_factory=dict)
 
 
+@attrs.define
+class SlottedItem:
+    name: str
+    count: int
+
+
+@attrs.define
+class SlottedShop:
+    items: dict[str, SlottedItem] = attrs.Factory(dict)
+
+
 class ItemModel(pydantic.BaseModel):
     name: str
     count: int
@@ -53,7 +65,7 @@ class ShopModel(pydantic.BaseModel):
     items: dict[str, ItemModel] = {}
 
 
-CLASSES = {"dataclasses": (Shop, Item), "pydantic": (ShopModel, ItemModel)}
+CLASSES = {"dataclasses": (Shop, Item), "attrs": (SlottedShop, SlottedItem), "pydantic": (ShopModel, ItemModel)}
 
 
 def open_shop(path, classes):
