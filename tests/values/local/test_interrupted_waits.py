@@ -180,3 +180,11 @@ def test_ctrl_c_while_catching_up_with_another_writer_loses_nothing(memory, othe
 
     for number in run(memory / "0", 0).different:
         run(memory / str(number), number)
+
+
+def test_a_step_that_ctrl_c_has_abandoned_is_collected_silently(monkeypatch):
+    """Ctrl-C can arrive after the generator has yielded, but before the ``with`` block begins."""
+    ignored = []
+    monkeypatch.setattr("sys.unraisablehook", ignored.append)
+    shared_writer.before_write().__enter__()
+    assert ignored == []
