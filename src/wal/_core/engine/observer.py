@@ -28,7 +28,8 @@ class Commit:
         records: The number of entries, hard states and snapshot markers; for ``wal.open``, of values.
         bytes: Their encoded size.
         write_s: Seconds spent encoding and writing.
-        sync_s: Seconds spent syncing, or 0. With ``sync=False``, only ``sync`` and ``close`` sync.
+        sync_s: Seconds spent syncing, or 0. With ``sync=False``, a save does not sync, but ``sync``, ``close``, a
+            truncation and a storage's snapshot do.
     """
 
     saves: int
