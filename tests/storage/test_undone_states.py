@@ -201,13 +201,13 @@ def test_a_warning_about_entries_does_not_hide_the_one_about_the_vote(location):
 
 def test_a_vote_while_save_snap_stores_its_data_gets_the_warning(path):
     with voted(path) as storage:
-        save_snapshot = storage._store_snapshot
+        save_snapshot = storage._save_data_and_marker
 
         def vote_first(*arguments):
             storage.save_state(Ballot(5, 2, 1))
             save_snapshot(*arguments)
 
-        storage._store_snapshot = vote_first
+        storage._save_data_and_marker = vote_first
         with pytest.raises(RuntimeWarning, match=UNDONE):
             storage.save_snap(wal.SnapshotData(900, b"data"), Ballot(4, 1, 900))
     recovered = recover(path)
