@@ -29,6 +29,16 @@ def open_record_machine(location, **options):
     return open_machine(location, registry=wal.RecordRegistry(), **options)
 
 
+def open_values(location, **options):
+    with wal.open(location, **options) as log:
+        return log.last_index
+
+
+def open_queue(location, **options):
+    with wal.Queue(location, **options) as queue:
+        return len(queue)
+
+
 def find_samples(root):
     """Yield each directory with a log, and whether it is a store."""
     for path in sorted(root.rglob("*")):
@@ -55,11 +65,12 @@ def outcome(open_log, sample, copy, is_store, **options):
 @pytest.mark.parametrize("release", ["early-0.1", *written_since("0.1")])
 def test_no_sample_is_taken_for_missing(memory, release):
     unpack(f"{release}/logs.tar.xz", memory / "samples")
-    opened = 0
+    opened = set()
     for sample, is_store in find_samples(memory / "samples"):
-        for open_log in open_storage, open_machine, open_record_machine:
+        for open_log in open_storage, open_machine, open_record_machine, open_values, open_queue:
             arguments = open_log, sample, memory / "copy", is_store
             expected = outcome(*arguments)
             assert outcome(*arguments, create=False) == expected, (sample, open_log)
-            opened += isinstance(expected, int)
-    assert opened
+            if isinstance(expected, int):
+                opened.add(open_log)
+    assert opened >= ({open_storage} if release == "early-0.1" else {open_storage, open_values, open_queue})

@@ -1,4 +1,4 @@
-"""With ``create=False``, a storage or a machine opens the log that is there, and never starts a new one."""
+"""With ``create=False``, each kind of log opens if it is there, and is never started anew."""
 
 import asyncio
 import shutil
@@ -24,7 +24,7 @@ def count(state, event):
 
 
 class Kind:
-    """A storage, a machine of records, or a machine of values."""
+    """A storage, a machine of records or of values, a value log, or a queue."""
 
     def __init__(self, name):
         self.name = name
@@ -32,11 +32,19 @@ class Kind:
     def open(self, location, **options):
         if self.name == "storage":
             return wal.open_storage(location, **options)[0]
+        if self.name == "log":
+            return wal.open(location, **options)
+        if self.name == "queue":
+            return wal.Queue(location, **options)
         return wal.StateMachine(location, count, 0, registry=REGISTRY if self.name == "records" else None, **options)
 
     async def open_async(self, location, **options):
         if self.name == "storage":
             return (await wal.aio.open_storage(location, **options))[0]
+        if self.name == "log":
+            return await wal.aio.open(location, **options)
+        if self.name == "queue":
+            return await wal.aio.Queue(location, **options)
         registry = REGISTRY if self.name == "records" else None
         return await wal.aio.StateMachine(location, count, 0, registry=registry, **options)
 
@@ -44,6 +52,10 @@ class Kind:
         """Save something, and return its index."""
         if self.name == "storage":
             return log.save(None, [wal.Entry(wal.NEXT, b"event")])[0]
+        if self.name == "log":
+            return log.append(b"event")
+        if self.name == "queue":
+            return log.put(b"event")[0]
         return log.update(wal.Entry(wal.NEXT, b"event") if self.name == "records" else b"event")
 
     def fill(self, location):
@@ -51,7 +63,7 @@ class Kind:
             self.add(log)
 
 
-@pytest.fixture(params=["storage", "records", "values"])
+@pytest.fixture(params=["storage", "records", "values", "log", "queue"])
 def kind(request):
     return Kind(request.param)
 
@@ -72,6 +84,9 @@ def test_asyncio_takes_the_option(kind, backend):
     async def main():
         with pytest.raises(wal.WALNotFoundError):
             await kind.open_async(backend(), create=False)
+        with pytest.raises(TypeError, match="create must be True or False"):
+            await kind.open_async(backend(), create="false")
+        assert not wal.exists(backend())
         for create in True, False:
             await (await kind.open_async(backend(), create=create)).close()
 
@@ -115,6 +130,31 @@ def test_text_that_means_false_is_refused_and_none_is_the_default(kind, path):
         kind.open(path, create="false")
     assert not path.exists()
     kind.open(path, create=None).close()
+
+
+@pytest.mark.parametrize("create", [True, False, None])
+def test_a_reader_never_creates_a_log(backend, create):
+    with pytest.raises(wal.WALNotFoundError):
+        wal.open(backend(), "r", create=create)
+    assert not wal.exists(backend())
+    with wal.open(backend()) as log, wal.open(backend(), "r", create=create) as reader:
+        log.append(b"event")
+        assert list(reader) == [(1, b"event")]
+
+
+def test_a_reader_refuses_text_that_means_false(path):
+    with pytest.raises(TypeError, match="create must be True or False"):
+        wal.open(path, "r", create="false")
+
+
+@pytest.mark.parametrize(
+    ("kind", "other"), [("log", "queue"), ("queue", "log"), ("storage", "queue")], indirect=["kind"]
+)
+def test_a_log_of_another_kind_is_refused_and_its_owner_is_not_fenced(kind, other, backend):
+    with kind.open(backend()) as owner:
+        with pytest.raises(wal.WALExistsError):
+            Kind(other).open(backend(), create=False)
+        assert kind.add(owner) == 1
 
 
 @pytest.mark.parametrize("kind", ["storage", "records"], indirect=True)
@@ -191,6 +231,7 @@ def empty(path):
 
 
 @pytest.mark.posix("moving and deleting open files")
+@pytest.mark.parametrize("kind", ["storage", "records", "values"], indirect=True)  # the others have no single owner
 @pytest.mark.parametrize("remove", [move, unmount, empty, shutil.rmtree])
 @pytest.mark.parametrize("owner_closes", [True, False])
 def test_a_log_that_vanishes_during_the_wait_for_its_lock_is_not_created(kind, path, monkeypatch, remove, owner_closes):

@@ -116,3 +116,10 @@ async def asynchronous(path: Path) -> None:
     async with wal.aio.Queue(path, wal.JSON(Deposit)) as deposits, deposits.take() as deposit:
         assert_type(deposit, Deposit)
         await deposits.put(deposit, b"no")  # type: ignore[arg-type]
+
+
+async def existing_logs(path: Path) -> None:
+    assert_type(wal.open(path, create=False), wal.Log[bytes])
+    assert_type(wal.Queue(path, wal.JSON(Deposit), create=False), wal.Queue[Deposit])
+    assert_type(await wal.aio.open(path, codec=wal.JSON(Deposit), create=False), wal.aio.Log[Deposit])
+    assert_type(await wal.aio.Queue(path, create=False), wal.aio.Queue[bytes])
