@@ -12,7 +12,7 @@ from wal._backup.replication import replica_writer
 from wal._backup.replication.points import OLD_KIND
 from wal._compat.old_replica import PIECE, CopiedSegment
 from wal._core.engine.directory import list_segments
-from wal._core.engine.kinds import is_shared, value_before
+from wal._core.engine.kinds import is_value_log, value_before
 from wal._core.engine.replicas import file_of_copy
 from wal._core.segment.decoder import Decoder, Position
 from wal._disk.files import OPERATING_SYSTEM
@@ -133,7 +133,7 @@ def upload_in_old_format(path, store):
                 if pieces := [piece for _, piece in cursor.read()]:
                     merged.commit(pieces, copied)
                     newest.trim(newest.extent().next())
-            first = value_before(OPERATING_SYSTEM, path, name) + 1 if is_shared(path) else name.first_index
+            first = value_before(OPERATING_SYSTEM, path, name) + 1 if is_value_log(path) else name.first_index
             copied = CopiedSegment(str(name), 0, 0, 0, replica_writer.time.time(), first, str(names[0]))
         copied = copied._replace(size=save[-1].end, last=save[-1].offset, crc=save[-1].crc)
         piece = PIECE.pack(replica_writer.time.time(), start, 0) + data[start : copied.size]

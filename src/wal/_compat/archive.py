@@ -24,7 +24,7 @@ from .._backup.salvaging.scan import LogScan
 from .._backup.salvaging.survey import Survey
 from .._backup.staging import clear_directory, new_directory, write_file
 from .._core.engine.directory import SegmentName
-from .._core.engine.kinds import is_shared
+from .._core.engine.kinds import is_value_log
 from .._core.engine.replicas import file_of_copy
 from .._deprecation import LegacyFormatError, warn
 from .._disk.files import OPERATING_SYSTEM
@@ -161,7 +161,7 @@ def verify(store: Any, *, progress: Progress | None = None, registry: Any = None
 
 def last_index_of(reader: wal.WALReader[Any, Any]) -> int:
     """In a value log, ``reader.last_index`` would count batches."""
-    return last_value(reader.path) if is_shared(reader.path) else reader.last_index
+    return last_value(reader.path) if is_value_log(reader.path) else reader.last_index
 
 
 def _size(report: wal.LogReport) -> int:
@@ -200,7 +200,7 @@ def _restore_replica(store: Any, path: Path, index: int | None, registry: Any, p
 
 def _can_rewrite(path: Path) -> bool:
     """Values are never replaced, and ``History`` knows no truncation, which early 0.1 did not have."""
-    return not is_shared(path) and not LogStart.read(path).is_truncated
+    return not is_value_log(path) and not LogStart.read(path).is_truncated
 
 
 def _check_index(index: int | None) -> None:

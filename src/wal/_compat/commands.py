@@ -18,7 +18,7 @@ from .._cli.arguments import select_indexes
 from .._cli.exits import Exit, run_command
 from .._cli.output import complain, say, say_json
 from .._cli.registries import import_registry
-from .._core.engine.kinds import is_shared
+from .._core.engine.kinds import is_value_log
 from .._core.records.registry import DEFAULT_REGISTRY
 from .._errors import StoreError, UsageError
 from .._locations import working_directory
@@ -104,7 +104,7 @@ def stat(options: Namespace) -> int:
         "path": found.path,
         "metadata": found.metadata,
         "state": found.state,
-        "last_index": last_index(found.path) if is_shared(found.path) and not found.damage else found.last_index,
+        "last_index": last_index(found.path) if is_value_log(found.path) and not found.damage else found.last_index,
         "snapshots": found.markers,
         "segments": [
             {"name": each.path.name, "from_index": each.first_index, "size": each.size}

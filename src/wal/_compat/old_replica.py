@@ -212,7 +212,7 @@ class OldReplica:
             if not piece.offset:
                 count += 1
                 head = _head_of(piece)
-                if head and not head.is_shared:
+                if head and not head.is_value_log:
                     start.add_head(SegmentName.parse(piece.segment.name), head)
                 elif head and count == 1:
                     start = LogStart.of_values(head.metadata, piece.segment.first_index)

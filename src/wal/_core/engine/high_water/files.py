@@ -11,7 +11,7 @@ from ...._disk.files import CREATE, READ, File, FileSystem, sync_directory
 from ...._interrupts import suppress_unless_interrupt
 from ...segment.value_batch import LOG, QUEUE, STATE_MACHINE
 from ..directory import ATTEMPTS, SegmentName, list_segments
-from ..kinds import is_shared, read_metadata
+from ..kinds import is_value_log, read_metadata
 from . import live, tail
 from .format import LIVE, TAIL, HighWaterMark, read_high_water_mark
 from .verdict import Shortfall, Verdict
@@ -32,9 +32,9 @@ def find_mark_beyond(last: File, end: int) -> tuple[HighWaterMark, Judge] | None
     """
     fs, path, sequence = last.fs, last.path.parent, SegmentName.parse(last.path.name).sequence
     in_tail, in_live = read_high_water_mark(path / TAIL, fs), live.read_live_mark(fs, path)
-    if in_tail and (sequence, end) < (in_tail.sequence, in_tail.end) and is_shared(path, fs=fs):
+    if in_tail and (sequence, end) < (in_tail.sequence, in_tail.end) and is_value_log(path, fs=fs):
         return in_tail, tail.judge
-    if in_live and (sequence, end) < (in_live.sequence, in_live.end) and not is_shared(path, fs=fs):
+    if in_live and (sequence, end) < (in_live.sequence, in_live.end) and not is_value_log(path, fs=fs):
         return in_live, live.judge
     return None
 
