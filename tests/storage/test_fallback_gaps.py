@@ -47,15 +47,14 @@ def test_a_storage_without_its_skipping_snapshot_is_refused_until_that_is_back(p
         storage.save_snap(snapshot_at(2))
         storage.save_snap(snapshot_at(10))
         if truncates:
-            storage.save(None, [wal.Entry(11, b"dropped")])
-            storage.truncate_after(10)
+            storage.truncate_before(11)
             storage.save(None, [wal.Entry(11, b"new")])
     file = place.snapshot_files()[-1]
     intact = file.read_bytes()
     harm(file)
     for lazy in False, True:
         with pytest.raises(wal.CorruptionError if is_store or harm is damage else wal.SnapshotNotFoundError):
-            place.open(lazy=lazy)
+            place.open(lazy=lazy)[0].close()
     if is_store:
         with wal.open_reader(place.location) as reader, pytest.raises(wal.CorruptionError):
             reader.read_all()
@@ -78,8 +77,7 @@ def test_a_state_reader_applies_no_event_across_a_gap(path):
         machine.update(wal.Entry(wal.NEXT, b""))
     with place.open()[0] as storage:
         storage.save_snap(snapshot_at(4))
-        storage.save(None, [wal.Entry(5, b"")])
-        storage.truncate_after(4)
+        storage.truncate_before(5)
         storage.save(None, [wal.Entry(wal.NEXT, b"")] * 3)
     damage(place.snapshot_files()[-1])
     with pytest.raises(wal.CorruptionError):
