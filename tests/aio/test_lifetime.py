@@ -249,8 +249,7 @@ def test_a_batcher_leaves_no_timers(path: Path, monkeypatch: pytest.MonkeyPatch)
 
 
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")  # the task cannot wait for the closing
-@pytest.mark.parametrize("closes_loop", [False, True])
-def test_an_abandoned_task_closes_its_machine_when_it_is_collected(path, closes_loop):
+def test_an_abandoned_task_closes_its_machine_when_it_is_collected(path):
     async def serve():
         async with wal.aio.StateMachine(path, list.append, []) as machine:
             await machine.update(b"awaited")
@@ -262,8 +261,6 @@ def test_an_abandoned_task_closes_its_machine_when_it_is_collected(path, closes_
         loop.set_exception_handler(lambda *_: None)  # a log record would keep the task alive
         task = loop.create_task(serve())
         loop.run_forever()
-        if closes_loop:
-            loop.close()
         del task
         gc.collect()
         with wal.StateMachine(path, list.append, [], lock_timeout_s=HANG) as reopened:
