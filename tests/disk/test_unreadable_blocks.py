@@ -8,6 +8,7 @@ import pytest
 
 import wal
 from wal._disk.files import OperatingSystem
+from wal.stores import DirectoryStore
 
 
 class BadDisk(OperatingSystem):
@@ -52,8 +53,20 @@ def test_the_error_of_any_read_names_its_file(memory, use, kinds):
         try:
             use(path, disk)
         except (OSError, wal.WALError) as error:
-            assert disk.unreadable.name in str(error.__cause__ or error), good_reads  # a read in a save stops the log
+            assert disk.unreadable.name in str(error), good_reads
             named.add(disk.unreadable.suffix or disk.unreadable.name)
         if disk.unreadable is None:
             break
     assert named >= kinds
+
+
+def test_the_error_of_a_store_names_the_file_of_the_object(path, monkeypatch):
+    def fail(*_):
+        raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+    series = DirectoryStore(path).series("log")
+    series.create(1, b"data")
+    monkeypatch.setattr(OperatingSystem, "pread", fail)
+    for read in lambda: series.read(1), lambda: series.has(1, b"d"):
+        with pytest.raises(wal.StoreUnavailableError, match="00000000000000000001"):
+            read()
