@@ -18,7 +18,7 @@ from support.directories import in_memory
 from wal.__main__ import main
 
 DATA = Path(__file__).parent / "data"
-RELEASES = ["0.1", "0.2", "0.3", "0.4", "0.5", "0.6", "0.7", "0.8", "0.9", "0.10", "0.11", "0.12", "0.13", "1.0", "1.1"]
+RELEASES = [*(f"0.{minor}" for minor in range(1, 14)), "1.0", "1.1", "1.2"]
 
 _FLAGS_OF_OTHER_PROGRAMS = {"$ wal dump -r", "$ wal follow -f"}  # the help mentions jq -r and tail -f
 
