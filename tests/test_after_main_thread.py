@@ -5,9 +5,10 @@ import sys
 
 import pytest
 
+import wal
 from support.logs import HANG
-
-pytestmark = [pytest.mark.slow, pytest.mark.newest_python]
+from support.replicas import replicator, values
+from wal.stores import DirectoryStore
 
 PROGRAM = """
 import atexit, pathlib, threading, wal
@@ -31,6 +32,10 @@ def replica():
     wal.restore(URL, "restored")
     show("restored")
 
+def restore():
+    wal.restore(URL, "restored")
+    print("done")
+
 def in_asyncio():
     import asyncio, wal.aio
 
@@ -51,6 +56,14 @@ def in_thread(work):
 """
 
 
+def output_of(start, directory):
+    command = [sys.executable, "-c", PROGRAM + start]
+    done = subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=HANG, check=False)
+    return done.stdout, done.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.newest_python
 @pytest.mark.parametrize(
     "start",
     [
@@ -63,6 +76,14 @@ def in_thread(work):
     ],
 )
 def test_a_first_use_works_after_the_main_thread_has_ended(memory, start):
-    command = [sys.executable, "-c", PROGRAM + start]
-    done = subprocess.run(command, cwd=memory, capture_output=True, text=True, timeout=HANG, check=False)
-    assert (done.stdout, done.stderr) == ("done\n", "")
+    assert output_of(start, memory) == ("done\n", "")
+
+
+def test_a_large_restore_works_after_the_main_thread_has_ended(memory, monkeypatch):
+    """A file of more than four blobs is normally downloaded by a pool. This segment has over ten."""
+    monkeypatch.setattr("wal._backup.replication.replica_writer.BLOB_BYTES", 1000)
+    with wal.open(memory / "log") as log:
+        log.extend([bytes([number]) * 1000 for number in range(10)])
+    replicator(memory / "log", DirectoryStore(memory / "store")).close()
+    assert output_of("in_thread(restore)", memory) == ("done\n", "")
+    assert values(memory / "restored") == values(memory / "log")

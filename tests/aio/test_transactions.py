@@ -2,6 +2,7 @@
 
 import asyncio
 import contextvars
+import errno
 import threading
 from functools import wraps
 
@@ -206,6 +207,18 @@ async def test_updates_wait_for_verify_and_do_not_disturb_it(memory):
 
         await asyncio.gather(work(), shop.verify(), work(), shop.verify())
         assert shop.state == shop_after(80)
+
+
+@in_a_loop
+async def test_a_failed_reload_names_the_file_that_it_cannot_read(memory):
+    """The ``repr`` of an ``OSError`` omits its file."""
+    async with open_shop(memory, replay := SlowReplay()) as shop:
+        await shop.update(order())
+        replay.error = OSError(errno.EIO, "Input/output error", "prices.csv")
+        with pytest.raises(ValueError):
+            await shop.transact(place, 1, -1)
+        with pytest.raises(wal.WALFailedError, match=r"could not be reloaded.*Input/output error.*prices\.csv"):
+            await shop.update(order())
 
 
 @pytest.mark.parametrize("options", [{"registry": REGISTRY}, {"codec": Unnumbered(Payment)}])

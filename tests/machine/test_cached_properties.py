@@ -6,6 +6,7 @@ import attrs
 import pytest
 
 import wal
+from support.machines import nothing
 from wal._machine.state.default_codec import StateCodec
 
 pytestmark = pytest.mark.parametrize("slots", [True, False])
@@ -52,3 +53,19 @@ def test_a_removed_field_is_reported_but_not_a_property_that_loading_fills(slots
     old = Old([5], "spring")
     _, changes = StateCodec(cart_class(slots, fills=True)()).load(StateCodec(old).encode(old))
     assert changes == ["Cart.coupon is dropped"]
+
+
+def test_a_new_field_is_not_taken_for_a_property(path, slots):
+    """With slots, attrs keeps fields and cached properties alike in ``__slots__``."""
+
+    @attrs.define(slots=slots)
+    class Old:
+        pass
+
+    with wal.StateMachine(path, nothing, Old()) as machine:
+        machine.update(b"")
+        machine.snapshot()
+    cart = cart_class(slots)
+    with pytest.warns(RuntimeWarning, match="Cart.prices gets its default"):
+        with wal.StateMachine(path, nothing, cart()) as machine:
+            assert machine.state == cart([])
