@@ -1,5 +1,7 @@
 """The Windows platform module: everywhere against a model of NTFS, and on Windows also against the real API."""
 
+import ctypes
+import errno
 import gc
 import logging
 import os
@@ -286,3 +288,28 @@ def test_a_shared_directory_can_have_a_long_path(tmp_path):
             assert log.append(b"value") == log.trim(index) == index
             assert consumer.poll() == [(index, b"value")]
             consumer.commit()
+
+
+@pytest.mark.windows("error codes")
+@pytest.mark.parametrize(
+    ("code", "cls", "number"),
+    [
+        (23, OSError, errno.EIO),  # a bad sector
+        (483, OSError, errno.EIO),
+        (1117, OSError, errno.EIO),
+        (39, OSError, errno.ENOSPC),
+        (windows.ACCESS_DENIED, PermissionError, errno.EACCES),
+    ],
+)
+def test_a_failed_read_has_the_class_and_errno_that_it_has_elsewhere(tmp_path, monkeypatch, code, cls, number):
+    def fail(*_):
+        ctypes.set_last_error(code)
+        return False
+
+    with File(OPERATING_SYSTEM, tmp_path / "file", CREATE) as file, monkeypatch.context() as patch:
+        patch.setattr(windows.win32._kernel, "ReadFile", fail)
+        with pytest.raises(OSError) as raised:
+            file.read(0, 1)
+    error = raised.value
+    assert (type(error), error.errno, error.winerror) == (cls, number, code)
+    assert error.filename == (str(tmp_path / "file") if number == errno.EIO else None)
