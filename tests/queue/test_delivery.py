@@ -5,7 +5,7 @@ from __future__ import annotations
 import copy
 import pickle
 import threading
-from collections import Counter
+from collections import Counter, namedtuple
 from datetime import timedelta
 from functools import partial
 
@@ -69,6 +69,27 @@ def test_a_rejected_job_changes_nothing(queue: wal.Queue[bytes]) -> None:
     with pytest.raises(wal.EntryTooLargeError):
         queue.put(b"a", bytes(8_000_000))
     assert is_empty(queue)
+
+
+@pytest.mark.parametrize("collect", [list, tuple, set, lambda jobs: (job for job in jobs)])
+def test_several_json_jobs_in_one_argument_get_the_advice_to_unpack_them(path, collect):
+    with wal.Queue(path, wal.JSON(str)) as queue:
+        with pytest.raises(wal.RecordTypeError, match=r"write put\(\*jobs\)$"):
+            queue.put(collect(["ada", "bob"]))
+        assert queue.put(*collect(["ada", "bob"])) == range(1, 3)
+
+
+@pytest.mark.parametrize("job", [5, {"to": "ada"}, namedtuple("Mail", "to")("ada")])
+def test_a_single_json_job_gets_no_advice_to_unpack_it(path, job):
+    with wal.Queue(path, wal.JSON(str)) as queue, pytest.raises(wal.RecordTypeError) as refusal:
+        queue.put(job)
+    assert "put(*" not in str(refusal.value)
+
+
+def test_a_list_is_one_job_if_the_codec_takes_lists(path):
+    with wal.Queue(path, wal.JSON(list)) as queue:
+        assert queue.put(["ada", "bob"]) == range(1, 2)
+        assert take(queue) == ["ada", "bob"]
 
 
 def test_a_queue_does_not_open_as_a_log(backend):

@@ -3,6 +3,7 @@
 import copy
 import json
 import pickle
+import struct
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -177,6 +178,63 @@ def test_next_is_not_stored_silently_in_another_field(path, packed):
                 log.save(state, [Put(NEXT, keys)] * 20)
     with pytest.raises(wal.RecordTypeError, match="works only as"):
         Vote(term=NEXT).marshal()
+
+
+@dataclass
+class JSONMarker(wal.JSONRecord, wal.Snapshot):
+    index: int = 0
+
+
+class ModelMarker(pydantic.BaseModel, wal.JSONRecord, wal.Snapshot):
+    index: int = 0
+
+
+@dataclass
+class TextMarker(wal.Snapshot):
+    index: int = 0
+
+    def marshal(self):
+        return str(self.index).encode()
+
+    @classmethod
+    def unmarshal(cls, data):
+        return cls(int(data))
+
+
+class SignedMarker(TextMarker):
+    def marshal(self):
+        return struct.pack("<q", self.index)
+
+    @classmethod
+    def unmarshal(cls, data):
+        return cls(*struct.unpack("<q", data))
+
+
+@pytest.mark.parametrize("in_store", [False, True])
+@pytest.mark.parametrize(
+    ("cls", "error"),
+    [
+        (wal.SnapshotMarker, wal.IndexOrderError),
+        (ModelMarker, wal.IndexOrderError),
+        (JSONMarker, wal.RecordTypeError),
+        (TextMarker, wal.RecordTypeError),
+        (SignedMarker, struct.error),
+    ],
+)
+def test_a_snapshot_at_next_is_told_that_save_returns_the_index(path, in_store, cls, error):
+    storage, _ = wal.open_storage(path.as_uri() if in_store else path, registry=wal.RecordRegistry(snapshot=cls))
+    with storage:
+        entry = Entry(NEXT)
+        [index] = storage.save(None, [entry])
+        for snapshot in cls(index=entry.index), wal.SnapshotData(entry.index, b"state"):
+            with pytest.raises(error, match="what save returns"):
+                storage.save_snap(snapshot)
+        with pytest.raises(error, match="what save returns"), storage.write_snapshot(entry.index):
+            pass
+        with pytest.raises((ValueError, wal.IndexOrderError), match="-1") as negative:
+            storage.save_snap(cls(index=-1))
+        assert "NEXT" not in str(negative.value)
+        storage.save_snap(cls(index=index))
 
 
 @pytest.mark.parametrize(
