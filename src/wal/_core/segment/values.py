@@ -35,9 +35,9 @@ def pack_lengths(values: Sequence[bytes]) -> bytes:
 
 def count_values(data: bytes, at: int) -> int:
     """Return the number of values in ``data[at:]``. Raise ``ValueError`` unless that is exactly one list."""
-    count: int
     try:
-        count, length = _HEADER.unpack_from(data, at)
+        header: tuple[int, int] = _HEADER.unpack_from(data, at)
+        count, length = header
         at += _HEADER.size
         size = count * length
         if length == _MIXED:
