@@ -28,9 +28,9 @@ def test_a_constraint_is_checked_at_the_ends_of_a_run_or_on_request(counts, is_t
     class Stock:
         count: int = pydantic.Field(ge=0)
 
-    context = contextvars.copy_context()
-    context.run(checks_all.set, is_thorough)
     with pytest.warns(RuntimeWarning, match="Stock does not pass its validation of count"):
+        context = contextvars.copy_context()  # in this block, as free-threaded Python records warnings per context
+        context.run(checks_all.set, is_thorough)
         stocks = context.run(wal.JSON(Stock).decode_many, [b'{"Stock":{"count":%d}}' % count for count in counts])
     assert [each.count for each in stocks] == counts
 
