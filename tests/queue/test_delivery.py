@@ -5,7 +5,7 @@ from __future__ import annotations
 import copy
 import pickle
 import threading
-from collections import Counter, namedtuple
+from collections import Counter, deque, namedtuple
 from datetime import timedelta
 from functools import partial
 
@@ -66,22 +66,36 @@ def test_a_rejected_job_changes_nothing(queue: wal.Queue[bytes]) -> None:
         queue.put(b"a", "b")  # type: ignore[arg-type]
     with pytest.raises(TypeError, match=r"write put\(\*jobs\)"):
         queue.put([b"a", b"b"])  # type: ignore[arg-type]
+    with pytest.raises(TypeError, match=r"write put\(\*jobs\)"):
+        queue.put({b"a", b"b"})  # type: ignore[arg-type]
     with pytest.raises(wal.EntryTooLargeError):
         queue.put(b"a", bytes(8_000_000))
     assert is_empty(queue)
 
 
-@pytest.mark.parametrize("collect", [list, tuple, set, lambda jobs: (job for job in jobs)])
-def test_several_json_jobs_in_one_argument_get_the_advice_to_unpack_them(path, collect):
+@pytest.mark.parametrize(
+    "collect",
+    [list, tuple, set, deque, partial(map, str), lambda jobs: (job for job in jobs), lambda jobs: Counter(jobs).keys()],
+)
+def test_several_json_jobs_in_one_argument_first_get_the_advice_to_unpack_them(path, collect):
     with wal.Queue(path, wal.JSON(str)) as queue:
-        with pytest.raises(wal.RecordTypeError, match=r"write put\(\*jobs\)$"):
+        with pytest.raises(wal.RecordTypeError, match=r"^to put several jobs, write put\(\*jobs\)"):
             queue.put(collect(["ada", "bob"]))
         assert queue.put(*collect(["ada", "bob"])) == range(1, 3)
 
 
-@pytest.mark.parametrize("job", [5, {"to": "ada"}, namedtuple("Mail", "to")("ada")])
-def test_a_single_json_job_gets_no_advice_to_unpack_it(path, job):
-    with wal.Queue(path, wal.JSON(str)) as queue, pytest.raises(wal.RecordTypeError) as refusal:
+@pytest.mark.parametrize(
+    ("codec", "job"),
+    [
+        (wal.JSON(str), 5),
+        (wal.JSON(str), {"to": "ada"}),
+        (wal.JSON(str), namedtuple("Mail", "to")("ada")),
+        (wal.JSON(list), ["resize", (1, 2)]),
+        (wal.Pickle(), [lambda: 1]),
+    ],
+)
+def test_a_single_job_gets_no_advice_to_unpack_it(path, codec, job):
+    with wal.Queue(path, codec) as queue, pytest.raises(wal.RecordTypeError) as refusal:
         queue.put(job)
     assert "put(*" not in str(refusal.value)
 
