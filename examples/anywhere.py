@@ -12,18 +12,20 @@ least once.
 
 import sys
 from dataclasses import dataclass
+from uuid import uuid4
 
 import wal
 
 
 @dataclass
 class Order:
+    key: str
     item: str
 
 
 @dataclass
 class Parcel:
-    order: int
+    order: str  # its key
     item: str
 
 
@@ -31,10 +33,12 @@ def apply(stock: dict[str, int], order: Order) -> None:
     stock[order.item] -= 1
 
 
-def sell(tx: wal.Transaction[dict[str, int], Order], item: str) -> int:
+def sell(tx: wal.Transaction[dict[str, int], Order], item: str) -> str:
     if not tx.state[item]:
         raise LookupError(f"no {item} is left")
-    return tx.update(Order(item))
+    order = Order(str(uuid4()), item)
+    tx.update(order)
+    return order.key
 
 
 def run(location: str) -> None:
@@ -47,7 +51,7 @@ def run(location: str) -> None:
         while stock.state["lamp"]:
             print("sold order", stock.transact(sell, "lamp"), flush=True)
         while orders.lag:
-            parcels.put(*(Parcel(number, order.item) for number, order in orders.poll(max_values=10)))
+            parcels.put(*(Parcel(order.key, order.item) for _, order in orders.poll(max_values=10)))
             orders.commit()
         for _ in range(len(parcels)):
             with parcels.take() as parcel:

@@ -1,7 +1,9 @@
 """
 Deliver logged orders to two systems: ``python deliver.py database`` and ``python deliver.py warehouse URL``.
 
-On an error the program exits. When it is restarted, it resumes at the same order.
+On an error the program exits. When it is restarted, it resumes at the same order. An order can therefore arrive twice,
+so each system recognizes it by the key that the producer has stored in it. The index will not do as a key, because a
+log that is restored from a backup gives the indexes of its lost orders to new ones.
 """
 
 import sqlite3
@@ -16,18 +18,19 @@ import wal
 
 @dataclass
 class Order:
+    key: str
     item: str
     quantity: int
 
 
-def save(number: int, order: Order) -> None:
+def save(order: Order) -> None:
     with closing(sqlite3.connect("shop.db")) as database, database:
-        database.execute("CREATE TABLE IF NOT EXISTS orders (number INTEGER PRIMARY KEY, item, quantity)")
-        database.execute("INSERT OR IGNORE INTO orders VALUES (?, ?, ?)", (number, order.item, order.quantity))
+        database.execute("CREATE TABLE IF NOT EXISTS orders (key TEXT PRIMARY KEY, item, quantity)")
+        database.execute("INSERT OR IGNORE INTO orders VALUES (?, ?, ?)", (order.key, order.item, order.quantity))
 
 
-def send(number: int, order: Order) -> None:
-    httpx.put(f"{sys.argv[2]}/orders/{number}", json=asdict(order)).raise_for_status()
+def send(order: Order) -> None:
+    httpx.put(f"{sys.argv[2]}/orders/{order.key}", json=asdict(order)).raise_for_status()
 
 
 if __name__ == "__main__":
@@ -38,10 +41,10 @@ if __name__ == "__main__":
     deliver = send if sys.argv[1] == "warehouse" else save
     with wal.consumer("orders", sys.argv[1], codec=wal.JSON(Order)) as orders:
         while True:
-            for number, order in orders.poll(max_values=1, timeout_s=None):
+            for _, order in orders.poll(max_values=1, timeout_s=None):
                 try:
-                    deliver(number, order)
+                    deliver(order)
                 except httpx.HTTPError as error:
-                    sys.exit(f"Order {number} failed: {error}\nCheck the service at that URL, and run this again.")
+                    sys.exit(f"Order {order.key} failed: {error}\nCheck the service at that URL, and run this again.")
                 orders.commit()
-                print("delivered order", number, flush=True)
+                print("delivered order", order.key, flush=True)

@@ -11,6 +11,7 @@ Have a supervisor restart the owner whenever it ends. To deploy, restart the wor
 import math
 import os
 from dataclasses import dataclass, field
+from uuid import uuid4
 
 from machine_socket import Answered, Answers, Client, Refused, remember, serve
 
@@ -21,6 +22,7 @@ import wal
 class Changed:
     item: str
     quantity: int
+    order: str | None = None  # the id of a sale
 
 
 @dataclass
@@ -47,11 +49,13 @@ def restock(tx: Transaction, item: str, quantity: int) -> int:
     return tx.state.counts[item]
 
 
-def sell(tx: Transaction, item: str) -> int:
-    """Return the number of the order."""
+def sell(tx: Transaction, item: str) -> str:
+    """Return the id of the order. Its index will not do, because a restored log uses its lost indexes again."""
     if tx.state.counts.get(item, 0) < 1:
         raise Refused("sold out")
-    return tx.update(Changed(item, -1))
+    order = uuid4().hex
+    tx.update(Changed(item, -1, order))
+    return order
 
 
 LOG = os.getenv("SHOP", "shop")

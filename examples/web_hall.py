@@ -5,13 +5,14 @@ A service that sells the seats of a hall. Serve it with one worker, which owns t
     uvicorn web_hall:app
 
 A client that gets no answer can repeat its booking with the same ``Idempotency-Key`` header, and gets the same result.
-It can repeat a cancellation too, if it passes the number of the booking: ``DELETE /seats/A1?booking=7``.
+It can repeat a cancellation too, if it passes the id of the booking: ``DELETE /seats/A1?booking=ID``.
 """
 
 import os
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 from typing import Annotated
+from uuid import uuid4
 
 from fastapi import FastAPI, Header, HTTPException
 from pydantic import BaseModel
@@ -19,8 +20,11 @@ from pydantic import BaseModel
 import wal
 
 
+# For compatibility, a booking that was saved without an id keeps the index that its client was given.
+@wal.stored_as("Book.2", upgrades={"Book": lambda old: {**old, "booking": str(old["index"])}})
 class Book(wal.JSONRecord, wal.LogEntry, BaseModel):
     index: int
+    booking: str  # the id for the client. The index will not do, because a restored log uses its lost indexes again
     seat: str
     guest: str
     key: str | None = None
@@ -33,6 +37,7 @@ class Cancel(wal.JSONRecord, wal.LogEntry, BaseModel):
 
 class Hall(BaseModel):
     guests: dict[str, str] = {}  # by seat
+    bookings: dict[str, str] = {}  # the id of each seat's latest booking
     requests: dict[str, Book] = {}  # by idempotency key
     history: dict[str, list[int]] = {}  # the indexes of each seat's entries
 
@@ -42,6 +47,7 @@ def apply(hall: Hall, entry: Book | Cancel) -> None:
     hall.history.setdefault(entry.seat, []).append(entry.index)
     if isinstance(entry, Book):
         hall.guests[entry.seat] = entry.guest
+        hall.bookings[entry.seat] = entry.booking
         if entry.key is not None:
             hall.requests[entry.key] = entry
     else:
@@ -51,29 +57,31 @@ def apply(hall: Hall, entry: Book | Cancel) -> None:
 Transaction = wal.Transaction[Hall, Book | Cancel]
 
 
-def book_seat(tx: Transaction, seat: str, guest: str, key: str | None) -> int:
-    """Return the number of the booking."""
+def book_seat(tx: Transaction, seat: str, guest: str, key: str | None) -> str:
+    """Return the id of the booking."""
     if key is not None and key in tx.state.requests:
         earlier = tx.state.requests[key]
         if (earlier.seat, earlier.guest) != (seat, guest):
             raise HTTPException(422, "the idempotency key belongs to another booking")
-        return earlier.index
+        return earlier.booking
     if seat in tx.state.guests:
         raise HTTPException(409, "the seat is taken")
-    return tx.update(Book(index=wal.NEXT, seat=seat, guest=guest, key=key))
+    booking = uuid4().hex
+    tx.update(Book(index=wal.NEXT, booking=booking, seat=seat, guest=guest, key=key))
+    return booking
 
 
-def cancel_seat(tx: Transaction, seat: str, booking: int | None) -> None:
+def cancel_seat(tx: Transaction, seat: str, booking: str | None) -> None:
     if seat not in tx.state.guests:
         raise HTTPException(404, "the seat is free")
-    if booking is not None and booking != tx.state.history[seat][-1]:
+    if booking is not None and booking != tx.state.bookings[seat]:
         raise HTTPException(409, "the seat has another booking")
     tx.update(Cancel(index=wal.NEXT, seat=seat))
 
 
 REGISTRY = wal.RecordRegistry(entry=Book | Cancel)
 # In a graceful reload, the new worker waits while the old one finishes its requests.
-hall = wal.aio.StateMachine(os.getenv("HALL", "hall"), apply, Hall(), registry=REGISTRY, version=2, lock_timeout_s=30)
+hall = wal.aio.StateMachine(os.getenv("HALL", "hall"), apply, Hall(), registry=REGISTRY, version=3, lock_timeout_s=30)
 
 
 @asynccontextmanager
@@ -90,12 +98,12 @@ app = FastAPI(lifespan=lifespan)
 
 
 @app.put("/seats/{seat}")
-async def book(seat: str, guest: str, idempotency_key: Annotated[str | None, Header()] = None) -> dict[str, int]:
+async def book(seat: str, guest: str, idempotency_key: Annotated[str | None, Header()] = None) -> dict[str, str]:
     return {"booking": await hall.transact(book_seat, seat, guest, idempotency_key)}
 
 
 @app.delete("/seats/{seat}", status_code=204)
-async def cancel(seat: str, booking: int | None = None) -> None:
+async def cancel(seat: str, booking: str | None = None) -> None:
     await hall.transact(cancel_seat, seat, booking)
 
 

@@ -131,9 +131,9 @@ def test_every_order_reaches_the_database_and_the_warehouse() -> None:
     from deliver import Order
 
     with wal.open("orders", codec=wal.JSON(Order)) as log:
-        log.extend([Order("lamp", number) for number in range(1, 21)])
+        log.extend([Order(f"key-{number:02}", "lamp", number) for number in range(1, 21)])
 
-    def saved() -> list[tuple[int, str, int]]:
+    def saved() -> list[tuple[str, str, int]]:
         with closing(sqlite3.connect("shop.db")) as database:
             if not database.execute("SELECT * FROM sqlite_master").fetchall():
                 return []
@@ -142,13 +142,13 @@ def test_every_order_reaches_the_database_and_the_warehouse() -> None:
     for most in 8, 20:
         with running(EXAMPLES / "deliver.py", "database"):
             wait_until(lambda most: len(saved()) >= most, most)
-    assert sorted(saved()) == [(number, "lamp", number) for number in range(1, 21)]
+    assert sorted(saved()) == [(f"key-{number:02}", "lamp", number) for number in range(1, 21)]
 
     with Service() as warehouse:
         for _ in range(3):  # it ends at the first error, which is every third call
             command = [sys.executable, str(EXAMPLES / "deliver.py"), "warehouse", warehouse.url]
             subprocess.run(command, stderr=subprocess.DEVNULL)
-        assert [path for path, _ in warehouse.accepted] == [f"/orders/{number}" for number in range(1, 7)]
+        assert [path for path, _ in warehouse.accepted] == [f"/orders/key-{number:02}" for number in range(1, 7)]
 
 
 @KILLS
@@ -157,14 +157,14 @@ def test_a_log_is_shipped_in_batches_without_gaps() -> None:
     with wal.open("events") as log:
         log.extend([b"event %d" % number for number in range(1, 3001)])
 
-    def shipped() -> dict[int, str]:
-        return {index: event for _, body in service.accepted for index, event in json.loads(body)}
+    def shipped() -> list[str]:
+        return [*dict.fromkeys(event for _, body in service.accepted for event in json.loads(body))]
 
     with Service() as service:
         for most in 1, 1001, 3000:
             with running(EXAMPLES / "ship.py", service.url):
                 wait_until(lambda most: len(shipped()) >= most, most)
-        assert shipped() == {number: f"event {number}" for number in range(1, 3001)}
+        assert shipped() == [f"event {number}" for number in range(1, 3001)]
 
 
 @KILLS

@@ -10,6 +10,7 @@ import sys
 from contextlib import closing
 from pathlib import Path
 
+import deliver
 import httpx
 import kvstore
 import pytest
@@ -91,10 +92,12 @@ def test_produced_orders_are_delivered_until_the_warehouse_fails(run_example, mo
 
     monkeypatch.setattr(httpx, "put", put)
     run_example("produce.py")
+    with wal.open("orders", "r", codec=wal.JSON(deliver.Order)) as orders:
+        lamp, chair = orders[:]
     for _ in range(2):  # a restart resumes at the order that failed
-        with pytest.raises(SystemExit, match="Order 2 failed"):
+        with pytest.raises(SystemExit, match=f"Order {chair.key} failed"):
             run_example("deliver.py warehouse URL")
-    assert capsys.readouterr().out.splitlines() == ["The logs have 2 orders and 2 events.", "delivered order 1"]
+    assert capsys.readouterr().out == f"The logs have 2 orders and 2 events.\ndelivered order {lamp.key}\n"
 
 
 def test_the_shop_ships_every_order(run_example, capsys):

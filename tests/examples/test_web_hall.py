@@ -7,6 +7,7 @@ import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
+from dataclasses import dataclass
 from pathlib import Path
 
 import httpx
@@ -34,14 +35,14 @@ SECOND_VERSION = edited(
     ("Hall()", "Theater()"),
     ("Transaction[Hall", "Transaction[Theater"),
     (".guests", ".holders"),
-    ("version=2", "version=3"),
+    ("version=3", "version=4"),
 )
 
 SLOW_REQUEST = """
 import asyncio, pathlib
 
 @app.put("/slowly/{seat}")
-async def book_slowly(seat: str) -> dict[str, int]:
+async def book_slowly(seat: str) -> dict[str, str]:
     pathlib.Path("begun").touch()
     while not os.path.exists("continue"):
         await asyncio.sleep(0.01)
@@ -56,6 +57,9 @@ class Server:
     def book(self, seat, guest="ada", key=None):
         headers = {"Idempotency-Key": key} if key else {}
         return self.client.put(f"/seats/{seat}", params={"guest": guest}, headers=headers)
+
+    def index_of(self, seat):
+        return self.client.get(f"/seats/{seat}/history").json()[-1]["index"]
 
     def seats(self):
         return self.client.get("/seats").raise_for_status().json()
@@ -101,7 +105,7 @@ def test_a_kill_loses_no_confirmed_booking(serve):
             if number == 60:
                 server.process.kill()
 
-    often = edited(("version=2", "version=2, snapshot_every=7"))
+    often = edited(("version=3", "version=3, snapshot_every=7"))
     with serve(often) as server, ThreadPoolExecutor(8) as pool:
         list(pool.map(book, range(300)))
     assert 50 < len(set(confirmed.values())) == len(confirmed) < 300
@@ -113,7 +117,7 @@ def test_a_kill_loses_no_confirmed_booking(serve):
         assert server.book("B1", key="key 1").status_code == 422
         assert server.client.delete("/seats/B1").status_code == 404
         assert server.client.put("/seats/B1").status_code == 422
-        assert server.book("B1").json() == {"booking": len(seats) + 1}
+        assert server.book("B1").is_success and server.index_of("B1") == len(seats) + 1
 
 
 def test_a_repeated_cancellation_spares_the_next_guest(serve):
@@ -123,6 +127,33 @@ def test_a_repeated_cancellation_spares_the_next_guest(serve):
         server.book("A1", guest="bob")
         assert server.client.delete("/seats/A1", params=booking).status_code == 409
         assert server.seats() == {"A1": "bob"}
+
+
+def test_the_cancellation_of_a_booking_that_a_restore_has_lost_spares_the_next_guest(serve, tmp_path):
+    with serve() as server:
+        assert server.book("A1").is_success
+        wal.Replicator(tmp_path / "hall", url := (tmp_path / "backup").as_uri()).close()
+        lost = server.book("A2").json()
+    wal.restore(url, tmp_path / "restored")
+    with serve(hall="restored") as server:
+        assert server.book("A2", guest="bob").is_success
+        assert server.client.delete("/seats/A2", params=lost).status_code == 409
+        assert server.seats() == {"A1": "ada", "A2": "bob"}
+
+
+def test_a_booking_that_was_saved_without_an_id_is_known_by_its_index(serve, tmp_path):
+    @dataclass
+    class Book(wal.JSONRecord, wal.LogEntry):
+        index: int
+        seat: str
+        guest: str
+        key: str
+
+    with wal.WAL.create(tmp_path / "hall", registry=wal.RecordRegistry(entry=Book)) as log:
+        log.save(None, [Book(1, "A1", "ada", "first")])
+    with serve() as server:
+        assert server.book("A1", key="first").json() == {"booking": "1"}
+        assert server.client.delete("/seats/A1", params={"booking": 1}).is_success
 
 
 def test_a_second_version_and_a_rollback_keep_all_bookings(serve, tmp_path):
@@ -139,7 +170,7 @@ def test_a_second_version_and_a_rollback_keep_all_bookings(serve, tmp_path):
             assert [each["index"] for each in history[:2]] == [2, 3]
             assert server.client.get("/seats/Z/history").json() == []
             server.stop()
-        assert wal.Snapshotter(tmp_path / "hall").load().metadata.endswith(b" 3" if number == 1 else b" 2")
+        assert wal.Snapshotter(tmp_path / "hall").load().metadata.endswith(b" 4" if number == 1 else b" 3")
     assert "Warning" not in (tmp_path / "errors.txt").read_text()
 
 
@@ -149,7 +180,7 @@ def test_a_second_deployment_does_not_start_on_the_same_directory(serve, tmp_pat
         with serve(edited(("lock_timeout_s=30", "lock_timeout_s=0.1"))) as second:
             assert second.process.wait(60) != 0
         assert "WALLockedError" in (tmp_path / "errors.txt").read_text()
-        assert first.book("A2").json() == {"booking": 2}
+        assert first.book("A2").is_success and first.index_of("A2") == 2
 
 
 def test_a_second_deployment_takes_over_a_store(serve, tmp_path):
@@ -157,7 +188,7 @@ def test_a_second_deployment_takes_over_a_store(serve, tmp_path):
     with serve(hall=url) as first:
         assert first.book("A1").is_success
         with serve(SECOND_VERSION, hall=url) as second:
-            assert second.book("A2", "bob").json() == {"booking": 2}
+            assert second.book("A2", "bob").is_success and second.index_of("A2") == 2
             assert first.book("A2").status_code == first.client.get("/seats").status_code == 500
             assert second.seats() == {"A1": "ada", "A2": "bob"}
 
@@ -173,8 +204,8 @@ def test_a_graceful_reload_waits_for_a_slow_request(serve, tmp_path):
         server.process.send_signal(signal.SIGHUP)
         wait_until(lambda: len([*tmp_path.glob("opening-*")]) == 2)
         (tmp_path / "continue").touch()
-        assert slow.result().json() == {"booking": 1}
-        assert server.book("A2").json() == {"booking": 2}
+        assert slow.result().is_success and server.index_of("A1") == 1
+        assert server.book("A2").is_success and server.index_of("A2") == 2
         assert server.seats() == {"A1": "slow", "A2": "ada"}
         assert len([*tmp_path.glob("opening-*")]) == 2
         assert "WALLockedError" not in (tmp_path / "errors.txt").read_text()

@@ -44,7 +44,9 @@ def test_a_killed_shop_ships_every_order(place: str) -> None:
         output = [shop.stdout.readline() for _ in range(110)]
         shop.kill()
         output += shop.stdout
-    assert output[:100] == [f"sold order {number}\n" for number in range(1, 101)]
+    sold = {line.removeprefix("sold order ") for line in output[:100] if line.startswith("sold order ")}
+    assert len(sold) == 100
+    assert {line.removeprefix("shipped order ") for line in output[100:110]} <= sold
 
     again = subprocess.run(command, capture_output=True, env=environment, text=True)
     assert again.returncode == 0, again.stderr
