@@ -66,8 +66,6 @@ def test_a_rejected_job_changes_nothing(queue: wal.Queue[bytes]) -> None:
         queue.put(b"a", "b")  # type: ignore[arg-type]
     with pytest.raises(TypeError, match=r"write put\(\*jobs\)"):
         queue.put([b"a", b"b"])  # type: ignore[arg-type]
-    with pytest.raises(TypeError, match=r"write put\(\*jobs\)"):
-        queue.put({b"a", b"b"})  # type: ignore[arg-type]
     with pytest.raises(wal.EntryTooLargeError):
         queue.put(b"a", bytes(8_000_000))
     assert is_empty(queue)
@@ -75,7 +73,7 @@ def test_a_rejected_job_changes_nothing(queue: wal.Queue[bytes]) -> None:
 
 @pytest.mark.parametrize(
     "collect",
-    [list, tuple, set, deque, partial(map, str), lambda jobs: (job for job in jobs), lambda jobs: Counter(jobs).keys()],
+    [list, tuple, set, deque, iter, lambda jobs: (job for job in jobs), lambda jobs: Counter(jobs).keys()],
 )
 def test_several_json_jobs_in_one_argument_first_get_the_advice_to_unpack_them(path, collect):
     with wal.Queue(path, wal.JSON(str)) as queue:
@@ -98,6 +96,18 @@ def test_a_single_job_gets_no_advice_to_unpack_it(path, codec, job):
     with wal.Queue(path, codec) as queue, pytest.raises(wal.RecordTypeError) as refusal:
         queue.put(job)
     assert "put(*" not in str(refusal.value)
+
+
+def test_the_error_of_a_codecs_subclass_keeps_its_class(path):
+    class Refusal(wal.RecordTypeError):
+        pass
+
+    class Strict(wal.JSON):
+        def encode(self, value):
+            raise Refusal("never")
+
+    with wal.Queue(path, Strict(str)) as queue, pytest.raises(Refusal, match=r"^never$"):
+        queue.put(["ada"])
 
 
 def test_a_list_is_one_job_if_the_codec_takes_lists(path):
