@@ -71,9 +71,14 @@ def test_a_rejected_job_changes_nothing(queue: wal.Queue[bytes]) -> None:
     assert is_empty(queue)
 
 
+class Lookup(list):
+    def __getattr__(self, name):
+        raise KeyError(name)
+
+
 @pytest.mark.parametrize(
     "collect",
-    [list, tuple, set, deque, iter, lambda jobs: (job for job in jobs), lambda jobs: Counter(jobs).keys()],
+    [list, Lookup, tuple, set, deque, iter, lambda jobs: (job for job in jobs), lambda jobs: Counter(jobs).keys()],
 )
 def test_several_json_jobs_in_one_argument_first_get_the_advice_to_unpack_them(path, collect):
     with wal.Queue(path, wal.JSON(str)) as queue:
