@@ -234,6 +234,10 @@ def test_without_the_old_events_the_check_misses_what_the_page_says(old, version
         assert (check(LOCAL, changes, edits={"rebuild=True": ""}) is None) == passes
 
 
+def test_the_check_of_a_machine_fails_if_there_is_no_copy():
+    assert "AssertionError" in check(LOCAL, {}, command="python check_machine.py")
+
+
 def test_a_leftover_copy_is_not_checked_in_place_of_a_new_one(old):
     with bank(old):
         assert check(LOCAL, {}) is None
