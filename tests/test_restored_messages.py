@@ -60,6 +60,19 @@ def test_the_database_gets_each_order_once(run_example):
     assert [item for _, item, _ in saved_orders()] == ["lamp", "chair"] * 3
 
 
+def test_an_order_is_not_stored_twice_after_a_crash_between_its_delivery_and_the_commit(run_example, monkeypatch):
+    run_example("produce.py")
+    with monkeypatch.context() as crash:
+        crash.setattr(wal.Consumer, "commit", lambda consumer: sys.exit())
+        run_example("deliver.py database")
+    assert [item for _, item, _ in saved_orders()] == ["lamp"]
+    with wal.consumer("orders", "database") as orders:
+        assert orders.lag == 2  # so the lamp is delivered again
+
+    run_example("deliver.py database")
+    assert [item for _, item, _ in saved_orders()] == ["lamp", "chair"]
+
+
 def test_the_warehouse_gets_each_order_under_its_own_key(run_example, monkeypatch):
     def put(url, json):
         items[url] = json["item"]
