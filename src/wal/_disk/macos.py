@@ -3,8 +3,11 @@
 
 from __future__ import annotations
 
+import errno
 import fcntl
+import os
 import sys
+from pathlib import Path
 
 from .posix import UNSUPPORTED, Posix
 
@@ -25,3 +28,12 @@ class MacOS(Posix):
             super().fsync(fd)  # SMB, for example
 
     fdatasync = fsync
+
+    def unlink(self, path: Path) -> None:
+        try:
+            super().unlink(path)
+        except PermissionError as error:
+            # macOS gives EPERM for a directory, but also for a protected file or symlink, which must stay an error.
+            if error.errno == errno.EPERM and os.path.isdir(path) and not os.path.islink(path):
+                raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR), os.fspath(path)) from None
+            raise
