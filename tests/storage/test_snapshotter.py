@@ -246,6 +246,28 @@ def test_a_relative_path_keeps_its_meaning(tmp_path: Path, monkeypatch: pytest.M
     assert snapshots.save(snapshot(1)) == snapshot_file(tmp_path / "snapshots", 1)
 
 
+@pytest.mark.parametrize("index", [wal.NEXT, int(wal.NEXT)], ids=["itself", "its value"])
+def test_a_snapshot_at_next_is_refused_and_does_not_hide_the_newest(tmp_path: Path, index: int) -> None:
+    snapshots = Snapshotter(tmp_path)
+    snapshots.save(snapshot(1))
+    before = tree(tmp_path)
+    with pytest.raises(wal.IndexOrderError, match=r"not wal\.NEXT") as caught:
+        snapshots.save(SnapshotData(index, b"state"))
+    assert (caught.value.found, caught.value.expected) == (wal.NEXT, wal.NEXT - 1)
+    assert tree(tmp_path) == before
+
+
+def test_a_snapshot_may_have_the_greatest_index(tmp_path: Path) -> None:
+    Snapshotter(tmp_path).save(greatest := SnapshotData(wal.NEXT - 1, b"state"))
+    assert Snapshotter(tmp_path).load() == greatest
+
+
+def test_a_stored_snapshot_at_next_still_loads(tmp_path: Path) -> None:
+    stored = SnapshotData(wal.NEXT, b"state")
+    snapshot_file(tmp_path, wal.NEXT).write_bytes(content(stored))
+    assert Snapshotter(tmp_path).load() == stored
+
+
 def test_what_is_no_snapshot_is_refused(path: Path) -> None:
     marker = wal.SnapshotMarker(1)
     with pytest.raises(wal.RecordTypeError):
