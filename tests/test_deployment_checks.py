@@ -39,6 +39,15 @@ class Opened(wal.JSONRecord, wal.LogEntry):
     index: int = 0
 
 @dataclass
+class Address:
+    mailbox: str = ""
+
+@dataclass
+class Email:
+    subject: str = ""
+    to: list[Address] = field(default_factory=list)
+
+@dataclass
 class Accounts:
     balances: dict[str, int] = field(default_factory=dict)
     count: int = 0
@@ -53,7 +62,7 @@ def from_version_1(old):
     return {"balances": old["balances"], "count": old["count"]}
 
 REGISTRY = wal.RecordRegistry(entry=Paid | Opened)
-CODEC = wal.JSON(Paid, Opened)
+CODEC = wal.JSON(Paid, Opened, Email)
 
 def open_bank(path, **options):
     options = {"registry": REGISTRY, "version": 2, "upgrades": {1: from_version_1}} | options
@@ -81,7 +90,8 @@ harmless = pytest.mark.parametrize("changes", HARMLESS.values(), ids=HARMLESS)
 
 @pytest.fixture(autouse=True)
 def in_an_empty_directory(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
+    (tmp_path / "new").mkdir()
+    monkeypatch.chdir(tmp_path / "new")  # ``check`` keeps the running version beside it
     monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
     monkeypatch.setenv("PYTHONDONTWRITEBYTECODE", "1")  # a test may rewrite the program within a second
 
@@ -99,9 +109,10 @@ def in_bucket(text):
 
 
 def blocks(page, heading):
-    """Return the code blocks of a section, by their language."""
+    """Return a section's code blocks: a script by the file name in its first line, and others by their language."""
     section = re.search(rf"^#+ {heading}\n(.*?)^##", (DOCS / page).read_text("utf-8"), re.S | re.M)[1]
-    return {language: in_bucket(code) for language, code in re.findall(r"```(\w+)\n(.*?)```", section, re.S)}
+    found = re.findall(r"```(\w+)\n(?:# (\S+)\n)?(.*?)```", section, re.S)
+    return {name or language: in_bucket(code) for language, name, code in found}
 
 
 def check(heading, changes, *, command=None, edits=None):
@@ -110,9 +121,12 @@ def check(heading, changes, *, command=None, edits=None):
     for module in "service2", "schema":
         Path(f"{module}.py").write_text(program)
     found = blocks("evolution.md", heading)
-    if "python" in found:
-        name = re.match(r"# (\S+)", found["python"])[1]
-        Path(name).write_text(edited(found["python"], edits or {}))
+    if "fill_queue.py" in found:
+        (running := Path("../running")).mkdir()
+        (running / "schema.py").write_text(SERVICE)
+        (running / "fill_queue.py").write_text(found.pop("fill_queue.py"))
+    for name in found.keys() - {"sh"}:
+        Path(name).write_text(edited(found[name], edits or {}))
         found.setdefault("sh", f"python {name}")
     done = subprocess.run(["sh", "-c", command or found["sh"]], capture_output=True, text=True)
     return done.stderr if done.returncode else None
@@ -234,8 +248,10 @@ def test_without_the_old_events_the_check_misses_what_the_page_says(old, version
         assert (check(LOCAL, changes, edits={"rebuild=True": ""}) is None) == passes
 
 
-def test_the_check_of_a_machine_fails_if_there_is_no_copy():
-    assert "AssertionError" in check(LOCAL, {}, command="python check_machine.py")
+@pytest.mark.parametrize("python", ["python", "python -O"])
+def test_the_check_of_a_machine_fails_if_there_is_no_copy(python):
+    assert "there is no copy" in check(LOCAL, {}, command=f"{python} check_machine.py")
+    assert not Path("drill").exists()
 
 
 def test_a_leftover_copy_is_not_checked_in_place_of_a_new_one(old):
@@ -315,3 +331,26 @@ def test_the_check_of_a_queue_decodes_waiting_jobs_and_dead_letters_and_leaves_t
             found = check("A queue", changes, command=command)
         assert (len(queue), [failed.job for failed in queue.failed()]) == (len(indexes), [old["Opened"]("ada")])
     assert found is None if error is None else error in found
+
+
+@in_each_place
+@pytest.mark.parametrize(
+    ("changes", "error"),
+    [
+        ({}, None),
+        ({'subject: str = ""': 'subject: str = ""\n    body: str = ""'}, None),
+        ({"subject": "title"}, "Email was stored with subject"),
+        ({"mailbox": "account"}, "was stored with .*mailbox"),
+        ({"Email": "Message"}, "stored as Email"),
+    ],
+)
+def test_the_check_of_a_drained_queue_still_fails_for_a_harmful_change(old, prefix, changes, error):
+    path = in_bucket(f"{prefix}emails")
+    command = edited(blocks("evolution.md", "A queue")["sh"], {"emails": path})
+    with wal.Queue(path, old["CODEC"]) as queue:
+        queue.put(old["Email"]("Welcome", [old["Address"]("bob@example.org")]))
+        with queue.take():
+            pass
+        found = check("A queue", changes, command=command)
+        assert (len(queue), list(queue.failed())) == (0, [])
+    assert found is None if error is None else re.search(error, found)
