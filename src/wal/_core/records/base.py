@@ -75,7 +75,7 @@ class HardState(Record):
 
     Attributes:
         committed: The index of the last committed entry; 0 unless the class defines it as a field or a property. Once a
-            hard state has been saved, a valid snapshot can cover only committed entries.
+            hard state other than ``empty()`` has been saved, a valid snapshot can cover only committed entries.
     """
 
     __slots__ = ()
