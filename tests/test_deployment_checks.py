@@ -45,7 +45,7 @@ class Address:
 @dataclass
 class Email:
     subject: str = ""
-    to: list[Address] = field(default_factory=list)
+    reply_to: Address | None = None
 
 @dataclass
 class Accounts:
@@ -123,6 +123,7 @@ def check(heading, changes, *, command=None, edits=None):
     found = blocks("evolution.md", heading)
     if "fill_queue.py" in found:
         (running := Path("../running")).mkdir()
+        (running / ".venv").symlink_to(sys.prefix)
         (running / "schema.py").write_text(SERVICE)
         (running / "fill_queue.py").write_text(found.pop("fill_queue.py"))
     for name in found.keys() - {"sh"}:
@@ -318,6 +319,14 @@ def test_the_check_of_a_value_log_decodes_every_value(old, prefix, changes, erro
     assert found is None if error is None else error in found
 
 
+def test_the_check_of_an_empty_value_log_finds_a_renamed_field_in_a_filled_copy(old):
+    wal.open("orders", codec=old["CODEC"]).close()
+    subprocess.run(["wal", "copy", "orders", "drill"], check=True)
+    with wal.open("drill", codec=old["CODEC"], create=False) as copy:
+        copy.append(old["Paid"]("ada", 5))
+    assert "Paid was stored with cents" in check("A value log", RENAMED_FIELD, edits={'"orders"': '"drill"'})
+
+
 @in_each_place
 @with_each_change
 def test_the_check_of_a_queue_decodes_waiting_jobs_and_dead_letters_and_leaves_them(old, prefix, changes, error):
@@ -341,6 +350,7 @@ def test_the_check_of_a_queue_decodes_waiting_jobs_and_dead_letters_and_leaves_t
         ({'subject: str = ""': 'subject: str = ""\n    body: str = ""'}, None),
         ({"subject": "title"}, "Email was stored with subject"),
         ({"mailbox": "account"}, "was stored with .*mailbox"),
+        ({"Address | None = None": "Address", 'subject: str = ""': "subject: str"}, "got `null`"),
         ({"Email": "Message"}, "stored as Email"),
     ],
 )
@@ -348,7 +358,7 @@ def test_the_check_of_a_drained_queue_still_fails_for_a_harmful_change(old, pref
     path = in_bucket(f"{prefix}emails")
     command = edited(blocks("evolution.md", "A queue")["sh"], {"emails": path})
     with wal.Queue(path, old["CODEC"]) as queue:
-        queue.put(old["Email"]("Welcome", [old["Address"]("bob@example.org")]))
+        queue.put(old["Email"]("Welcome", old["Address"]("bob@example.org")))
         with queue.take():
             pass
         found = check("A queue", changes, command=command)
