@@ -13,7 +13,7 @@ import pytest
 ROOT = Path(__file__).parents[1]
 PAGES = [*ROOT.glob("*.md"), *(page for top in ("docs", "examples", "tests") for page in (ROOT / top).rglob("*.md"))]
 
-SAMPLE = re.compile(r"^[ >]*```(sh|bash|zsh|shell|console)\n(.*?)^[ >]*```", re.DOTALL | re.MULTILINE)
+SAMPLE = re.compile(r"^[ >]*```(sh|bash|zsh|shell|console|text)\n(.*?)^[ >]*```", re.DOTALL | re.MULTILINE)
 LITERAL = re.compile(r"""\\.|'[^']*'|"[^"!]*\"""")
 SPECIAL = re.compile(r"""(^|[\s;&|])[#=]|[][*?!'"]""")
 
@@ -21,7 +21,8 @@ SPECIAL = re.compile(r"""(^|[\s;&|])[#=]|[][*?!'"]""")
 def unsafe_commands(text):
     commands = []
     for language, sample in SAMPLE.findall(text):
-        commands += re.findall(r"^[ >]*\$ (.*)", sample, re.MULTILINE) if language == "console" else sample.splitlines()
+        has_output = language in ("console", "text")
+        commands += re.findall(r"^[ >]*\$ (.*)", sample, re.MULTILINE) if has_output else sample.splitlines()
     return [command for command in commands if SPECIAL.search(LITERAL.sub("x", command))]
 
 
