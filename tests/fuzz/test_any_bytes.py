@@ -179,7 +179,10 @@ def check_snapshots(files: Files) -> None:
         assert snapshot is None or snapshot[0] is wal.CorruptionError
         return
     assert snapshot.index == intact[0]
-    if snapshot.index:
+    if snapshot.index == wal.NEXT:
+        with unchanged(disk), pytest.raises(wal.IndexOrderError):
+            snapshotter.save(snapshot)
+    elif snapshot.index:
         snapshotter.save(snapshot)
         assert snapshotter.load() == snapshot
 

@@ -86,7 +86,7 @@ def test_go_and_we_write_the_same_files(original: Path, path: Path) -> None:
 
 
 @pytest.mark.slow
-@given(st.builds(SnapshotData, st.integers(1, 2**64 - 1), st.binary(max_size=300), st.binary(max_size=300)))
+@given(st.builds(SnapshotData, st.integers(1, wal.NEXT - 1), st.binary(max_size=300), st.binary(max_size=300)))
 def test_a_file_has_the_bytes_that_the_format_says(snapshot: SnapshotData) -> None:
     disk = SimulatedDisk()
     snapshots = Snapshotter(disk.top / "snapshots", fs=disk)
