@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -109,3 +110,31 @@ def test_a_record_of_an_unknown_type_does_not_pass_for_a_truncation(memory: Path
         monkeypatch.setattr("wal._storage.remote.recovery.decode_record", lambda *_: Truncation(1, 1))
     with pytest.raises(wal.CorruptionError, match="record type 99 is unknown"):
         wal.open_storage(DirectoryStore(memory))
+
+
+@pytest.mark.parametrize("streamed", [False, True])
+@pytest.mark.parametrize("abandoned", range(6))
+def test_a_lost_snapshot_does_not_get_the_data_of_a_later_one(abandoned, streamed):
+    def lose_newest(name):
+        store.series(name).delete([max(store.series(name).numbers())])
+
+    store = MemoryStore()
+    with wal.open_storage(store)[0] as storage:
+        storage.save(None, entries(1, 9))
+        storage.save_snap(SnapshotData(3, b"3"))
+        for _ in range(abandoned):  # each takes a number, so that the snapshots' numbers overtake the log's
+            with suppress(KeyError), storage.write_snapshot(6):
+                raise KeyError
+        storage.save_snap(SnapshotData(6, b"6"))
+    lose_newest("snapshots")
+    with wal.open_storage(store)[0] as storage:
+        if streamed:
+            with storage.write_snapshot(9) as file:
+                file.write(b"9")
+        else:
+            storage.save_snap(SnapshotData(9, b"9"))
+    lose_newest("log")  # as if the owner had died before it saved the marker
+
+    storage, recovered = wal.open_storage(store)
+    storage.close()
+    assert (recovered.snapshot, recovered.entries) == (SnapshotData(3, b"3"), entries(4, 9))
