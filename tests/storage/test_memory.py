@@ -229,3 +229,13 @@ def test_readers_never_see_half_a_change() -> None:
     for thread in threads:
         thread.join()
     assert problems == []
+
+
+@pytest.mark.parametrize("following", [[], [Entry(wal.NEXT)], [Entry(2)]])
+def test_a_snapshot_at_next_is_refused_and_changes_nothing(following):
+    memory = MemoryStorage()
+    memory.append([Entry(1)])
+    with pytest.raises(wal.IndexOrderError, match="a snapshot needs an explicit index"):
+        memory.apply_snapshot(SnapshotData(wal.NEXT, b"state"), following)
+    memory.append([Entry(2)])
+    assert (memory.snapshot, memory.entries()) == (SnapshotData(0), [Entry(1), Entry(2)])
