@@ -51,6 +51,8 @@ def test_salvage_ends_at_the_damage_and_can_export_the_rest(storage, memory):
     code, output = run("salvage", storage.path, memory / "new")
     assert code == Exit.OK
     assert "saved  1 to 9\nlost   10 to 30\nLeft out 18 intact entries" in output
+    assert "To export intact entries" in " ".join(output.split())
+    assert "Export intact entries" in " ".join(run("salvage", "--help")[1].split())
     log, *contents = wal.read_wal(memory / "new", registry=OPAQUE)
     log.close()
     assert contents == [b"node", wal.CommitState(6), entries(1, 9)]

@@ -202,6 +202,17 @@ def test_what_is_unsupported_has_a_way_out():
         wal.JSON(make_dataclass("Paid", [("method", Moved | Derived)]))
     text = refusal(make_dataclass("Signal", [("samples", list[complex])])([1j]))
     assert "Signal.samples[0]: JSON does not support complex. Store a str" in text
+    assert "a number, a list" in text
+
+
+@pytest.mark.parametrize("plain", [datetime.datetime, datetime.date, datetime.time, datetime.timedelta])
+def test_the_advice_for_a_subclass_of_a_date_or_time_works(plain):
+    class Subclass(plain):
+        pass
+
+    cls = make_dataclass("Timed", [("at", plain)])
+    assert refusal(cls(Subclass(1, 2, 3))).endswith(f"Convert it to a plain {plain.__name__}\n")
+    assert again(cls(plain(1, 2, 3))) == cls(plain(1, 2, 3))
 
 
 def test_a_refusal_names_the_field_by_its_path():

@@ -125,7 +125,8 @@ class EtcdLog:
         try:
             return cls.unmarshal(data)
         except Exception as error:
-            reason = f"{cls.__qualname__}.unmarshal failed ({error}); pass the registry that wrote the log"
+            raised = f"{type(error).__name__}: {error}"
+            reason = f"{cls.__qualname__}.unmarshal failed ({raised}); pass the registry that wrote the log"
             raise wal.RecordDecodeError(Path(self._name), 0, reason) from error
 
     def _call(self, method: str, request: bytes) -> dict[int, list[Any]]:
