@@ -17,8 +17,8 @@ class Record(ABC):
     both from ``JSONRecord``.
 
     ``save`` checks that ``unmarshal`` restores what ``marshal`` wrote. The check accepts a tuple that is read back as a
-    list. It skips the attributes that ``==`` ignores, and the private attributes of a class that does not define
-    ``==``.
+    list. It skips the attributes that ``==`` ignores, the private attributes of a class that does not define ``==``,
+    and the items of a ``deque``.
 
     If ``save`` refuses a value that does come back whole, such as a data frame in a pickled tuple, exempt its field
     with ``field(compare=False)``.
