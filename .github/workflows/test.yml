@@ -1,5 +1,5 @@
 # The quick tests on each operating system, the slow ones on Linux, and the package.
-# The tests that need root or a server are skipped here; `.ci/run` has them.
+# Tests skip if they need root, or a server that the runner lacks (Ubuntu's has PostgreSQL). `.ci/run` runs them all.
 name: test
 
 on:
