@@ -1,0 +1,188 @@
+"""The manual's remedies for lost data. Where a page prints a call, the test runs that text."""
+
+import base64
+import pickle
+import re
+from dataclasses import make_dataclass
+from pathlib import Path
+
+import pydantic
+import pytest
+
+import wal
+from support.archives import extract
+from support.faulty_samples import ONE, REGISTRY, Position, Total
+
+ROOT = Path(__file__).parents[1]
+
+
+def printed(page, text):
+    """Return the one piece of inline code in a page that contains a text."""
+    [code] = [code for code in re.findall(r"`([^`\n]+)`", (ROOT / page).read_text("utf-8")) if text in code]
+    return code
+
+
+# ------------------------------------------------------------------------------------------- fields of bytes
+
+BINARY = b"\xfb\xff\xfe\x00"  # its base64 differs between the two alphabets
+TOKEN = b"0f3a9c41d2b87e65"  # text that is also valid base64
+ENTRY = wal.JSONRecord, wal.LogEntry
+
+
+def define(kind, name, bases=(), **fields):
+    if kind == "dataclass":
+        return make_dataclass(name, fields.items(), bases=bases)
+    body = {"__annotations__": fields, "__module__": __name__}
+    if kind == "base64 model":
+        exec(printed("docs/evolution.md", "model_config"), {"ConfigDict": pydantic.ConfigDict}, body)
+    return type(pydantic.BaseModel)(name, (*bases, pydantic.BaseModel), body)
+
+
+def save(path, entry):
+    with wal.WAL.create(path, registry=wal.RecordRegistry(entry=type(entry))) as log:
+        log.save(None, [entry])
+
+
+def recover(path, cls):
+    log, _, _, [entry] = wal.read_wal(path, registry=wal.RecordRegistry(entry=cls))
+    log.close()
+    return entry
+
+
+def state_after(path, cls, *events, **options):
+    with wal.StateMachine(path, lambda _, body: cls(body=body), cls(body=b""), **options) as machine:
+        for event in events:
+            machine.update(event)
+            machine.snapshot()
+        return machine.state
+
+
+def test_the_base64_settings_keep_the_bytes_of_a_rewritten_record(path):
+    def release(kind):
+        part = define(kind, "Part", body=bytes)
+        return define(kind, "Upload", ENTRY, index=int, body=bytes, part=part)(
+            index=1, body=BINARY, part=part(body=TOKEN)
+        )
+
+    old, new = release("dataclass"), release("base64 model")
+    save(path, old)
+    assert recover(path, type(new)) == new
+
+
+def test_the_base64_settings_keep_the_bytes_of_a_rewritten_state(path):
+    state_after(path, define("dataclass", "Last", body=bytes), BINARY)
+    assert state_after(path, define("base64 model", "Last", body=bytes)).body == BINARY
+
+
+conversions = pytest.mark.parametrize(
+    ("before", "after", "body", "convert"),
+    [
+        pytest.param("model", "base64 model", TOKEN, str.encode, id="settings are added"),
+        pytest.param("model", "dataclass", TOKEN, str.encode, id="text to dataclass"),
+        pytest.param("base64 model", "dataclass", BINARY, base64.urlsafe_b64decode, id="base64 to dataclass"),
+    ],
+)
+
+
+@conversions
+def test_an_upgrade_keeps_the_bytes_of_a_record(path, before, after, body, convert):
+    save(path, define(before, "Upload", ENTRY, index=int, body=bytes)(index=1, body=body))
+    upgrades = {"Upload": lambda old: new(index=old["index"], body=convert(old["body"]))}
+    new = wal.stored_as("Upload.2", upgrades=upgrades)(define(after, "Upload", ENTRY, index=int, body=bytes))
+    assert recover(path, new).body == body
+
+
+@conversions
+@pytest.mark.parametrize("rebuilds", [False, True])
+def test_a_new_version_keeps_the_bytes_of_a_state(path, before, after, body, convert, rebuilds):
+    state_after(path, define(before, "Last", body=bytes), body)
+    new = define(after, "Last", body=bytes)
+    upgrades = {} if rebuilds else {0: lambda old: new(body=convert(old["body"]))}
+    assert state_after(path, new, version=1, upgrades=upgrades).body == body
+
+
+# ------------------------------------------------------------------------------- snapshots that cannot be read
+
+
+class User:
+    """Loading a cycle of these hashes one before it has its name."""
+
+    def __init__(self, name):
+        self.name, self.friends = name, set()
+
+    def __eq__(self, other):
+        return self.name == other.name
+
+    def __hash__(self):
+        return hash(self.name)
+
+
+def join(users, name):
+    users.append(User(name))
+    users[0].friends.add(users[-1])
+
+
+class CheckedPickle:
+    decode = staticmethod(pickle.loads)
+
+    def encode(self, state):
+        data = pickle.dumps(state)
+        self.decode(data)
+        return data
+
+
+@pytest.mark.parametrize("codec", [wal.Pickle, CheckedPickle])
+def test_a_codec_that_checks_its_snapshots_keeps_the_events(backend, codec, caplog):
+    options = {"state_codec": codec(), "snapshot_every": 10, "keep_events": False}
+    names = [b"%d" % number for number in range(45)]
+    with wal.StateMachine(backend(), join, [], **options) as machine:
+        for name in names:
+            machine.update(name)
+    assert "snapshot_failed" in [record.wal_event for record in caplog.records]
+    with wal.StateMachine(backend(), join, [], **options) as machine:
+        assert [user.name for user in machine.state] == names
+
+
+# ------------------------------------------------------------------------------------------- logs from 1.2.1
+
+
+@pytest.fixture
+def samples(tmp_path):
+    extract(ROOT / "tests/compat/data/faulty-1.2.1.tar.xz", tmp_path)
+    return tmp_path
+
+
+@pytest.mark.parametrize("wrong_index", [4, 6, 20])
+def test_the_step_for_a_wrong_marker_keeps_the_entries(samples, wrong_index):
+    path = samples / f"marker-{wrong_index}"
+    with pytest.raises(wal.SnapshotNotFoundError):
+        wal.open_storage(path, registry=REGISTRY)
+
+    names = {"wal": wal, "path": path, "registry": REGISTRY, "YourMarker": Total}
+    log, _, _, entries = eval(printed("UPGRADING.md", "wal.read_wal("), names)
+    with log:
+        assert [entry.index for entry in entries] == [3, 4, 5, 6]
+        names |= {"log": log, "data": b"4"}
+        exec(printed("UPGRADING.md", "index = "), names)
+        log.save(Position(committed=names["index"]), [])
+        exec(printed("UPGRADING.md", "YourMarker").replace("...", "4"), names)
+
+    with wal.open_storage(path, registry=REGISTRY)[0] as storage:
+        storage.save(None, [ONE])
+    storage, recovered = wal.open_storage(path, registry=REGISTRY)
+    storage.close()
+    assert (recovered.snapshot.data, recovered.marker.total, len(recovered.entries)) == (b"4", 4, 1)
+
+
+def test_the_step_for_a_snapshot_at_next_keeps_the_only_copy_of_the_state(samples):
+    path = samples / "snapshot-at-next"
+    names = {"wal": wal, "path": path, "index": 6}
+    exec(printed("UPGRADING.md", "old = "), names)
+    (path / "ffffffffffffffff.snap").rename(samples / "kept.snap")
+    with wal.read_wal(path)[0] as log:
+        exec(printed("UPGRADING.md", "old.data"), names | {"log": log})
+
+    storage, recovered = wal.open_storage(path)
+    storage.close()
+    assert recovered.snapshot == wal.Snapshotter(path).load() == wal.SnapshotData(6, b"6", b"version 1")
+    assert recovered.entries == [wal.Entry(7, b"1")]
