@@ -1,7 +1,10 @@
 """The manual's remedies for lost data. Where a page prints a call, the test runs that text."""
 
 import base64
+import json
+import logging.handlers
 import pickle
+import queue
 import re
 from dataclasses import make_dataclass
 from pathlib import Path
@@ -11,7 +14,10 @@ import pytest
 
 import wal
 from support.archives import extract
+from support.commands import run
 from support.faulty_samples import ONE, REGISTRY, Position, Total
+from wal._core.engine import observer
+from wal._values import log as log_module
 
 ROOT = Path(__file__).parents[1]
 
@@ -141,6 +147,74 @@ def test_a_codec_that_checks_its_snapshots_keeps_the_events(backend, codec, capl
     assert "snapshot_failed" in [record.wal_event for record in caplog.records]
     with wal.StateMachine(backend(), join, [], **options) as machine:
         assert [user.name for user in machine.state] == names
+
+
+def test_a_follower_reads_a_remote_storage_whose_snapshots_are_all_damaged(tmp_path):
+    url, entries = tmp_path.as_uri(), [wal.Entry(index, b"order") for index in range(1, 6)]
+    with wal.open_storage(url, registry=REGISTRY)[0] as storage:
+        for entry in entries:
+            storage.save(None, [entry])
+            if entry.index in (2, 4):
+                storage.save_snap(wal.SnapshotData(entry.index, b"intact"))
+    for file in tmp_path.rglob("*"):
+        if file.is_file():
+            file.write_bytes(file.read_bytes().replace(b"intact", b"broken"))
+    with pytest.raises(wal.CorruptionError):
+        wal.open_storage(url, registry=REGISTRY)
+
+    names = {"wal": wal, "url": url, "registry": REGISTRY}
+    with eval(printed("docs/recovery.md", "wal.open_reader("), names) as records:
+        assert [record.value for record in records if record.type is wal.RecordType.ENTRY] == entries
+
+
+# ----------------------------------------------------------------------------------------- moving to a store
+
+
+@pytest.mark.parametrize("committed", [1, 2, 3])
+def test_the_rollback_of_a_move_to_a_store_keeps_values_and_positions(tmp_path, monkeypatch, committed):
+    monkeypatch.chdir(tmp_path)
+    url = (tmp_path / "store").as_uri()
+
+    def copy(start):
+        command = printed("docs/remote.md", start).replace("s3://bucket/orders", url)
+        assert run(*command.split()[1:])[0] == 0
+
+    with wal.open("orders") as log:
+        log.append(b"book")
+    copy("wal copy orders")
+    Path("orders").rename("orders.old")
+    with wal.open(url) as log, wal.consumer(url, "billing") as billing:
+        log.extend([b"lamp", b"vase"])
+        billing.poll(max_values=committed)
+        billing.commit()
+
+    copy("wal copy s3:")
+    listed = json.loads(run("ls", url, "--json")[1])
+    with wal.consumer("orders", "billing") as billing:
+        values = billing.poll()
+        assert values == [(1, b"book"), (2, b"lamp"), (3, b"vase")]
+        billing.seek(eval(printed("docs/remote.md", "- lag"), listed | {"lag": listed["lags"]["billing"]}))
+    with wal.consumer("orders", "billing") as billing:
+        assert billing.poll(timeout_s=0) == values[committed:]
+
+
+# ------------------------------------------------------------------------------------------ logging to a log
+
+
+def test_the_filter_drops_only_the_messages_about_its_own_log(tmp_path, monkeypatch, caplog):
+    monkeypatch.chdir(tmp_path)
+    for module in observer, log_module:
+        monkeypatch.setattr(module, "SLOW_SYNC_S", -1)  # a coarse clock can measure a sync as 0
+    with wal.open("audit") as log, wal.open("orders") as other:
+        log.append(b"login")
+        other.append(b"book")
+    logging.getLogger("shop").warning("a message without a path")
+
+    keeps = eval(printed("docs/logging.md", "log.path"), {"log": log})
+    handler = logging.handlers.QueueHandler(queue.SimpleQueue())
+    handler.addFilter(keeps)
+    handled = {(getattr(record, "wal_path", None), bool(handler.handle(record))) for record in caplog.records}
+    assert handled == {(str(log.path), False), (str(other.path), True), (None, True)}
 
 
 # ------------------------------------------------------------------------------------------- logs from 1.2.1
