@@ -1,0 +1,273 @@
+"""The warnings for an upgrade that omits a field or leaves JSON undecoded. Any unexpected warning is an error here."""
+
+import enum
+import itertools
+import json
+import sys
+from collections import deque
+from dataclasses import dataclass, field, make_dataclass
+from datetime import date
+from decimal import Decimal
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+from uuid import UUID
+
+import attrs
+import msgspec
+import pydantic
+import pytest
+
+import wal
+from support.commands import run
+
+pytestmark = pytest.mark.filterwarnings("error")
+
+
+class Status(enum.StrEnum):
+    OPEN = "open"
+    PAID = "paid"
+
+
+@dataclass
+class Line:
+    price: Decimal = Decimal(0)
+
+
+def upgraded(cls, upgrade, *olds):
+    codec = wal.JSON(wal.stored_as("New", upgrades={"Old": upgrade})(cls))
+    return codec.decode_many([json.dumps({"Old": old}).encode() for old in olds])
+
+
+def with_default(library, kind, default):
+    """Return a class with the field ``value``. A callable default is a factory."""
+    how = {"default_factory" if callable(default) else "default": default}
+    if library == "dataclass":
+        return make_dataclass("Order", [("value", kind, field(**how))])
+    if library == "msgspec":
+        return msgspec.defstruct("Order", [("value", kind, msgspec.field(**how))])
+    if library == "pydantic":
+        return pydantic.create_model("Order", value=(kind, pydantic.Field(**how)))
+    value = attrs.Factory(default) if callable(default) else default
+    return attrs.define(type("Order", (), {"__annotations__": {"value": kind}, "value": value}))
+
+
+in_each_library = pytest.mark.parametrize("library", ["dataclass", "attrs", "msgspec", "pydantic"])
+
+
+# ------------------------------------------------------------------------------------------- omitted fields
+
+
+@in_each_library
+@pytest.mark.parametrize(
+    ("kind", "default", "stored"),
+    [
+        (str, "", "secret"),
+        (int, 3, 0),
+        (bool, True, False),
+        (Decimal | None, None, "15"),
+        (Status, Status.OPEN, "paid"),
+        (dict[str, int], dict, {"secret": 1}),
+        (Line, Line, {"price": "15"}),
+    ],
+)
+def test_an_omitted_field_warns_once_and_still_gets_its_default(library, kind, default, stored):
+    cls = with_default(library, kind, default)
+    with pytest.warns(RuntimeWarning, match="Order was stored with value, which its upgrade omits") as caught:
+        records = upgraded(cls, lambda old: {}, {}, {"value": stored}, {"value": stored}, {})
+    assert records == [cls()] * 4
+    assert len(caught) == 1
+    assert "secret" not in str(caught[0].message)
+
+
+@in_each_library
+@pytest.mark.parametrize("stored", [None, "", "3"])
+def test_an_upgrade_may_omit_an_empty_value_or_the_default(library, stored):
+    cls = with_default(library, Decimal, Decimal(3))
+    assert upgraded(cls, lambda old: {}, {"value": stored}) == [cls()]
+
+
+def pop_value(old):
+    old.pop("value")
+    return old
+
+
+@in_each_library
+@pytest.mark.parametrize("upgrade", [pop_value, lambda old: {**old, "value": 0}])
+def test_an_upgrade_may_reset_a_field_on_purpose(library, upgrade):
+    cls = with_default(library, int, 0)
+    assert upgraded(cls, upgrade, {"value": 5}) == [cls()]
+
+
+def test_an_upgrade_may_omit_a_derived_field():
+    @dataclass
+    class WithHook:
+        cents: int
+        tax: int = 0
+
+        def __post_init__(self):
+            self.tax = self.cents // 10
+
+    @attrs.define
+    class WithFactory:
+        cents: int
+        tax: int = attrs.Factory(lambda self: self.cents // 10, takes_self=True)
+
+    class Model(pydantic.BaseModel):
+        cents: int
+        tax: int = pydantic.Field(default_factory=lambda data: data["cents"] // 10)
+
+    for cls in WithHook, WithFactory, Model:
+        [record] = upgraded(cls, lambda old: {"cents": old["dollars"] * 100}, {"dollars": 10, "tax": 1})
+        assert record.tax == 100
+
+
+def test_an_entry_that_loses_its_index_gets_the_error_and_not_the_warning():
+    cls = make_dataclass("Order", [("index", int, 0)], bases=(wal.JSONRecord, wal.LogEntry))
+    with pytest.raises(ValueError, match="must keep the index 2"):
+        wal.stored_as("New", upgrades={"Old": lambda old: {}})(cls).unmarshal(b'{"Old":{"index":2}}')
+
+
+def test_a_field_named_index_is_like_any_other_in_a_hard_state():
+    cls = make_dataclass("Position", [("index", int, 0)], bases=(wal.JSONRecord, wal.HardState))
+    with pytest.warns(RuntimeWarning, match="stored with index, which its upgrade omits"):
+        wal.stored_as("New", upgrades={"Old": lambda old: {}})(cls).unmarshal(b'{"Old":{"index":2}}')
+
+
+# ------------------------------------------------------------------------------------------- undecoded JSON
+
+
+@pytest.mark.parametrize("library", ["dataclass", "attrs", "msgspec"])
+@pytest.mark.parametrize(
+    ("kind", "raw"),
+    [
+        (Decimal, "15"),
+        (Decimal, 1.5),
+        (Status, "paid"),
+        (bytes, "aGk="),
+        (date | None, "2027-01-01"),
+        (tuple[int, int], [1, 2]),
+        (dict[int, int], {"7": 2}),
+        (dict[str, Decimal], {"secret": "15"}),
+        (set[UUID], {str(UUID(int=1))}),
+        (Line, {"price": "15"}),
+        (list[Line], [Line(), Line("15")]),
+    ],
+)
+def test_undecoded_json_in_an_instance_warns_once_and_stays(library, kind, raw):
+    cls = with_default(library, kind, None)
+    with pytest.warns(RuntimeWarning, match=r"^Order\.value holds undecoded JSON") as caught:
+        records = upgraded(cls, lambda old: cls(raw), {}, {})
+    assert [record.value is raw for record in records] == [True, True]
+    assert len(caught) == 1
+
+
+@in_each_library
+@pytest.mark.parametrize(
+    ("kind", "value"),
+    [
+        (Decimal, Decimal(15)),
+        (Path, Path("a")),
+        (float, 1),
+        (float | None, float("inf")),
+        (Any, (1, 2)),
+        (Any, {7: 2}),
+        (dict, {date(2027, 1, 1): Decimal(1)}),
+        (Any, object()),
+    ],
+)
+def test_an_instance_may_hold_what_its_class_declares_even_if_json_would_change_it(library, kind, value):
+    cls = with_default(library, kind, None)
+    assert upgraded(cls, lambda old: cls(value=value), {}) == [cls(value=value)]
+
+
+def test_a_harmless_difference_does_not_hide_undecoded_json_after_it():
+    cls = make_dataclass("Order", [("extra", Any), ("price", Decimal)])
+    with pytest.warns(RuntimeWarning, match=r"Order\.price holds undecoded JSON"):
+        upgraded(cls, lambda old: cls((1, 2), old["price"]), {"price": "15"})
+
+
+def test_reading_an_instance_runs_its_hooks_and_converters_once():
+    serials = itertools.count(1)
+
+    @dataclass
+    class WithHook:
+        serial: int = 0
+
+        def __post_init__(self):
+            self.serial = next(serials)
+
+    @attrs.define
+    class WithConverter:
+        serial: int = attrs.field(converter=lambda _: next(serials))
+
+    outer = make_dataclass("Outer", [("inner", WithHook)])
+    records = [record.inner for record in upgraded(outer, lambda old: outer(WithHook()), {}, {})]
+    records += upgraded(WithHook, lambda old: WithHook(), {}, {})
+    records += upgraded(WithConverter, lambda old: WithConverter(0), {}, {})
+    assert [record.serial for record in records] == [1, 2, 3, 4, 5, 6]
+
+
+# ----------------------------------------------------------------------------------------------- wal verify
+
+
+@pytest.fixture
+def verify(tmp_path, monkeypatch):
+    """Check a log with one priced entry against a new class. Return the exit code and the output."""
+    old = make_dataclass("Old", [("index", int), ("price", Decimal)], bases=(wal.JSONRecord, wal.LogEntry))
+    with wal.WAL.create(tmp_path, registry=wal.RecordRegistry(entry=old)) as log:
+        log.save(None, [old(1, Decimal(15))])
+
+    def verify(cls, upgrade):
+        registry = wal.RecordRegistry(entry=wal.stored_as("New", upgrades={"Old": upgrade})(cls))
+        monkeypatch.setitem(sys.modules, "second_release", SimpleNamespace(REGISTRY=registry))
+        code, *output = run("verify", str(tmp_path), "--registry", "second_release:REGISTRY", "--strict")
+        return code, "".join(output)
+
+    return verify
+
+
+@pytest.mark.parametrize(
+    ("upgrade", "expected_code", "message"),
+    [
+        (lambda cls, old: old, 0, "no damage"),
+        (lambda cls, old: cls(old["index"], Decimal(old["price"])), 0, "no damage"),
+        (lambda cls, old: {"index": old["index"]}, 1, "which its upgrade omits"),
+        (lambda cls, old: cls(**old), 1, "Order.price holds undecoded JSON"),
+    ],
+)
+def test_strict_verify_finds_both_mistakes_in_a_class_with_a_hook(verify, upgrade, expected_code, message):
+    @dataclass
+    class Order(wal.JSONRecord, wal.LogEntry):
+        index: int
+        price: Decimal = Decimal(0)
+        name: str = ""
+
+        def __post_init__(self):
+            self.name += "differs in a decoded copy"
+
+    code, output = verify(Order, lambda old: upgrade(Order, old))
+    assert code == expected_code
+    assert message in output
+
+
+@pytest.mark.parametrize("is_validated", [False, True])
+def test_strict_verify_finds_a_model_that_was_built_without_validation(verify, is_validated):
+    class Order(wal.JSONRecord, wal.LogEntry, pydantic.BaseModel):
+        index: int
+        price: Decimal
+
+    build = Order if is_validated else Order.model_construct
+    assert verify(Order, lambda old: build(**old))[0] == (0 if is_validated else 1)
+
+
+def test_verify_does_not_decode_a_copy_that_could_crash_the_interpreter(verify):
+    @dataclass
+    class Recent(deque):
+        limit: int = 0
+
+        def __post_init__(self):
+            self.append(1)
+
+    cls = make_dataclass("Order", [("index", int), ("recent", Recent | None)], bases=(wal.JSONRecord, wal.LogEntry))
+    assert verify(cls, lambda old: cls(old["index"], Recent()))[0] == 0
