@@ -60,3 +60,31 @@ def test_a_rebuild_does_not_take_released_snapshots_for_damage(tmp_path, caplog)
     with open_counter(tmp_path.as_uri(), version=2) as machine:
         assert machine.state == 4
     assert logged_damage(caplog) == []
+
+
+@pytest.mark.parametrize(
+    ("damaged", "is_missing", "is_logged"),
+    [
+        pytest.param(0, True, False, id="the oldest may be half deleted"),
+        pytest.param(0, False, True, id="no deletion explains a changed part"),
+        pytest.param(1, True, True, id="the second newest is never released"),
+        pytest.param(2, True, True, id="the newest is never released"),
+    ],
+)
+def test_only_a_missing_part_of_an_old_snapshot_is_not_logged(
+    tmp_path, caplog, monkeypatch, damaged, is_missing, is_logged
+):
+    monkeypatch.setattr("wal._storage.remote.snapshots.PART_BYTES", 16)
+    for version in 1, 2, 3:
+        with open_counter(tmp_path.as_uri(), version) as machine:
+            machine.update(wal.Entry(wal.NEXT))
+            machine.snapshot()
+    first_parts = [file for file in sorted(tmp_path.glob("snapshots/[0-9]*")) if int(file.name) % 2**16 == 1]
+    if is_missing:
+        first_parts[damaged].unlink()
+    else:
+        first_parts[damaged].write_bytes(b"damaged")
+
+    with open_counter(tmp_path.as_uri(), version=1) as machine:
+        assert machine.state == 3
+    assert len(logged_damage(caplog)) == is_logged
