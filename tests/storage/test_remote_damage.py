@@ -138,3 +138,25 @@ def test_a_lost_snapshot_does_not_get_the_data_of_a_later_one(abandoned, streame
     storage, recovered = wal.open_storage(store)
     storage.close()
     assert (recovered.snapshot, recovered.entries) == (SnapshotData(3, b"3"), entries(4, 9))
+
+
+def test_a_late_cleanup_by_the_previous_owner_spares_the_snapshot_of_the_new_one(monkeypatch):
+    monkeypatch.setattr("wal._storage.remote.snapshots.PART_BYTES", 16)
+    store, snapshot = MemoryStore(), SnapshotData(3, b"in several parts" * 4)
+    series = store.series("snapshots")
+    with wal.open_storage(store)[0] as storage:
+        storage.save(None, entries(1, 3))
+    series.create(1 << 16 | 1, b"left by a crash")  # the first part of the first snapshot
+
+    delayed = []
+    with monkeypatch.context() as patch:
+        patch.setattr(series, "delete", delayed.append)
+        wal.open_storage(store)[0].close()
+    with wal.open_storage(store)[0] as storage:  # it deletes that part too, so no object shows that its number was used
+        storage.save_snap(snapshot)
+    [numbers] = delayed
+    series.delete(numbers)
+
+    storage, recovered = wal.open_storage(store)
+    storage.close()
+    assert recovered.snapshot == snapshot
