@@ -10,7 +10,7 @@ import wal
 class Deposit:
     account: str
     cents: int
-    source: str = "cash"  # the default applies to older deposits
+    source: str = "cash"  # it affects no balance, so a default is enough
 
 
 @dataclass

@@ -15,7 +15,12 @@ from typing import Any
 import wal
 
 
-@wal.stored_as("Credit", upgrades={"Deposit": lambda old: {**old, "amount": Decimal(old["amount"])}})
+def upgrade_amount(old: dict[str, Any]) -> dict[str, Any]:
+    old["amount"] = Decimal(old.pop("amount"))
+    return old
+
+
+@wal.stored_as("Credit", upgrades={"Deposit": upgrade_amount})
 @dataclass(frozen=True)
 class Credit(wal.JSONRecord, wal.LogEntry):
     index: int
@@ -24,7 +29,9 @@ class Credit(wal.JSONRecord, wal.LogEntry):
 
 
 def upgrade_transfer(old: dict[str, Any]) -> dict[str, Any]:
-    return {"index": old["index"], "payer": old["source"], "payee": old["target"], "amount": Decimal(old["amount"])}
+    old["payer"] = old.pop("source")
+    old["payee"] = old.pop("target")
+    return upgrade_amount(old)
 
 
 @wal.stored_as("Transfer.2", upgrades={"Transfer": upgrade_transfer})
@@ -36,12 +43,17 @@ class Transfer(wal.JSONRecord, wal.LogEntry):
     amount: Decimal
 
 
-@wal.stored_as("Audit", upgrades={"Totals": lambda old: {"credited": Decimal(old.pop("deposited")), **old}})
+def upgrade_totals(old: dict[str, Any]) -> dict[str, Any]:
+    old["credited"] = Decimal(old.pop("deposited"))
+    return {"currency": "EUR", **old}
+
+
+@wal.stored_as("Audit", upgrades={"Totals": upgrade_totals})
 @dataclass(frozen=True)
 class Audit(wal.JSONRecord, wal.HardState):
     committed: int = 0
     credited: Decimal = Decimal(0)  # by the first version: a state machine only advances `committed`
-    currency: str = "EUR"  # a new field needs only a default
+    currency: str = "EUR"
 
 
 REGISTRY = wal.RecordRegistry(entry=Credit | Transfer, state=Audit)

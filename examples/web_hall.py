@@ -21,7 +21,7 @@ import wal
 
 
 # For compatibility, a booking that was saved without an id keeps the index that its client was given.
-@wal.stored_as("Book.2", upgrades={"Book": lambda old: {**old, "booking": str(old["index"])}})
+@wal.stored_as("Book.2", upgrades={"Book": lambda old: {"booking": str(old["index"]), **old}})
 class Book(wal.JSONRecord, wal.LogEntry, BaseModel):
     index: int
     booking: str  # the id for the client. The index will not do, because a restored log uses its lost indexes again

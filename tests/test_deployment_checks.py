@@ -122,15 +122,19 @@ def check(heading, changes, *, command=None, edits=None):
         Path(f"{module}.py").write_text(program)
     found = blocks("evolution.md", heading)
     if "fill_queue.py" in found:
-        (running := Path("../running")).mkdir()
-        (running / ".venv").symlink_to(sys.prefix)
-        (running / "schema.py").write_text(SERVICE)
-        (running / "fill_queue.py").write_text(found.pop("fill_queue.py"))
+        install_running({"schema.py": SERVICE, "fill_queue.py": found.pop("fill_queue.py")})
     for name in found.keys() - {"sh"}:
         Path(name).write_text(edited(found[name], edits or {}))
         found.setdefault("sh", f"python {name}")
     done = subprocess.run(["sh", "-c", command or found["sh"]], capture_output=True, text=True)
     return done.stderr if done.returncode else None
+
+
+def install_running(files):
+    (running := Path("../running")).mkdir()
+    (running / ".venv").symlink_to(sys.prefix)
+    for name, code in files.items():
+        (running / name).write_text(code)
 
 
 def edited(code, changes):
@@ -185,6 +189,85 @@ def bank(old, path="bank", **options):
             yield
         assert machine.state.balances == {"ada": 5 * len(paid)}
         machine.verify()
+
+
+# -------------------------------------------------------------------------------------- comparing the states
+
+CARDS = """
+import enum
+from dataclasses import dataclass, field
+from decimal import Decimal
+
+import pydantic
+import wal
+
+Level = enum.Enum("Level", "BASIC GOLD")
+
+@dataclass
+class Chip:
+    key: bytes
+
+@dataclass
+class Card:
+    level: Level
+    chip: Chip
+    limit: Decimal = Decimal(0)
+
+@dataclass
+class Issued(wal.JSONRecord, wal.LogEntry):
+    card: Card
+    index: int = wal.NEXT
+
+@dataclass
+class Cards:
+    cards: dict[int, tuple[Level, bytes, Decimal]] = field(default_factory=dict)
+    names: set[str] = field(default_factory=set)
+
+def apply(state, event):
+    state.cards[event.index % 20] = event.card.level, event.card.chip.key, event.card.limit
+    state.names.add(f"card {event.index % 20}")
+
+def open_bank(path):
+    return wal.StateMachine(path, apply, Cards(), registry=wal.RecordRegistry(entry=Issued))
+"""
+FORGETS_THE_LIMIT = """
+def upgrade(old):
+    return {**old, "card": {"level": old["card"]["level"], "chip": old["card"]["chip"]}}
+
+@wal.stored_as("Issued.2", upgrades={"Issued": upgrade})
+@dataclass
+class Issued"""
+
+
+@pytest.mark.parametrize(
+    ("changes", "shown"),
+    [
+        pytest.param({}, None, id="nothing"),
+        pytest.param({"@dataclass\nclass Issued": FORGETS_THE_LIMIT}, "Decimal('0')", id="an omitted nested field"),
+        pytest.param({"@dataclass\nclass Chip": "class Chip(pydantic.BaseModel)"}, "b'aGk='", id="misread bytes"),
+        pytest.param({"BASIC GOLD": "BASIC SILVER GOLD"}, "Level.SILVER", id="a renumbered enum"),
+    ],
+)
+def test_the_comparison_of_states_shows_only_what_has_changed(monkeypatch, changes, shown):
+    monkeypatch.delenv("PYTHONHASHSEED", raising=False)  # so that the two processes order a set differently
+    found = blocks("evolution.md", "Comparing the states")
+    install_running({"service.py": CARDS, "print_state.py": found["print_state.py"]})
+    Path("service.py").write_text(edited(CARDS, changes))
+    Path("print_state.py").write_text(found["print_state.py"])
+    exec(CARDS, old := {"__name__": __name__})
+    event = eval("Issued(Card(Level.GOLD, Chip(b'hi'), Decimal(15)))", old)
+
+    with old["open_bank"]("bank") as machine:
+        for number in range(10):
+            machine.update(event)
+            if number == 5:
+                machine.snapshot()
+        with serving("bank", lambda: machine.update(event)):
+            done = subprocess.run(["sh", "-c", found["sh"]], capture_output=True, text=True)
+
+    differences = [line for line in done.stdout.splitlines() if line.startswith(">")]
+    assert (done.returncode, bool(differences)) == ((1, True) if shown else (0, False)), done.stderr
+    assert all(shown in line for line in differences)
 
 
 # ------------------------------------------------------------------------------------------ a WAL or storage

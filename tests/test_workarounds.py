@@ -5,7 +5,6 @@ import json
 import logging.handlers
 import pickle
 import queue
-import re
 from dataclasses import make_dataclass
 from pathlib import Path
 
@@ -16,17 +15,9 @@ import wal
 from support.archives import extract
 from support.commands import run
 from support.faulty_samples import ONE, REGISTRY, Position, Total
+from support.pages import ROOT, printed
 from wal._core.engine import observer
 from wal._values import log as log_module
-
-ROOT = Path(__file__).parents[1]
-
-
-def printed(page, text):
-    """Return the one piece of inline code in a page that contains a text."""
-    [code] = [code for code in re.findall(r"`([^`\n]+)`", (ROOT / page).read_text("utf-8")) if text in code]
-    return code
-
 
 # ------------------------------------------------------------------------------------------- fields of bytes
 
@@ -93,7 +84,7 @@ conversions = pytest.mark.parametrize(
 @conversions
 def test_an_upgrade_keeps_the_bytes_of_a_record(path, before, after, body, convert):
     save(path, define(before, "Upload", ENTRY, index=int, body=bytes)(index=1, body=body))
-    upgrades = {"Upload": lambda old: new(index=old["index"], body=convert(old["body"]))}
+    upgrades = {"Upload": lambda old: {**old, "body": convert(old["body"])}}
     new = wal.stored_as("Upload.2", upgrades=upgrades)(define(after, "Upload", ENTRY, index=int, body=bytes))
     assert recover(path, new).body == body
 
