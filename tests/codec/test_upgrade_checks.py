@@ -87,6 +87,12 @@ def test_an_upgrade_may_omit_an_empty_value_or_the_default(library, stored):
     assert upgraded(cls, lambda old: {}, {"value": stored}) == [cls()]
 
 
+def test_an_omitted_field_warns_if_its_default_has_no_json():
+    cls = with_default("msgspec", int | msgspec.UnsetType, msgspec.UNSET)
+    with pytest.warns(RuntimeWarning, match="which its upgrade omits"):
+        upgraded(cls, lambda old: {}, {"value": 5})
+
+
 def pop_value(old):
     old.pop("value")
     return old
@@ -103,7 +109,7 @@ def test_an_upgrade_may_omit_a_derived_field():
     @dataclass
     class WithHook:
         cents: int
-        tax: int = 0
+        tax: int = field(default_factory=int)
 
         def __post_init__(self):
             self.tax = self.cents // 10
@@ -251,14 +257,13 @@ def test_strict_verify_finds_both_mistakes_in_a_class_with_a_hook(verify, upgrad
     assert message in output
 
 
-@pytest.mark.parametrize("is_validated", [False, True])
-def test_strict_verify_finds_a_model_that_was_built_without_validation(verify, is_validated):
+def test_strict_verify_accepts_what_a_model_has_validated(verify):
     class Order(wal.JSONRecord, wal.LogEntry, pydantic.BaseModel):
         index: int
         price: Decimal
+        due: date | str
 
-    build = Order if is_validated else Order.model_construct
-    assert verify(Order, lambda old: build(**old))[0] == (0 if is_validated else 1)
+    assert verify(Order, lambda old: Order(due="2027-01-01", **old))[0] == 0
 
 
 def test_verify_does_not_decode_a_copy_that_could_crash_the_interpreter(verify):

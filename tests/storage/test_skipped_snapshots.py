@@ -62,6 +62,24 @@ def test_a_rebuild_does_not_take_released_snapshots_for_damage(tmp_path, caplog)
     assert logged_damage(caplog) == []
 
 
+def snapshot_three_versions(directory):
+    for version in 1, 2, 3:
+        with open_counter(directory.as_uri(), version) as machine:
+            machine.update(wal.Entry(wal.NEXT))
+            machine.snapshot()
+
+
+@pytest.mark.parametrize("damage", [lambda data: data[:-5], lambda data: data + b"\n", lambda data: b"?" * len(data)])
+def test_a_damaged_end_of_an_old_snapshot_does_not_pass_for_a_missing_part(tmp_path, caplog, damage):
+    snapshot_three_versions(tmp_path)
+    oldest = min(tmp_path.glob("snapshots/[0-9]*"))
+    oldest.write_bytes(damage(oldest.read_bytes()))
+
+    with open_counter(tmp_path.as_uri(), version=1) as machine:
+        assert machine.state == 3
+    assert len(logged_damage(caplog)) == 1
+
+
 @pytest.mark.parametrize(
     ("damaged", "is_missing", "is_logged"),
     [
@@ -75,10 +93,7 @@ def test_only_a_missing_part_of_an_old_snapshot_is_not_logged(
     tmp_path, caplog, monkeypatch, damaged, is_missing, is_logged
 ):
     monkeypatch.setattr("wal._storage.remote.snapshots.PART_BYTES", 16)
-    for version in 1, 2, 3:
-        with open_counter(tmp_path.as_uri(), version) as machine:
-            machine.update(wal.Entry(wal.NEXT))
-            machine.snapshot()
+    snapshot_three_versions(tmp_path)
     first_parts = [file for file in sorted(tmp_path.glob("snapshots/[0-9]*")) if int(file.name) % 2**16 == 1]
     if is_missing:
         first_parts[damaged].unlink()
