@@ -17,7 +17,7 @@ import pytest
 
 import wal
 from support.pages import printed, printed_function
-from support.releases import Receipt, Release, WrongStateError, define, deploy, entry, in_storage
+from support.releases import Receipt, Release, WrongStateError, as_marker, define, deploy, entry, in_storage
 from wal.stores import MemoryStore
 
 EVOLUTION = "docs/evolution.md"
@@ -325,6 +325,25 @@ def add_a_field_in_step_two():
     return step_one(), add_a_field()[1]
 
 
+def count_from_now_on_in_step_two():
+    second = count_from_now_on()[1]
+    entries = [entry("Paid", reads_the_next_name("Paid"), counted=(bool, False))]
+    return replace(second, entries=entries, state_stored_as=reads_the_next_name("Totals")), second
+
+
+def compute_a_field_of_the_marker_in_step_one():
+    def load(release, recovered):
+        bank = release.bank() if recovered.marker is None else recovered.marker
+        if bank.count is None:
+            bank.count = sum(map(len, bank.receipts.values()))
+        return bank
+
+    second = counting(host=partial(in_storage, load, as_marker))
+    bases, stored_as = (second.bank, wal.JSONRecord, wal.Snapshot), reads_the_next_name("Totals")
+    second.marker = define("Totals", bases, stored_as, index=(int, 0), count=(int | None, None))
+    return plain(host="marker"), second
+
+
 def convert_a_field_in_step_two():
     def to_dollars(old):
         old["amount"] = Decimal(old.pop("amount")) / 100
@@ -396,6 +415,8 @@ ADVICE = [
     (move_from_a_machine_with_a_codec, OWN_HOSTS, MAY_RAISE),
     (add_a_field_in_step_one, EVERYWHERE, MAY_RAISE),
     (add_a_field_in_step_two, EVERYWHERE, ROLLS_BACK),
+    (count_from_now_on_in_step_two, STORAGES + MACHINES, ROLLS_BACK),
+    (compute_a_field_of_the_marker_in_step_one, OWN_HOSTS, ROLLS_BACK),
     (convert_a_field_in_step_two, EVERYWHERE, ROLLS_BACK),
     (register_both_classes_before_step_two, WITH_ENTRIES, ROLLS_BACK),
     (move_to_a_large_state_in_step_two, OWN_HOSTS, ROLLS_BACK),
