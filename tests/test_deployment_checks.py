@@ -17,6 +17,7 @@ from pathlib import Path
 import pytest
 
 import wal
+from support.pages import printed
 
 pytestmark = [pytest.mark.slow, pytest.mark.posix("the pages' commands are for a POSIX shell")]
 
@@ -268,6 +269,53 @@ def test_the_comparison_of_states_shows_only_what_has_changed(monkeypatch, chang
     differences = [line for line in done.stdout.splitlines() if line.startswith(">")]
     assert (done.returncode, bool(differences)) == ((1, True) if shown else (0, False)), done.stderr
     assert all(shown in line for line in differences)
+
+
+SEATS = """
+from collections import defaultdict
+from dataclasses import dataclass, field
+
+import wal
+
+@dataclass(frozen=True)
+class Seat:
+    row: str
+
+@dataclass
+class Hall:
+    seats: object = field(default_factory=lambda: EMPTY)
+
+def apply(hall, row):
+    hall.seats.update({KEY: "Ada"})
+
+def open_bank(path):
+    return wal.StateMachine(path, apply, Hall(), codec=wal.JSON(str), state_codec=wal.Pickle())
+"""
+
+
+@pytest.mark.parametrize(
+    ("empty", "key", "items"),
+    [
+        ("set()", "Seat(row)", "seats"),
+        ("{}", "Seat(row)", "seats.items()"),
+        ("defaultdict(str)", "row", "seats.items()"),
+    ],
+)
+def test_a_container_that_cannot_be_printed_is_compared_as_a_sorted_list(empty, key, items):
+    def output(seed, *arguments):
+        environment = os.environ | {"PYTHONHASHSEED": str(seed)}
+        return subprocess.check_output([sys.executable, *arguments], env=environment, text=True)
+
+    seats = printed("docs/evolution.md", "sorted(").replace("items", f"bank.state.{items}")
+    changes = {"import asdict": "import asdict, replace", "(bank.state)": f"(replace(bank.state, seats={seats}))"}
+    script = blocks("evolution.md", "Comparing the states")["print_state.py"]
+    Path("print_state.py").write_text(edited(script, changes))
+    Path("service.py").write_text(edited(SEATS, {"EMPTY": empty, "KEY": key}))
+    output(0, "-c", "import service\nwith service.open_bank('bank') as bank: [*map(bank.update, 'BCDEFGH')]")
+
+    before, after = (output(seed, "print_state.py", "bank") for seed in (1, 2))
+    assert before == after
+    assert all(f"'{row}'" in before for row in "BCDEFGH")
 
 
 # ------------------------------------------------------------------------------------------ a WAL or storage

@@ -5,6 +5,7 @@ To test more advice, write a function that returns the two releases, and add a r
 """
 
 import enum
+import functools
 import json
 from dataclasses import field, replace
 from decimal import Decimal
@@ -17,7 +18,17 @@ import pytest
 
 import wal
 from support.pages import printed, printed_function
-from support.releases import Receipt, Release, WrongStateError, as_marker, define, deploy, entry, in_storage
+from support.releases import (
+    Receipt,
+    Release,
+    WrongStateError,
+    as_marker,
+    define,
+    deploy,
+    entry,
+    in_machine_after_markers,
+    in_storage,
+)
 from wal.stores import MemoryStore
 
 EVOLUTION = "docs/evolution.md"
@@ -144,22 +155,49 @@ def rewrite_a_class_with_bytes_as_a_model():
     return listing(old, lambda *_: old(body=b"\xfb\xff")), listing(new, lambda *_: new(body=b"\xfb\xff"))
 
 
-def convert_a_partial_update():
+def given_fields(paid):
+    return paid.model_dump(mode="json", exclude_unset=True, exclude={"index", "receipt"})
+
+
+def convert_a_partial_update(kind=int | None, default=None):
     class Edited(wal.JSONRecord, wal.LogEntry, pydantic.BaseModel, ser_json_bytes="base64", val_json_bytes="base64"):
         index: int = wal.NEXT
         receipt: Receipt
 
-    def release(name, amount, **added):
+    def release(name, amount, declared, **added):
         def effect(bank, paid):
-            return {"edits": [*bank.edits, paid.model_dump(exclude_unset=True, exclude={"index", "receipt"})]}
+            return {"edits": [*bank.edits, given_fields(paid)]}
 
-        cls = pydantic.create_model("Paid", __base__=Edited, **{name: (int | None, None)}, **added)
-        edits, state = [{name: amount}, {}, {name: None}], {"edits": (list[dict], field(default_factory=list))}
+        cls = pydantic.create_model("Paid", __base__=Edited, **{name: declared}, **added)
+        edits, state = [{name: amount}, {}, {name: declared[1]}], {"edits": (list[dict], field(default_factory=list))}
         return Release([cls], lambda number, _: edits[number % 3], state, effect)
 
-    second = release("cents", 500, fee=(int, 0))
+    second = release("cents", 500, (int | None, None if default is None else int(default * 100)), fee=(int, 0))
     renamed("Paid", printed_upgrade("from_partial_dollars"))(second.entries[0])
-    return release("dollars", 5), replace(second, version=2)
+    return release("dollars", 5, (kind, default)), replace(second, version=2)
+
+
+def convert_a_partial_update_whose_default_is_zero():
+    return convert_a_partial_update(int, 0)
+
+
+def convert_a_partial_update_in_apply():
+    """No upgrade can convert the default ``Decimal(0)`` and leave its field unset."""
+
+    def effect(bank, paid):
+        edit = given_fields(paid)
+        if "dollars" in edit:
+            edit["cents"] = int(Decimal(edit.pop("dollars")) * 100)
+        return {"edits": [*bank.edits, edit]}
+
+    def values(number, is_new):
+        return {} if number % 2 else {"cents": 501} if is_new else {"dollars": Decimal(5)}
+
+    first, _ = convert_a_partial_update(Decimal, Decimal(0))
+    [old] = first.entries
+    new = wal.stored_as("Paid.2")(pydantic.create_model("InCents", __base__=old.__base__, cents=(int, 0)))
+    second = Release([old, new], values, first.state, effect, lambda _, is_new: int(is_new), version=2)
+    return replace(first, values=values), second
 
 
 # -------------------------------------------------------------------------------------------------- classes
@@ -287,7 +325,9 @@ def move_to_a_machine_with_a_hard_state():
 
 def printed_decoder(state):
     call = f"{printed('docs/switching.md', 'msgpack.decode')[:-1]}, {printed('docs/switching.md', 'dec_hook')})"
-    return SimpleNamespace(decode=eval(f"lambda data: {call}", {"msgspec": msgspec, "json": json, "State": state}))
+    names = {"functools": functools, "json": json, "msgspec": msgspec, "wal": wal, "State": state}
+    exec(printed("docs/switching.md", "functools.cache"), names)
+    return SimpleNamespace(decode=eval(f"lambda data: {call}", names))
 
 
 def move_from_a_machine():
@@ -299,6 +339,23 @@ def move_from_a_machine_with_models():
     first, second = (listing(note, lambda number, _: note(prices={number: Decimal("1.5")})) for _ in range(2))
     moved = {"host": "marker with both loaders", "state_stored_as": renamed("Totals"), "codec": printed_decoder}
     return replace(first, host="machine without events"), replace(second, **moved)
+
+
+def move_from_a_machine_with_unset_fields(codec=printed_decoder, extra="ignore"):
+    """Each payment counts the fields that are set in the earlier notes, because models are equal regardless."""
+
+    def effect(bank, paid):
+        return {"notes": [*bank.notes, paid.note], "given": sum(len(each.model_fields_set) for each in bank.notes)}
+
+    note = pydantic.create_model("Note", __config__={"extra": extra}, line=(int, 0), fee=(int, 0))
+    release = listing(note, lambda number, _: note(line=number))
+    release = replace(release, state=release.state | {"given": (int, 0)}, effect=effect)
+    moved = {"host": "marker with both loaders", "state_stored_as": renamed("Totals"), "codec": codec}
+    return replace(release, host="machine without events"), replace(release, **moved)
+
+
+def move_from_a_machine_with_models_that_forbid_extras():
+    return move_from_a_machine_with_unset_fields(extra="forbid")
 
 
 def move_from_a_machine_with_a_codec():
@@ -342,6 +399,30 @@ def compute_a_field_of_the_marker_in_step_one():
     bases, stored_as = (second.bank, wal.JSONRecord, wal.Snapshot), reads_the_next_name("Totals")
     second.marker = define("Totals", bases, stored_as, index=(int, 0), count=(int | None, None))
     return plain(host="marker"), second
+
+
+def add_a_field_to_the_hard_state_in_step_two(saves_it_again=True):
+    """Step two keeps the total of the fees in its hard state. Step one charges no fee."""
+
+    def host(release, place, payments, keeps_fees=True):
+        storage, recovered = wal.open_storage(place, registry=release.registry(), replace=False)
+        with storage:
+            bank = release.replay(release.bank(), recovered.entries)
+            bank.fee = recovered.state.fee
+            for paid, _ in payments:
+                release.apply(bank, paid)
+                storage.save(type(recovered.state)(committed=wal.NEXT, fee=bank.fee if keeps_fees else 0), [paid])
+        return bank
+
+    def with_hard_state(release, stored_as, host):
+        state = define("Progress", (wal.JSONRecord, wal.HardState), stored_as, committed=(int, 0), fee=(int, 0))
+        return replace(release, records={"state": state}, host=host)
+
+    first, second = add_a_field_in_step_two()
+    return (
+        with_hard_state(first, reads_the_next_name("Progress"), partial(host, keeps_fees=saves_it_again)),
+        with_hard_state(second, renamed("Progress", add_fee), host),
+    )
 
 
 def convert_a_field_in_step_two():
@@ -395,6 +476,8 @@ ADVICE = [
     (change_text_to_bytes, EVERYWHERE, MAY_RAISE),
     (rewrite_a_class_with_bytes_as_a_model, ["hard state", *WITH_ENTRIES], MAY_RAISE),
     (convert_a_partial_update, ["entries", "machine that rebuilds"], MAY_RAISE),
+    (convert_a_partial_update_whose_default_is_zero, ["entries", "machine that rebuilds"], MAY_RAISE),
+    (convert_a_partial_update_in_apply, ["entries", "machine that rebuilds"], MAY_RAISE),
     (add_a_class, WITH_ENTRIES, MAY_RAISE),
     (rename_a_class, WITH_ENTRIES, ROLLS_BACK),
     (merge_classes, WITH_ENTRIES, MAY_RAISE),
@@ -412,11 +495,14 @@ ADVICE = [
     (move_to_a_machine_with_a_hard_state, OWN_HOSTS, MAY_RAISE),
     (move_from_a_machine, OWN_HOSTS, MAY_RAISE),
     (move_from_a_machine_with_models, OWN_HOSTS, MAY_RAISE),
+    (move_from_a_machine_with_unset_fields, OWN_HOSTS, MAY_RAISE),
+    (move_from_a_machine_with_models_that_forbid_extras, OWN_HOSTS, MAY_RAISE),
     (move_from_a_machine_with_a_codec, OWN_HOSTS, MAY_RAISE),
     (add_a_field_in_step_one, EVERYWHERE, MAY_RAISE),
     (add_a_field_in_step_two, EVERYWHERE, ROLLS_BACK),
     (count_from_now_on_in_step_two, STORAGES + MACHINES, ROLLS_BACK),
     (compute_a_field_of_the_marker_in_step_one, OWN_HOSTS, ROLLS_BACK),
+    (add_a_field_to_the_hard_state_in_step_two, OWN_HOSTS, ROLLS_BACK),
     (convert_a_field_in_step_two, EVERYWHERE, ROLLS_BACK),
     (register_both_classes_before_step_two, WITH_ENTRIES, ROLLS_BACK),
     (move_to_a_large_state_in_step_two, OWN_HOSTS, ROLLS_BACK),
@@ -476,6 +562,30 @@ def put_the_new_field_last_in_step_two():
     return step_one(), upgrading_state(add_a_field()[1], lambda old: {**old, "fee": 0})
 
 
+def leave_the_new_field_of_the_hard_state_at_its_default_in_step_one():
+    return add_a_field_to_the_hard_state_in_step_two(saves_it_again=False)
+
+
+def upgrade_a_partial_update_whose_default_is_a_decimal():
+    return convert_a_partial_update(Decimal, Decimal(0))
+
+
+def save_the_snapshot_for_a_machine_before_renaming_the_marker():
+    first, second = move_to_a_machine()
+    converter = replace(second, state_stored_as=None)
+    return first, replace(second, host=partial(in_machine_after_markers, converter=converter))
+
+
+def decode_the_models_of_a_machine_with_pydantic_alone():
+    def validate(cls, value):
+        return cls.model_validate_json(json.dumps(value))
+
+    def codec(state):
+        return SimpleNamespace(decode=partial(msgspec.msgpack.decode, type=state, dec_hook=validate))
+
+    return move_from_a_machine_with_unset_fields(codec)
+
+
 @pytest.mark.parametrize(
     ("mistake", "host"),
     [
@@ -488,9 +598,21 @@ def put_the_new_field_last_in_step_two():
         (move_to_a_large_state_under_the_same_name, None),
         (move_to_a_machine_with_the_same_hard_state, None),
         (put_the_new_field_last_in_step_two, "marker"),
+        (leave_the_new_field_of_the_hard_state_at_its_default_in_step_one, None),
+        (upgrade_a_partial_update_whose_default_is_a_decimal, "machine that rebuilds"),
+        (save_the_snapshot_for_a_machine_before_renaming_the_marker, None),
+        (decode_the_models_of_a_machine_with_pydantic_alone, None),
     ],
 )
 def test_the_oracle_notices_a_mistake_that_the_manual_warns_of(memory, mistake, host):
     with pytest.raises(WrongStateError):
         for number, counts in enumerate(HISTORIES):
             deploy(*mistake(), host, memory / str(number), counts, snapshot_at_shutdown=False)
+
+
+def test_the_printed_hook_does_not_upgrade_a_current_model_if_it_is_given_the_stored_name():
+    note = renamed("Note", printed_upgrade("from_dollars"))(pydantic.create_model("Note", cents=(int, 0), fee=(int, 0)))
+    hook = printed("docs/switching.md", "dec_hook").replace("cls.__name__", "'Note.2'")
+    exec(hook, names := {"codec_of": wal.JSON, "json": json})
+    decoded = names["dec_hook"](note, {"cents": 500, "fee": 0, "__unset__": ["fee"]})
+    assert decoded.model_dump(exclude_unset=True) == {"cents": 500}

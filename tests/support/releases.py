@@ -186,12 +186,16 @@ def in_json_machine(release, place, payments):
     return in_machine(release, place, payments, state_codec=wal.JSON(release.bank), upgrades=upgrades)
 
 
-def in_machine_after_markers(release, place, payments):
-    """If the newest snapshot is only a marker, save one more entry and the state as data. Then open a machine."""
+def in_machine_after_markers(release, place, payments, converter=None):
+    """
+    If the newest snapshot is only a marker, save one more entry and the state as data. Then open a machine.
+
+    ``converter`` is the release that saves this data, if it is not the machine's.
+    """
     storage, recovered = wal.open_storage(place, registry=release.registry(snapshot=release.marker))
     storage.close()
     if recovered.snapshot is not None and not recovered.snapshot.data:
-        bank = in_storage(load_either, as_data, release, place, [(paid, True) for paid, _ in payments[:1]])
+        bank = in_storage(load_either, as_data, converter or release, place, [(paid, True) for paid, _ in payments[:1]])
         if not payments:
             return bank
         payments = payments[1:]
