@@ -5,6 +5,7 @@ import json
 import logging.handlers
 import pickle
 import queue
+import shutil
 from dataclasses import make_dataclass
 from pathlib import Path
 
@@ -187,6 +188,61 @@ def test_the_rollback_of_a_move_to_a_store_keeps_values_and_positions(tmp_path, 
         billing.seek(eval(printed("docs/remote.md", "- lag"), listed | {"lag": listed["lags"]["billing"]}))
     with wal.consumer("orders", "billing") as billing:
         assert billing.poll(timeout_s=0) == values[committed:]
+
+
+def test_deploying_again_after_a_rollback_keeps_all_values_only_at_a_new_url(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    old_url, new_url = (tmp_path / "store").as_uri(), (tmp_path / "store2").as_uri()
+
+    def copy(start, url):
+        return run(*printed("docs/remote.md", start).replace("s3://bucket/orders", url).split()[1:])[0]
+
+    def values_after(place, *values):
+        with wal.open(place) as log:
+            log.extend(values)
+            return [value for _, value in log]
+
+    values_after("orders", b"book")
+    assert copy("wal copy orders", old_url) == 0
+    Path("orders").rename("orders.old")
+    values_after(old_url, b"lamp")
+    assert copy("wal copy s3:", old_url) == 0
+    values_after("orders", b"vase")
+
+    assert copy("wal copy orders", old_url) != 0
+    assert values_after(old_url) == [b"book", b"lamp"]
+    assert copy("wal copy orders", new_url) == 0
+    assert values_after(new_url) == [b"book", b"lamp", b"vase"]
+
+
+# -------------------------------------------------------------------------------------- a log inside an entry
+
+
+@pytest.mark.posix("reads the files of an open log")
+def test_a_forced_repair_keeps_the_saves_before_a_torn_entry_that_contains_a_log(tmp_path):
+    """The inner log's frames look like later saves if they are aligned, which one of the paddings achieves."""
+    with wal.open(tmp_path / "inner") as log:
+        for _ in range(20):
+            log.append(b"x" * 100)
+    [inner] = (tmp_path / "inner").glob("*.wal")
+    acknowledged, false_alarms = wal.Entry(1, b"acknowledged"), 0
+
+    for padding in range(8):
+        running, path = tmp_path / f"running-{padding}", tmp_path / f"crashed-{padding}"
+        with wal.WAL.create(running) as log:
+            log.save(None, [acknowledged])
+            [segment] = running.glob("*.wal")
+            shutil.copytree(running, path, ignore=shutil.ignore_patterns("*.wal"))
+            first_sector = segment.read_bytes()[:512].ljust(512, b"\0")
+            log.save(None, [wal.Entry(2, bytes(padding) + inner.read_bytes()[:4096])])
+            (path / segment.name).write_bytes(first_sector + segment.read_bytes()[512:])
+        try:
+            wal.read_wal(path)[0].close()
+        except wal.CorruptionError:
+            false_alarms += 1
+            exec(printed("docs/known-issues.md", "wal.repair("), {"wal": wal, "path": path})
+        assert recover(path, wal.Entry) == acknowledged
+    assert false_alarms
 
 
 # ------------------------------------------------------------------------------------------ logging to a log
