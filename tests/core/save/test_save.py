@@ -268,7 +268,7 @@ def test_a_log_can_have_saves_with_and_without_marks(path: Path) -> None:
 
 
 def test_sync_false_only_skips_the_sync_of_saves(path: Path, fs: Disk) -> None:
-    """All bytes reach the system in the call. Rotation, ``sync`` and ``close`` sync."""
+    """All bytes reach the system in the call. Rotation, a snapshot, ``sync`` and ``close`` sync."""
     log = wal.WAL.create(path, segment_bytes=SMALL, sync=False, fs=fs)
     fs.trace.clear()
     log.save(CommitState(1), [Entry(1, bytes(SMALL))])
@@ -276,11 +276,13 @@ def test_sync_false_only_skips_the_sync_of_saves(path: Path, fs: Disk) -> None:
     log.save_snap(SnapshotMarker(1))
     assert len(segments(path)) == 2
     assert fs.trace.count("fsync") == 3
+    assert fs.io[-1] == "fdatasync"
+    log.save_entry([Entry(2)])
     fs.trace.clear()
     log.sync()
     log.sync()
     assert fs.io == ["pread", "fdatasync"]
-    log.save_entry([Entry(2)])
+    log.save_entry([Entry(3)])
     fs.trace.clear()
     log.close()
     assert fs.io[:2] == ["pread", "fdatasync"]
