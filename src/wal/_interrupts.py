@@ -10,7 +10,8 @@ the user's code has wrapped it.
 Code that catches the ``OSError`` of a system call may use ``_disk.files.is_from_handler`` instead, and ``_disk`` itself
 cannot import this module. That test is a guess: it takes an ``OSError`` without an ``errno`` for a handler's, such as a
 bare ``TimeoutError``. It misses one to which the handler has given an ``errno``, and it is wrong around the user's code
-or a client library, whose own errors may have none. If in doubt, use ``raise_interrupt``.
+or a client library, whose own errors may have none. ``is_interrupt`` also finds the one with an ``errno``. If in doubt,
+use ``raise_interrupt``.
 """
 
 from __future__ import annotations
@@ -25,6 +26,8 @@ from threading import get_ident, main_thread
 from traceback import walk_stack, walk_tb
 from types import CodeType, FrameType
 from typing import Any
+
+from ._disk.files import is_from_handler
 
 _ordinary_calls: dict[tuple[int, int, int], tuple[CodeType, CodeType]] = {}
 """
@@ -104,6 +107,11 @@ def has_handler_frame(error: BaseException) -> bool:
                 _ordinary_calls[call] = caller.f_code, called.f_code
         traceback = inner
     return False
+
+
+def is_interrupt(error: OSError) -> bool:
+    """Return whether a signal handler has raised what seems to be the error of a system call."""
+    return is_from_handler(error) or has_handler_frame(error)
 
 
 def _causes_within_call(error: BaseException) -> Iterator[BaseException]:

@@ -63,7 +63,12 @@ def seal(encoder: Encoder) -> None:
     file = encoder.file
     file.fs.truncate(file.fd, encoder.offset)
     encoder.zeros_end = encoder.offset
-    _sync(file)
+    try:
+        _sync(file)
+    except OSError as error:
+        encoder.note_sync_error(error)
+        raise
+    encoder.synced = True
 
 
 def install(file: File, directory: File, *, is_locked: bool = False) -> None:
