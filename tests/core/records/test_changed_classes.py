@@ -71,6 +71,21 @@ def test_a_decoding_error_names_the_entry_the_stored_class_and_the_remedy(path):
         wal.read_wal(path)
 
 
+@pytest.mark.parametrize(
+    ("base", "first_field"), [(wal.Snapshot, "index"), (wal.HardState, "committed"), (wal.LogEntry, "index")]
+)
+@pytest.mark.parametrize(("name", "new_name"), [("Totals", "Totals.2"), ("Totals.2", "Totals.3")])
+def test_the_error_for_a_new_field_advises_a_new_stored_name_before_a_default(base, first_field, name, new_name):
+    """With only a default, the earlier release reads the record after a rollback, and saves it without the field."""
+    old = wal.stored_as(name)(record("Totals", base, (first_field, int)))
+    new = wal.stored_as(name)(record("Totals", base, (first_field, int), ("fees", int)))
+    with pytest.raises(ValueError, match="missing required field `fees`") as caught:
+        new.unmarshal(old(1).marshal())
+    before, decorator, after = str(caught.value).partition(f'@wal.stored_as("{new_name}", upgrades={{"{name}": ...}})')
+    assert decorator and "default" not in before
+    assert "may ignore it after a rollback, give it a default" in after
+
+
 def write_defaults(path):
     storage, _ = wal.open_storage(path)
     with storage:
