@@ -5,7 +5,7 @@ import json
 import pytest
 
 import wal
-from support.shops import careful, order
+from support.shops import Shops, careful, order
 
 
 class Texts:
@@ -47,6 +47,44 @@ def test_a_rebuild_is_advised_only_if_it_works(shops, keep_events):
     assert ("Old events were removed" in str(raised.value)) != keep_events
     if keep_events:
         assert shops.stored(note, [], state_codec=codec, version=1) == [1] * 4
+
+
+def damage_an_old_event(shops, **options):
+    """Keep every event, and damage one that lies between two snapshots."""
+    with shops(note, [], **options) as shop:
+        save_snapshots(shop, 1)
+        shop.update(order(account="damage this"))
+        shop.snapshot()
+        save_snapshots(shop, 2)
+    shops.flip(b"damage this")
+
+
+def test_a_new_version_does_not_call_damaged_events_removed(shops):
+    damage_an_old_event(shops)
+    if shops.has_records and shops.is_local:
+        error, message = wal.RecordTypeError, "for version 1, because earlier events were removed or are damaged"
+    else:
+        error, message = wal.CorruptionError, "damaged|checksum"
+    with pytest.raises(error, match=message):
+        shops(note, [], version=1)
+
+
+@pytest.mark.parametrize("place", ["directory", "store"])
+def test_an_unreadable_snapshot_does_not_call_damaged_events_removed(memory, place):
+    shops, codec = Shops("blocking", "records", place, memory / "log"), Texts()
+    damage_an_old_event(shops, state_codec=codec)
+    codec.error = ValueError("another format")
+    with pytest.raises(wal.RecordTypeError, match=r"another format.*Old events were removed or are damaged"):
+        shops(note, [], state_codec=codec)
+
+
+def test_a_replay_without_snapshots_does_not_call_damaged_events_removed(memory):
+    shops = Shops("blocking", "records", "directory", memory / "log")
+    damage_an_old_event(shops)
+    with shops(note, []) as shop:
+        shops.remove_snapshots()
+        with pytest.raises(wal.SnapshotNotFoundError, match="the first entries were removed or are damaged"):
+            shop.verify()
 
 
 @pytest.mark.parametrize("is_wrapped", [False, True])
