@@ -45,6 +45,37 @@ def test_wrong_calls_fail_as_on_a_real_disk(tmp_path: Path) -> None:
         assert (type(simulated.value), simulated.value.errno) == (type(real.value), real.value.errno), name
 
 
+CALLS_WITH_A_DESCRIPTOR: dict[str, tuple[object, ...]] = {
+    "close": (),
+    "size": (),
+    "is_at": (TOP / "file",),
+    "pread": (1, 0),
+    "pwrite": (b"new", 0),
+    "truncate": (0,),
+    "fdatasync": (),
+    "fsync": (),
+    "lock": (),
+    "lock_shared": (),
+    "unlock": (),
+    "lock_directory": (),
+    "relock_directory": (),
+    "unlock_directory": (),
+}
+
+
+@pytest.mark.parametrize("method", CALLS_WITH_A_DESCRIPTOR)
+@pytest.mark.parametrize("is_troubled", [False, True], ids=["healthy", "file deleted and syncs failing"])
+def test_a_closed_descriptor_is_refused_with_ebadf(method: str, is_troubled: bool) -> None:
+    disk = SimulatedDisk({"file": b"old"})
+    disk.close(file := disk.open(TOP / "file", READ_WRITE))
+    if is_troubled:
+        disk.unlink(TOP / "file")
+        disk.fail_syncs = True
+    with pytest.raises(OSError) as caught:
+        getattr(disk, method)(file, *CALLS_WITH_A_DESCRIPTOR[method])
+    assert caught.value.errno == errno.EBADF
+
+
 def test_a_lock_excludes_other_descriptors_until_it_is_released() -> None:
     disk = SimulatedDisk({"file": b""})
     for release in (disk.unlock, disk.close):
