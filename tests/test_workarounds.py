@@ -19,6 +19,7 @@ from support.faulty_samples import ONE, REGISTRY, Position, Total
 from support.pages import ROOT, printed
 from wal._core.engine import observer
 from wal._values import log as log_module
+from wal.testing import SimulatedDisk
 
 # ------------------------------------------------------------------------------------------- fields of bytes
 
@@ -307,3 +308,47 @@ def test_the_step_for_a_snapshot_at_next_keeps_the_only_copy_of_the_state(sample
     storage.close()
     assert recovered.snapshot == wal.Snapshotter(path).load() == wal.SnapshotData(6, b"6", b"version 1")
     assert recovered.entries == [wal.Entry(7, b"1")]
+
+
+# ---------------------------------------------------------------------------------- consumers of an unsynced log
+
+EVENTS = SimulatedDisk.top / "events"
+LATER = [b"v", b"w", b"tick", b"y"]
+
+
+def consume_unsynced_values(how, before_moving=lambda log: None):
+    """Move a consumer past three unsynced values, and return the disk after a power cut."""
+    with wal.open(EVENTS, sync=False, fs=(disk := SimulatedDisk())) as importer, wal.open(EVENTS, fs=disk) as log:
+        importer.extend([b"a", b"b", b"tick"])
+        if how == "start":
+            before_moving(log)
+        with wal.consumer(EVENTS, "mailer", start=4 if how == "start" else "oldest", fs=disk) as consumer:
+            consumer.poll(timeout_s=0)
+            if how != "start":
+                before_moving(log)
+                consumer.seek(4) if how == "seek" else consumer.commit()
+        return SimulatedDisk(disk.synced_files())
+
+
+def append_and_consume(disk, **options):
+    with wal.open(EVENTS, keep=wal.Keep(consumed=True), fs=disk) as log:
+        log.extend(LATER)
+    with wal.consumer(EVENTS, "mailer", fs=disk, **options) as consumer:
+        return [value for _, value in consumer.poll()]
+
+
+@pytest.mark.parametrize("how", ["start", "seek", "commit"])
+class TestConsumerOfAnUnsyncedLog:
+    def test_it_skips_new_values_after_a_power_cut(self, how):
+        assert append_and_consume(consume_unsynced_values(how)) == LATER[3:]
+
+    def test_it_skips_nothing_if_it_syncs_the_log_first(self, how):
+        assert append_and_consume(consume_unsynced_values(how, wal.Log.sync)) == LATER
+
+    def test_it_skips_nothing_if_it_is_recreated_before_the_first_append(self, how):
+        disk = consume_unsynced_values(how)
+        with pytest.raises(wal.UnavailableError):
+            wal.consumer(EVENTS, "mailer", fs=disk)
+        wal.remove_consumer(EVENTS, "mailer", fs=disk)
+        wal.consumer(EVENTS, "mailer", start="newest", fs=disk).close()
+        assert append_and_consume(disk) == LATER

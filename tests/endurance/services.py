@@ -220,13 +220,15 @@ async def append_values(me):
         return me.in_fork(lambda: run_blocking(append(item)))
 
     keep = wal.Keep(consumed=True, bytes=1_000_000, wait_s=random.choice((0.06, None)))
-    async with me.opened(me.api.open, me.log, codec=VALUES, keep=keep) as log:
+    sync = me.role.is_remote or random.random() < 0.5
+    async with me.opened(me.api.open, me.log, codec=VALUES, keep=keep, sync=sync) as log:
         if me.role.is_remote or me.is_async:
             forking = refusals_in_forks(me, lambda: log.append(DRAFT))
         else:
             forking = forks(me, me.writer(2, append_in_fork, run=1))
         trims = [me.now_and_then(trim)] if random.random() < 0.3 else []
-        await me.together(*me.writers(2, append), *trims, uncancelled=forking)
+        syncs = me.now_and_then(lambda: me.call(log.sync))
+        await me.together(*me.writers(2, append), *trims, syncs, uncancelled=forking)
 
 
 async def consume(me):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import gc
 import sys
 from collections.abc import Callable
@@ -92,5 +93,14 @@ def time_out_in_handler(*_):
 
     def handler(number, frame):
         raise TimeoutError
+
+    handler(0, sys._getframe())
+
+
+def time_out_with_errno(*_):
+    """The same with an ``errno``, so that only the traceback shows that the error is not the system's."""
+
+    def handler(number, frame):
+        raise TimeoutError(errno.ETIMEDOUT, "too slow")
 
     handler(0, sys._getframe())

@@ -45,22 +45,33 @@ def check(disk: SimulatedDisk, first: int, last: int) -> None:
         assert [data for _, data in log] == [*values, b"one more"], "what was read was not durable"
 
 
-def test_no_crash_loses_an_acknowledged_value(effort: Callable[..., int], count: Callable[..., None]) -> None:
+@pytest.mark.parametrize("sync", [True, False], ids=["both sync", "one does not sync"])
+def test_no_crash_loses_an_acknowledged_value(
+    sync: bool, effort: Callable[..., int], count: Callable[..., None]
+) -> None:
     """Neither a power cut nor the death of all processes, whoever has written last, and if the tail file is deleted."""
     values = effort(quick=5, full=25, deep=25)
-    for seed in range(effort(quick=1, full=10, deep=200)):
+    for seed in range(effort(quick=1, full=10 if sync else 3, deep=200)):
         with Watch(SimulatedDisk(), check, subsets=effort(quick=1, full=10, deep=50), seed=seed) as watch:
             watch.report("begun", 0)
             watch.report("done", 0)
             watch.report("synced", 0)
-            logs = [open_log(watch.disk), open_log(watch.disk)]
+            logs = [open_log(watch.disk), open_log(watch.disk, sync=sync)]
             for number in range(values):
                 if number == values // 2 + seed % 3:
                     watch.disk.unlink(PATH / "tail")
                 watch.report("begun", number + 1)
-                logs[number * (seed + 1) % 3 % 2].append(value(number))
+                log = logs[number * (seed + 1) % 3 % 2] if sync else logs[number % 3 > 0]
+                log.append(value(number))
                 watch.report("done", number + 1)
-                watch.report("synced", number + 1)
+                if sync or log is logs[0]:
+                    watch.report("synced", number + 1)
+                elif number % 6 == 2:
+                    log.sync()
+                    watch.report("synced", number + 1)
+            if not sync:  # beside the other writer
+                logs[1].close()
+                watch.report("synced", values)
             for log in logs:
                 log.close()
             watch.look()
@@ -73,11 +84,12 @@ class Killed(BaseException):
 
 
 @pytest.mark.parametrize("remove", [None, Log.trim, Log._trim_consumed])  # the last does not look for the end first
-def test_others_continue_after_a_kill_at_any_moment(remove: Any, count: Callable[..., None]) -> None:
+@pytest.mark.parametrize("sync", [True, False])
+def test_others_continue_after_a_kill_at_any_moment(remove: Any, sync: bool, count: Callable[..., None]) -> None:
     """Also if the writer dies while it starts a new segment. What it has acknowledged is there, or trimmed."""
     for kill in numbers():
         disk = SimulatedDisk()
-        victim, survivor = open_log(disk), open_log(disk)
+        victim, survivor = open_log(disk, sync=sync), open_log(disk)
         survivor.append(b"first")
         acknowledged = [b"first"]
         changes = numbers()

@@ -77,7 +77,8 @@ def run(path: Path, actors: list[Actor], kills: int, seed: int) -> list[list[str
 
 def write(path: Path, me: str, report: Report) -> None:
     rng = random.Random(me)
-    log: Log[bytes] = Log(path, None, keep=wal.Keep(consumed=True), segment_bytes=20_000, fs=Mortal(rng, 0.002))
+    keep, sync = wal.Keep(consumed=True), rng.random() < 0.6
+    log: Log[bytes] = Log(path, None, keep=keep, sync=sync, segment_bytes=20_000, fs=Mortal(rng, 0.002))
     with log:
         for number in range(1 << 60):
             values = [f"{me}.{number}.{place}" for place in range(rng.choice([1, 3, 50]))]

@@ -5,13 +5,24 @@ from __future__ import annotations
 import os
 from collections.abc import Callable
 from pathlib import Path
+from random import Random
 
 import pytest
 
 import wal
 from crash.plan import NO_LOG, SMALL, Plan, recovered_steps, write
-from crash.powercut.cuts import Note, Work, cut_power
-from crash.powercut.disks import CANNOT_DELETE, TYPES, loop_device, make_image, mounted, recorded, run, why_not
+from crash.powercut.cuts import Note, State, Work, cut_power, restarted
+from crash.powercut.disks import (
+    CANNOT_DELETE,
+    TYPES,
+    Recording,
+    loop_device,
+    make_image,
+    mounted,
+    recorded,
+    run,
+    why_not,
+)
 from support.formats import BOTH_FORMATS, stream_in_chunks_of, write_in_pieces_above
 from wal import Entry
 from wal._disk.files import OperatingSystem
@@ -158,3 +169,38 @@ def test_no_power_cut_loses_a_value_of_several_writers(
     work = SharedLog(effort(quick=30, full=100, deep=100), deletes_tail=name not in CANNOT_DELETE)
     runs, cuts = effort(quick=1, full=5, deep=50), effort(quick=15, full=50, deep=400)
     count(power_cuts=cut_power(recorder, ram, name, work, runs=runs, cuts=cuts))
+
+
+def import_and_cut_power(name, finish, recorder, ram):
+    """Import rows beside a running service, cut the power right after ``finish``, and return how many rows are lost."""
+    type, image, recording = TYPES[name], ram / "disk.img", ram / "recording"
+    make_image(type, image)
+    run("cp", "--sparse=always", image, start := ram / "start.img")
+    rows = [b"row %d" % number for number in range(5000)]
+    with recorded(recorder, type, image, recording) as (place, notes), wal.open(place / "log") as service:
+        service.append(b"an order")
+        with wal.open(place / "log", sync=False) as importer:
+            for row in rows:
+                importer.append(row)
+            finish(importer)
+            os.write(notes, b"done import 1")
+    state = State(start, work := Work())
+    next(flush for flush in state.replay(Recording(recording)) if work.done["import"])
+    state.cut("nothing", Random(0))
+    with loop_device(state.crashed.path) as device, mounted(type, device, ram / "crashed") as place, restarted(2):
+        with wal.open(place / "log") as log:
+            found = log[:]
+    state.close()
+    assert found == [b"an order", *rows][: len(found)]
+    return 1 + len(rows) - len(found)
+
+
+@pytest.mark.parametrize("name", ["ext4", "xfs", "btrfs"])
+@pytest.mark.parametrize("finish", [wal.Log.sync, wal.Log.close])
+def test_no_power_cut_after_sync_or_close_loses_an_import_beside_a_service(name, finish, recorder, ram):
+    assert import_and_cut_power(name, finish, recorder, ram) == 0
+
+
+def test_a_power_cut_before_sync_or_close_loses_the_import(recorder, ram):
+    """So the test above can fail."""
+    assert import_and_cut_power("ext4", lambda _: None, recorder, ram) > 0
