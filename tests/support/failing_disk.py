@@ -71,7 +71,8 @@ class FailingDisk(SimulatedDisk):
         self._root = self.killed()._root
 
     def _is_due(self, call, name):
-        if not self._fault or call not in self._fault.calls or (self._only_segments and ".wal" not in name):
+        is_segment = name.endswith((".wal", ".wal.tmp"))
+        if not self._fault or call not in self._fault.calls or (self._only_segments and not is_segment):
             return False
         self._left -= 1
         return not self._left

@@ -8,7 +8,6 @@ import shutil
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, nullcontext, suppress
-from unittest.mock import Mock
 
 import pytest
 
@@ -24,7 +23,7 @@ from support.value_logs import values
 from support.waiting import wait_until
 from wal._core.engine import locks
 from wal._core.engine.high_water import FAILED, UNSYNCED, read_high_water_mark
-from wal._disk.files import open_directory
+from wal._disk.files import READ_WRITE, File, open_directory
 from wal._values.local import shared_writer
 
 PATH = FailingDisk.top / "log"
@@ -138,16 +137,17 @@ def test_a_failed_sync_is_raised_reported_and_published(call, disk, service, imp
     assert not disk.is_locked(PATH)
 
 
-@pytest.mark.parametrize("error", [TimeoutError, KeyboardInterrupt])
+@pytest.mark.parametrize("happen", [time_out_in_handler, time_out_with_errno, CTRL_C.happen])
 @pytest.mark.parametrize("is_forked", [False, True])
-def test_a_timeout_while_sync_waits_for_the_lock_stops_nothing(error, is_forked, disk, importer, caplog):
+def test_a_timeout_while_sync_waits_for_the_lock_stops_nothing(happen, is_forked, disk, importer, caplog):
     importer.append(b"before")
     if is_forked:  # what a fork does
         importer._backend._writer.abandon()
         importer._backend.abandon()
-    with locked_by_another_writer(disk), pytest.MonkeyPatch.context() as patch, pytest.raises(error):
-        patch.setattr("time.sleep", Mock(side_effect=error))
-        importer.sync()
+    with locked_by_another_writer(disk), pytest.MonkeyPatch.context() as patch:
+        patch.setattr("time.sleep", lambda _: happen())
+        with pytest.raises((TimeoutError, KeyboardInterrupt)):
+            importer.sync()
     importer.append(b"after")
     importer.sync()
     assert (durable(disk), events(caplog)) == ([b"before", b"after"], [])
@@ -258,17 +258,44 @@ def test_a_close_that_cannot_catch_up_publishes_its_failed_sync_at_the_current_e
             other.close()
 
 
-@pytest.mark.parametrize("fault", [None, FAILED_SYNC], ids=["works", "fails"])
-def test_close_syncs_without_the_lock_once_its_wait_has_timed_out(fault, disk, importer, monkeypatch):
+@pytest.fixture
+def _impatient(monkeypatch):
     monkeypatch.setattr(shared_writer, "LOCK_TIMEOUT_S", 0)
     monkeypatch.setattr(locks, "OWNER_CHECK_S", 0)
+
+
+@pytest.mark.usefixtures("_impatient")
+def test_close_syncs_without_the_lock_once_its_wait_has_timed_out(disk, importer):
     importer.append(b"imported")
     tail = disk.files()["log/tail"]
-    disk.arm(fault)
-    with locked_by_another_writer(disk), pytest.raises(wal.WALFailedError) if fault else nullcontext():
+    with locked_by_another_writer(disk):
         importer.close()
-    assert durable(disk) == ([] if fault else [b"imported"])
+    assert durable(disk) == [b"imported"]
     assert disk.files()["log/tail"] == tail, "only the holder of the lock may publish"
+
+
+@pytest.mark.usefixtures("_impatient")
+def test_a_sync_that_has_failed_without_the_lock_is_not_retried_by_the_next_writer(disk, service, importer):
+    importer.append(b"imported")
+    tail = disk.files()["log/tail"]
+    disk.arm(FAILED_SYNC)
+    with locked_by_another_writer(disk), closing(File(disk, PATH / "tail", READ_WRITE)) as holders_tail:
+        with pytest.raises(wal.WALFailedError):
+            importer.close()
+        holders_tail.write(tail, 0)  # the holder continues, and publishes its end
+    with wal.open(PATH, fs=disk) as log:
+        log.append(b"durable")
+        assert durable(disk) == [b"imported", b"durable"]
+
+
+def test_close_beside_another_writer_logs_nothing_after_a_rename(disk, importer, caplog):
+    importer.append(b"imported")
+    disk.rename(PATH, PATH.with_name("moved"))
+    importer._backend._writer._check_at = 0.0
+    with wal.open(PATH, fs=disk):
+        disk.syncs.clear()
+        importer.close()
+        assert (len(disk.syncs), events(caplog)) == (1, [])
 
 
 @pytest.mark.parametrize("fault", [FAILED_SYNC, FULL_DISK], ids=lambda fault: fault.name)
@@ -357,6 +384,18 @@ def test_a_loss_that_trim_has_reported_is_not_forgotten(disk, service, importer)
             importer.append(b"after the hole")
 
 
+@pytest.mark.parametrize("number", [1, 2], ids=["of the directory", "of the copy"])
+def test_a_repair_that_fails_before_it_syncs_the_segment_stops_nobody(number, disk, service, importer):
+    importer.append(b"imported")
+    fail_to_append(disk, service, CTRL_C)
+    disk.arm(FAILED_SYNC, number)
+    with pytest.raises(OSError):
+        wal.open(PATH, fs=disk)
+    importer.append(b"next")
+    importer.close()
+    assert durable(disk) == [b"imported", b"next"]
+
+
 @CALLS
 def test_values_that_recovery_has_kept_are_durable_and_stop_nobody(call, disk, service, importer):
     disk.reports_to_all = True
@@ -372,13 +411,25 @@ def test_values_that_recovery_has_kept_are_durable_and_stop_nobody(call, disk, s
 
 @pytest.mark.parametrize("fault", [FULL_DISK, CTRL_C, TIMEOUT], ids=lambda fault: fault.name)
 @pytest.mark.parametrize("last_sync", [None, FAILED_SYNC], ids=["works", "fails"])
-def test_a_stopped_log_logs_close_failed_only_if_its_last_sync_fails(fault, last_sync, disk, importer, caplog):
+def test_a_stopped_log_logs_close_failed_unless_its_values_are_surely_durable(fault, last_sync, disk, importer, caplog):
     importer.append(b"imported")
     fail_to_append(disk, importer, fault)
     disk.arm(last_sync, only_segments=True)
     importer.close()
-    assert events(caplog).count("close_failed") == bool(last_sync)
+    assert events(caplog).count("close_failed") == (last_sync is not None or fault is FULL_DISK)
     assert last_sync or durable(disk) == [b"imported"]
+
+
+def test_a_sync_that_another_writer_has_failed_since_the_stop_is_not_overlooked(disk, importer, caplog):
+    with wal.open(PATH, sync=False, fs=disk) as other:
+        importer.append(b"imported")
+        other.append(b"other")
+        fail_to_append(disk, importer, FULL_DISK)
+        disk.arm(FAILED_SYNC)
+        with pytest.raises(wal.WALFailedError):
+            other.close()
+    importer.close()
+    assert (durable(disk), events(caplog)[-1]) == ([], "close_failed")
 
 
 @pytest.mark.parametrize("happen", [time_out_in_handler, time_out_with_errno])

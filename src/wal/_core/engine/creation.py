@@ -51,7 +51,7 @@ def write_head(
     save = [(RecordType.CRC.value, b""), (RecordType.METADATA.value, metadata), *records]
     head, crc = encode([save], crc, synced=True, has_save_marks=has_save_marks)
     file.write(head + bytes(zeros), 0)
-    _sync(file)
+    sync_file(file)
     encoder = Encoder(file, len(head), crc, has_save_marks=has_save_marks)
     encoder.zeros_end += zeros
     encoder.last_bytes = head[-LAST_BYTES:]
@@ -64,7 +64,7 @@ def seal(encoder: Encoder) -> None:
     file.fs.truncate(file.fd, encoder.offset)
     encoder.zeros_end = encoder.offset
     try:
-        _sync(file)
+        sync_file(file)
     except OSError as error:
         encoder.note_sync_error(error)
         raise
@@ -76,17 +76,21 @@ def install(file: File, directory: File, *, is_locked: bool = False) -> None:
     was_reopened = file.rename(file.path.with_name(file.path.name.removesuffix(_TEMPORARY)))
     if was_reopened and is_locked:
         acquire(file.fs.lock, file.fd)
-    _sync(directory)
+    sync_file(directory)
 
 
-def _sync(file: File) -> None:
+def sync_file(file: File, *, only_data: bool = False) -> None:
+    """Sync a file, so that ``is_from_sync`` recognizes an error."""
     try:
-        file.fs.fsync(file.fd)
+        if only_data:
+            file.sync()
+        else:
+            file.fs.fsync(file.fd)
     except OSError as error:
         error.is_from_sync = True  # type: ignore[attr-defined]  # a subclass would change what callers get
         raise
 
 
 def is_from_sync(error: OSError) -> bool:
-    """Return whether creating a segment failed in a sync. Nobody knows then what is on disk, so the log must stop."""
+    """Return whether creating or repairing a segment failed in its sync. Nobody knows then what is on disk."""
     return hasattr(error, "is_from_sync")

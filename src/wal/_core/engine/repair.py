@@ -18,6 +18,7 @@ from ..._errors import CorruptionError, TornWriteError, WALLockedError
 from ..._logger import log_warning
 from ..segment.advice import without_advice
 from ..segment.decoder import find_frames
+from .creation import sync_file
 from .directory import LogDirectory, list_segments
 from .findings import ReadPurpose, judge_start, raise_fatal, segments_after
 from .high_water import has_shared_writer, remove_high_water_mark
@@ -131,7 +132,7 @@ def truncate_torn_write(file: File, offset: int, finding: CorruptionError, *, mu
             raise
     if offset:
         fs.truncate(file.fd, offset)
-        fs.fsync(file.fd)
+        sync_file(file)
     else:
         fs.unlink(file.path)
         sync_directory(fs, file.path.parent)

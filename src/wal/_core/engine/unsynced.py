@@ -7,6 +7,7 @@ from ..._disk.files import File
 from ..._errors import CorruptionError
 from ..segment.decoder import Decoder, Position
 from ..segment.ending import footer
+from .creation import sync_file
 
 
 def rewrite_unsynced(file: File, segment: Decoder) -> None:
@@ -36,6 +37,6 @@ def rewrite_unsynced(file: File, segment: Decoder) -> None:
     written = Decoder(read_and_write_back, end.offset, start)
     for _ in written.blocks():
         pass
-    file.sync()
+    sync_file(file, only_data=True)
     if written.end != end:
         raise CorruptionError(file.path, written.end.offset, "the log changed while it was being opened; open it again")
