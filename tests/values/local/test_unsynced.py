@@ -445,6 +445,24 @@ def test_a_signal_handlers_error_is_no_failed_sync(call, happen, disk, service, 
     assert service.append(b"next") == 2
 
 
+def test_a_signal_handlers_error_with_an_errno_in_a_write_stops_no_other_writer(disk, service, importer):
+    importer.append(b"imported")
+    fail_to_append(disk, service, Fault("a timeout", ("write",), time_out_with_errno))
+    importer.close()
+    assert durable(disk) == [b"imported"]
+
+
+def test_close_does_not_retry_the_failed_sync_of_its_recovery_without_a_tail(disk, importer):
+    importer.append(b"imported")
+    disk.unlink(PATH / "tail")
+    importer._backend._writer._check_at = 0.0
+    disk.arm(FAILED_SYNC, only_segments=True)
+    disk.syncs.clear()
+    with pytest.raises(wal.WALFailedError):
+        importer.close()
+    assert sum(name.endswith(".wal") for name in disk.syncs) == 1
+
+
 def test_close_does_not_retry_the_failed_sync_of_a_trim(disk, importer):
     importer.append(b"imported")
     disk.arm(FAILED_SYNC, 2, only_segments=True)

@@ -37,7 +37,7 @@ class History:
         """Make a random call, perhaps with a fault, and cut the power."""
         random = self.random
         calls = [self.append] * 5 + [self.sync, self.close, self.close, self.rotate, self.kill]
-        if self.disk.reports_to_all:  # otherwise, a writer can miss a failure for a tenth of a second
+        if self.disk.reports_to_all or shared_writer.CHECK_S < 0:  # or a writer can miss a failure until its next check
             calls += [self.delete_tail] * (random.random() < 0.2)
         log = random.choice([*self.unsynced, None][:WRITERS])
         call = random.choice(calls) if log is not None else self.open
