@@ -330,10 +330,10 @@ def consume_unsynced_values(how, before_moving=lambda log: None):
         return SimulatedDisk(disk.synced_files())
 
 
-def append_and_consume(disk, **options):
+def append_and_consume(disk):
     with wal.open(EVENTS, keep=wal.Keep(consumed=True), fs=disk) as log:
         log.extend(LATER)
-    with wal.consumer(EVENTS, "mailer", fs=disk, **options) as consumer:
+    with wal.consumer(EVENTS, "mailer", fs=disk) as consumer:
         return [value for _, value in consumer.poll()]
 
 
@@ -350,5 +350,10 @@ class TestConsumerOfAnUnsyncedLog:
         with pytest.raises(wal.UnavailableError):
             wal.consumer(EVENTS, "mailer", fs=disk)
         wal.remove_consumer(EVENTS, "mailer", fs=disk)
-        wal.consumer(EVENTS, "mailer", start="newest", fs=disk).close()
+        wal.consumer(EVENTS, "mailer", start="oldest", fs=disk).close()
         assert append_and_consume(disk) == LATER
+
+    def test_it_gets_the_skipped_values_if_it_is_recreated_later(self, how):
+        append_and_consume(disk := consume_unsynced_values(how))
+        wal.remove_consumer(EVENTS, "mailer", fs=disk)
+        assert append_and_consume(disk) == LATER + LATER
