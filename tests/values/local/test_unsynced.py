@@ -350,38 +350,52 @@ def test_asyncio_close_raises_if_the_sync_fails(disk):
 # ------------------------------------------------------------------------------------- after another writer's recovery
 
 
-def recover_after_a_failed_sync(disk, service):
-    fail_to_append(disk, service, FAILED_SYNC)
-    service.close()
-    return wal.open(PATH, fs=disk)
-
-
-@pytest.mark.parametrize("call", ["sync", "close", "append"])
-@pytest.mark.parametrize("segment", ["new", "continued"])
-def test_values_that_recovery_has_dropped_do_not_pass_for_durable(call, segment, disk, service, importer):
-    disk.evicts = disk.reports_to_all = True
-    importer.append(b"imported")
+def recover_after_a_failed_sync(disk, service, segment="new"):
     fail_to_append(disk, service, FAILED_SYNC)
     service.close()
     if segment == "continued":  # the first attempt recovers, but has no room for a segment
         disk.arm(Fault("a full disk", ("rename",), failing_with(errno.ENOSPC)))
         with pytest.raises(OSError):
             wal.open(PATH, fs=disk)
-    with wal.open(PATH, fs=disk) as recovered:
+    return wal.open(PATH, fs=disk)
+
+
+SEGMENTS = pytest.mark.parametrize("segment", ["new", "continued"])
+
+
+@SEGMENTS
+@pytest.mark.parametrize("call", ["sync", "close", "append"])
+def test_values_that_recovery_has_dropped_do_not_pass_for_durable(call, segment, disk, service, importer):
+    disk.evicts = disk.reports_to_all = True
+    importer.append(b"imported")
+    with recover_after_a_failed_sync(disk, service, segment) as recovered:
         assert recovered.append(b"imported") == 1  # an equal value takes its place
         with pytest.raises(wal.WALFailedError, match="no longer in the log"):
             importer.append(b"after the hole") if call == "append" else getattr(importer, call)()
         assert recovered.append(b"the others continue") == 2
 
 
-def test_a_loss_that_trim_has_reported_is_not_forgotten(disk, service, importer):
+@SEGMENTS
+def test_a_loss_that_trim_has_reported_is_not_forgotten(segment, disk, service, importer, monkeypatch):
+    monkeypatch.setattr(shared_writer, "CHECK_S", HANG)
     disk.evicts = True
     importer.append(b"imported")
-    with recover_after_a_failed_sync(disk, service):
+    with recover_after_a_failed_sync(disk, service, segment) as recovered:
+        recovered.append(b"takes its place")
         with pytest.raises(wal.WALFailedError):
             importer.trim(2)
         with pytest.raises(wal.WALFailedError):
             importer.append(b"after the hole")
+
+
+def test_values_that_the_writers_own_recovery_has_dropped_do_not_pass_for_durable(disk, service, importer):
+    disk.evicts = True
+    importer.append(b"imported")
+    fail_to_append(disk, service, FAILED_SYNC)
+    disk.unlink(PATH / "tail")
+    importer._backend._writer._check_at = 0.0
+    with pytest.raises(wal.WALFailedError, match="no longer in the log"):
+        importer.sync()
 
 
 @pytest.mark.parametrize("number", [1, 2], ids=["of the directory", "of the copy"])
@@ -461,6 +475,15 @@ def test_close_does_not_retry_the_failed_sync_of_its_recovery_without_a_tail(dis
     with pytest.raises(wal.WALFailedError):
         importer.close()
     assert sum(name.endswith(".wal") for name in disk.syncs) == 1
+
+
+def test_close_does_not_raise_for_values_that_a_failed_trim_has_synced(disk, importer):
+    importer.append(b"imported")
+    disk.arm(Fault("a failed rename", ("rename",), failing_with(errno.EIO)))
+    with pytest.raises(OSError):
+        importer.trim(2)
+    importer.close()
+    assert durable(disk) == [b"imported"]
 
 
 def test_close_does_not_retry_the_failed_sync_of_a_trim(disk, importer):
