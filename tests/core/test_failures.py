@@ -84,8 +84,12 @@ LATER_CALLS: list[Callable[[wal.WAL], None]] = [
 ]
 
 
-def check_that_it_has_stopped(log: wal.WAL, fs: Disk, cause: BaseException) -> None:
-    """Every later call raises with the first failure as its cause, and nothing is written or synced any more."""
+def check_that_it_has_stopped(log: wal.WAL, fs: Disk, cause: BaseException, *, may_sync: bool = False) -> None:
+    """
+    Every later call raises with the first failure as its cause, and nothing is written or synced any more.
+
+    With ``may_sync``, ``close`` may make one last sync.
+    """
     fs.faults.clear()
     fs.trace.clear()
     for call in LATER_CALLS:
@@ -93,9 +97,10 @@ def check_that_it_has_stopped(log: wal.WAL, fs: Disk, cause: BaseException) -> N
             call(log)
         assert caught.value.__cause__ is cause
         assert caught.value.path == log.path
+    assert not WRITES & set(fs.trace)
     log.close()
     assert not fs.open_descriptors
-    assert not WRITES & set(fs.trace)
+    assert [call for call in fs.trace if call in WRITES] in ([], ["fdatasync"] * may_sync)
     fs.trace.clear()
     log.close()
     assert fs.trace == []
@@ -127,7 +132,8 @@ def fail_each_call(memory: Path, error: int | BaseException, *, persistent: bool
         except wal.WALFailedError as stopped:
             assert not WRITES & set(fs.trace[number:]), fs.trace[number - 1 :]
             assert stopped.__cause__ is not None
-            check_that_it_has_stopped(log, fs, stopped.__cause__)
+            has_sync_failed = isinstance(error, int) and fs.trace[number - 1] in ("fsync", "fdatasync")
+            check_that_it_has_stopped(log, fs, stopped.__cause__, may_sync=not sync and not has_sync_failed)
             acknowledged.check(path)
         else:
             has_succeeded = len(fs.trace) < number

@@ -122,6 +122,7 @@ def retry_sync(self: Encoder) -> None:
     try:
         sync(self)
     except OSError:
+        self._sync_errno = None
         sync(self)
 
 
