@@ -10,7 +10,6 @@ The groups take turns at a short *burst* of work, so that all of them together n
 
 import asyncio
 import faulthandler
-import inspect
 import math
 import os
 import random
@@ -24,6 +23,7 @@ from dataclasses import dataclass
 import wal
 from endurance.boards import COUNTED, EXITING, RUNNING
 from endurance.watchdog import LATE_S, OVERSTAY_S, STALL_S, report_memory
+from support.either_api import done
 from support.processes import fork
 
 CYCLE_S, BURST_S = 5, 0.4
@@ -53,10 +53,6 @@ def fail(message):
 
 def fail_with(error):
     fail(f"raised {error!r}\n{''.join(traceback.format_exception(error))}")
-
-
-async def done(result):
-    return await result if inspect.isawaitable(result) else result
 
 
 def run_blocking(coroutine):

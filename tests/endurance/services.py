@@ -16,7 +16,8 @@ from functools import partial
 from pathlib import Path
 
 import wal
-from endurance.rounds import Item, done, run_blocking, some_timeout
+from endurance.rounds import Item, run_blocking, some_timeout
+from support.either_api import done, entered
 
 RECORDS, VALUES = wal.RecordRegistry(entry=Item), wal.JSON(Item)
 
@@ -56,17 +57,6 @@ def refusals_in_forks(me, call):
             raise AssertionError("a forked child has used its parent's log")
 
     return forks(me, partial(me.in_fork, (lambda: None) if me.is_async else refused))
-
-
-@asynccontextmanager
-async def entered(manager):
-    """``async with`` for both APIs."""
-    if hasattr(manager, "__aenter__"):
-        async with manager as value:
-            yield value
-    else:
-        with manager as value:
-            yield value
 
 
 async def listed(items):

@@ -4,21 +4,16 @@ The kinds of log, and the options with which the table tries them.
 A kind can ``open`` its log with ``wal`` or ``wal.aio``, ``add`` an item to it, and ``recover`` the items from a disk.
 """
 
-import inspect
 from dataclasses import dataclass, field
 from itertools import product
 from typing import ClassVar
 
 import wal
+from support.either_api import done
 from wal.testing import SimulatedDisk
 
 PATH = SimulatedDisk.top / "log"
 SEGMENT_BYTES = 4096
-
-
-async def done(result):
-    """Complete a call of either API."""
-    return await result if inspect.isawaitable(result) else result
 
 
 def entries(*items):

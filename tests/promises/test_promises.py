@@ -10,7 +10,7 @@ Backups take no ``fs=``, so ``crash/test_stores_and_backups.py`` tries those.
 
 import asyncio
 import logging
-from contextlib import asynccontextmanager, suppress
+from contextlib import suppress
 
 import pytest
 
@@ -25,11 +25,11 @@ from promises.kinds import (
     VALUES,
     Storage,
     Values,
-    done,
     entries,
     only,
 )
 from promises.trial import ERRORS, OLD, attempt, try_promise
+from support.either_api import done, entered
 from support.failing_disk import CTRL_C, FAILED_SYNC, FULL_DISK
 from support.logs import HANG
 
@@ -48,17 +48,6 @@ def row(setups, faults=FAULTS):
 
 class ProgramError(Exception):
     """An exception of the program's own."""
-
-
-@asynccontextmanager
-async def entered(manager):
-    """``async with`` for both APIs."""
-    if hasattr(manager, "__aenter__"):
-        async with manager as value:
-            yield value
-    else:
-        with manager as value:
-            yield value
 
 
 # ------------------------------------------------------------------------------------------------------------- saving

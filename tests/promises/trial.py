@@ -5,7 +5,8 @@ from contextlib import AsyncExitStack, contextmanager, suppress
 from itertools import count
 
 import wal
-from promises.kinds import NEIGHBORS, done
+from promises.kinds import NEIGHBORS
+from support.either_api import done
 from support.failing_disk import CTRL_C, FailingDisk
 
 OLD = [b"a", b"b", b"c"]
