@@ -1,0 +1,99 @@
+"""A replicator syncs the segment that it uploads. If that fails, the writers must not take the values for durable."""
+
+import errno
+from contextlib import closing, nullcontext
+
+import pytest
+
+import wal
+from support.failing_disk import FAILED_SYNC, FULL_DISK, FailingDisk, Fault, failing_with
+from support.interrupts import time_out_with_errno
+from support.value_logs import values
+from wal._backup.replication.replica_writer import ReplicaWriter
+from wal._remote.urls import open_store
+
+PATH = FailingDisk.top / "log"
+
+
+@pytest.fixture
+def disk():
+    return FailingDisk()
+
+
+@pytest.fixture
+def fail_to_replicate(disk, tmp_path):
+    def fail(fault=FAILED_SYNC):
+        replica = ReplicaWriter(disk, PATH, open_store(tmp_path.as_uri()), None)
+        disk.arm(fault, only_segments=True)
+        with pytest.raises(OSError) as caught:
+            replica.copy()
+        assert disk.was_hit
+        return caught.value
+
+    return fail
+
+
+def durable(disk):
+    with wal.open(PATH, fs=disk.after_power_cut()) as log:
+        return values(log)
+
+
+@pytest.mark.parametrize("reports_to_all", [False, True])
+@pytest.mark.parametrize("evicts", [False, True])
+def test_the_next_writer_recovers_after_a_replicators_failed_sync(reports_to_all, evicts, disk, fail_to_replicate):
+    disk.reports_to_all, disk.evicts = reports_to_all, evicts
+    importer = wal.open(PATH, sync=False, fs=disk)
+    importer.append(b"synced")
+    importer.sync()
+    importer.append(b"imported" * 1000)
+    assert fail_to_replicate().errno == errno.EIO
+    with wal.open(PATH, fs=disk) as service:
+        service.append(b"durable")
+        assert durable(disk) == [b"synced", *([] if evicts else [b"imported" * 1000]), b"durable"]
+        with pytest.raises(wal.WALFailedError) if evicts else nullcontext():
+            importer.close()
+
+
+def test_a_replicators_failed_sync_leaves_the_tail_of_default_writers(disk, fail_to_replicate):
+    with wal.open(PATH, fs=disk) as log:
+        log.append(b"durable")
+        tail = disk.files()["log/tail"]
+        fail_to_replicate()
+        assert disk.files()["log/tail"] == tail
+
+
+def test_a_replicators_failed_sync_leaves_the_tail_of_a_killed_writer(disk, fail_to_replicate):
+    with closing(wal.open(PATH, sync=False, fs=disk)) as log:
+        log.append(b"imported")
+        disk.kill_all()
+        fail_to_replicate()
+        assert "log/tail" in disk.files()
+        with wal.open(PATH, fs=disk) as service:
+            service.append(b"durable")
+            assert durable(disk) == [b"imported", b"durable"]
+
+
+def test_a_replicators_failed_sync_leaves_a_published_failure(disk, fail_to_replicate):
+    with wal.open(PATH, sync=False, fs=disk) as log:
+        log.append(b"imported")
+        disk.arm(FULL_DISK, only_segments=True)
+        with pytest.raises(wal.WALFailedError):
+            log.append(b"too much")
+        tail = disk.files()["log/tail"]
+        fail_to_replicate()
+        assert disk.files()["log/tail"] == tail
+
+
+def test_a_signal_handlers_error_in_a_replicators_sync_leaves_the_tail(disk, fail_to_replicate):
+    with wal.open(PATH, sync=False, fs=disk) as log:
+        log.append(b"imported")
+        fail_to_replicate(Fault("a timeout", ("sync",), time_out_with_errno))
+        assert "log/tail" in disk.files()
+
+
+def test_a_replicator_raises_the_error_of_its_sync_if_it_cannot_delete_the_tail(disk, fail_to_replicate, monkeypatch):
+    with wal.open(PATH, sync=False, fs=disk) as log:
+        log.append(b"imported")
+        unlink, refuse = disk.unlink, failing_with(errno.EACCES)
+        monkeypatch.setattr(disk, "unlink", lambda path: refuse() if path.name == "tail" else unlink(path))
+        assert fail_to_replicate().errno == errno.EIO
