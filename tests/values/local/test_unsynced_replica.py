@@ -6,11 +6,14 @@ from contextlib import closing, nullcontext
 import pytest
 
 import wal
-from support.failing_disk import FAILED_SYNC, FULL_DISK, FailingDisk, Fault, failing_with
+from support.failing_disk import FAILED_SYNC, FULL_DISK, FailingDisk, Fault, failing_with, raising
 from support.interrupts import time_out_with_errno
 from support.value_logs import values
 from wal._backup.replication.replica_writer import ReplicaWriter
+from wal._core.engine.high_water import read_high_water_mark
+from wal._core.engine.locks import has_writer
 from wal._remote.urls import open_store
+from wal._values.local import outside_failure
 
 PATH = FailingDisk.top / "log"
 
@@ -54,6 +57,27 @@ def test_the_next_writer_recovers_after_a_replicators_failed_sync(reports_to_all
             importer.close()
 
 
+def test_a_replicators_failed_sync_stops_the_writers(disk, fail_to_replicate):
+    with wal.open(PATH, fs=disk) as service:
+        importer = wal.open(PATH, sync=False, fs=disk)
+        importer.append(b"imported")
+        fail_to_replicate()
+        with pytest.raises(wal.WALFailedError):
+            service.append(b"durable")
+        with pytest.raises(wal.WALFailedError):
+            importer.close()
+
+
+def test_the_writers_and_their_end_stay_visible_after_a_replicators_failed_sync(disk, fail_to_replicate):
+    log = wal.open(PATH, sync=False, fs=disk)
+    log.extend([b"a", b"b"])
+    fail_to_replicate()
+    assert has_writer(PATH, fs=disk)  # or a repair would not refuse
+    assert read_high_water_mark(PATH / "tail", disk).value == 2  # or the replica would show no lag
+    with pytest.raises(wal.WALFailedError):
+        log.close()
+
+
 def test_a_replicators_failed_sync_leaves_the_tail_of_default_writers(disk, fail_to_replicate):
     with wal.open(PATH, fs=disk) as log:
         log.append(b"durable")
@@ -66,8 +90,9 @@ def test_a_replicators_failed_sync_leaves_the_tail_of_a_killed_writer(disk, fail
     with closing(wal.open(PATH, sync=False, fs=disk)) as log:
         log.append(b"imported")
         disk.kill_all()
+        tail = disk.files()["log/tail"]
         fail_to_replicate()
-        assert "log/tail" in disk.files()
+        assert disk.files()["log/tail"] == tail
         with wal.open(PATH, fs=disk) as service:
             service.append(b"durable")
             assert durable(disk) == [b"imported", b"durable"]
@@ -84,16 +109,16 @@ def test_a_replicators_failed_sync_leaves_a_published_failure(disk, fail_to_repl
         assert disk.files()["log/tail"] == tail
 
 
-def test_a_signal_handlers_error_in_a_replicators_sync_leaves_the_tail(disk, fail_to_replicate):
+def test_a_signal_handlers_error_in_a_replicators_sync_stops_no_writer(disk, fail_to_replicate):
     with wal.open(PATH, sync=False, fs=disk) as log:
         log.append(b"imported")
         fail_to_replicate(Fault("a timeout", ("sync",), time_out_with_errno))
-        assert "log/tail" in disk.files()
+        assert log.append(b"more") == 2
 
 
-def test_a_replicator_raises_the_error_of_its_sync_if_it_cannot_delete_the_tail(disk, fail_to_replicate, monkeypatch):
+@pytest.mark.parametrize("refuse", [failing_with(errno.EACCES), raising(wal.WALLockedError, PATH, "it is stuck")])
+def test_a_replicator_raises_the_error_of_its_sync_if_it_cannot_lock(refuse, disk, fail_to_replicate, monkeypatch):
+    monkeypatch.setattr(outside_failure, "wait_for_lock", lambda directory: refuse())
     with wal.open(PATH, sync=False, fs=disk) as log:
         log.append(b"imported")
-        unlink, refuse = disk.unlink, failing_with(errno.EACCES)
-        monkeypatch.setattr(disk, "unlink", lambda path: refuse() if path.name == "tail" else unlink(path))
         assert fail_to_replicate().errno == errno.EIO

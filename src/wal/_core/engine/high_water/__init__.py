@@ -39,7 +39,7 @@ from .format import (
     read_high_water_mark,
 )
 from .live import LiveFileWriter, is_outdated, read_live, read_live_mark
-from .tail import PublishedEnd, force_recovery_if_unsynced, has_shared_writer, is_latest, published
+from .tail import PublishedEnd, has_shared_writer, is_latest, published
 from .verdict import Shortfall, Verdict
 
 __all__ = [
@@ -63,7 +63,6 @@ __all__ = [
     "decode_high_water_mark",
     "find_mark",
     "find_mark_beyond",
-    "force_recovery_if_unsynced",
     "has_shared_writer",
     "is_from_this_boot",
     "is_latest",
