@@ -68,6 +68,22 @@ def test_a_replicators_failed_sync_stops_the_writers(disk, fail_to_replicate):
             importer.close()
 
 
+def test_a_replicators_failed_sync_stops_a_writer_whose_first_commit_was_under_way(
+    disk, fail_to_replicate, monkeypatch
+):
+    log = wal.open(PATH, sync=False, fs=disk)
+    wait_for_lock = outside_failure.wait_for_lock
+
+    def wait_for_commit(directory):
+        log.append(b"imported")
+        wait_for_lock(directory)
+
+    monkeypatch.setattr(outside_failure, "wait_for_lock", wait_for_commit)
+    fail_to_replicate()
+    with pytest.raises(wal.WALFailedError):
+        log.close()
+
+
 def test_the_writers_and_their_end_stay_visible_after_a_replicators_failed_sync(disk, fail_to_replicate):
     log = wal.open(PATH, sync=False, fs=disk)
     log.extend([b"a", b"b"])
