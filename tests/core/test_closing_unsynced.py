@@ -107,6 +107,25 @@ def test_no_ctrl_c_during_a_save_loses_the_earlier_ones():
         try_at(number)
 
 
+@pytest.mark.filterwarnings("ignore::ResourceWarning")  # Ctrl-C can leave a file open
+def test_a_stopped_log_can_be_closed_again_after_ctrl_c_at_any_place_in_close(caplog):
+    def try_at(number):
+        log = wal.WAL.create(PATH, sync=False, fs=(disk := FailingDisk()))
+        save(log)
+        stop(disk, CTRL_C, save, log)
+        disk.arm(CTRL_C)  # in the last sync, so that the entry stays unsynced
+        with suppress(KeyboardInterrupt), Interrupt(number) as interrupt:
+            log.close()
+        disk.disarm()
+        caplog.clear()
+        log.close()
+        assert close_errors(caplog) == [], interrupt.places[-1]
+        return interrupt
+
+    for number in range(len(try_at(0).places)):  # with repeats, since one function closes all files
+        try_at(number + 1)
+
+
 def test_in_asyncio_the_error_of_a_pending_save_goes_to_that_save_and_not_to_close(disk):
     async def main():
         async with wal.aio.AsyncWAL.create(PATH, fs=disk) as log:
