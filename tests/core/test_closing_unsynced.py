@@ -7,7 +7,15 @@ from contextlib import suppress
 import pytest
 
 import wal
-from support.failing_disk import CTRL_C, FAILED_SYNC, FULL_DISK, FailingDisk, Fault, failing_with
+from support.failing_disk import (
+    CTRL_C,
+    FAILED_SYNC,
+    FAILED_SYNC_WITH_SIGNAL,
+    FULL_DISK,
+    FailingDisk,
+    Fault,
+    failing_with,
+)
 from support.interrupts import Interrupt, time_out_in_handler, time_out_with_errno
 from support.tasks import run
 
@@ -58,10 +66,11 @@ def test_a_failed_last_sync_is_logged_and_not_raised(fault, disk, log, caplog):
     assert (len(close_errors(caplog)), len(disk.syncs), disk.is_locked(PATH)) == (1, 1, False)
 
 
+@pytest.mark.parametrize("fault", [FAILED_SYNC, FAILED_SYNC_WITH_SIGNAL], ids=lambda fault: fault.name)
 @pytest.mark.parametrize("call", ["sync", "rotation"])
-def test_a_failed_sync_is_not_retried(call, disk, log, caplog):
+def test_a_failed_sync_is_not_retried(call, fault, disk, log, caplog):
     save(log, bytes(SEGMENT_BYTES))
-    stop(disk, FAILED_SYNC, log.sync if call == "sync" else lambda: save(log))
+    stop(disk, fault, log.sync if call == "sync" else lambda: save(log))
     log.close()
     assert (disk.syncs, len(close_errors(caplog))) == ([], 1)
 

@@ -30,11 +30,11 @@ from promises.kinds import (
 )
 from promises.trial import ERRORS, OLD, attempt, try_promise
 from support.either_api import done, entered
-from support.failing_disk import CTRL_C, FAILED_SYNC, FULL_DISK
+from support.failing_disk import CTRL_C, FAILED_SYNC, FAILED_SYNC_WITH_SIGNAL, FULL_DISK
 from support.logs import HANG
 
 NEW = [*OLD, b"d"]
-FAULTS = FAILED_SYNC, FULL_DISK, CTRL_C
+FAULTS = FAILED_SYNC, FAILED_SYNC_WITH_SIGNAL, FULL_DISK, CTRL_C
 TABLE = []
 
 

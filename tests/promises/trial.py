@@ -7,7 +7,7 @@ from itertools import count
 import wal
 from promises.kinds import NEIGHBORS
 from support.either_api import done
-from support.failing_disk import CTRL_C, FailingDisk
+from support.failing_disk import CTRL_C, FAILED_SYNC_WITH_SIGNAL, FailingDisk
 
 OLD = [b"a", b"b", b"c"]
 """What a log holds before the call."""
@@ -92,6 +92,6 @@ def try_promise(promise, setup, faults):
             return trial.disk.was_hit
 
         run(None, 0)
-        # In asyncio, a worker thread makes the system calls, and Ctrl-C never arrives there.
-        possible = [fault for fault in faults if not (setup.aio and fault is CTRL_C)]
+        # In asyncio, a worker thread makes the system calls, and signals never arrive there.
+        possible = [fault for fault in faults if not (setup.aio and fault in (CTRL_C, FAILED_SYNC_WITH_SIGNAL))]
         return sum(next(hits for hits in count() if not run(fault, hits + 1)) for fault in possible)

@@ -5,7 +5,7 @@ import os
 from collections.abc import Callable
 from typing import NamedTuple
 
-from support.interrupts import time_out_in_handler
+from support.interrupts import raise_with_pending_signal, time_out_in_handler
 from wal.testing import SimulatedDisk
 
 
@@ -32,6 +32,11 @@ CHANGES = "write", "sync", "truncate", "rename", "unlink"
 
 FAILED_SYNC = Fault("a failed sync", ("sync",), failing_with(errno.EIO))
 FULL_DISK = Fault("a full disk", ("write",), failing_with(errno.ENOSPC))
+FAILED_SYNC_WITH_SIGNAL = Fault(
+    "a failed sync with a pending signal",
+    ("sync",),
+    lambda: raise_with_pending_signal(OSError(errno.EIO, os.strerror(errno.EIO))),
+)
 CTRL_C = Fault("Ctrl-C", CHANGES, raising(KeyboardInterrupt))
 TIMEOUT = Fault("a signal handler's timeout", CHANGES, time_out_in_handler)
 
@@ -117,7 +122,7 @@ class FailingDisk(SimulatedDisk):
     def fsync(self, fd):
         self.syncs.append(name := self._names[fd])
         if self._is_due("sync", name):
-            if self._fault is FAILED_SYNC:
+            if self._fault in (FAILED_SYNC, FAILED_SYNC_WITH_SIGNAL):
                 self._lose_writes(fd)
             self._happen()
         if fd in self._owed:

@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+import _thread
 import contextlib
 import errno
 import gc
+import operator
+import signal
 import sys
+import weakref
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
+from traceback import walk_stack
 from types import FrameType
 from typing import Any
 
@@ -15,7 +21,8 @@ import pytest
 
 import wal
 
-INTERRUPTED_FILES = (str(Path(wal.__file__).parent), contextlib.__file__)
+LIBRARY = str(Path(wal.__file__).parent)
+INTERRUPTED_FILES = (LIBRARY, contextlib.__file__)
 
 
 def interrupt() -> None:
@@ -104,3 +111,28 @@ def time_out_with_errno(*_):
         raise TimeoutError(errno.ETIMEDOUT, "too slow")
 
     handler(0, sys._getframe())
+
+
+def is_in_library(frame):
+    """Return whether an exception that is raised in this frame passes through the library."""
+    if frame.f_code.co_name == "__del__" or frame.f_code.co_filename == weakref.__file__:
+        return False  # an exception while an object is freed is lost
+    return any(caller.f_code.co_filename.startswith(LIBRARY) for caller, _ in walk_stack(frame))
+
+
+def raise_with_pending_signal(error, happen=interrupt):
+    """
+    Raise as a system call does that fails after a signal has arrived. Only the main thread can call this.
+
+    Python raises the error first, and runs the handler, which calls ``happen``, at the next call of any function.
+    """
+
+    def handler(number, frame):
+        signal.signal(number, previous)
+        if is_in_library(frame):
+            happen()
+
+    previous = signal.signal(signal.SIGTERM, handler)  # asyncio has its own handler for SIGINT
+    list(finished := (_ for _ in ()))
+    # Both steps run in C, so Python does not look for signals between them.
+    list(map(operator.call, [partial(_thread.interrupt_main, signal.SIGTERM), partial(finished.throw, error)]))

@@ -12,9 +12,19 @@ from contextlib import closing, contextmanager, nullcontext, suppress
 import pytest
 
 import wal
-from support.failing_disk import CTRL_C, FAILED_SYNC, FULL_DISK, TIMEOUT, FailingDisk, Fault, failing_with
+from support.failing_disk import (
+    CTRL_C,
+    FAILED_SYNC,
+    FAILED_SYNC_WITH_SIGNAL,
+    FULL_DISK,
+    TIMEOUT,
+    FailingDisk,
+    Fault,
+    failing_with,
+    raising,
+)
 from support.faults import FaultyFileSystem
-from support.interrupts import Interrupt, time_out_in_handler, time_out_with_errno
+from support.interrupts import Interrupt, raise_with_pending_signal, time_out_in_handler, time_out_with_errno
 from support.logs import HANG
 from support.pages import printed_function
 from support.processes import in_child
@@ -418,6 +428,63 @@ def test_values_that_recovery_has_kept_are_durable_and_stop_nobody(call, disk, s
         getattr(importer, call)()
         recovered.append(b"next")
         assert durable(disk) == [b"imported", b"failed", b"next"]
+
+
+# ------------------------------------------------------------------------------------- a signal during a failing sync
+
+SYNCING_CALLS = {
+    "sync": lambda disk, service, importer: importer.sync(),
+    "close": lambda disk, service, importer: importer.close(),
+    "trim": lambda disk, service, importer: importer.trim(2),
+    "a durable append": lambda disk, service, importer: service.append(b"durable"),
+    "opening": lambda disk, service, importer: wal.open(PATH, fs=disk),
+    "a repair": lambda disk, service, importer: importer.append(b"after a torn write"),
+}
+
+
+@pytest.mark.parametrize("happen", [CTRL_C.happen, raising(SystemExit), time_out_with_errno])
+@pytest.mark.parametrize("call", SYNCING_CALLS)
+def test_a_signal_does_not_erase_a_failed_sync(call, happen, disk, service, importer):
+    importer.append(b"imported")
+    if call == "a repair":
+        fail_to_append(disk, service, CTRL_C)
+    fault = Fault("a signal", ("sync",), lambda: raise_with_pending_signal(OSError(errno.EIO, "failed"), happen))
+    disk.arm(fault, 2 if call == "trim" else 1, only_segments=True)  # a trim first syncs the new head
+    with pytest.raises((KeyboardInterrupt, SystemExit, TimeoutError, wal.WALFailedError)):
+        SYNCING_CALLS[call](disk, service, importer)
+    assert flags(disk) & FAILED
+    disk.syncs.clear()
+    with suppress(wal.WALFailedError):
+        importer.close()
+    if call not in ("a durable append", "opening"):  # those fail in another writer (see rule 22)
+        assert disk.syncs == [], "the sync was retried"
+
+
+@pytest.mark.usefixtures("_impatient")
+def test_a_signal_does_not_erase_a_sync_that_has_failed_without_the_lock(disk, service, importer):
+    importer.append(b"imported")
+    disk.arm(FAILED_SYNC_WITH_SIGNAL)
+    with locked_by_another_writer(disk), pytest.raises(KeyboardInterrupt):
+        importer.close()
+    with wal.open(PATH, fs=disk) as log:
+        log.append(b"durable")
+        assert durable(disk) == [b"imported", b"durable"]
+
+
+def test_a_signal_handlers_error_is_no_failed_sync_when_a_second_signal_follows(disk, service, importer, caplog):
+    def time_out_before_a_signal():
+        try:
+            time_out_with_errno()
+        except TimeoutError as error:
+            raise_with_pending_signal(error)
+
+    importer.append(b"imported")
+    disk.arm(Fault("two signals", ("sync",), time_out_before_a_signal))
+    with pytest.raises(KeyboardInterrupt):
+        importer.sync()
+    importer.close()
+    assert (durable(disk), "close_failed" in events(caplog)) == ([b"imported"], False)
+    assert service.append(b"next") == 2
 
 
 # ------------------------------------------------------------------------------------------- a log that has stopped

@@ -9,7 +9,16 @@ from random import Random
 import pytest
 
 import wal
-from support.failing_disk import CTRL_C, FAILED_SYNC, FULL_DISK, TIMEOUT, FailingDisk, Fault, failing_with
+from support.failing_disk import (
+    CTRL_C,
+    FAILED_SYNC,
+    FAILED_SYNC_WITH_SIGNAL,
+    FULL_DISK,
+    TIMEOUT,
+    FailingDisk,
+    Fault,
+    failing_with,
+)
 from wal._values.local import shared_writer
 from wal._values.log import Log
 
@@ -17,7 +26,7 @@ PATH = FailingDisk.top / "log"
 WRITERS, STEPS = 3, 40
 
 UNREADABLE = Fault("a failed read", ("read", "open"), failing_with(errno.EIO))
-FAULTS = FAILED_SYNC, FAILED_SYNC, FAILED_SYNC, FULL_DISK, CTRL_C, TIMEOUT, UNREADABLE
+FAULTS = *[FAILED_SYNC] * 3, *[FAILED_SYNC_WITH_SIGNAL] * 2, FULL_DISK, CTRL_C, TIMEOUT, UNREADABLE
 
 
 class History:
