@@ -143,6 +143,16 @@ async def close(trial):
         await done(log.close())
 
 
+@row(only(VALUES, sync=False))
+async def close_with_the_values_of_another_writer(trial):
+    """The forked workers of a pool never close the log."""
+    log = await trial.open([])
+    worker = await trial.keep(Values.open(wal, trial.disk, sync=False))
+    worker.extend(OLD)
+    with trial.promises(OLD):
+        await done(log.close())
+
+
 @row(only(RECORDS + VALUES, aio=False))
 async def submit_and_close(trial):
     log = await trial.open()

@@ -32,6 +32,7 @@ from support.tasks import run
 from support.value_logs import values
 from support.waiting import wait_until
 from wal._core.engine import locks
+from wal._core.engine.directory import SegmentName
 from wal._core.engine.high_water import FAILED, UNSYNCED, read_high_water_mark
 from wal._disk.files import READ_WRITE, File, open_directory
 from wal._values.local import shared_writer
@@ -217,20 +218,20 @@ def test_a_forked_child_syncs_its_own_values(path):
 
 
 @pytest.mark.parametrize(
-    "others, syncs", [("none", 2), ("idle", 1), ("has synced", 0), ("has synced, and has unsynced values", 0)]
+    "others, syncs", [("none", 2), ("idle", 1), ("has synced", 0), ("has synced, and has unsynced values", 1)]
 )
 def test_close_makes_no_needless_sync(others, syncs, disk, service, importer):
     """The last writer also syncs the footer."""
     if others == "none":
         service.close()
     with wal.open(PATH, sync=False, fs=disk) as third:
+        if "unsynced" not in others:
+            third.close()  # first, or it would sync the importer's value
         importer.append(b"imported")
         if "has synced" in others:
             service.append(b"durable")
         if "unsynced" in others:
             third.append(b"unsynced")
-        else:
-            third.close()
         disk.syncs.clear()
         importer.close()
         assert (len(disk.syncs), durable(disk)[0]) == (syncs, b"imported")
@@ -240,6 +241,29 @@ def test_close_beside_another_writer_publishes_that_the_values_are_durable(disk,
     importer.append(b"imported")
     importer.close()
     assert not flags(disk) & UNSYNCED
+
+
+def test_a_default_writers_close_leaves_the_unsynced_values_of_others_alone(disk, service, importer):
+    importer.append(b"imported")
+    disk.syncs.clear()
+    service.close()
+    assert disk.syncs == []
+
+
+@pytest.mark.parametrize("trouble", ["a full disk", "a failed sync", "a rename"])
+def test_close_without_values_of_its_own_does_not_raise_after_a_failure_or_a_rename(trouble, disk, service, importer):
+    other = wal.open(PATH, sync=False, fs=disk)
+    other.append(b"unsynced")
+    if trouble == "a rename":
+        disk.rename(PATH, PATH.with_name("moved"))
+        importer._backend._writer._check_at = 0.0
+    else:
+        fail_to_append(disk, service, FULL_DISK if trouble == "a full disk" else FAILED_SYNC)
+    disk.syncs.clear()
+    importer.close()
+    assert disk.syncs == []
+    with suppress(wal.WALFailedError):
+        other.close()
 
 
 def test_close_syncs_after_the_directory_was_renamed(disk, importer):
@@ -383,6 +407,21 @@ def test_values_that_recovery_has_dropped_do_not_pass_for_durable(call, segment,
         with pytest.raises(wal.WALFailedError, match="no longer in the log"):
             importer.append(b"after the hole") if call == "append" else getattr(importer, call)()
         assert recovered.append(b"the others continue") == 2
+
+
+@CALLS
+def test_a_dropped_value_does_not_pass_for_durable_because_recovery_has_kept_an_earlier_one(
+    call, disk, service, importer
+):
+    importer.append(b"kept")
+    with closing(File(disk, PATH / str(SegmentName(0, 0)), READ_WRITE)) as file:
+        file.sync()  # as when the system writes a page by itself
+    importer.append(b"dropped")
+    disk.evicts = True
+    with recover_after_a_failed_sync(disk, service) as recovered:
+        assert values(recovered) == [b"kept"]
+        with pytest.raises(wal.WALFailedError, match="no longer in the log"):
+            getattr(importer, call)()
 
 
 @SEGMENTS
