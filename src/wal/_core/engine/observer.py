@@ -29,7 +29,7 @@ class Commit:
         bytes: Their encoded size.
         write_s: Seconds spent encoding and writing.
         sync_s: Seconds spent syncing, or 0. With ``sync=False``, a save does not sync, but ``sync``, ``close``, a
-            truncation and a snapshot do. A value log's ``close`` reports neither a commit nor a ``slow_sync``.
+            truncation and a snapshot do. A value log's ``close`` does not report its sync, here or as ``slow_sync``.
     """
 
     saves: int
