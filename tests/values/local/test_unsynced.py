@@ -459,6 +459,25 @@ def test_a_repair_that_fails_before_it_syncs_the_segment_stops_nobody(number, di
     assert durable(disk) == [b"imported", b"next"]
 
 
+@pytest.mark.parametrize("sync", [False, True])
+@pytest.mark.parametrize("failed_in", ["a repair", "a seal, with a signal"])
+def test_a_trims_failed_sync_of_durable_values_does_not_fail_later_syncs(failed_in, sync, disk, service, importer):
+    service.append(b"durable")
+    with wal.open(PATH, sync=sync, fs=disk) as trimmer:
+        if failed_in == "a repair":
+            fail_to_append(disk, service, CTRL_C)
+            disk.arm(FAILED_SYNC, only_segments=True)
+        else:
+            disk.arm(FAILED_SYNC_WITH_SIGNAL, 2, only_segments=True)
+        with pytest.raises((OSError, KeyboardInterrupt)):
+            trimmer.trim(2)
+        importer.append(b"imported")
+        if sync:
+            trimmer.append(b"next")
+    assert durable(disk)[:2] == [b"durable", b"imported"]
+    assert not flags(disk) & FAILED
+
+
 @CALLS
 def test_values_that_recovery_has_kept_are_durable_and_stop_nobody(call, disk, service, importer):
     disk.reports_to_all = True
