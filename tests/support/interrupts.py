@@ -9,7 +9,6 @@ import gc
 import operator
 import signal
 import sys
-import weakref
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -115,7 +114,7 @@ def time_out_with_errno(*_):
 
 def is_in_library(frame):
     """Return whether an exception that is raised in this frame passes through the library."""
-    if frame.f_code.co_name == "__del__" or frame.f_code.co_filename == weakref.__file__:
+    if frame.f_code.co_name == "__del__" or frame.f_globals.get("__name__") in ("weakref", "_weakrefset"):
         return False  # an exception while an object is freed is lost
     return any(caller.f_code.co_filename.startswith(LIBRARY) for caller, _ in walk_stack(frame))
 
@@ -129,10 +128,12 @@ def raise_with_pending_signal(error, happen=interrupt):
 
     def handler(number, frame):
         signal.signal(number, previous)
+        gc.enable()
         if is_in_library(frame):
             happen()
 
     previous = signal.signal(signal.SIGTERM, handler)  # asyncio has its own handler for SIGINT
+    gc.disable()  # or the handler could run while earlier garbage is freed, where its exception is lost
     list(finished := (_ for _ in ()))
     # Both steps run in C, so Python does not look for signals between them.
     list(map(operator.call, [partial(_thread.interrupt_main, signal.SIGTERM), partial(finished.throw, error)]))
