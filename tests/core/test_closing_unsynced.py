@@ -103,6 +103,14 @@ def test_a_log_that_syncs_each_save_makes_no_last_sync(disk):
     assert disk.syncs == []
 
 
+@pytest.mark.parametrize("sync", [False, True])
+def test_a_rotations_failed_sync_is_reported_in_spite_of_a_signal(sync, disk, caplog):
+    with wal.WAL.create(PATH, sync=sync, segment_bytes=SEGMENT_BYTES, fs=disk) as log:
+        save(log, bytes(SEGMENT_BYTES))
+        stop(disk, FAILED_SYNC_WITH_SIGNAL, save, log)
+        assert [record.wal_event for record in caplog.records] == ["failed"]
+
+
 def test_no_ctrl_c_during_a_save_loses_the_earlier_ones():
     def try_at(number):
         with wal.WAL.create(PATH, sync=False, segment_bytes=SEGMENT_BYTES, fs=(disk := FailingDisk())) as log:
