@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable
+from logging import LogRecord
 from threading import get_ident
 from typing import Any, Generic
 
@@ -12,6 +13,7 @@ from .._core.records import EntryT
 from .._core.save.numbering import NEXT
 from .._core.wal import WAL
 from .._disk.ownership import Closing, Uncopyable
+from .._interrupts import suppress_unless_interrupt
 from .._logger import logger
 from .entries import check_entry
 from .errors import closed_error, nested_call_error
@@ -114,7 +116,7 @@ class Batcher(Uncopyable, Closing, Generic[EntryT]):
             except IndexError:
                 return
             # As a call of the log, so that a handler cannot save: on a slow disk, each save would log another record.
-            self._log._commits.call(logger.handle, record)
+            self._log._commits.call(_emit, record)
 
     def __del__(self) -> None:
         if hasattr(self, "_writer"):
@@ -122,3 +124,10 @@ class Batcher(Uncopyable, Closing, Generic[EntryT]):
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} of {self._log!r}>"
+
+
+def _emit(record: LogRecord) -> None:
+    """Pass a record to the logging handlers. A warning of a generator must not make a durable save raise."""
+    ignored = [Exception] if getattr(record, "wal_event", None) == "returned_generator" else []
+    with suppress_unless_interrupt(*ignored):
+        logger.handle(record)
