@@ -4,8 +4,8 @@ Noticing a queue's handler or an ``on_saved`` that returns a generator, which no
 
 1. Calling a generator function runs none of its body, so the call has failed. Any other function may have done its work
    before it returned a generator, such as that of ``Executor.map``, and only gets a warning.
-2. Only exact types count. ``isinstance`` would evaluate a lazy proxy, and ``inspect`` takes a transparent decorator for
-   the generator function that it wraps, even if it runs that function.
+2. Only exact types count. ``isinstance`` would evaluate a lazy proxy, and ``inspect`` takes the proxy of a generator
+   function, such as a decorator from ``wrapt``, for that function, even if the proxy runs it.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class GeneratorCheck:
     def warn(self, result: object) -> None:
         """Log the first generator. The record gets only its ``repr``, since a logging handler may keep records."""
         if _is_generator(result) and self._first_warning.acquire(blocking=False):
-            message = "%s returned %s, which nothing will run. Iterate over it, or return None if the work is done"
+            message = "%s returned %s, which nothing will run. Such calls count as done: do the work, and return None"
             with suppress_unless_interrupt(Exception):  # a logging handler's error must not repeat the work
                 log_warning("returned_generator", self._path, message, self._role, repr(result))
 

@@ -127,7 +127,7 @@ class Batcher(Uncopyable, Closing, Generic[EntryT]):
 
 
 def _emit(record: LogRecord) -> None:
-    """Pass a record to the logging handlers. A warning of a generator must not make a durable save raise."""
+    """Pass on a delayed record. As in ``GeneratorCheck.warn``, an error in logging that warning fails no save."""
     ignored = [Exception] if getattr(record, "wal_event", None) == "returned_generator" else []
     with suppress_unless_interrupt(*ignored):
         logger.handle(record)
