@@ -221,10 +221,15 @@ def test_deploying_again_after_a_rollback_keeps_all_values_only_at_a_new_url(tmp
 
 @pytest.mark.posix("reads the files of an open log")
 def test_a_forced_repair_keeps_the_saves_before_a_torn_entry_that_contains_a_log(tmp_path):
-    """The inner log's frames look like later saves if they are aligned, which one of the paddings achieves."""
-    with wal.open(tmp_path / "inner") as log:
-        for _ in range(20):
-            log.append(b"x" * 100)
+    """
+    The inner log's frames look like later saves if they are aligned, which one of the paddings achieves.
+
+    The inner log is a ``WAL``, whose bytes are the same in every run. A value log stores times, which would change the
+    outer entry's CRC. One CRC in 16 has a shorter varint, and then all eight paddings can miss the alignment.
+    """
+    with wal.WAL.create(tmp_path / "inner") as log:
+        for index in range(1, 21):
+            log.save(None, [wal.Entry(index, b"x" * 100)])
     [inner] = (tmp_path / "inner").glob("*.wal")
     acknowledged, false_alarms = wal.Entry(1, b"acknowledged"), 0
 
