@@ -168,7 +168,9 @@ async def follow_records(me):
         while record := await me.wait_for_item("follow", timeout_s, step, lambda found: found.value):
             if record.type is wal.RecordType.ENTRY and (item := record.value).number:
                 me.boards.tick_off(me.name, item.writer, item.number)
-                me.board.position = item.index
+                # A follower that starts at a draft also gets the older entry that was saved again to drop it. The log
+                # may be truncated past that entry by now, so the next follower must not start there.
+                me.board.position = max(me.board.position, item.index)
             if timeout_s is not None and me.is_over():
                 break
 
