@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from asyncio import CancelledError
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -44,13 +45,23 @@ class Consumer(Closable, Generic[V]):
         self._is_in_call = False
 
     async def poll(self, max_values: int = 1000, timeout_s: Duration | None = 1.0) -> list[tuple[int, V]]:
-        """Return the pairs after the last commit, waiting if there are none. See ``wal.Consumer.poll``."""
+        """
+        Return the pairs after the last commit, waiting if there are none. See ``wal.Consumer.poll``.
+
+        A cancelled call changes nothing, so ``commit`` then takes the batch that was last returned.
+        """
         read = partial(self._worker.call, self._consumer._read, blocking.batch_limit(max_values))
         with self._call():
-            found = await self._changes.first(read, timeout("timeout_s", timeout_s))
-            if found:
-                self._consumer._delivered = found[-1][0]  # not before: nobody gets what a cancelled call has read
-            else:
+            seconds = timeout("timeout_s", timeout_s)
+            try:
+                found = await self._changes.first(read, seconds)
+            except BaseException as error:
+                if not isinstance(error, CancelledError):
+                    self._consumer._delivered = self.position
+                raise
+            # Not before: nobody gets what a cancelled call has read, and a cancelled commit may still be running.
+            self._consumer._delivered = found[-1][0] if found else self.position
+            if not found:
                 self._worker.check()  # it may have been closed
             return found
 
