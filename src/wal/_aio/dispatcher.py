@@ -137,6 +137,7 @@ class AsyncDispatcher:
         """Give back jobs if nobody waits for them any more."""
         if not self._waiting and not self._ready.empty():
             self._return_ready()
+            self._changes.notify()  # the log has not changed, so ``_watch`` would not look for these jobs again
 
     def _return_ready(self) -> None:
         while not self._ready.empty():
