@@ -4,6 +4,9 @@ Deliver logged orders to two systems: ``python deliver.py database`` and ``pytho
 On an error the program exits. When it is restarted, it resumes at the same order. An order can therefore arrive twice,
 so each system recognizes it by the key that the producer has stored in it. The index will not do as a key, because a
 log that is restored from a backup gives the indexes of its lost orders to new ones.
+
+``produce.py`` keeps every order, so either system can start late. If you give it ``Keep(consumed=True)``, first create
+both consumers with ``wal.consumer("orders", name).close()``. Otherwise the later one misses the removed orders.
 """
 
 import sqlite3

@@ -1,0 +1,127 @@
+"""The steps of "Restarting a follower" in readers.md, for a writer that only appends."""
+
+from copy import copy
+
+import pytest
+
+import wal
+from support.pages import printed
+
+pytestmark = pytest.mark.posix("opening a directory, and deleting an open file")
+
+PAGE = "docs/readers.md"
+
+
+class Follower:
+    """Its state is the data of all entries, joined. It keeps its attributes across restarts."""
+
+    def __init__(self):
+        self.state, self.last = b"", None
+
+    def __repr__(self):
+        return repr(vars(self))
+
+    def run(self, place):
+        with place.reader() as reader:
+            try:
+                if self.last is not None and self.resume(place, reader):
+                    return self
+            except wal.CompactedError:
+                pass
+            snapshot = self.newest_snapshot(place, reader)
+            self.state, self.last = b"" if snapshot is None else snapshot.data, None
+            self.process(entries_from(reader, 1 if snapshot is None else snapshot.index + 1))
+        return self
+
+    def resume(self, place, reader):
+        entries = entries_from(reader, self.last.index)
+        if entries[:1] != [self.last]:
+            return False
+        self.process(entries[1:])
+        return True
+
+    def newest_snapshot(self, place, reader):
+        names = {"wal": wal, "path": place.path, "reader": reader}
+        if place.is_url:
+            return eval(printed(PAGE, "read_all()"), names).snapshot
+        exec(printed(PAGE, "valid_snapshots"), names)
+        return eval(printed(PAGE, "Snapshotter(path)"), names) if names["marker"].index else None
+
+    def process(self, entries):
+        for entry in entries:
+            self.state, self.last = self.state + entry.data, entry
+
+
+class ResumingAfterTheLastEntry(Follower):
+    def resume(self, place, reader):
+        self.process(entries_from(reader, self.last.index + 1))
+        return True
+
+
+class LoadingTheNewestFile(Follower):
+    def newest_snapshot(self, place, reader):
+        return wal.Snapshotter(place.path).load()
+
+
+def entries_from(reader, index):
+    with reader.follow(index, timeout_s=0) as records:
+        return [record.value for record in records if record.type is wal.RecordType.ENTRY]
+
+
+def write(place, letters=b"", *, takes_snapshots=False):
+    """Run the writer, which saves an entry for each letter. Return its state."""
+    options = {} if place.is_url else {"segment_bytes": 4096}
+    storage, recovered = wal.open_storage(place.path, replace=False, **options)
+    with storage:
+        state = b"" if recovered.snapshot is None else recovered.snapshot.data
+        state += b"".join(entry.data for entry in recovered.entries)
+        for letter in letters:
+            pending = storage.submit(None, [wal.Entry(wal.NEXT, bytes([letter]))])
+            state += bytes([letter])
+            if takes_snapshots:  # as another thread may do before this one waits
+                storage.save_snap(snapshot := wal.SnapshotData(len(state), state))
+                storage.release(snapshot)
+            pending.wait()
+    return state
+
+
+def mistakes(place, follower, *, takes_snapshots, is_following, later=b"yz"):
+    """Stop the writer and the follower, and restart both. Return each state of the follower that is wrong."""
+
+    def prepare():
+        write(place, b"a")
+        follower.run(place)
+        write(place, b"bcd", takes_snapshots=takes_snapshots)
+
+    def steps():
+        write(place, b"E", takes_snapshots=takes_snapshots)
+
+    def observe():
+        return copy(follower).run(place) if is_following else copy(follower)
+
+    wrong = []
+    for stopped in place.stops(prepare, steps, observe):
+        state = write(place, later)
+        if (found := copy(stopped).run(place).state) != state:
+            wrong.append((found, state))
+    return wrong
+
+
+@pytest.mark.parametrize("takes_snapshots", [False, True])
+@pytest.mark.parametrize("later", [b"", b"yz"])
+def test_a_follower_that_resumes_at_its_last_entry_skips_none(place, takes_snapshots, later):
+    assert mistakes(place, Follower(), takes_snapshots=takes_snapshots, is_following=True, later=later) == []
+
+
+def test_a_follower_that_resumes_after_its_last_entry_skips_one(place):
+    wrong = mistakes(place, ResumingAfterTheLastEntry(), takes_snapshots=False, is_following=True)
+    assert (b"abcdEz", b"abcdyz") in wrong
+
+
+def test_a_follower_that_starts_over_gets_the_state_of_the_writer(place):
+    assert mistakes(place, Follower(), takes_snapshots=True, is_following=False) == []
+
+
+def test_a_follower_that_starts_over_from_the_newest_file_skips_an_entry(directory):
+    wrong = mistakes(directory, LoadingTheNewestFile(), takes_snapshots=True, is_following=False)
+    assert (b"abcdEz", b"abcdyz") in wrong
