@@ -11,7 +11,7 @@ trap 'rm -rf "$scratch"' EXIT
 git -C "$data/../../.." archive "$commit" src | tar -xC "$scratch"
 export PYTHONPATH=$scratch/src
 version=$("$python" -c 'import wal; print(wal.__version__)')
-if [[ $version != "$release".* ]]; then
+if [[ $version. != "$release".* ]]; then
     echo "$commit has the version $version, and not $release" >&2
     exit 1
 fi
