@@ -5,8 +5,8 @@ On an error the program exits. When it is restarted, it resumes at the same orde
 so each system recognizes it by the key that the producer has stored in it. The index will not do as a key, because a
 log that is restored from a backup gives the indexes of its lost orders to new ones.
 
-``produce.py`` keeps every order, so either system can start late. If you give it ``Keep(consumed=True)``, first create
-both consumers with ``wal.consumer("orders", name).close()``. Otherwise the later one misses the removed orders.
+``produce.py`` keeps every order, so either system can start late. If you give it ``Keep(consumed=True)``, create both
+consumers with ``wal.consumer("orders", name).close()`` before you start either. Otherwise the later one misses orders.
 """
 
 import sqlite3

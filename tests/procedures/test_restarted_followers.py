@@ -30,18 +30,21 @@ class Follower:
                 pass
             snapshot = self.newest_snapshot(place, reader)
             self.state, self.last = b"" if snapshot is None else snapshot.data, None
-            self.process(entries_from(reader, 1 if snapshot is None else snapshot.index + 1))
+            try:
+                self.process(entries_from(reader, 1 if snapshot is None else snapshot.index + 1))
+            except wal.CompactedError:
+                self.process(entries_from(reader, None))
         return self
 
     def resume(self, place, reader):
         entries = entries_from(reader, self.last.index)
-        if entries[:1] != [self.last]:
+        if entries[:1] != [self.last] or entries[-1].index != self.last.index + len(entries) - 1:
             return False
         self.process(entries[1:])
         return True
 
     def newest_snapshot(self, place, reader):
-        names = {"wal": wal, "path": place.path, "reader": reader}
+        names = {"wal": wal, "path": place.path, "reader": reader, "registry": None}
         if place.is_url:
             return eval(printed(PAGE, "read_all()"), names).snapshot
         exec(printed(PAGE, "valid_snapshots"), names)
@@ -125,3 +128,21 @@ def test_a_follower_that_starts_over_gets_the_state_of_the_writer(place):
 def test_a_follower_that_starts_over_from_the_newest_file_skips_an_entry(directory):
     wrong = mistakes(directory, LoadingTheNewestFile(), takes_snapshots=True, is_following=False)
     assert (b"abcdEz", b"abcdyz") in wrong
+
+
+def test_a_follower_starts_over_after_a_snapshot_that_skips_indexes(place):
+    write(place, b"abc")
+    follower = Follower().run(place)
+    with wal.open_storage(place.path)[0] as storage:
+        storage.save_snap(wal.SnapshotData(6, b"abcdef"), wal.CommitState(6))
+    assert write(place, b"g") == follower.run(place).state == b"abcdefg"
+
+
+@pytest.mark.parametrize("takes_snapshots", [False, True])
+def test_a_follower_that_starts_over_after_a_truncation_gets_what_recovery_does(place, takes_snapshots):
+    write(place, b"ab", takes_snapshots=takes_snapshots)
+    follower = Follower().run(place)
+    write(place, b"cdef")
+    with wal.open_storage(place.path)[0] as storage:
+        storage.truncate_before(5)
+    assert write(place) == follower.run(place).state == (b"abef" if takes_snapshots else b"ef")
