@@ -48,8 +48,8 @@ JOBS = {
 
 
 def span(figures):
-    lowest, *_, highest = sorted(figures)
-    return f"{rounded(lowest)} to {rounded(highest)}"
+    lowest, *_, highest = map(rounded, sorted(figures))
+    return lowest if lowest == highest else f"{lowest} to {highest}"
 
 
 def write_machine(sync_us):
