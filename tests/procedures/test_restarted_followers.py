@@ -28,13 +28,21 @@ class Follower:
                     return self
             except wal.CompactedError:
                 pass
-            snapshot = self.newest_snapshot(place, reader)
-            self.state, self.last = b"" if snapshot is None else snapshot.data, None
-            try:
-                self.process(entries_from(reader, 1 if snapshot is None else snapshot.index + 1))
-            except wal.CompactedError:
-                self.process(entries_from(reader, None))
+            self.start_over(place, reader)
         return self
+
+    def start_over(self, place, reader):
+        snapshot = self.newest_snapshot(place, reader)
+        self.state, self.last = b"" if snapshot is None else snapshot.data, None
+        index = 1 if snapshot is None else snapshot.index + 1
+        try:
+            entries = entries_from(reader, index)
+        except wal.CompactedError:
+            entries = entries_from(reader, None)
+        if entries and entries[0].index > index and self.newest_snapshot(place, reader) != snapshot:
+            self.start_over(place, reader)
+        else:
+            self.process(entries)
 
     def resume(self, place, reader):
         entries = entries_from(reader, self.last.index)
@@ -48,7 +56,11 @@ class Follower:
         if place.is_url:
             return eval(printed(PAGE, "read_all()"), names).snapshot
         exec(printed(PAGE, "valid_snapshots"), names)
-        return eval(printed(PAGE, "Snapshotter(path)"), names) if names["marker"].index else None
+        try:
+            return eval(printed(PAGE, "Snapshotter(path)"), names)
+        except FileNotFoundError:
+            assert names["marker"].index == 0
+            return None
 
     def process(self, entries):
         for entry in entries:
@@ -146,3 +158,34 @@ def test_a_follower_that_starts_over_after_a_truncation_gets_what_recovery_does(
     with wal.open_storage(place.path)[0] as storage:
         storage.truncate_before(5)
     assert write(place) == follower.run(place).state == (b"abef" if takes_snapshots else b"ef")
+
+
+@pytest.mark.parametrize("has_snapshot", [False, True])
+def test_a_follower_that_starts_over_does_not_take_a_release_for_a_truncation(place, has_snapshot):
+    write(place, b"ab", takes_snapshots=has_snapshot)
+    options = {} if place.is_url else {"segment_bytes": 4096}
+
+    class Overtaken(Follower):
+        is_overtaken = False
+
+        def newest_snapshot(self, place, reader):
+            snapshot = super().newest_snapshot(place, reader)
+            if not self.is_overtaken:
+                self.is_overtaken = True
+                with wal.open_storage(place.path, **options)[0] as storage:
+                    for count in range(1, 11):
+                        [index] = storage.save(None, [wal.Entry(wal.NEXT, b"c" * 3000)])
+                        storage.save_snap(newer := wal.SnapshotData(index, b"ab" + b"c" * 3000 * count))
+                        storage.release(newer)
+                write(place, b"d")
+                with pytest.raises(wal.CompactedError):
+                    entries_from(reader, 3)
+            return snapshot
+
+    assert Overtaken().run(place).state == write(place) == b"ab" + b"c" * 30_000 + b"d"
+
+
+def test_a_follower_that_starts_over_loads_a_snapshot_at_index_0(place):
+    with wal.open_storage(place.path)[0] as storage:
+        storage.save_snap(wal.SnapshotData(0, b"imported "))
+    assert write(place, b"ab") == Follower().run(place).state == b"imported ab"
