@@ -110,3 +110,17 @@ def test_a_repeated_conversion_to_a_machine_keeps_the_state(place):
 
 def test_a_repeated_conversion_to_a_machine_without_the_marker_saves_an_empty_state(place):
     assert totals_in_a_machine(place, passes_marker=False) == {0, TOTAL}
+
+
+@pytest.mark.parametrize(("converts", "commits", "total"), [(False, False, 1), (True, False, 1), (True, True, 101)])
+def test_data_that_is_only_in_the_marker_reaches_a_storage_in_a_committed_snapshot(tmp_path, converts, commits, total):
+    with wal.WAL.create(tmp_path, registry=OLD) as log:
+        log.save(wal.CommitState(wal.NEXT), [Add(1)])
+        log.save_snap(Checkpoint(1, 101))
+        if converts:
+            log.save(wal.CommitState(wal.NEXT) if commits else None, [Add(0)])
+            log.save_snap(wal.SnapshotData(2, CODEC.encode(State(101))), marker=Checkpoint(2, 101))
+    storage, recovered = wal.open_storage(tmp_path, registry=OLD)
+    storage.close()
+    loaded = 0 if recovered.snapshot is None else CODEC.decode(recovered.snapshot.data).total
+    assert loaded + sum(entry.amount for entry in recovered.entries) == total
