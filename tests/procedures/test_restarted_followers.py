@@ -49,7 +49,8 @@ class Follower:
         if entries[:1] != [self.last] or entries[-1].index != self.last.index + len(entries) - 1:
             return False
         self.process(entries[1:])
-        return True
+        snapshot = self.newest_snapshot(place, reader)
+        return snapshot is None or snapshot.index <= self.last.index
 
     def newest_snapshot(self, place, reader):
         names = {"wal": wal, "path": place.path, "reader": reader, "registry": None}
@@ -59,8 +60,7 @@ class Follower:
         try:
             return eval(printed(PAGE, "Snapshotter(path)"), names)
         except FileNotFoundError:
-            assert names["marker"].index == 0
-            return None
+            return self.newest_snapshot(place, reader) if names["marker"].index else None
 
     def process(self, entries):
         for entry in entries:
@@ -142,12 +142,13 @@ def test_a_follower_that_starts_over_from_the_newest_file_skips_an_entry(directo
     assert (b"abcdEz", b"abcdyz") in wrong
 
 
-def test_a_follower_starts_over_after_a_snapshot_that_skips_indexes(place):
+@pytest.mark.parametrize("later", [b"", b"g"])
+def test_a_follower_starts_over_after_a_snapshot_that_skips_indexes(place, later):
     write(place, b"abc")
     follower = Follower().run(place)
     with wal.open_storage(place.path)[0] as storage:
         storage.save_snap(wal.SnapshotData(6, b"abcdef"), wal.CommitState(6))
-    assert write(place, b"g") == follower.run(place).state == b"abcdefg"
+    assert write(place, later) == follower.run(place).state == b"abcdef" + later
 
 
 @pytest.mark.parametrize("takes_snapshots", [False, True])
@@ -189,3 +190,19 @@ def test_a_follower_that_starts_over_loads_a_snapshot_at_index_0(place):
     with wal.open_storage(place.path)[0] as storage:
         storage.save_snap(wal.SnapshotData(0, b"imported "))
     assert write(place, b"ab") == Follower().run(place).state == b"imported ab"
+
+
+def test_a_follower_that_starts_over_gets_the_marker_again_if_its_snapshot_was_just_deleted(directory, monkeypatch):
+    write(directory, b"ab", takes_snapshots=True)
+    valid_snapshots = wal.valid_snapshots
+
+    def overtaken(path, registry):
+        monkeypatch.setattr(wal, "valid_snapshots", valid_snapshots)
+        markers = valid_snapshots(path, registry=registry)
+        write(directory, b"cde", takes_snapshots=True)
+        with pytest.raises(FileNotFoundError):
+            wal.Snapshotter(path).read(markers[-1].index)
+        return markers
+
+    monkeypatch.setattr(wal, "valid_snapshots", overtaken)
+    assert Follower().run(directory).state == b"abcde"
