@@ -60,7 +60,11 @@ class Follower:
         try:
             return eval(printed(PAGE, "Snapshotter(path)"), names)
         except FileNotFoundError:
-            return self.newest_snapshot(place, reader) if names["marker"].index else None
+            if names["marker"].index == 0:
+                return None
+            if wal.valid_snapshots(place.path)[-1] == names["marker"]:
+                raise
+            return self.newest_snapshot(place, reader)
 
     def process(self, entries):
         for entry in entries:
@@ -206,3 +210,13 @@ def test_a_follower_that_starts_over_gets_the_marker_again_if_its_snapshot_was_j
 
     monkeypatch.setattr(wal, "valid_snapshots", overtaken)
     assert Follower().run(directory).state == b"abcde"
+
+
+def test_a_follower_that_starts_over_does_not_retry_a_marker_that_has_no_file(directory):
+    write(directory, b"ab")
+    with wal.open_storage(directory.path)[0] as storage:
+        storage.save_snap(wal.SnapshotData(2, b"ab"))
+    [file] = directory.path.rglob("*.snap")
+    file.unlink()
+    with pytest.raises(FileNotFoundError):
+        Follower().run(directory)
