@@ -1,0 +1,172 @@
+"""
+A copy, in memory, of the state that another process keeps in a storage, in a directory or at a URL.
+
+A mirror stores no position. Like the writer, it loads the newest snapshot and replays the entries after it. It starts
+over whenever the log no longer continues what it has applied. For a state machine, use ``wal.StateReader`` instead.
+
+Limits:
+
+- Starting over calls ``apply`` again for the same entries. To deliver entries to another system, use a consumer.
+- After the log is restored, salvaged or created again, or its host loses power, make a new mirror. An old one can
+  return a wrong state without an error.
+- A running mirror skips later snapshots, so it misses changes without an entry, such as imported or erased data.
+- If a snapshot that skips indexes is saved just as the mirror starts, the mirror can stay at the older snapshot until
+  the next entry.
+- With ``only_committed``, entries that replace committed ones can be held back until the next hard state.
+- ``refresh`` keeps the new entries in memory, and returns only once it has caught up. A bulk import can hold it up.
+- Snapshot files must be next to the segments, so a plain ``WAL`` must save its snapshots as ``SnapshotData``.
+"""
+
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Generic, TypeVar
+
+import wal
+
+State = TypeVar("State")
+
+ATTEMPTS = 10  # the writer can delete a snapshot, or the entries after it, before they are read
+
+
+class Mirror(Generic[State]):
+    """
+    Follows one storage, without locking or changing it. Use it from one thread.
+
+    Args:
+        path: The directory or the URL of the storage.
+        registry: The writer's record classes.
+        load: Returns a new state for a snapshot's marker and data. Without a snapshot, it gets ``None`` and ``b""``.
+        apply: Changes the state by one entry, in place. Its result is ignored.
+        only_committed: Hold back entries until the hard state commits them, as for a Raft node. Without a hard state,
+            they are held back forever.
+    """
+
+    def __init__(
+        self,
+        path: str | Path,
+        registry: wal.RecordRegistry[Any, Any, Any],
+        load: Callable[[Any, bytes], State],
+        apply: Callable[[State, Any], None],
+        *,
+        only_committed: bool = False,
+    ) -> None:
+        self._path, self._registry, self._load, self._apply = path, registry, load, apply
+        self._only_committed = only_committed
+        self._remote = wal.open_reader(str(path), registry=registry) if "://" in str(path) else None
+        self._replay: Replay | None = None
+
+    def refresh(self) -> State:
+        """
+        Catch up with the log, and return the state. After an error, the next call starts over.
+
+        Do not change the state, or keep it: the next call changes or replaces it.
+
+        Raises:
+            WALNotFoundError: There is no log yet.
+            CompactedError: The writer has dropped entries that no snapshot covers, or keeps overtaking the mirror.
+            CorruptionError: The log is damaged, or all of its snapshots are.
+        """
+        for _ in range(ATTEMPTS - 1):
+            with suppress(wal.CompactedError):
+                return self._catch_up()
+        return self._catch_up()
+
+    def close(self) -> None:
+        self._end_replay()
+        if self._remote is not None:
+            self._remote.close()
+
+    def _catch_up(self) -> State:
+        try:
+            if self._replay is None:
+                marker, data = self._newest_snapshot()
+                reader = self._remote or wal.WALReader(self._path, registry=self._registry)
+                self._replay = Replay(reader, 0 if marker is None else marker.index, self._only_committed)
+                entries = self._replay.new_entries()  # first, or the writer could delete them during a slow load
+                self._state = self._load(marker, data)
+            else:
+                entries = self._replay.new_entries()
+            for entry in entries:
+                self._apply(self._state, entry)
+            return self._state
+        except BaseException:
+            self._end_replay()
+            raise
+
+    def _newest_snapshot(self) -> tuple[Any, bytes]:
+        if self._remote is not None:
+            recovered = self._remote.read_all()
+            return (None, b"") if recovered.snapshot is None else (recovered.marker, recovered.snapshot.data)
+        markers = self._valid_markers()
+        snapshot = wal.Snapshotter(self._path).load(markers)  # a crash can leave a newer file without a marker
+        if snapshot is not None:
+            return markers[snapshot.index], snapshot.data
+        # A new log has a marker at index 0, without a file. Read the markers again, because the writer may just have
+        # saved a newer snapshot, and deleted a file at index 0.
+        if list(self._valid_markers()) != [0]:
+            raise wal.CompactedError(1, f"{self._path}: no valid snapshot has a file")
+        return None, b""
+
+    def _valid_markers(self) -> dict[int, Any]:
+        return {marker.index: marker for marker in wal.valid_snapshots(self._path, registry=self._registry)}
+
+    def _end_replay(self) -> None:
+        replay, self._replay = self._replay, None
+        if replay is not None:
+            replay.close()
+
+
+class Replay:
+    """The entries after the snapshot at index ``start``. ``CompactedError`` means that a new replay is needed."""
+
+    def __init__(
+        self, reader: wal.WALReader[Any, Any] | wal.RemoteReader[Any, Any, Any], start: int, only_committed: bool
+    ) -> None:
+        self._start, self._only_committed = start, only_committed
+        self._committed = start
+        self._returned = start  # the index of the last entry that the caller has
+        self._pending: list[Any] = []  # the entries after that one
+        self._records = reader.follow(start + 1, timeout_s=0)
+
+    def new_entries(self) -> list[Any]:
+        """Return the entries after those of the previous call."""
+        for record in self._records:  # to the end of the log, because a later record can drop an entry
+            self._process(record.type, record.value)
+        last = min(self._committed, self._last_index) if self._only_committed else self._last_index
+        count = self._pending_up_to(last)
+        entries, self._pending = self._pending[:count], self._pending[count:]
+        self._returned += count
+        return entries
+
+    def close(self) -> None:
+        self._records.close()
+
+    def _process(self, kind: wal.RecordType, value: Any) -> None:
+        if kind is wal.RecordType.ENTRY:
+            self._require(value.index <= self._last_index + 1, "entries are missing")
+            del self._pending[self._pending_up_to(value.index - 1) :]
+            if value.index > self._start:  # a lower one replaced entries before the snapshot was taken
+                self._pending.append(value)
+        elif kind is wal.RecordType.TRUNCATE:
+            # This is also how a leader's snapshot arrives, which may have overruled the dropped entries.
+            self._require(value.first_index <= self._start + 1, "entries were dropped")
+            del self._pending[self._pending_up_to(value.last_index) :]
+        elif kind is wal.RecordType.SNAPSHOT:
+            self._require(value.index <= self._last_index, "another snapshot skips entries")
+        elif kind is wal.RecordType.STATE and self._only_committed:
+            self._committed = value.committed
+
+    @property
+    def _last_index(self) -> int:
+        return self._returned + len(self._pending)
+
+    def _pending_up_to(self, index: int) -> int:
+        """Count the pending entries up to an index. Raise if the caller already has a later entry."""
+        count = max(index, self._start) - self._returned
+        self._require(count >= 0, "applied entries were withdrawn")
+        return count
+
+    def _require(self, condition: bool, problem: str) -> None:
+        if not condition:
+            raise wal.CompactedError(self._start + 1, f"cannot replay from index {self._start + 1}: {problem}")

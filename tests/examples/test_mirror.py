@@ -1,0 +1,270 @@
+"""``examples/mirror.py``: each history that a simpler mirror gets wrong, and the limits in its docstring."""
+
+from contextlib import ExitStack, closing
+
+import pytest
+from mirror import ATTEMPTS
+
+import wal
+from support import mirrored
+from support.mirrored import Checkpoint, Progress, Word, open_storage, snapshot_data
+
+pytestmark = pytest.mark.posix("deleting an open file")
+
+
+@pytest.fixture(params=["directory", "url"])
+def location(request, path):
+    return path.as_uri() if request.param == "url" else path
+
+
+@pytest.fixture
+def stack():
+    with ExitStack() as stack:
+        yield stack
+
+
+@pytest.fixture
+def open_mirror(stack):
+    return lambda path, **options: stack.enter_context(closing(mirrored.open_mirror(path, **options)))
+
+
+@pytest.fixture
+def open_writer(stack):
+    return lambda path, **options: stack.enter_context(open_storage(path, **options)[0])
+
+
+def entries(first, letters):
+    """Each entry is large enough to start a segment."""
+    return [Word(letter, "x" * 5000, index) for index, letter in enumerate(letters, first)]
+
+
+def snapshot(letters, imported=""):
+    return snapshot_data([imported, *letters])
+
+
+def text(mirror):
+    return "".join(mirror.refresh())
+
+
+def overtake(storage, imported=""):
+    """Append three times "x", each with a snapshot and its release."""
+    for _ in range(3):
+        [index] = storage.save(None, entries(storage.last_index + 1, "x"))
+        storage.save_snap(snapshot("x" * index, imported))
+        storage.release(Checkpoint(index))
+
+
+def after_each_call(monkeypatch, owner, name, act):
+    original = getattr(owner, name)
+
+    def call(*arguments, **options):
+        result = original(*arguments, **options)
+        act()
+        return result
+
+    monkeypatch.setattr(owner, name, call)
+
+
+def after_choosing_a_snapshot(monkeypatch, act):
+    after_each_call(monkeypatch, wal.Snapshotter, "load", act)
+    after_each_call(monkeypatch, wal.RemoteReader, "read_all", act)
+
+
+def once(act):
+    remaining = [act]
+    return lambda: remaining and remaining.pop()()
+
+
+def test_a_mirror_of_an_appending_writer_loads_once_and_applies_each_entry_once(location, open_writer, open_mirror):
+    calls, storage = [], open_writer(location)
+    mirror = open_mirror(location, load=lambda *_: calls.append("load"), apply=lambda _, word: calls.append(word.text))
+    for index, letter in enumerate("abcd", 1):
+        mirror.refresh()
+        storage.save(None, entries(index, letter))
+        mirror.refresh()
+        storage.save_snap(snapshot("abcd"[:index]))
+        storage.release(Checkpoint(index))
+    assert calls == ["load", *"abcd"]
+
+
+def test_a_mirror_never_applies_entries_that_a_leaders_snapshot_overrules(location, open_writer, open_mirror):
+    applied, storage = [], open_writer(location)
+    storage.save(Progress(1, 1), entries(1, "abc"))
+    mirror = open_mirror(location, apply=lambda _, word: applied.append(word.text), only_committed=True)
+    mirror.refresh()
+    storage.save_snap(snapshot("aBC"), Progress(2, 3))
+    storage.save(Progress(2, 4), entries(4, "D"))
+    mirror.refresh()
+    assert applied == ["a", "D"]
+
+
+@pytest.mark.parametrize("only_committed", [False, True])
+@pytest.mark.parametrize("leaders", ["aB", "aBC", "aBCDE"])
+def test_a_mirror_loads_a_leaders_snapshot(location, open_writer, open_mirror, only_committed, leaders):
+    storage, mirror = open_writer(location), open_mirror(location, only_committed=only_committed)
+    storage.save(Progress(1, 1), entries(1, "abc"))
+    assert text(mirror) == ("a" if only_committed else "abc")
+    storage.save_snap(snapshot(leaders), Progress(2, len(leaders)))
+    assert text(mirror) == leaders
+
+
+def test_a_mirror_loads_a_snapshot_that_skips_indexes(location, open_writer, open_mirror):
+    storage, mirror = open_writer(location), open_mirror(location)
+    storage.save(None, entries(1, "ab"))
+    assert text(mirror) == "ab"
+    storage.save_snap(snapshot("abcde"))
+    assert text(mirror) == "abcde"
+
+
+def test_a_new_mirror_omits_replacements_that_its_snapshot_covers(location, open_writer, open_mirror):
+    storage = open_writer(location)
+    storage.save(None, [Word(letter) for letter in "abcdef"])
+    storage.save(None, [Word(letter, index=index) for index, letter in enumerate("BCD", 2)])
+    storage.save_snap(snapshot("aBC"))
+    assert text(open_mirror(location)) == "aBCD"
+
+
+def test_a_new_mirror_omits_entries_that_an_entry_below_its_snapshot_cuts_off(location, open_writer, open_mirror):
+    storage = open_writer(location)
+    storage.save(None, [Word(letter) for letter in "abcdef"])
+    storage.truncate_after(1)  # saves entry 1 again
+    storage.save_snap(snapshot("aBC"))
+    assert text(open_mirror(location)) == "aBC"
+
+
+@pytest.mark.parametrize("first", [3, 5])
+def test_a_truncation_past_the_snapshot_raises_until_a_snapshot_covers_it(location, open_writer, open_mirror, first):
+    storage, running = open_writer(location), open_mirror(location)
+    storage.save(None, entries(1, "abcd"))
+    storage.save_snap(snapshot("a"))
+    assert text(running) == "abcd"
+    storage.truncate_before(first)
+    for mirror in running, open_mirror(location):
+        with pytest.raises(wal.CompactedError):
+            mirror.refresh()
+    storage.save_snap(snapshot("abcd"))
+    assert text(running) == "abcd"
+
+
+def test_a_refresh_returns_although_the_writer_overtakes_each_load(location, open_writer, open_mirror):
+    def slow_load(marker, data):
+        overtake(storage)
+        return mirrored.load(marker, data)
+
+    storage = open_writer(location)
+    storage.save(None, entries(1, "x"))
+    mirror = open_mirror(location, load=slow_load)
+    assert [text(mirror), text(mirror)] == ["x", "xxxx"]
+
+
+def test_a_mirror_tries_again_if_a_release_overtakes_its_start(location, open_writer, open_mirror, monkeypatch):
+    storage = open_writer(location)
+    storage.save(None, entries(1, "x"))
+    after_choosing_a_snapshot(monkeypatch, once(lambda: overtake(storage)))
+    assert text(open_mirror(location)) == "xxxx"
+
+
+def test_a_mirror_that_is_always_overtaken_raises(location, open_writer, open_mirror, monkeypatch):
+    def act():
+        assert storage.last_index < 6 * ATTEMPTS, "it does not give up"
+        overtake(storage)
+
+    storage = open_writer(location)
+    after_choosing_a_snapshot(monkeypatch, act)
+    with pytest.raises(wal.CompactedError):
+        open_mirror(location).refresh()
+
+
+def test_a_mirror_keeps_imported_data_whose_file_is_deleted_as_it_starts(path, open_writer, open_mirror, monkeypatch):
+    def replace_the_snapshot():
+        storage.save(None, [Word("a")])
+        storage.save_snap(snapshot("a", "imported "))
+        storage.release(Checkpoint(1))
+
+    storage = open_writer(path, retention=wal.Retention(snapshots=1))
+    storage.save_snap(snapshot("", "imported "))
+    after_each_call(monkeypatch, wal, "valid_snapshots", once(replace_the_snapshot))
+    assert text(open_mirror(path)) == "imported a"
+
+
+@pytest.mark.parametrize("has_snapshot", [False, True])
+def test_a_mirror_ignores_a_snapshot_file_without_a_marker(path, open_writer, open_mirror, has_snapshot):
+    storage = open_writer(path)
+    storage.save(None, entries(1, "ab"))
+    if has_snapshot:
+        storage.save_snap(snapshot("a"))
+    wal.Snapshotter(path).save(snapshot("abc"))
+    assert text(open_mirror(path)) == "ab"
+
+
+def test_a_mirror_falls_back_from_a_damaged_snapshot(path, open_writer, open_mirror):
+    storage = open_writer(path)
+    storage.save(None, entries(1, "abc"))
+    storage.save_snap(snapshot("a", "imported "))
+    storage.save_snap(snapshot("ab", "imported "))
+    older, newer = sorted(path.glob("*.snap"))
+    newer.write_bytes(newer.read_bytes()[:-1])
+    assert text(open_mirror(path)) == "imported abc"
+
+    older.write_bytes(older.read_bytes()[:-1])
+    with pytest.raises(wal.CorruptionError):
+        open_mirror(path).refresh()
+
+
+def test_a_mirror_refuses_a_plain_log_whose_snapshot_has_no_file(path, open_mirror):
+    with wal.WAL.create(path, registry=mirrored.REGISTRY) as log:
+        log.save(None, entries(1, "ab"))
+        log.save_snap(Checkpoint(1, ["imported ", "a"]))
+        with pytest.raises(wal.CompactedError, match="no valid snapshot has a file"):
+            open_mirror(path).refresh()
+        log.save_snap(snapshot("ab", "imported "))
+        assert text(open_mirror(path)) == "imported ab"
+
+
+def test_a_mirror_can_be_made_before_its_log(location, open_writer, open_mirror):
+    mirror = open_mirror(location)
+    with pytest.raises(wal.WALNotFoundError):
+        mirror.refresh()
+    open_writer(location).save(None, entries(1, "a"))
+    assert text(mirror) == "a"
+
+
+@pytest.mark.parametrize("error", [ValueError, KeyboardInterrupt])
+def test_an_apply_that_fails_halfway_leaves_no_trace(location, open_writer, open_mirror, error):
+    errors = [error]
+
+    def apply(words, word):
+        words.append(word.text)
+        if word.text == "b" and errors:
+            raise errors.pop()
+
+    open_writer(location).save(None, entries(1, "abc"))
+    mirror = open_mirror(location, apply=apply)
+    with pytest.raises(error):
+        mirror.refresh()
+    assert text(mirror) == "abc"
+
+
+def test_a_mirror_that_has_missed_a_snapshot_as_it_started_loads_it_with_the_next_entry(
+    location, open_writer, open_mirror, monkeypatch
+):
+    storage, mirror = open_writer(location), open_mirror(location)
+    storage.save_snap(snapshot("ab"))
+    after_choosing_a_snapshot(monkeypatch, once(lambda: storage.save_snap(snapshot("abcd"))))
+    assert text(mirror) in ("ab", "abcd")
+    storage.save(None, entries(5, "e"))
+    assert text(mirror) == "abcde"
+
+
+def test_entries_that_replace_committed_ones_arrive_with_the_next_hard_state(location, open_writer, open_mirror):
+    storage = open_writer(location)
+    storage.save(Progress(1, 3), entries(1, "abc"))
+    storage.save_snap(snapshot("a"))
+    running = open_mirror(location, only_committed=True)
+    assert text(running) == "abc"
+    storage.reset(2)
+    storage.save(None, entries(2, "BC"))
+    new = open_mirror(location, only_committed=True)
+    assert {text(running), text(new)} <= {"a", "aBC"}
+    storage.save_state(Progress(2, 3))
+    assert text(running) == text(new) == "aBC"
