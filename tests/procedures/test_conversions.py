@@ -1,126 +1,182 @@
-"""The steps of switching.md, for a program that keeps its state in the marker and has deleted old entries."""
+"""The conversions that switching.md prints, stopped at every point and repeated."""
 
+import re
 from dataclasses import dataclass
+from types import SimpleNamespace
 
 import pytest
 
 import wal
+from support.pages import ROOT
 
 pytestmark = pytest.mark.posix("opening a directory, and deleting an open file")
 
-
-@dataclass
-class Add(wal.JSONRecord, wal.LogEntry):
-    amount: int
-    padding: str = ""
-    index: int = wal.NEXT
+ENTRIES = 4
+IMPORTED = 100  # is only in the snapshots
 
 
 @dataclass
 class Checkpoint(wal.JSONRecord, wal.Snapshot):
-    index: int = 0
-    total: int = 0
+    """The marker of the old program."""
 
-
-@wal.stored_as("Checkpoint.2", upgrades={"Checkpoint": dict})
-@dataclass
-class Renamed(wal.JSONRecord, wal.Snapshot):
     index: int = 0
     total: int = 0
 
 
 @dataclass
-class State:
-    total: int = 0
+class Progress(wal.JSONRecord, wal.HardState):
+    source: str = ""
+    committed: int = 0
 
 
-OLD, NEW = wal.RecordRegistry(entry=Add, snapshot=Checkpoint), wal.RecordRegistry(entry=Add, snapshot=Renamed)
-CODEC = wal.JSON(State)
-TOTAL = 10
+def read_page(*, has_state=False):
+    """Run the code of the conversions. With a hard state, adapt the registry as a user would."""
+    text = (ROOT / "docs/switching.md").read_text("utf-8").partition("## Converting a snapshot")[2]
+    names = {"__name__": __name__, "wal": wal}
+    exec("".join(re.findall(r"```python\n(.*?)```", text, re.DOTALL)), names)
+    state = {"state": Progress} if has_state else {}
+    names["registry"] = wal.RecordRegistry(entry=names["Add"], snapshot=names["Checkpoint"], **state)
+    old_registry = wal.RecordRegistry(entry=names["Add"], snapshot=Checkpoint, **state)
+    return SimpleNamespace(**names, old_registry=old_registry, has_state=has_state)
 
 
-def fill(log, purge=lambda marker: None):
-    with log:
-        for total in range(1, TOTAL + 1):
-            [index] = log.save(None, [Add(1, "x" * 1500)])
-            if total % 3 == 0:
-                log.save_snap(marker := Checkpoint(index, total))
-                log.release(marker)
-                purge(marker)
+def fill(page, log, *, at=3, imported=IMPORTED, in_data=False, fills_segments=False):
+    """Run the old program, which takes a snapshot after the entry ``at``. Return its marker."""
+    for number in range(ENTRIES + 1):
+        if number:
+            commit = Progress("input.csv", wal.NEXT) if page.has_state and number <= max(at, 1) else None
+            log.save(commit, [page.Add(1), *[page.Add(0)] * (100 if fills_segments and number < at else 0)])
+        if number == at:
+            marker = Checkpoint(log.last_index, imported + number)
+            data = page.codec.encode(page.State(marker.total))
+            log.save_snap(wal.SnapshotData(marker.index, data) if in_data else marker)
+    return marker
 
 
-def convert(log, marker, entries, passes_marker):
-    with log:
-        total = marker.total + sum(entry.amount for entry in entries)
-        [index] = log.save(None, [Add(0)])
-        snapshot = wal.SnapshotData(index, CODEC.encode(State(total)))
-        log.save_snap(snapshot, marker=type(marker)(index, total) if passes_marker else None)
-
-
-def totals_in_a_storage(place, *, passes_marker):
-    """Stop the conversion and run it again. Return the totals that the storage then has."""
-    path = place.path
-
-    def prepare():
-        fill(wal.WAL.create(path, registry=OLD, segment_bytes=4096), lambda at: wal.purge(path, at, registry=OLD))
+def fill_plain_log(page, path, *, purges):
+    with wal.WAL.create(path, registry=page.old_registry, segment_bytes=4096) as log:
+        log.release(marker := fill(page, log, fills_segments=purges))
+    if purges:
+        wal.purge(path, marker, registry=page.old_registry)
         with pytest.raises(wal.SnapshotNotFoundError):
-            wal.open_storage(path, registry=OLD)
-
-    def steps():
-        marker = wal.valid_snapshots(path, registry=OLD)[-1]
-        log, _, _, entries = wal.read_wal(path, marker, registry=OLD)
-        convert(log, marker, entries, passes_marker)
-
-    totals = set()
-    for _ in place.stops(prepare, steps):
-        steps()
-        storage, recovered = wal.open_storage(path, registry=OLD)
-        storage.close()
-        totals.add(CODEC.decode(recovered.snapshot.data).total + sum(entry.amount for entry in recovered.entries))
-    return totals
+            wal.open_storage(path, registry=page.old_registry)
 
 
-def totals_in_a_machine(place, *, passes_marker):
-    def steps():
-        storage, recovered = wal.open_storage(place.path, registry=NEW)
-        convert(storage, recovered.marker, recovered.entries, passes_marker)
-
-    def apply(state, add):
-        state.total += add.amount
-
-    totals, options = set(), {} if place.is_url else {"segment_bytes": 4096}
-    for _ in place.stops(lambda: fill(wal.open_storage(place.path, registry=OLD, **options)[0]), steps):
-        steps()
-        with wal.StateMachine(place.path, apply, State(), registry=NEW, state_codec=CODEC) as machine:
-            totals.add(machine.state.total)
-    return totals
+def fill_storage(page, path, *, releases=False, **options):
+    size = {} if "://" in str(path) else {"segment_bytes": 4096}
+    with wal.open_storage(path, registry=page.old_registry, **size)[0] as storage:
+        marker = fill(page, storage, fills_segments=releases, **options)
+        if releases:
+            storage.release(marker)
 
 
-def test_a_repeated_conversion_to_a_storage_keeps_the_state(directory):
-    assert totals_in_a_storage(directory, passes_marker=True) == {TOTAL}
-
-
-def test_a_repeated_conversion_to_a_storage_without_the_marker_saves_an_empty_state(directory):
-    assert totals_in_a_storage(directory, passes_marker=False) == {0, TOTAL}
-
-
-def test_a_repeated_conversion_to_a_machine_keeps_the_state(place):
-    assert totals_in_a_machine(place, passes_marker=True) == {TOTAL}
-
-
-def test_a_repeated_conversion_to_a_machine_without_the_marker_saves_an_empty_state(place):
-    assert totals_in_a_machine(place, passes_marker=False) == {0, TOTAL}
-
-
-@pytest.mark.parametrize(("converts", "commits", "total"), [(False, False, 1), (True, False, 1), (True, True, 101)])
-def test_data_that_is_only_in_the_marker_reaches_a_storage_in_a_committed_snapshot(tmp_path, converts, commits, total):
-    with wal.WAL.create(tmp_path, registry=OLD) as log:
-        log.save(wal.CommitState(wal.NEXT), [Add(1)])
-        log.save_snap(Checkpoint(1, 101))
-        if converts:
-            log.save(wal.CommitState(wal.NEXT) if commits else None, [Add(0)])
-            log.save_snap(wal.SnapshotData(2, CODEC.encode(State(101))), marker=Checkpoint(2, 101))
-    storage, recovered = wal.open_storage(tmp_path, registry=OLD)
+def totals_in_storage(page, path):
+    """Return the totals that a program gets from the snapshot's data, and from its marker."""
+    storage, recovered = wal.open_storage(path, registry=page.registry)
     storage.close()
-    loaded = 0 if recovered.snapshot is None else CODEC.decode(recovered.snapshot.data).total
-    assert loaded + sum(entry.amount for entry in recovered.entries) == total
+    assert not page.has_state or recovered.state.source == "input.csv"
+    later = sum(entry.amount for entry in recovered.entries)
+    return page.codec.decode(recovered.snapshot.data).total + later, recovered.marker.total + later
+
+
+def run_machine(page, path, *, takes_snapshot):
+    """Return the total at opening, and add 1."""
+    with page.open_machine(path) as machine:
+        total = machine.state.total
+        machine.update(page.Add(1))
+        machine.verify()
+        if takes_snapshot:
+            machine.snapshot()
+    return total
+
+
+def check_machine(page, path, total, convert):
+    """The machine has the total, and keeps it if the conversion is repeated after a run."""
+    for more, takes_snapshot in enumerate([False, True]):
+        assert run_machine(page, path, takes_snapshot=takes_snapshot) == total + more
+        convert()
+    assert run_machine(page, path, takes_snapshot=False) == total + 2
+
+
+@pytest.mark.parametrize("has_state", [False, True])
+@pytest.mark.parametrize("purges", [False, True])
+def test_a_stopped_conversion_to_a_storage_keeps_the_state(directory, has_state, purges):
+    page, path = read_page(has_state=has_state), directory.path
+    for _ in directory.stops(lambda: fill_plain_log(page, path, purges=purges), lambda: page.to_storage(path)):
+        for _ in range(2):
+            page.to_storage(path)
+            assert totals_in_storage(page, path) == (IMPORTED + ENTRIES,) * 2
+
+
+@pytest.mark.parametrize("in_data", [False, True])
+def test_a_conversion_to_a_storage_keeps_what_the_storage_has_saved_since(path, in_data):
+    page = read_page()
+    fill_plain_log(page, path, purges=True)
+    page.to_storage(path)
+    with wal.open_storage(path, registry=page.registry)[0] as storage:
+        [index] = storage.save(None, [page.Add(1)])
+        data = wal.SnapshotData(index, page.codec.encode(page.State(500)))
+        storage.save_snap(data if in_data else page.Checkpoint(index, 500))
+    page.to_storage(path)
+    assert totals_in_storage(page, path) == (500, 500)
+
+
+@pytest.mark.parametrize("has_state", [False, True])
+@pytest.mark.parametrize("purges", [False, True])
+def test_a_plain_log_reaches_a_machine_through_both_conversions(path, has_state, purges):
+    def convert():
+        page.to_storage(path)
+        page.to_machine(path, drop_entries=True)
+
+    page = read_page(has_state=has_state)
+    fill_plain_log(page, path, purges=purges)
+    convert()
+    check_machine(page, path, IMPORTED + ENTRIES, convert)
+
+
+def test_a_conversion_to_a_machine_changes_nothing_without_a_snapshot(path):
+    page = read_page()
+    fill_plain_log(page, path, purges=False)
+    with pytest.raises(ValueError, match="to_storage"):
+        page.to_machine(path, drop_entries=True)
+    assert wal.WALReader(path, registry=page.registry).last_index == ENTRIES
+
+
+def check_each_stop(place, has_state, *, drop_entries, imported=IMPORTED, **options):
+    def convert():
+        page.to_machine(place.path, drop_entries=drop_entries)
+
+    page = read_page(has_state=has_state)
+    for _ in place.stops(lambda: fill_storage(page, place.path, imported=imported, **options), convert):
+        convert()
+        check_machine(page, place.path, imported + ENTRIES, convert)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_state", [False, True])
+@pytest.mark.parametrize(("at", "in_data"), [(0, False), (0, True), (2, False), (2, True), (ENTRIES, False)])
+def test_a_stopped_conversion_to_a_machine_keeps_data_that_is_only_in_a_snapshot(place, has_state, at, in_data):
+    check_each_stop(place, has_state, drop_entries=True, at=at, in_data=in_data)
+
+
+@pytest.mark.parametrize("has_state", [False, True])
+def test_a_stopped_conversion_to_a_machine_keeps_the_state_of_deleted_entries(place, has_state):
+    check_each_stop(place, has_state, drop_entries=False, imported=0, releases=True)
+
+
+@pytest.mark.parametrize(("drop_entries", "total"), [(False, ENTRIES), (True, IMPORTED + ENTRIES)])
+def test_a_machine_with_all_entries_gets_imported_data_only_if_they_are_dropped(place, drop_entries, total):
+    page = read_page()
+    fill_storage(page, place.path)
+    page.to_machine(place.path, drop_entries=drop_entries)
+    assert run_machine(page, place.path, takes_snapshot=False) == total
+
+
+def test_dropping_the_entries_gives_up_a_rebuild(place):
+    page = read_page()
+    fill_storage(page, place.path)
+    page.to_machine(place.path, drop_entries=True)
+    with page.open_machine(place.path) as machine, pytest.raises(wal.WALError):
+        machine.verify(rebuild=True)
+    with pytest.raises(wal.WALError):
+        wal.StateMachine(place.path, page.apply, page.State(), registry=page.registry, version=1)
