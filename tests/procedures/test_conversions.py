@@ -1,6 +1,7 @@
 """The conversions that switching.md prints, stopped at every point and repeated."""
 
 import re
+import shutil
 from dataclasses import dataclass
 from types import SimpleNamespace
 
@@ -119,6 +120,29 @@ def test_a_conversion_to_a_storage_keeps_what_the_storage_has_saved_since(path, 
         storage.save_snap(data if in_data else page.Checkpoint(index, 500))
     page.to_storage(path)
     assert totals_in_storage(page, path) == (500, 500)
+
+
+def test_a_conversion_to_a_storage_changes_nothing_until_the_snapshot_file_is_beside_the_segments(path, tmp_path):
+    page, elsewhere = read_page(), tmp_path / "elsewhere"
+    with wal.WAL.create(path, registry=page.old_registry) as log:
+        fill(page, log, in_data=True)
+    elsewhere.mkdir()
+    [file] = path.glob("*.snap")
+    moved = shutil.move(file, elsewhere)
+    with pytest.raises(ValueError, match="found no state"):
+        page.to_storage(path)
+    assert wal.WALReader(path, registry=page.registry).last_index == ENTRIES
+    shutil.move(moved, file)
+    page.to_storage(path)
+    assert totals_in_storage(page, path) == (IMPORTED + ENTRIES,) * 2
+
+
+def test_a_conversion_to_a_storage_replays_a_log_without_snapshots(path):
+    page = read_page()
+    with wal.WAL.create(path, registry=page.old_registry) as log:
+        log.save(None, [page.Add(1)] * ENTRIES)
+    page.to_storage(path)
+    assert totals_in_storage(page, path) == (ENTRIES, ENTRIES)
 
 
 @pytest.mark.parametrize("has_state", [False, True])
