@@ -6,7 +6,8 @@ over whenever the log no longer continues what it has applied. For a state machi
 
 Limits:
 
-- Starting over calls ``apply`` again for the same entries. To deliver entries to another system, use a consumer.
+- Starting over calls ``apply`` again for the same entries. To deliver entries to another system, write them to a
+  value log, and use a consumer.
 - After the log is restored, salvaged or created again, or its host loses power, make a new mirror. An old one can
   return a wrong state without an error.
 - A running mirror skips later snapshots, so it misses changes without an entry, such as imported or erased data.
@@ -14,6 +15,7 @@ Limits:
   the next entry.
 - With ``only_committed``, entries that replace committed ones can be held back until the next hard state.
 - ``refresh`` keeps the new entries in memory, and returns only once it has caught up. A bulk import can hold it up.
+- Unlike the writer, a mirror decodes entries that were replaced, so its registry needs their classes too.
 - Snapshot files must be next to the segments, so a plain ``WAL`` must save its snapshots as ``SnapshotData``.
 """
 
@@ -64,7 +66,8 @@ class Mirror(Generic[State]):
 
         Raises:
             WALNotFoundError: There is no log yet.
-            CompactedError: The writer has dropped entries that no snapshot covers, or keeps overtaking the mirror.
+            CompactedError: The writer has dropped entries that no snapshot covers, or keeps overtaking the mirror. Or
+                all snapshot files are missing.
             CorruptionError: The log is damaged, or all of its snapshots are.
         """
         for _ in range(ATTEMPTS - 1):
