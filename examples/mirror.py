@@ -66,8 +66,8 @@ class Mirror(Generic[State]):
 
         Raises:
             WALNotFoundError: There is no log yet.
-            CompactedError: The writer has dropped entries that no snapshot covers, or keeps overtaking the mirror. Or
-                all snapshot files are missing.
+            CompactedError: No snapshot covers the entries that were dropped, all snapshot files are missing, or the
+                writer keeps overtaking the mirror.
             CorruptionError: The log is damaged, or all of its snapshots are.
         """
         for _ in range(ATTEMPTS - 1):
