@@ -11,11 +11,11 @@ import sys
 from pathlib import Path
 from urllib.request import urlopen
 
+import wal.archive
+import wal.cluster
 from obstore.store import LocalStore
 
 import wal
-import wal.archive
-import wal.cluster
 
 
 def fill(storage, last, *, release=False):

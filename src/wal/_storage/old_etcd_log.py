@@ -1,34 +1,92 @@
 # SPDX-License-Identifier: Apache-2.0
 """
-Reading an etcd log of early 0.1. Its keys, below the name of the log::
+Importing an etcd log of early 0.1. Its keys, below the name of the log::
 
     format, owner, tail              JSON that ends with its own CRC-32C
     b/NUMBER                         frames as in a segment, the number (8 bytes), and a CRC-32C of both
     m/INDEX                          JSON: the location of a snapshot, and the last batch that it covers
     s/INDEX/UPLOAD/CHUNK             the bytes of a snapshot file
+
+The log is imported when it is first opened:
+
+1.  Fence its writer, or that could acknowledge saves that the import misses.
+2.  Copy it to a prefix of its own. Nothing refers to that yet, so a crash or a concurrent import does no harm.
+3.  Commit by creating the object ``imported/1``, which names the prefix. Only one import can succeed.
+4.  On every open, compare the source's tail with the imported one, or a rollback would fork the log unnoticed.
 """
 
+from __future__ import annotations
+
 import json
+import secrets
 from base64 import b64decode
 from collections.abc import Iterator
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
-import wal
-from wal.stores import EtcdStore
-
+from .._core.options import Settings
+from .._core.records import RecordRegistry, resolve_registry
 from .._core.segment.checksum import extend
+from .._core.segment.format import RecordType
 from .._core.segment.protobuf import decode_message
+from .._core.snapshots import SnapshotData
+from .._errors import (
+    CorruptionError,
+    LegacyFormatError,
+    RecordDecodeError,
+    SnapshotNotFoundError,
+    StoreRefusedError,
+    WALError,
+)
 from .._remote.requests import RepeatedRequests
-from .._remote.stores.etcd import message, parse
-from .history import History
+from .._remote.store import Store, SubStore
+from .._remote.stores.etcd import EtcdStore, message, parse
+from .._remote.urls import open_store
+from .imported_history import History
+from .remote.storage import open_remote_storage
 
 _SEAL = b', "crc32c": "%08x"}'
 
 
+def import_log(
+    location: str | Store, *, registry: RecordRegistry[Any, Any] | None = None, snapshot_store: Any = None
+) -> tuple[Store, list[CorruptionError]]:
+    """Import a log unless that was done before. Return the copy, and the errors of the snapshots that it lacks."""
+    store = open_store(location)
+    if not isinstance(store, EtcdStore):
+        raise LegacyFormatError(store.name) from None
+    with closing(store):  # reconnects on demand
+        source, commits = EtcdLog(store, snapshot_store), RepeatedRequests(store.series("imported"), store.timeout_s)
+        if not commits.read(1):
+            _copy_and_commit(source, store, commits, resolve_registry(registry))
+        commit = json.loads(commits.read(1) or b"")
+        if source.get("tail") not in (b"", commit["tail"].encode()):
+            raise StoreRefusedError(
+                f"{store.name} was written by an earlier release after its import, so the two copies have diverged."
+                f" Open {store.name}/{commit['prefix']} to keep the imported one, or delete the keys under imported/ to"
+                " import again"
+            )
+    return SubStore(store, commit["prefix"]), source.skipped
+
+
+def _copy_and_commit(source: EtcdLog, store: Store, commits: RepeatedRequests, registry: Any) -> None:
+    source.fence()
+    prefix, tail = f"import-{secrets.token_hex(8)}", source.get("tail")
+    try:
+        source.copy_to(SubStore(store, prefix), registry)
+    except Exception:
+        with suppress(WALError):
+            source.delete_prefix(prefix)
+        raise
+    is_first, _ = commits.create(1, json.dumps({"prefix": prefix, "tail": tail.decode()}).encode())
+    if not is_first:
+        source.delete_prefix(prefix)
+
+
 class EtcdLog:
     def __init__(self, store: EtcdStore, snapshot_store: Any = None) -> None:
-        self.skipped: list[wal.CorruptionError] = []
+        self.skipped: list[CorruptionError] = []
         self._store = store
         self._name = store._prefix
         self._snapshot_store = snapshot_store
@@ -52,13 +110,13 @@ class EtcdLog:
         if header["format"] != 1:
             raise self._damage("format", f"unknown format {header['format']}")
         snapshots = dict(self._snapshots())
-        storage, _ = wal.open_storage(target, b64decode(header["metadata"]), registry=registry)
+        storage, _ = open_remote_storage(target, b64decode(header["metadata"]), registry, None, Settings(), lazy=False)
         with storage:
             classes, history = storage.registry, History()
             for kind, data in self._records(tail):
-                if kind == wal.RecordType.ENTRY:
+                if kind == RecordType.ENTRY:
                     history.add_entry(self._unmarshal(classes.entry, data))
-                elif kind == wal.RecordType.SNAPSHOT:
+                elif kind == RecordType.SNAPSHOT:
                     marker = self._unmarshal(classes.snapshot, data)
                     if marker.index in snapshots:
                         history.markers[marker.index] = marker
@@ -88,19 +146,22 @@ class EtcdLog:
         if (number, crc) != (tail["batch"], int(tail["chain"], 16)):
             raise self._damage("tail", f"it does not match the last batch, {number}")
 
-    def _snapshots(self) -> Iterator[tuple[int, wal.SnapshotData]]:
+    def _snapshots(self) -> Iterator[tuple[int, SnapshotData]]:
         for index in self._requests.numbers():
             try:
                 yield index, self._snapshot(index)
-            except wal.CorruptionError as error:
+            except CorruptionError as error:
                 self.skipped.append(error)
 
-    def _snapshot(self, index: int) -> wal.SnapshotData:
+    def _snapshot(self, index: int) -> SnapshotData:
         manifest = self._unseal(f"m/{index:020}")
         key = f"s/{index:020}/{manifest['upload']}"
         if not manifest["chunks"] and self._snapshot_store is None:
-            reason = f"snapshot {index} is in an object store; pass snapshot_store= to wal.cluster.open_storage()"
-            raise wal.SnapshotNotFoundError(index, reason)
+            reason = (
+                f"snapshot {index} is in an object store. Import the log once, with that store of obstore:"
+                f" {__name__}.import_log(url, registry=registry, snapshot_store=store)"
+            )
+            raise SnapshotNotFoundError(index, reason)
         try:
             if manifest["chunks"]:
                 content = b"".join(self.get(f"{key}/{chunk:06}") for chunk in range(manifest["chunks"]))
@@ -108,7 +169,7 @@ class EtcdLog:
                 name = f"{self._name.lstrip('/')}/{index:020}-{manifest['upload']}.snap"
                 content = bytes(self._snapshot_store.get(name).bytes())
             crc, payload = decode_message(content, b"\x08\x12")
-            snapshot = wal.SnapshotData(*decode_message(payload, b"\x08\x12\x1a"))
+            snapshot = SnapshotData(*decode_message(payload, b"\x08\x12\x1a"))
         except (FileNotFoundError, ValueError) as error:
             raise self._damage(key, "the snapshot is missing or damaged") from error
         if (crc, snapshot.index) != (extend(0, payload), index):
@@ -127,10 +188,10 @@ class EtcdLog:
         except Exception as error:
             raised = f"{type(error).__name__}: {error}"
             reason = f"{cls.__qualname__}.unmarshal failed ({raised}); pass the registry that wrote the log"
-            raise wal.RecordDecodeError(Path(self._name), 0, reason) from error
+            raise RecordDecodeError(Path(self._name), 0, reason) from error
 
     def _call(self, method: str, request: bytes) -> dict[int, list[Any]]:
         return self._requests._repeat(lambda: self._store.call(f"/etcdserverpb.KV/{method}", request))
 
-    def _damage(self, key: str, reason: str) -> wal.CorruptionError:
-        return wal.CorruptionError(Path(self._name, key), 0, reason)
+    def _damage(self, key: str, reason: str) -> CorruptionError:
+        return CorruptionError(Path(self._name, key), 0, reason)

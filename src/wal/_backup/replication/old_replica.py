@@ -25,23 +25,23 @@ from itertools import chain, groupby
 from pathlib import Path
 from typing import NamedTuple
 
-from .._backup.capture import End
-from .._backup.check import check_opens
-from .._backup.replication.cut import Cut, Limit, Reached, out_of_reach
-from .._backup.replication.points import OLD_KIND
-from .._backup.staging import write_file
-from .._core.engine.directory import SegmentName
-from .._core.engine.kinds import Head
-from .._core.segment.value_batch import QUEUE, STATE_MACHINE
-from .._core.snapshots import SnapshotData, Snapshotter
-from .._errors import CompactedError, WALNotFoundError
-from .._inspection.log_start import LogStart
-from .._inspection.progress import ByteProgress, Progress
-from .._remote.requests import RepeatedRequests
-from .._remote.store import Store, SubStore
-from .._remote.values import Extent, StoredCursor, StoredValues, ValueWriter
-from .._storage.remote.snapshots import PART_BITS, StoredSnapshots
-from .._values.local.cursor import last_index
+from ..._core.engine.directory import SegmentName
+from ..._core.engine.kinds import Head
+from ..._core.segment.value_batch import QUEUE, STATE_MACHINE
+from ..._core.snapshots import SnapshotData, Snapshotter
+from ..._errors import CompactedError, WALNotFoundError
+from ..._inspection.log_start import LogStart
+from ..._inspection.progress import ByteProgress, Progress
+from ..._remote.requests import RepeatedRequests
+from ..._remote.store import Store, SubStore
+from ..._remote.values import Extent, StoredCursor, StoredValues, ValueWriter
+from ..._storage.remote.snapshots import PART_BITS, StoredSnapshots
+from ..._values.local.cursor import last_index
+from ..capture import End
+from ..check import check_opens
+from ..staging import write_file
+from .cut import Cut, Limit, Reached, out_of_reach
+from .points import OLD_KIND
 
 _SLOT = (1 << PART_BITS) // 2
 """How many object numbers a slot of a snapshot has."""

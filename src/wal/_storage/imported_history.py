@@ -5,7 +5,7 @@ from bisect import bisect_left
 from collections.abc import Callable
 from typing import Any
 
-import wal
+from .._errors import SnapshotNotFoundError
 
 _SAVE_BYTES = 256 << 10
 """Well below the request limit of every store."""
@@ -33,7 +33,7 @@ class History:
         self._write_entries(log)
         if self.entries and log.last_index < self.entries[-1].index:
             reason = f"cannot import the log: entry {log.last_index + 1} is missing, and no intact snapshot covers it"
-            raise wal.SnapshotNotFoundError(log.last_index + 1, reason)
+            raise SnapshotNotFoundError(log.last_index + 1, reason)
         log.save(self.state, None)
         log.sync()
 
