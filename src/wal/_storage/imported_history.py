@@ -25,7 +25,12 @@ class History:
         self.entries.append(entry)
 
     def write(self, log: Any, save_marker: Callable[[Any], None]) -> None:
-        """Save everything to an empty log. Entries after a gap are left out if a later snapshot covers them."""
+        """
+        Save everything to an empty log. Entries after a gap are left out if a later snapshot covers them.
+
+        The log needs ``replace=True``, since a snapshot may skip indexes.
+        """
+        log._marshaller.checks_round_trips = False
         for index, marker in sorted(self.markers.items()):
             if index:
                 self._write_entries(log)

@@ -110,7 +110,8 @@ class EtcdLog:
         if header["format"] != 1:
             raise self._damage("format", f"unknown format {header['format']}")
         snapshots = dict(self._snapshots())
-        storage, _ = open_remote_storage(target, b64decode(header["metadata"]), registry, None, Settings(), lazy=False)
+        metadata, settings = b64decode(header["metadata"]), Settings(replace=True)
+        storage, _ = open_remote_storage(target, metadata, registry, None, settings, lazy=False)
         with storage:
             classes, history = storage.registry, History()
             for kind, data in self._records(tail):

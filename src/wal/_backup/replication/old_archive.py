@@ -86,7 +86,7 @@ def _rewrite_up_to(index: int, report: LogReport, download: Callable[[int], LogR
         history.markers = {at: marker for at, marker in history.markers.items() if at <= committed}
     for segment in report.segments:
         OPERATING_SYSTEM.unlink(segment.path)
-    with WAL.create(new, report.metadata or b"", registry=registry, max_record_bytes=256_000_000) as log:
+    with WAL.create(new, report.metadata or b"", registry=registry, max_record_bytes=256_000_000, replace=True) as log:
         history.write(log, log.save_snap)
 
 
