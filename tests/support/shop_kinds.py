@@ -6,7 +6,7 @@ import wal
 from support.machines import REGISTRY, Payment
 from support.shops import Shop, Unnumbered, careful
 
-KINDS = {"records": {"registry": REGISTRY}, "values": {"codec": Unnumbered(Payment)}}
+KINDS = {"records": {"registry": REGISTRY}, "values": {"codec": Unnumbered(Payment), "state_codec": None}}
 
 both_kinds = pytest.mark.parametrize("kind", KINDS)
 

@@ -180,6 +180,8 @@ class Shops:
             return apply(state, event)
 
         options |= self.kind
+        if not self.has_records:
+            options.setdefault("state_codec", None)  # ``Unnumbered`` is a codec of our own, which might encrypt
         if self.is_local:
             options.setdefault("fs", GatedDisk(self.gate))
         new = wal.StateMachine if self.is_blocking else InLoop
