@@ -39,8 +39,12 @@ def recover(path, registry):
 
 
 def random_history(storage, seed, steps):
-    """Change a new storage, and yield what ``recover`` should return after each step."""
-    chance, entries = random.Random(seed), []
+    """
+    Change a new storage, and yield what ``recover`` should return after each step.
+
+    Unless the storage was opened with ``replace=True``, a truncation first drops the entries that a call would replace.
+    """
+    chance, entries, may_replace = random.Random(seed), [], storage._marshaller.settings.replace
     snapshot = committed = 0
     for step in range(steps):
         luck, last = chance.random(), storage.last_index
@@ -49,6 +53,8 @@ def random_history(storage, seed, steps):
             first = chance.randint(floor, last) + 1 if luck < 0.08 else last + 1
             new = [storage.registry.entry(first + n, b"%d " % step * 50) for n in range(chance.randint(1, 3))]
             committed = max(floor, first - 3)
+            if first <= last and not may_replace:
+                storage.truncate_after(first - 1)
             storage.save(wal.CommitState(committed), new)
             entries = [entry for entry in entries if entry.index < first] + new
         elif luck < 0.88 and snapshot < committed == floor:
@@ -63,6 +69,8 @@ def random_history(storage, seed, steps):
             storage.reset(last + chance.randint(1, 50))
         else:
             snapshot = committed = last + 20
+            if not may_replace:
+                storage.reset(last + 1)
             storage.save_snap(wal.SnapshotData(snapshot, b"state"), wal.CommitState(snapshot))
         kept = range(max(snapshot + 1, storage.first_index), storage.last_index + 1)
         entries = [entry for entry in entries if entry.index in kept]
