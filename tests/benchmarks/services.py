@@ -105,7 +105,7 @@ def save_in_threads(path):
         if index % SNAPSHOT_EVERY == 0:
             take_snapshot(storage, ledger.copy())
 
-    ledger, (storage, _) = Ledger(), wal.open_storage(path, registry=REGISTRY, replace=False)
+    ledger, (storage, _) = Ledger(), wal.open_storage(path, registry=REGISTRY)
     with storage:
         yield pay
 
@@ -118,7 +118,7 @@ async def save_in_tasks(path):
         if index % SNAPSHOT_EVERY == 0:
             await take_snapshot_in_task(storage, ledger.copy())
 
-    ledger, (storage, _) = Ledger(), await wal.aio.open_storage(path, registry=REGISTRY, replace=False)
+    ledger, (storage, _) = Ledger(), await wal.aio.open_storage(path, registry=REGISTRY)
     async with storage:
         yield pay
 
@@ -131,7 +131,7 @@ def submit_in_threads(path):
         if pending.indexes[0] % SNAPSHOT_EVERY == 0:
             take_snapshot(storage, ledger.copy())
 
-    ledger, (storage, _) = Ledger(), wal.open_storage(path, registry=REGISTRY, replace=False)
+    ledger, (storage, _) = Ledger(), wal.open_storage(path, registry=REGISTRY)
     with storage:
         yield pay
 
@@ -144,7 +144,7 @@ async def submit_in_tasks(path):
         if pending.indexes[0] % SNAPSHOT_EVERY == 0:
             await take_snapshot_in_task(storage, ledger.copy())
 
-    ledger, (storage, _) = Ledger(), await wal.aio.open_storage(path, registry=REGISTRY, replace=False)
+    ledger, (storage, _) = Ledger(), await wal.aio.open_storage(path, registry=REGISTRY)
     async with storage:
         yield pay
 
@@ -155,7 +155,7 @@ def batch_in_threads(path):
         if batcher.save(new_payment()) % SNAPSHOT_EVERY == 0:
             take_snapshot(storage, ledger.copy())
 
-    ledger, (storage, _) = Ledger(), wal.open_storage(path, registry=REGISTRY, replace=False)
+    ledger, (storage, _) = Ledger(), wal.open_storage(path, registry=REGISTRY)
     with storage, wal.Batcher(storage, on_saved=ledger.add_next) as batcher:
         yield pay
 
@@ -166,7 +166,7 @@ async def batch_in_tasks(path):
         if await batcher.save(new_payment()) % SNAPSHOT_EVERY == 0:
             await take_snapshot_in_task(storage, ledger.copy())
 
-    ledger, (storage, _) = Ledger(), await wal.aio.open_storage(path, registry=REGISTRY, replace=False)
+    ledger, (storage, _) = Ledger(), await wal.aio.open_storage(path, registry=REGISTRY)
     async with storage, wal.aio.Batcher(storage, on_saved=ledger.add_next) as batcher:
         yield pay
 

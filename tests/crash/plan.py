@@ -1,10 +1,12 @@
 """
 What the crash tests write to a log, and what must be there afterwards.
 
-A plan is an endless list of steps: saves, some of which replace entries; snapshots, some of which come from other
-nodes; and truncations. It follows from a seed alone, so the writer and the checker need not talk. The only question is:
-how many steps does the log hold? All that were acknowledged must be there, then perhaps some that were under way, each
-as a whole.
+A plan is an endless list of steps: saves, snapshots, and truncations. It follows from a seed alone, so the writer and
+the checker need not talk. The only question is: how many steps does the log hold? All that were acknowledged must be
+there, then perhaps some that were under way, each as a whole.
+
+Half of the plans are for ``replace=True``: their saves replace entries, and other nodes' snapshots drop entries. The
+others are for the defaults. Between the steps of either, the writer makes calls that the log must refuse.
 
 Plans with an odd seed are for ``wal.open_storage``, which also keeps the snapshots. The others are for a ``WAL`` alone.
 A storage streams two snapshots in three, saves entries meanwhile where it can, and sometimes abandons a first attempt.
@@ -17,6 +19,8 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
+
+import pytest
 
 import wal
 from wal import CommitState, Entry, Retention, SnapshotData, SnapshotMarker
@@ -108,11 +112,17 @@ class Plan:
     ) -> None:
         self.seed = seed
         self.is_for_storage = seed % 2 == 1
+        self.replaces = seed.bit_count() % 2 == 1  # so that any kind of log gets both among the seeds 0 to 7
         self.sizes = sizes
         self.most_entries = most_entries
         self.branches = list(branches)
         self._steps: list[Step] = []
         self._contents = [Contents()]
+
+    @property
+    def options(self) -> dict[str, Any]:
+        """The options that a log needs for these steps."""
+        return {"replace": True} if self.replaces else {}
 
     def branch(self, number: int) -> None:
         """Replace all steps after ``number``: the next writer saves other bytes there."""
@@ -140,7 +150,7 @@ class Plan:
         rng = random.Random(f"{self.seed} {writer} {number}")
         if committed > before.snapshot and rng.random() < 0.1:
             return Snap(SnapshotMarker(committed))
-        if rng.random() < 0.05:
+        if rng.random() < 0.05 and (self.replaces or not before.entries):
             index = rng.randint(committed + 1, before.last_index + 20)
             return Snap(SnapshotMarker(index), CommitState(index))
         first, lowest = before.last_index + 1, max(committed, before.base) + 1
@@ -148,7 +158,7 @@ class Plan:
             after = Cut("truncate_after", rng.randint(lowest, first) - 1)
             front = Cut("truncate_before", rng.randint(before.base + 1, first))
             return rng.choice([after, front, Cut("reset", rng.choice([lowest, first + 9]), erase=number % 3 > 0)])
-        if rng.random() < 0.1:
+        if rng.random() < 0.1 and self.replaces:
             first = rng.randint(lowest, first)  # replace entries that are not committed
         new = []
         for index in range(first, first + rng.randint(1, self.most_entries)):
@@ -213,6 +223,7 @@ def streamed(storage: Any, snapshot: SnapshotData, state: CommitState | None) ->
 
 def recover(path: Path, plan: Plan, **options: Any) -> tuple[wal.WAL[Any], Contents]:
     """Open a log at its newest snapshot, as an application does after a crash, and return what it holds."""
+    options |= plan.options
     if plan.is_for_storage:
         storage, recovered = wal.open_storage(
             path, METADATA, retention=Retention(snapshots=1), lazy=plan.seed % 4 == 3, **options
@@ -240,6 +251,18 @@ def recovered_steps(path: Path, plan: Plan, promised: Mapping[str, int]) -> int:
     return plan.identify(found, promised["done"], promised["begun"])
 
 
+def attempt_losses(log: wal.WAL[Any], plan: Plan, contents: Contents) -> None:
+    """Make the calls that would lose entries of a log with these contents. It must refuse them all."""
+    committed, last = contents.state.committed, contents.last_index
+    if (final := min(committed, last) if plan.replaces else last) > 0:
+        with pytest.raises(wal.IndexOrderError):
+            log.save(CommitState(last + 1), [Entry(final, b"refused")])
+    if contents.entries and not plan.replaces:
+        for index, state in (last + 5, None), (committed + 1, CommitState(committed + 1)):
+            with pytest.raises(wal.IndexOrderError):
+                log.save_snap(SnapshotData(index, b"refused"), state)
+
+
 Report = Callable[[str, int], object]
 """
 ``report("begun", 7)``: from now on, the log may hold 7 steps. ``report("done", 7)``: 7 steps were acknowledged.
@@ -253,7 +276,7 @@ def write(path: Path, plan: Plan, number: int, steps: int, report: Report, *, sy
 
     Between the steps the log is sometimes synced, purged, or closed and opened again. Return the last step's number.
     """
-    options |= {"sync": sync}
+    options |= {"sync": sync, **plan.options}
     fs = fs_of(options)
     rng = random.Random(f"{plan.seed} {number}")
 
@@ -317,6 +340,8 @@ def write(path: Path, plan: Plan, number: int, steps: int, report: Report, *, sy
                 log, found = recover(path, plan, **options)
                 assert plan.identify(found, number, number) == number
                 assert log.repaired is None, "a log that was closed needs no repair"
+            elif action < 0.5:
+                attempt_losses(log, plan, plan.contents(number))
     finally:
         log.close()
     reached(number, synced=True)

@@ -64,7 +64,7 @@ def test_no_kill_loses_an_acknowledged_save(
     sync: bool, memory: Path, effort: Callable[..., int], count: Callable[..., None]
 ) -> None:
     """One log survives all kills: while it is created, written, purged, opened, or closed."""
-    path, plan, number = memory / "log", Plan(1 + sync), NO_LOG
+    path, plan, number = memory / "log", Plan(0 if sync else 1), NO_LOG
     rng = random.Random(sync)
     kills = effort(quick=40, full=1000, deep=20_000)
     for kill in range(kills):

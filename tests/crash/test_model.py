@@ -44,11 +44,24 @@ class LogMachine(RuleBasedStateMachine):
         self.purged = 0
         """Older snapshots may be gone."""
 
-    @initialize(save_marks=st.booleans())
-    def create(self, save_marks: bool) -> None:
+    @initialize(save_marks=st.booleans(), replace=st.booleans())
+    def create(self, save_marks: bool, replace: bool) -> None:
         """Start with an empty log."""
-        self.save_marks = save_marks
-        self.log = wal.WAL.create(PATH, METADATA, segment_bytes=4096, save_marks=save_marks, fs=self.disk)
+        self.save_marks, self.replace = save_marks, replace
+        self.log = wal.WAL.create(PATH, METADATA, **self.options)
+
+    @property
+    def options(self) -> dict[str, Any]:
+        """How to open the log."""
+        options = {"segment_bytes": 4096, "save_marks": self.save_marks, "fs": self.disk}
+        return options | {"replace": True} if self.replace else options
+
+    def refused(self, call: Callable[..., object], *arguments: Any) -> None:
+        """Make a call that must raise, and write nothing."""
+        before = self.disk.files()
+        with pytest.raises((wal.IndexOrderError, wal.RecordTypeError, wal.EntryTooLargeError)):
+            call(*arguments)
+        assert self.disk.files() == before
 
     def teardown(self) -> None:
         """Close the log."""
@@ -60,10 +73,14 @@ class LogMachine(RuleBasedStateMachine):
         """The index of the last entry, or of the snapshot that came after it."""
         return max([*self.entries, *self.snapshots])
 
+    @property
+    def last_final(self) -> int:
+        """The last index at which no save is accepted."""
+        return max(self.snapshots[-1], self.state.committed) if self.replace else self.last_index
+
     def new_entries(self, back: int, sizes: list[int]) -> list[Entry]:
-        """Return entries that continue the log, or replace some that are not committed."""
-        least = max(self.snapshots[-1], self.state.committed) + 1
-        first = max(least, self.last_index + 1 - back % 4)
+        """Return entries that continue the log, or replace some of those that it may."""
+        first = max(self.last_final + 1, self.last_index + 1 - back % 4)
         return [Entry(index, b"%d" % (back % 10) * size) for index, size in enumerate(sizes, first)]
 
     def saved(self, entries: list[Entry]) -> None:
@@ -93,27 +110,34 @@ class LogMachine(RuleBasedStateMachine):
 
     @rule(choice=choices)
     def receive_snapshot(self, choice: int) -> None:
-        """Save a snapshot from another node, which replaces everything."""
+        """Save a snapshot from another node, which replaces everything. By default, it must drop no entry."""
         index = self.state.committed + 1 + choice % 30
+        if not self.replace and self.entries_after(self.snapshots[-1]):
+            self.refused(self.log.save_snap, SnapshotMarker(index), CommitState(index))
+            return
         self.log.save_snap(SnapshotMarker(index), CommitState(index))
         self.entries, self.state, self.snapshots = {}, CommitState(index), [index]
         self.purged = index
 
-    @rule(wrong=st.sampled_from(["gap", "hole", "zero", "no entry", "no state", "too large"]))
+    @rule(wrong=st.sampled_from(["gap", "hole", "zero", "final", "no entry", "no state", "too large"]))
     def save_something_wrong(self, wrong: str) -> None:
         """Nothing is written, and the log continues."""
-        last, state = self.last_index, None
+        last = self.last_index
         entries: dict[str, list[Any]] = {
             "gap": [Entry(last + 2)],
             "hole": [Entry(last + 1), Entry(last + 3)],
             "zero": [Entry(0)],
+            "final": [Entry(self.last_final), Entry(self.last_final + 1)],
             "no entry": [Entry(last + 1), SnapshotMarker(last + 2)],
             "too large": [Entry(last + 1), Entry(last + 2, bytes(10_000_000))],
         }
-        before = self.disk.files()
-        with pytest.raises((wal.IndexOrderError, wal.RecordTypeError, wal.EntryTooLargeError)):
-            self.log.save(Entry(1) if wrong == "no state" else state, entries.get(wrong, []))  # type: ignore[arg-type]
-        assert self.disk.files() == before
+        self.refused(self.log.save, Entry(1) if wrong == "no state" else None, entries.get(wrong, []))
+
+    @rule()
+    def uncommit_the_snapshot(self) -> None:
+        """A hard state that would make the newest snapshot invalid is refused."""
+        if self.snapshots[-1]:
+            self.refused(self.log.save_state, CommitState(self.snapshots[-1] - 1))
 
     @rule(choice=choices)
     def purge(self, choice: int) -> None:
@@ -140,7 +164,7 @@ class LogMachine(RuleBasedStateMachine):
         snapshots = [index for index in self.snapshots if index >= self.purged]
         start = snapshots[choice % len(snapshots)]
         self.save_marks = save_marks
-        opened = wal.read_wal(PATH, SnapshotMarker(start), segment_bytes=4096, save_marks=save_marks, fs=self.disk)
+        opened = wal.read_wal(PATH, SnapshotMarker(start), **self.options)
         self.log = opened.wal
         assert opened[1:] == (METADATA, self.state, self.entries_after(start))
 
@@ -192,7 +216,7 @@ class LogMachine(RuleBasedStateMachine):
 
 @pytest.mark.proof
 def test_a_log_is_like_its_model(effort: Callable[..., int], caplog: pytest.LogCaptureFixture) -> None:
-    """Saves, snapshots, purges, errors, and crashes, in any order."""
+    """Saves, snapshots, purges, errors, and crashes, in any order, with the defaults or with ``replace=True``."""
     caplog.set_level(logging.CRITICAL, logger="wal")
     run_state_machine_as_test(
         LogMachine,

@@ -74,7 +74,7 @@ def test_after_any_crash_a_queue_has_exactly_its_unfinished_jobs():
     with wal.Queue(PATH, fs=disk) as queue:
         queue.put(b"a")
         with Watch(disk, check_queue, subsets=0) as watch:
-            disk.before_change = lambda call: watch.look(call) if call == "fdatasync" else None
+            disk.before_change = lambda call: watch.look(call) if call == "sync" else None
             acknowledge(watch, 0)
             for number, step in enumerate([partial(queue.put, b"b"), finish], 1):
                 watch.report("begun", number)

@@ -31,7 +31,7 @@ from wal._core.segment.entries import encode_batch
 from wal._core.segment.truncation import encode_truncation
 from wal.testing import SimulatedDisk
 
-pytestmark = [pytest.mark.proof, pytest.mark.filterwarnings("ignore:.*the entries start after snapshot")]
+pytestmark = pytest.mark.proof
 
 LOG = SimulatedDisk.top / "log"
 Files = dict[str, bytes]

@@ -26,10 +26,11 @@ START = Snapshot()
 
 
 class Node:
-    """A Raft node that makes up what it saves, and remembers it."""
+    """A Raft node that makes up what it saves, and remembers it. With an even seed, it only appends."""
 
-    def __init__(self, rng: Random) -> None:
-        self.rng = rng
+    def __init__(self, seed: int) -> None:
+        self.rng = Random(seed)
+        self.options = {"replace": True} if seed % 2 else {}
         self.state = HardState()
         self.entries: list[Entry] = []
         self.written: list[Entry] = []
@@ -42,7 +43,7 @@ class Node:
             self.snapshots.append(Snapshot(index=commit, term=self.entries[commit - 1].term))
             return self.snapshots[-1]
         term = max(1, self.state.term) + (rng.random() < 0.1)
-        if rng.random() < 0.2:
+        if rng.random() < 0.2 and self.options:
             del self.entries[rng.randint(commit, len(self.entries)) :]
         new = [
             Entry(
@@ -86,15 +87,12 @@ def save(log: wal.WAL[Entry] | GoWAL, saves: Iterable[Save]) -> None:
             log.save(*one)
 
 
-def open_log(path: Path, snapshot: Snapshot = START, *, save_marks: bool = True) -> tuple[wal.WAL[Entry], Contents]:
+def open_log(path: Path, snapshot: Snapshot = START, **options: bool) -> tuple[wal.WAL[Entry], Contents]:
     """Open a log with this library, or create it."""
     if not wal.exists(path):
-        return wal.WAL.create(path, b"node", registry=REGISTRY, segment_bytes=8192, save_marks=save_marks), Contents(
-            b"node", HardState(), []
-        )
-    log, metadata, state, entries = wal.read_wal(
-        path, snapshot, registry=REGISTRY, segment_bytes=8192, save_marks=save_marks
-    )
+        log = wal.WAL.create(path, b"node", registry=REGISTRY, segment_bytes=8192, **options)
+        return log, Contents(b"node", HardState(), [])
+    log, metadata, state, entries = wal.read_wal(path, snapshot, registry=REGISTRY, segment_bytes=8192, **options)
     assert isinstance(state, HardState)
     return log, Contents(metadata, state, entries)
 
@@ -113,8 +111,8 @@ def test_both_sides_read_the_same(
     """Whoever creates, opens, and continues a log, in whatever order: both find what was saved."""
     logs = effort(quick=25, full=2000, deep=50_000)
     for seed in range(logs):
-        path, rng = memory / f"log-{seed}", Random(seed)
-        node = Node(rng)
+        path, node = memory / f"log-{seed}", Node(seed)
+        rng = node.rng
         for _ in range(rng.randint(2, 5)):
             before, before_for_etcd = node.contents(node.snapshots[-1]), node.contents_for_etcd(node.snapshots[-1])
             saves = [node.next_save() for _ in range(rng.randint(1, 12))]
@@ -128,7 +126,7 @@ def test_both_sides_read_the_same(
                 save(go, saves)
                 go.close()
             else:
-                log, found = open_log(path, start, save_marks=writer == "wal")
+                log, found = open_log(path, start, save_marks=writer == "wal", **node.options)
                 assert found == before, f"log {seed}"
                 assert not log.repaired, f"log {seed}"
                 with log:
@@ -148,9 +146,9 @@ def test_both_sides_recover_a_torn_write(
     """A log that ends in the middle of a save: this library finds whole saves, and etcd a part of it."""
     tears = effort(quick=40, full=2000, deep=50_000)
     for seed in range(tears):
-        path, rng = memory / f"log-{seed}", Random(seed)
-        node = Node(rng)
-        log, _ = open_log(path)
+        path, node = memory / f"log-{seed}", Node(seed)
+        rng = node.rng
+        log, _ = open_log(path, **node.options)
         with log:
             save(log, [node.next_save() for _ in range(rng.randint(1, 9))])
             before = node.contents(START)
@@ -187,14 +185,14 @@ def test_both_sides_recover_a_torn_write(
 def test_both_sides_write_the_same_bytes(go: GoWAL, memory: Path, effort: Callable[..., int]) -> None:
     """Without save marks, all frames are the same. With them, four bits in each differ, and where segments end."""
     for seed in range(effort(quick=10, full=500, deep=5000)):
-        node = Node(Random(seed))
+        node = Node(seed)
         saves = [node.next_save() for _ in range(20)]
         paths = [memory / f"{seed}-{name}" for name in ("etcd", "plain", "marked")]
         go.create(paths[0], b"node", segment_bytes=1 << 20)
         save(go, saves)
         go.close()
         for path in paths[1:]:
-            log = wal.WAL.create(path, b"node", registry=REGISTRY, save_marks=path is paths[1])
+            log = wal.WAL.create(path, b"node", registry=REGISTRY, save_marks=path is paths[1], **node.options)
             with log, markers_anywhere() if path is paths[1] else nullcontext():
                 save(log, saves)
         written = []
@@ -205,6 +203,23 @@ def test_both_sides_write_the_same_bytes(go: GoWAL, memory: Path, effort: Callab
         etcd, marked, plain = written
         assert plain == etcd
         assert [frame[:7] + bytes([frame[7] & 0x87]) + frame[8:] for frame in marked] == etcd
+
+
+@pytest.mark.parametrize("index", [4, 9], ids=["among the entries", "past the last entry"])
+def test_a_node_continues_after_etcd_saved_a_marker_without_its_state(go: GoWAL, memory: Path, index: int) -> None:
+    """etcd saves the marker of a leader's snapshot first. After a crash there, another leader may replace entries."""
+    path, old = memory / "log", [Entry(term=1, index=index) for index in range(1, 6)]
+    go.create(path, b"node", segment_bytes=8192)
+    save(go, [(HardState(term=1, commit=2), old), Snapshot(index=index, term=2)])
+    go.close()
+    assert wal.valid_snapshots(path, registry=REGISTRY) == [START]
+
+    state, new = HardState(term=3, commit=3), [Entry(term=3, index=3)]
+    log, found = open_log(path, replace=True)
+    with log:
+        assert found.entries == old
+        log.save(state, new)
+    assert read(path) == go.read(path) == Contents(b"node", state, old[:2] + new)
 
 
 def test_the_greatest_numbers_are_exchanged(go: GoWAL, memory: Path) -> None:

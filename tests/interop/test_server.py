@@ -72,7 +72,7 @@ def get(url: str, key: str) -> str:
 def copy_log(source: Path, target: Path) -> None:
     """Write a log anew with this library, record by record."""
     reader = wal.WALReader(source, registry=REGISTRY)
-    log = wal.WAL.create(target, reader.read_all().metadata, registry=REGISTRY, segment_bytes=8192)
+    log = wal.WAL.create(target, reader.read_all().metadata, registry=REGISTRY, segment_bytes=8192, replace=True)
     with log:
         for record in reader:
             if record.type is RecordType.ENTRY:

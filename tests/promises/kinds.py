@@ -176,6 +176,7 @@ RECORDS = [
     *setups(Plain, Storage, sync=BOTH, packed=[True]),
     *setups(Plain, sync=BOTH, beside=["reader"]),
 ]
+RAFT = setups(Plain, Storage, aio=BOTH, replace=[True])
 VALUES = [
     *setups(Values, aio=BOTH, sync=BOTH, beside=[None, "writer"]),
     *setups(Values, sync=BOTH, beside=["unsynced writer", "reader", "consumer"]),

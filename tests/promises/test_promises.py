@@ -20,6 +20,7 @@ from promises.kinds import (
     MACHINES,
     PATH,
     QUEUES,
+    RAFT,
     RECORDS,
     SEGMENT_BYTES,
     VALUES,
@@ -71,6 +72,14 @@ async def save_in_a_new_segment(trial):
     log = await trial.open(full := [*OLD, bytes(SEGMENT_BYTES)])
     with trial.promises([*full, b"d"], earlier=full):
         await trial.add(log, b"d")
+
+
+@row(RAFT)
+async def replace_uncommitted_entries(trial):
+    log = await trial.open()
+    await done(log.save(None, entries(b"overruled", b"dropped")))
+    with trial.promises(NEW):
+        await done(log.save(None, [wal.Entry(4, b"d")]))
 
 
 @row(only(VALUES, sync=True))
@@ -298,6 +307,13 @@ async def save_snap(trial):
     log = await trial.open()
     with trial.promises(snapshot_of(OLD), read=newest_snapshot):
         await done(log.save_snap(snapshot_of(OLD)))
+
+
+@row(RAFT)
+async def install_the_snapshot_of_a_leader(trial):
+    log = await trial.open()
+    with trial.promises(snapshot := snapshot_of(NEW), read=newest_snapshot, earlier=[]):
+        await done(log.save_snap(snapshot, wal.CommitState(snapshot.index)))
 
 
 @row(RECORDS)
