@@ -188,7 +188,7 @@ class StateReader(Uncopyable, Closing, Generic[S]):
         After an error, you can call this again. It reloads the state if necessary.
 
         The reader starts again from a snapshot if the next events were removed. A reader that is far behind may do so
-        too, even if the events would have been quicker to apply. Its datetimes then lose their zones, as in a restart.
+        too, even if the events would have been quicker to apply.
 
         Raises:
             TypeError: The function is a coroutine function.

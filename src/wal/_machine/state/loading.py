@@ -13,6 +13,10 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field
 
 
+class AddedField(str):
+    """The words for a field that a snapshot lacks. Unlike other changes of a class, that loses nothing."""
+
+
 @dataclass
 class Loading:
     is_upgrade: bool
