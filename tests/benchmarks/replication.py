@@ -68,7 +68,7 @@ def restore(root, _):
 
 
 def restore_half(root, count):
-    wal.restore(CountingStore(root / "replica"), root / "half", to_index=5 * count)
+    wal.restore(CountingStore(root / "replica"), root / "half", to_index=count // 2 * 10)
 
 
 STEPS = {"snapshot": [write_snapshot, replicate, restore], "points": [add_points, replicate, restore, restore_half]}
