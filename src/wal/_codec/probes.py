@@ -1,0 +1,125 @@
+# SPDX-License-Identifier: Apache-2.0
+"""
+Probes, which check the keys of stored JSON at the speed of msgspec, by decoding it as Structs that mirror its classes.
+
+A probe runs no code of the program. It only ever vouches for records: if it says no, the caller takes a closer look.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import dataclass, field
+from typing import Any, TypeVar, Union
+
+from .classes import import_msgspec
+from .serializers import decode_other
+from .shapes import Field, Shape
+
+Probe = Callable[[bytes], bool]
+
+
+@dataclass
+class Expected:
+    """
+    The keys that a probe expects in the objects of one record.
+
+    Attributes:
+        root: The class of the record.
+        required: Returns the fields that the objects of a class must have.
+        others: Returns the keys that they may have besides their fields, or ``None`` for any.
+    """
+
+    root: Shape
+    required: Callable[[Shape], list[Field]]
+    others: Callable[[Shape], Collection[str] | None] | None = None
+    _made: dict[tuple[Shape, str], Any] = field(default_factory=dict)
+
+    def is_checked(self, shape: Shape) -> bool:
+        """Return whether there is anything to check in a type."""
+        return any(self.required(s) or self._is_opaque(s) or self._others(s) is not None for s in shape.walk())
+
+    def _others(self, shape: Shape) -> Collection[str] | None:
+        return self.others(shape) if self.others else None
+
+    def _is_opaque(self, shape: Shape) -> bool:
+        """Return whether a type may hide classes with unknown keys, as a type variable with a bound does."""
+        kind = shape.annotation
+        is_any = kind is object or (isinstance(kind, TypeVar) and not kind.__bound__ and not kind.__constraints__)
+        return self.others is not None and shape.origin is object and not is_any
+
+    def mirror(self, shape: Shape, tag: str = "") -> Any:
+        """Return the type to decode. ``tag`` is the key that tells a class from the other members of its union."""
+        msgspec, made = import_msgspec(), self._made
+        if (shape, tag) in made or not (tag or self.is_checked(shape)):
+            return made.get((shape, tag), msgspec.Raw)
+        if not shape.args:
+            return None if self._is_opaque(shape) else self._struct(shape, tag)
+        made[shape, tag] = None  # an alias that contains itself fails the probe
+        args = [self.mirror(each, _tag(shape, each)) for each in shape.args]
+        del made[shape, tag]
+        if shape.is_choice:
+            members = [each for each in args if each is not msgspec.Raw]
+            return Union[*members, str, float, bool, None] if members and None not in members else None
+        return (dict[str, args[1]] if len(args) == 2 else list[args[0]]) if shape.is_variadic else tuple[*args]  # type: ignore[valid-type]
+
+    def _struct(self, shape: Shape, tag: str) -> Any:
+        msgspec, others = import_msgspec(), self._others(shape)
+        options: dict[str, Any] = {"array_like": shape.is_positional, "forbid_unknown_fields": others is not None}
+        if tag:
+            options |= {"tag": shape.tags[tag][0], "tag_field": tag}
+        elif config := getattr(shape.origin, "__struct_config__", None):
+            options |= {"tag": config.tag, "tag_field": config.tag_field}
+        kinds: dict[str, Shape | None] = {each.key: each.shape for each in shape.fields}
+        if others is not None and not shape.is_positional:
+            aliases = {key: each.shape for each in shape.fields for key in each.aliases}
+            kinds |= {key: aliases.get(key) for key in (*aliases, *others) if key not in kinds}
+        kinds.pop(options.get("tag_field", ""), None)
+        msgspec.json.encode(dict.fromkeys(kinds))  # see ``prepare_names``
+        defaults = {each.key: msgspec.NODEFAULT for each in self.required(shape)}
+        names = {f"field{number}": key for number, key in enumerate(kinds)}
+        fields = [(name, msgspec.Raw, defaults.get(key)) for name, key in names.items()]
+        struct = msgspec.defstruct("Probe", fields, rename=names, kw_only=True, gc=False, **options)
+        self._made[shape, tag] = struct
+        for name, key in names.items():  # only now, because the class may contain itself
+            if kind := kinds[key]:
+                struct.__annotations__[name] = self.mirror(kind)
+        return struct
+
+
+def make_probe(records: Mapping[str, Expected | None]) -> Probe:
+    """Return a function that says whether lines are known to be as expected. It skips the names that have ``None``."""
+    if not any(each and each.is_checked(each.root) for each in records.values()):
+        return bool
+    try:
+        msgspec = import_msgspec()
+        decode = lines_decoder({name: e.mirror(e.root) if e else msgspec.Raw for name, e in records.items()})
+    except (ModuleNotFoundError, TypeError, ValueError):  # as for a union of classes without tags
+        return lambda lines: False
+    errors = msgspec.MsgspecError, RecursionError, UnicodeError
+
+    def passes(lines: bytes) -> bool:
+        try:
+            decode(lines)
+        except errors:
+            return False
+        return True
+
+    return passes
+
+
+def lines_decoder(kinds: dict[str, Any]) -> Any:
+    """Return a decoder for lines of ``{"Class": body}``, which to msgspec is a Struct with a field for each class."""
+    msgspec, rename = import_msgspec(), {f"body{number}": name for number, name in enumerate(kinds)}
+    fields = [(field, kinds[name], None) for field, name in rename.items()]
+    envelope = msgspec.defstruct("Envelope", fields, rename=rename, forbid_unknown_fields=True, gc=False)
+    return msgspec.json.Decoder(envelope, dec_hook=decode_other).decode_lines
+
+
+def _tag(union: Shape, member: Shape) -> str:
+    """Return the key for which each class in a union has its own constant, or an empty string."""
+    classes = [each for each in union.args if each.fields] if union.is_choice else []
+    for key in classes[0].tags if len(classes) > 1 and member in classes else ():
+        tags = [each.tags.get(key, ()) for each in classes]
+        if all(len(each) == 1 and type(each[0]) is str for each in tags) and len({*tags}) == len(tags):
+            return key
+    return ""
