@@ -50,7 +50,10 @@ def fill(page, log, *, at=3, imported=IMPORTED, in_data=False, fills_segments=Fa
         if number == at:
             marker = Checkpoint(log.last_index, imported + number)
             data = page.codec.encode(page.State(marker.total))
-            log.save_snap(wal.SnapshotData(marker.index, data) if in_data else marker)
+            if in_data:
+                log.save_snap(wal.SnapshotData(marker.index, data), marker=Checkpoint(marker.index))
+            else:
+                log.save_snap(marker)
     return marker
 
 
@@ -117,7 +120,10 @@ def test_a_conversion_to_a_storage_keeps_what_the_storage_has_saved_since(path, 
     with wal.open_storage(path, registry=page.registry)[0] as storage:
         [index] = storage.save(None, [page.Add(1)])
         data = wal.SnapshotData(index, page.codec.encode(page.State(500)))
-        storage.save_snap(data if in_data else page.Checkpoint(index, 500))
+        if in_data:
+            storage.save_snap(data, marker=page.Checkpoint(index))
+        else:
+            storage.save_snap(page.Checkpoint(index, 500))
     page.to_storage(path)
     assert totals_in_storage(page, path) == (500, 500)
 
@@ -133,6 +139,31 @@ def test_a_conversion_to_a_storage_changes_nothing_until_the_snapshot_file_is_be
         page.to_storage(path)
     assert wal.WALReader(path, registry=page.registry).last_index == ENTRIES
     shutil.move(moved, file)
+    page.to_storage(path)
+    assert totals_in_storage(page, path) == (IMPORTED + ENTRIES,) * 2
+
+
+@pytest.mark.parametrize("purges", [False, True])
+def test_a_conversion_to_a_storage_refuses_an_uncommitted_marker_until_it_is_committed(path, purges):
+    page = read_page(has_state=True)
+    fill_plain_log(page, path, purges=purges)
+    marker = wal.valid_snapshots(path, registry=page.old_registry)[-1]
+    with wal.WAL.open(path, marker, registry=page.old_registry) as log:
+        log.save_snap(Checkpoint(last := log.last_index, 500))
+    with pytest.raises(ValueError, match=f"save a hard state with committed={last}"):
+        page.to_storage(path)
+    with wal.WAL.open(path, marker, registry=page.old_registry) as log:
+        assert log.last_index == last
+        log.save_state(Progress("input.csv", last))
+    page.to_storage(path)
+    assert totals_in_storage(page, path) == (500, 500)
+
+
+def test_a_conversion_to_a_storage_ignores_an_older_marker_that_was_saved_late(path):
+    page = read_page()
+    with wal.WAL.create(path, registry=page.old_registry) as log:
+        fill(page, log)
+        log.save_snap(Checkpoint(1, 1))
     page.to_storage(path)
     assert totals_in_storage(page, path) == (IMPORTED + ENTRIES,) * 2
 
