@@ -64,8 +64,9 @@ def _small_blobs(monkeypatch):
 
 
 @pytest.fixture
-def storage(memory):
-    with wal.open_storage(memory / "log", segment_bytes=SMALL, retention=wal.Retention(1), sync=False)[0] as storage:
+def storage(request, memory):
+    options = {"segment_bytes": SMALL, "retention": wal.Retention(1), "sync": False} | getattr(request, "param", {})
+    with wal.open_storage(memory / "log", **options)[0] as storage:
         yield storage
 
 
@@ -130,7 +131,9 @@ def test_points_go_on_while_a_snapshot_hangs_and_sync_waits_for_it(storage, memo
     assert not store.numbers("receipts")
 
 
-@pytest.mark.parametrize("how", ["truncation", "restart", "replacement"])
+@pytest.mark.parametrize(
+    ("how", "storage"), [("truncation", {}), ("restart", {"replace": True}), ("replacement", {})], indirect=["storage"]
+)
 def test_a_point_waits_for_a_snapshot_that_it_cannot_do_without(storage, memory, how):
     writer = deferring(storage.path, store := WatchedStore())
     save(storage, 5)

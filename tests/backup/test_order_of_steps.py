@@ -135,7 +135,7 @@ def test_a_point_has_the_snapshot_that_belongs_to_its_log(memory, at_reading, ch
             storage.release(new)
 
     old, new = wal.SnapshotData(1, b"old"), wal.SnapshotData(50 if change == "restart" else 3, b"new")
-    with wal.open_storage(memory / "log", retention=wal.Retention(1))[0] as storage:
+    with wal.open_storage(memory / "log", retention=wal.Retention(1), replace=change == "restart")[0] as storage:
         storage.save(wal.CommitState(1), [wal.Entry(1)])
         storage.save_snap(old)
         storage.save(wal.CommitState(2), [wal.Entry(2)])

@@ -40,7 +40,9 @@ def save(storage, last, snapshot_every=5):
     for index in range(storage.last_index + 1, last + 1):
         storage.save(CommitState(index), [Entry(index, bytes(900))])
         if not index % snapshot_every:
-            storage.save_snap(snapshot := SnapshotData(index, b"state %d" % index))
+            storage.save_snap(
+                snapshot := SnapshotData(index, b"state %d" % index), marker=storage.registry.snapshot(index)
+            )
             storage.release(snapshot)
 
 
@@ -194,7 +196,7 @@ def test_a_wal_is_restored_to_a_time_although_the_clock_was_wrong_for_a_while(me
 @pytest.mark.parametrize("how", ["snapshot", "reset"])
 def test_a_restore_to_a_skipped_index_ends_before_the_skip(memory, how, caplog):
     store = MemoryStore()
-    with wal.open_storage(memory / "log")[0] as storage, replicator(storage.path, store):
+    with wal.open_storage(memory / "log", replace=how == "snapshot")[0] as storage, replicator(storage.path, store):
         storage.save(CommitState(1), [Entry(index) for index in (1, 2, 3)])
         storage.truncate_after(2)
         storage.save_snap(SnapshotData(100), CommitState(100)) if how == "snapshot" else storage.reset(101)

@@ -31,7 +31,8 @@ def test_a_replicator_resumes_after_any_history(memory, packed, classes, effort)
     registry = REGISTRIES[classes]
     for seed in range(effort(quick=3, full=100, deep=1000)):
         path, store, chance = memory / str(seed), MemoryStore(), random.Random(seed)
-        with wal.open_storage(path, registry=registry, packed=packed, segment_bytes=SMALL, sync=False)[0] as storage:
+        options = {"packed": packed, "segment_bytes": SMALL, "sync": False, "replace": seed % 2 == 0}
+        with wal.open_storage(path, registry=registry, **options)[0] as storage:
             for _ in random_history(storage, seed, 60):
                 if chance.random() < 0.3:
                     wal.Replicator(path, store).close()

@@ -24,7 +24,7 @@ def test_two_histories_do_not_mix(tmp_path: Path) -> None:
         log.extend([b"a", b"b", b"c"])
         copier.sync()
         wal.restore(store, tmp_path / "all")
-        wal.restore(store, tmp_path / "part", to_index=2)
+        wal.restore(store, tmp_path / "part", to_index=2, split_save=True)
         for other in ("part", "other"):
             with wal.open(tmp_path / other) as changed:
                 changed.extend([b"x"] * 100)

@@ -131,7 +131,7 @@ def test_the_snapshot_that_is_needed_is_kept_however_old(memory: Path, clock: Cl
 @BOTH_FORMATS
 def test_a_snapshot_from_another_node_is_copied_before_its_marker(tmp_path: Path) -> None:
     store, path = MemoryStore(), tmp_path / "node"
-    storage, _ = wal.open_storage(path)
+    storage, _ = wal.open_storage(path, replace=True)
     with storage, replicator(path, store):
         storage.save(CommitState(1), [Entry(1)])
         storage.save_snap(SnapshotData(1000, b"state"), CommitState(1000))
@@ -154,7 +154,7 @@ def test_nothing_is_purged_before_it_was_copied(tmp_path: Path) -> None:
         with replicator(path, store) as copier:
             copier.sync()
             assert 80 < log.trim(100) <= 100
-    wal.restore(store, tmp_path / "new", to_index=5)
+    wal.restore(store, tmp_path / "new", to_index=5, split_save=True)
     assert values(tmp_path / "new") == dict.fromkeys(range(1, 6), b"copied")
 
 
@@ -212,7 +212,7 @@ def test_a_restored_log_waits_for_its_copy(tmp_path: Path) -> None:
         with replicator(new, store):
             pass
         assert log.trim(5) > 1
-    wal.restore(store, tmp_path / "part", to_index=1)
+    wal.restore(store, tmp_path / "part", to_index=1, split_save=True)
     assert not list((tmp_path / "part").glob("copied-*"))  # this one has another history now
 
 

@@ -192,7 +192,7 @@ def test_the_report_on_entries_agrees_with_the_new_log(memory, packed, classes, 
     for seed in range(effort(quick=2, full=20, deep=50)):
         chance, path = random.Random(seed), memory / str(seed) / "log"
         options = {"registry": registry, "retention": None, "segment_bytes": SMALL, "sync": False}
-        with wal.open_storage(path, **options)[0] as storage:
+        with wal.open_storage(path, replace=seed % 2 == 0, **options)[0] as storage:
             for _ in random_history(storage, seed, chance.randint(10, 50)):
                 pass
             old = range(storage.first_index, storage.last_index + 1)

@@ -40,8 +40,8 @@ def _impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "RECHECK_S", 0.01)
 
 
-def create(path: Path) -> wal.WAL[Any]:
-    return wal.WAL.create(path, b"node", segment_bytes=SMALL, fs=UNSYNCED)
+def create(path: Path, **options) -> wal.WAL[Any]:
+    return wal.WAL.create(path, b"node", segment_bytes=SMALL, fs=UNSYNCED, **options)
 
 
 def reopen(path: Path) -> wal.WAL[Any]:
@@ -158,7 +158,7 @@ def test_it_starts_at_any_entry(path: Path) -> None:
 
 
 def test_every_entry_comes_that_replaces_a_seen_one(path: Path) -> None:
-    with create(path) as log:
+    with create(path, replace=True) as log:
         log.save(None, [entry(index) for index in range(1, 63)])
         with WALReader(path).follow(60, timeout_s=0) as follower:
             assert entries(list(follower)) == [entry(60), entry(61), entry(62)]

@@ -17,7 +17,7 @@ from core.test_costs import Number
 from support import frames
 from support.damage import append, remove_footer, truncate, zero
 from support.faults import FaultyFileSystem
-from support.formats import BOTH_FORMATS, REPLACES_COMMITTED
+from support.formats import BOTH_FORMATS
 from support.logs import SMALL, alias, segments, untouched
 from support.sample_logs import READERS, create, create_segments, forge, forged_entry, numbered
 from support.unsynced import UNSYNCED
@@ -65,7 +65,7 @@ def test_records_come_in_the_order_of_writing(path: Path, packed: bool) -> None:
 
 
 def test_a_reader_can_be_used_again_and_sees_what_was_written_since(path: Path) -> None:
-    with create(path) as log:
+    with create(path, replace=True) as log:
         reader = wal.WALReader(path)
         assert reader.read_all() == (b"node", CommitState.empty(), [], None)
         log.save(CommitState(1), numbered(1, 5))
@@ -99,14 +99,16 @@ def test_any_path_works_also_after_chdir(path: Path, monkeypatch: pytest.MonkeyP
 # ------------------------------------------------------------------------------------------------ snapshots
 
 
-@pytest.mark.filterwarnings("ignore:.*the entries start after snapshot")
-def test_reading_starts_at_the_oldest_snapshot_that_is_left(path: Path) -> None:
-    """A start-up line without a snapshot keeps working after a purge."""
+def test_after_a_purge_only_read_all_needs_a_snapshot(path: Path) -> None:
     entries = create_segments(path, 5)
     for purged, segment in enumerate(segments(path)[:-1]):
         start = 2 * purged + 1 if purged else 0
-        assert wal.WALReader(path).read_all().entries == entries[start:]
-        log, *_, found = wal.read_wal(path, segment_bytes=SMALL, fs=UNSYNCED)
+        if purged:
+            with pytest.raises(wal.SnapshotNotFoundError, match="pass its marker"):
+                wal.WALReader(path).read_all()
+        marker = SnapshotMarker(start) if purged else None
+        assert wal.WALReader(path, marker).read_all().entries == entries[start:]
+        log, *_, found = wal.read_wal(path, marker, segment_bytes=SMALL, fs=UNSYNCED)
         log.close()
         assert found == entries[start:]
         assert [record.value for record in wal.WALReader(path) if record.type is ENTRY] == entries[2 * purged :]
@@ -150,13 +152,12 @@ def test_a_snapshot_that_is_not_in_the_log_is_an_error(path: Path) -> None:
 
 
 # Reported in https://github.com/etcd-io/etcd/issues/22442: Replaced entries came back after a snapshot.
-@REPLACES_COMMITTED
 @pytest.mark.slow(everywhere=True)
 def test_replaced_entries_do_not_come_back_at_any_snapshot(path: Path) -> None:
     """Go returns the replaced entry 5 if it opens such a log at snapshot 4."""
     model: list[Entry] = numbered(1, 9)
-    with create(path) as log:
-        log.save_entry(model)
+    with create(path, replace=True) as log:
+        log.save(CommitState(1), model)  # only uncommitted entries can be replaced
         for index in range(1, 10):
             log.save_snap(SnapshotMarker(index))
         for number, (first, length) in enumerate([(7, 4), (10, 1), (9, 2), (4, 6), (5, 1), (6, 4), (10, 9), (2, 12)]):
@@ -168,16 +169,15 @@ def test_replaced_entries_do_not_come_back_at_any_snapshot(path: Path) -> None:
             assert wal.WALReader(path).read_all().entries == model
 
 
-@REPLACES_COMMITTED
 def test_every_entry_comes_that_replaces_a_returned_one(path: Path) -> None:
-    with create(path) as log:
-        log.save_entry(numbered(1, 3))
+    with create(path, replace=True) as log:
+        log.save(CommitState(1), numbered(1, 3))  # only uncommitted entries can be replaced
         log.save_snap(SnapshotMarker(3))
         log.save_entry(numbered(2, 3, b"nobody has seen the old ones"))
         log.save_entry(numbered(4, 6))
-        log.save_entry(numbered(1, 5, b"new"))
+        log.save_entry(numbered(2, 5, b"new"))
     reader = wal.WALReader(path, SnapshotMarker(3))
-    assert [record.value for record in reader if record.type is ENTRY] == [*numbered(4, 6), *numbered(1, 5, b"new")]
+    assert [record.value for record in reader if record.type is ENTRY] == [*numbered(4, 6), *numbered(2, 5, b"new")]
     assert reader.read_all().entries == numbered(4, 5, b"new")
 
 
@@ -209,21 +209,13 @@ def test_what_valid_snapshots_lists_can_be_opened(path: Path) -> None:
 
 
 def test_only_committed_snapshots_are_valid(path: Path) -> None:
-    """Without a state, all are."""
-    with create(path) as log:
-        log.save_entry(numbered(1, 9))
-        for index in (2, 5, 3, 9):
-            log.save_snap(SnapshotMarker(index))
-        for committed, expected in [
-            (None, [0, 2, 5, 3, 9]),
-            (9, [0, 2, 5, 3, 9]),
-            (4, [0, 2, 3]),
-            (2, [0, 2]),
-            (1, [0]),
-        ]:
-            if committed:
-                log.save_state(CommitState(committed))
-            assert wal.valid_snapshots(path) == [SnapshotMarker(index) for index in expected]
+    """Without a state, all are. The logs are forged, since a writer refuses a state that voids a snapshot."""
+    records = [*map(forged_entry, range(1, 10)), *map(marker_at, [2, 5, 3, 9])]
+    for committed, expected in (None, [0, 2, 5, 3, 9]), (9, [0, 2, 5, 3, 9]), (4, [0, 2, 3]), (2, [0, 2]), (1, [0]):
+        if committed:
+            records.append((frames.STATE, CommitState(committed).marshal()))
+        forge(path / str(committed), records)
+        assert wal.valid_snapshots(path / str(committed)) == [SnapshotMarker(index) for index in expected]
 
 
 # ----------------------------------------------------------------------------------------------------- the tail
@@ -397,7 +389,7 @@ def test_markers_in_any_order_count_once(path, repeated):
     records = [*map(forged_entry, range(1, 6)), *map(marker_at, [5, 2, 4, 3])]
     forge(path, [], [*records, keep(1, 5, repeated)], marks=True)[0].unlink()
     assert sorted(marker.index for marker in wal.valid_snapshots(path)) == [2, 3, 4, 5]
-    assert wal.WALReader(path).read_all().entries == numbered(3, 5)
+    assert wal.WALReader(path, SnapshotMarker(2)).read_all().entries == numbered(3, 5)
     with pytest.raises(wal.SnapshotNotFoundError, match="from snapshot 1 on"):
         wal.WALReader(path, SnapshotMarker(1)).read_all()
 

@@ -177,10 +177,11 @@ def test_segments_can_be_purged_while_they_are_read(path: Path) -> None:
     """What returns everything at once starts again. An iteration cannot take back what it has returned."""
     for number in (1, 2, 3):
         entries = create_segments(path / f"{number}", 5)
-        assert (
-            wal.WALReader(path / f"{number}", fs=Purged(path / f"{number}", 3, number)).read_all().entries
-            == entries[7:]
-        )
+        with pytest.raises(wal.SnapshotNotFoundError, match="pass its marker"):
+            wal.WALReader(path / f"{number}", fs=Purged(path / f"{number}", 3, number)).read_all()
+        create_segments(path / f"{number} marker", 5)
+        fs = Purged(path / f"{number} marker", 3, number)
+        assert wal.WALReader(path / f"{number} marker", SnapshotMarker(7), fs=fs).read_all().entries == entries[7:]
         create_segments(path / f"{number} markers", 5)
         fs = Purged(path / f"{number} markers", 3, number)
         assert wal.valid_snapshots(path / f"{number} markers", fs=fs) == [SnapshotMarker(7), SnapshotMarker(9)]

@@ -29,14 +29,12 @@ REGISTRY = wal.RecordRegistry(state=Position, snapshot=Totals)
 
 
 def write(path, state, snapshots=(3, 5), first=6):
-    registry = wal.RecordRegistry(state=type(state), snapshot=Totals)
-    with wal.WAL.create(path, registry=registry, segment_bytes=SMALL) as log:
+    with wal.WAL.create(path, registry=REGISTRY, segment_bytes=SMALL) as log:
         for entry in ENTRIES:
             log.save(state, [entry])
         for index in snapshots:
             log.save_snap(Totals(index, rows=index))
         log.truncate_before(first)
-    return registry
 
 
 def explanations(caplog):
@@ -46,9 +44,9 @@ def explanations(caplog):
 @pytest.mark.parametrize(("first", "indexes"), [(4, [3, 5]), (6, [5]), (8, [5])])
 @pytest.mark.parametrize("committed", [0, 2])
 def test_the_advice_brings_the_snapshot_back_and_commits_no_later_entry(path, caplog, committed, first, indexes):
-    registry = write(path, Position(80, committed), first=first)
+    write(path, Position(80, committed), first=first)
     assert not explanations(caplog)
-    assert wal.valid_snapshots(path, registry=registry) == []
+    assert wal.valid_snapshots(path, registry=REGISTRY) == []
     [record] = explanations(caplog)
     assert (record.levelname, record.wal_path) == ("WARNING", str(path))
     assert record.getMessage() == (
@@ -58,25 +56,26 @@ def test_the_advice_brings_the_snapshot_back_and_commits_no_later_entry(path, ca
         " and save the hard state again with committed=5. Later hard states must not lower that value"
     )
 
-    log, _, state, _ = wal.read_wal(path, wal.SnapshotMarker(5), registry=registry)
+    log, _, state, _ = wal.read_wal(path, wal.SnapshotMarker(5), registry=REGISTRY)
     with log:
         log.save_state(replace(state, committed=5))
 
-    markers = wal.valid_snapshots(path, registry=registry)
+    markers = wal.valid_snapshots(path, registry=REGISTRY)
     assert markers == [Totals(index, rows=index) for index in indexes]
-    log, _, state, entries = wal.read_wal(path, markers[-1], registry=registry)
+    log, _, state, entries = wal.read_wal(path, markers[-1], registry=REGISTRY)
     log.close()
     assert (state, entries) == (Position(80, 5), ENTRIES[max(5, first - 1) :])
     assert explanations(caplog) == [record]
 
 
-@pytest.mark.filterwarnings("ignore:no entry will count as committed")
 def test_a_class_without_committed_is_told_to_add_it(path, caplog):
+    @wal.stored_as("Position", droppable=["committed"])  # a writer with this class would refuse the snapshots
     @dataclass
     class Offset(wal.JSONRecord, wal.HardState):
         offset: int = 0
 
-    assert wal.valid_snapshots(path, registry=write(path, Offset(80))) == []
+    write(path, Position(80))
+    assert wal.valid_snapshots(path, registry=wal.RecordRegistry(state=Offset, snapshot=Totals)) == []
     [record] = explanations(caplog)
     assert record.getMessage().endswith("First, Offset needs a field or a property named committed")
 

@@ -9,12 +9,9 @@ from random import Random
 import pytest
 
 import wal
-from support.formats import REPLACES_COMMITTED
 from support.logs import HANG
 from support.unsynced import UNSYNCED
 from wal import NEXT, CommitState, RecordType, SnapshotData
-
-pytestmark = REPLACES_COMMITTED
 
 
 @dataclass(frozen=True)
@@ -85,7 +82,7 @@ def test_whatever_drops_entries_reaches_every_running_follower(backend, packed, 
 
 @pytest.mark.parametrize("snapshot", [4, 5, 10])
 def test_a_follower_that_resumes_after_its_committed_entries_sees_a_leaders_snapshot(backend, snapshot):
-    with open_storage(backend) as log:
+    with open_storage(backend, replace=True) as log:
         log.save(CommitState(3), [Put(NEXT, "old")] * 3)
         committed = contents(log)
         log.save_snap(SnapshotData(snapshot), CommitState(snapshot))
@@ -97,7 +94,7 @@ def test_a_follower_that_resumes_after_its_committed_entries_sees_a_leaders_snap
 
 @pytest.mark.parametrize("unread", [0, 1])
 def test_release_ends_only_a_follower_that_has_missed_something(backend, unread):
-    with open_storage(backend, retention=wal.Retention(snapshots=1)) as log:
+    with open_storage(backend, retention=wal.Retention(snapshots=1), replace=True) as log:
         log.save(CommitState(1), [Put(NEXT, "old")] * 3)
         mirror = Mirror(backend, [], 1)
         with mirror.records, pytest.raises(wal.CompactedError) if unread else ExitStack():

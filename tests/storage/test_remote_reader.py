@@ -23,7 +23,7 @@ def followed(store: MemoryStore, index: int | None = None) -> list[tuple[int, by
 def store() -> MemoryStore:
     """A storage with 10 entries, of which 6 to 8 were replaced, in 4 saves, and a snapshot that covers 3."""
     store = MemoryStore()
-    with wal.open_storage(store, b"node")[0] as storage:
+    with wal.open_storage(store, b"node", replace=True)[0] as storage:
         storage.save(CommitState(3), [Entry(index, b"old") for index in range(1, 6)])
         storage.save_snap(SnapshotData(3, b"state"))
         storage.save_entry([Entry(index, b"old") for index in range(6, 9)])
