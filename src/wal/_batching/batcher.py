@@ -44,6 +44,8 @@ class Batcher(Uncopyable, Closing, Generic[EntryT]):
 
     Raises:
         TypeError: This is another kind of log, or ``on_saved`` is not an ordinary function.
+        ValueError: There is an ``on_saved``, and the caller's decimal precision or rounding differs from that of
+            ``decimal.DefaultContext``, with which ``on_saved`` computes.
     """
 
     def __init__(self, log: WAL[EntryT, Any], *, on_saved: Callable[[EntryT], object] | None = None) -> None:
@@ -127,7 +129,7 @@ class Batcher(Uncopyable, Closing, Generic[EntryT]):
 
 
 def _emit(record: LogRecord) -> None:
-    """Pass on a delayed record. As in ``GeneratorCheck.warn``, an error in logging that warning fails no save."""
+    """Pass on a delayed record. As in ``OnSaved``, an error in logging ``returned_generator`` fails no save."""
     ignored = [Exception] if getattr(record, "wal_event", None) == "returned_generator" else []
     with suppress_unless_interrupt(*ignored):
         logger.handle(record)

@@ -1,8 +1,7 @@
-"""``replace=``: what a save does with an explicit index that is taken."""
+"""The option ``replace=``, and the advice of each refusal in ``replacement.py``, followed literally."""
 
 import asyncio
-import threading
-import warnings
+import os
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
@@ -11,14 +10,38 @@ import pytest
 
 import wal
 import wal.aio
+from support.races import just_before
 from support.unsynced import UNSYNCED
-from wal import NEXT, CommitState, Entry
-
-pytestmark = pytest.mark.filterwarnings("error")
+from wal import NEXT, CommitState, Entry, SnapshotData, SnapshotMarker
 
 OLD = [Entry(index, b"old") for index in (1, 2, 3)]
 NEW = Entry(2, b"new")
-BOTH_OPTIONS = r"replace=False.*replace=True"
+
+
+@dataclass
+class Ballot(wal.JSONRecord, wal.HardState):
+    term: int = 0
+    vote: str | None = None
+    committed: int = 0
+
+
+class SealedBallot(Ballot):
+    """Its bytes differ on every call, as with encryption."""
+
+    def marshal(self):
+        return os.urandom(8) + super().marshal()
+
+    @classmethod
+    def unmarshal(cls, data):
+        return super().unmarshal(data[8:])
+
+
+BALLOTS = wal.RecordRegistry(state=Ballot)
+only_plain = pytest.mark.parametrize("kind", ["wal"])
+only_storages = pytest.mark.parametrize("kind", ["directory", "store"])
+
+
+# ------------------------------------------------------------------------------------------------- taken indexes
 
 
 @pytest.fixture(params=["WAL.create", "WAL.open", "read_wal", "directory", "store"])
@@ -39,11 +62,12 @@ def open_log(request, path):
     return open_log
 
 
-def test_false_refuses_a_taken_index_even_of_a_save_in_progress(open_log):
-    with open_log(replace=False) as log:
+@pytest.mark.parametrize("options", [{}, {"replace": None}, {"replace": False}])
+def test_a_taken_index_is_refused_even_of_a_save_in_progress(open_log, options):
+    with open_log(**options) as log:
         log.submit(CommitState(1), OLD)
         for save in log.save, log.submit:
-            with pytest.raises(wal.IndexOrderError, match="replace=False") as caught:
+            with pytest.raises(wal.IndexOrderError, match="is taken") as caught:
                 save(CommitState(2), [Entry(3), Entry(4)])
             assert (caught.value.found, caught.value.expected) == (3, 4)
         log.sync()
@@ -53,29 +77,21 @@ def test_false_refuses_a_taken_index_even_of_a_save_in_progress(open_log):
         assert log.entries() == [OLD[0], NEW]
 
 
-def test_false_refuses_an_index_that_only_a_snapshot_has_taken(path):
-    with wal.WAL.create(path, replace=False) as log:
-        log.save_snap(wal.SnapshotMarker(5))
-        with pytest.raises(wal.IndexOrderError, match="next index is 6"):
-            log.save(None, [Entry(1)])
-
-
-def test_false_makes_last_index_a_conditional_append(path):
+def test_a_save_after_last_index_is_a_conditional_append(path):
     def increment(_):
         while True:
             index = log.last_index
             value = int(log.entry(index).data)
-            assert log.last_index >= index  # a second reading changes nothing
             with suppress(wal.IndexOrderError):
                 return log.save(None, [Entry(index + 1, b"%d" % (value + 1))])
 
-    with wal.WAL.create(path, replace=False, fs=UNSYNCED) as log, ThreadPoolExecutor(8) as pool:
+    with wal.WAL.create(path, fs=UNSYNCED) as log, ThreadPoolExecutor(8) as pool:
         log.save(None, [Entry(1, b"0")])
         list(pool.map(increment, range(200)))
         assert [int(entry.data) for entry in log.entries()] == [*range(201)]
 
 
-def test_true_replaces_silently_whatever_was_read(open_log):
+def test_true_replaces_a_save_in_progress(open_log):
     with open_log(replace=True) as log:
         log.save(None, OLD[:1])
         log.submit(None, OLD[1:])
@@ -84,103 +100,75 @@ def test_true_replaces_silently_whatever_was_read(open_log):
         assert log.entries() == [OLD[0], NEW]
 
 
-@pytest.mark.parametrize("replace", [True, None])
-def test_replacing_committed_entries_warns(open_log, replace):
-    with open_log(replace=replace) as log:
-        log.save(CommitState(2), OLD)
-        with pytest.warns(RuntimeWarning, match="committed entries") as caught:
-            log.save(None, [NEW])
-        assert (len(caught), log.entries()) == (1, [OLD[0], NEW])
-
-
-@pytest.mark.parametrize("state", [None, CommitState(NEXT)])
-def test_the_default_warns_without_a_state_that_leaves_the_entries_uncommitted(open_log, state):
-    with open_log() as log:
-        log.save(None, OLD)
-        with pytest.raises(RuntimeWarning, match=BOTH_OPTIONS):
-            log.save(state, [NEW])
-        assert (log.state, log.entries()) == (CommitState(), OLD)
-        with pytest.warns(RuntimeWarning, match=BOTH_OPTIONS) as caught:
-            log.save(state, [NEW])
-        assert ([each.filename for each in caught], log.entries()) == ([__file__], [OLD[0], NEW])
-
-
-@pytest.mark.parametrize(
-    "earlier, now", [(CommitState(1), None), (CommitState(1), CommitState(2)), (None, CommitState())]
-)
-def test_the_default_replaces_uncommitted_entries_silently(open_log, earlier, now):
-    with open_log() as log:
-        log.save(earlier, OLD)
-        log.save(now, [NEW])
-        assert log.entries() == [OLD[0], NEW]
-
-
-@dataclass
-class Runs(wal.JSONRecord, wal.HardState):
-    runs: int = 0
-
-
-def test_a_state_without_committed_declares_nothing(path):
-    with wal.WAL.create(path, registry=wal.RecordRegistry(state=Runs)) as log:
-        log.save(Runs(1), OLD)
-        with pytest.warns(RuntimeWarning, match=BOTH_OPTIONS):
-            log.save(Runs(2), [NEW])
-
-
-def test_a_save_that_slips_in_at_the_last_moment_is_not_replaced_silently(path, monkeypatch):
+def test_a_save_that_slips_in_at_the_last_moment_is_not_replaced(path, monkeypatch):
     with wal.WAL.create(path) as log:
-        commit = log._commits.commit
-
-        def overtaken(*arguments):
-            monkeypatch.undo()
-            log.save(None, [Entry(1, b"theirs")])
-            return commit(*arguments)
-
-        monkeypatch.setattr(log._commits, "commit", overtaken)
-        with pytest.raises(RuntimeWarning, match=BOTH_OPTIONS):
+        just_before(monkeypatch, log._commits, "commit", lambda: log.save(None, [Entry(1, b"theirs")]))
+        with pytest.raises(wal.IndexOrderError, match="is taken"):
             log.save(None, [Entry(1, b"mine")])
         assert log.entries() == [Entry(1, b"theirs")]
-
-
-def test_the_handler_of_the_warning_may_use_the_log(path):
-    with wal.WAL.create(path) as log, warnings.catch_warnings():
-        log.save(None, OLD)
-        seen = []
-        warnings.simplefilter("always")
-        warnings.showwarning = lambda *_: seen.append((log.entries(), threading.get_ident()))
-        log.save(None, [NEW])
-        assert seen == [(OLD, threading.get_ident())]
 
 
 def test_the_option_is_checked_and_not_stored(path):
     with pytest.raises(TypeError, match="replace must be True or False"):
         wal.WAL.create(path, replace="false")
-    with wal.WAL.create(path, replace=False) as log:
+    with wal.WAL.create(path, replace=True) as log:
         log.save(CommitState(1), OLD)
-    with wal.WAL.open(path) as log:
-        assert log.save(None, [NEW]) == range(2, 3)
+    with wal.WAL.open(path) as log, pytest.raises(wal.IndexOrderError):
+        log.save(None, [NEW])
 
 
 @pytest.mark.parametrize("is_deferred", [False, True], ids=["idle", "behind a truncation"])
 @pytest.mark.parametrize("call", ["save", "submit"])
-@pytest.mark.parametrize("replace, error", [(False, wal.IndexOrderError), (True, None), (None, RuntimeWarning)])
-def test_asyncio_follows_the_same_rules(backend, replace, error, call, is_deferred):
+@pytest.mark.parametrize("replace", [False, True])
+def test_asyncio_judges_a_save_by_the_calls_before_it(backend, replace, call, is_deferred):
     async def main():
         log, _ = await wal.aio.open_storage(backend(), replace=replace)
         async with log:
             earlier = [log.save(None, OLD), *([log.truncate_after(3)] if is_deferred else [])]
-            try:
+            with suppress() if replace else pytest.raises(wal.IndexOrderError, match="is taken"):
                 await getattr(log, call)(None, [NEW])
-            except (wal.IndexOrderError, RuntimeWarning) as found:
-                assert type(found) is error
             await asyncio.gather(*earlier)
-            assert await log.entries() == (OLD if error else [OLD[0], NEW])
+            assert await log.entries() == ([OLD[0], NEW] if replace else OLD)
 
     asyncio.run(main())
 
 
+def test_the_advice_for_a_taken_index_works(place):
+    (log := place.open()).save(None, OLD)
+    with place.refuses(r"To append, use wal.NEXT or 4\..*open the log with replace=True"):
+        log.save(None, [NEW])
+    assert [*log.save(None, [Entry(4)]), *log.save(None, [Entry(NEXT)])] == [4, 5]
+    place.open(replace=True).save(None, [NEW])
+    assert place.open().entries() == [OLD[0], NEW]
+
+
+def test_the_advice_for_committed_entries_works(place):
+    (log := place.open(replace=True)).save(CommitState(2), OLD)
+    with place.refuses("Skip the entries that the log has already.*call truncate_after first"):
+        log.save(None, [*OLD, Entry(4)])
+    assert log.save(None, [Entry(4)]) == range(4, 5)
+    log.truncate_after(1)
+    log.save(None, [NEW])
+    assert place.open().entries() == [OLD[0], NEW]
+
+
+@pytest.mark.parametrize("replace", [False, True])
+def test_the_advice_for_covered_entries_works_after_reopening(place, replace):
+    (log := place.open()).save(None, OLD)
+    log.save_snap(SnapshotMarker(2))
+    log = place.open(replace=replace)
+    with place.refuses("Continue with index 4"):
+        log.save(None, [NEW])
+    assert log.save(None, [Entry(4)]) == range(4, 5)
+
+
 class Commit:
     committed = 1
+
+
+@dataclass
+class Runs(wal.JSONRecord, wal.HardState):
+    runs: int = 0
 
 
 @dataclass
@@ -196,6 +184,214 @@ class Delegates(Runs):
 
 @pytest.mark.parametrize("cls", [Inherits, Delegates])
 def test_committed_need_not_be_a_field(path, cls):
-    with wal.WAL.create(path, registry=wal.RecordRegistry(state=cls)) as log:
+    with wal.WAL.create(path, registry=wal.RecordRegistry(state=cls), replace=True) as log:
         log.save(cls(1), OLD)
+        log.save_snap(SnapshotMarker(1))
         assert log.save(None, [NEW]) == range(2, 3)
+    assert wal.valid_snapshots(path, registry=log.registry)[-1] == SnapshotMarker(1)
+
+
+# ----------------------------------------------------------------------------------------------------- snapshots
+
+
+def test_the_advice_for_a_snapshot_past_the_end_works(place):
+    (log := place.open()).save(None, OLD)
+    with place.refuses("Pass the index of the last entry that you applied.*replace=True"):
+        log.save_snap(SnapshotData(4, b"own"))
+    log.save_snap(SnapshotData(3, b"own"))
+    log.save(None, [Entry(4)])
+    place.open(replace=True).save_snap(SnapshotData(9, b"leader"))
+    assert place.open().last_index == 9
+
+
+def test_the_advice_for_a_snapshot_with_a_hard_state_works(place):
+    (log := place.open()).save(None, OLD)
+    with place.refuses("Call save_state first, and pass no state.*replace=True"):
+        log.save_snap(SnapshotData(1, b"own"), CommitState(1))
+    log.save_state(CommitState(1))
+    log.save_snap(SnapshotData(1, b"own"))
+    log = place.open(replace=True)
+    assert place.entries[-2:] == OLD[1:]
+    log.save_snap(SnapshotData(2, b"leader"), CommitState(2))
+    assert (place.open().last_index, place.entries) == (2, [])
+
+
+@pytest.mark.parametrize("is_own", [False, True])
+def test_the_advice_for_a_state_that_commits_dropped_entries_works(place, is_own):
+    (log := place.open(replace=True)).save(None, OLD)
+    with place.refuses("save such a state with save_state before it.*commits exactly 2"):
+        log.save_snap(SnapshotData(2, b"state"), CommitState(3))
+    if is_own:
+        log.save_state(CommitState(3))
+    log.save_snap(SnapshotData(2, b"state"), CommitState(3 if is_own else 2))
+    assert place.open().last_index == (3 if is_own else 2)
+
+
+@only_storages
+@pytest.mark.parametrize("index", [2, 4])
+def test_a_streamed_snapshot_that_would_drop_entries_is_refused_before_its_block(place, index):
+    (log := place.open()).save(CommitState(1), OLD)
+    with place.refuses("replace=True"), log.write_snapshot(index, state=CommitState(index)):
+        pytest.fail("the block has run")
+
+
+@only_storages
+def test_a_streamed_snapshot_does_not_drop_the_entries_that_were_saved_meanwhile(place):
+    log = place.open()
+    with pytest.raises(wal.IndexOrderError, match="past the last entry"), log.write_snapshot(9):
+        log.save(None, OLD)
+    assert place.open().entries() == OLD
+
+
+@only_storages
+def test_the_advice_for_an_uncommitted_snapshot_works(place):
+    (log := place.open(replace=True)).save(CommitState(1), OLD)
+    with place.refuses("must be at least 2. If the snapshot is of this log's own entries, save such a state"):
+        log.save_snap(SnapshotData(2, b"own"))
+    log.save_state(CommitState(2))
+    log.save_snap(SnapshotData(2, b"own"))
+    with place.refuses(r"must be at least 9. For a snapshot from another node, call save_snap\(snapshot, state\)"):
+        log.save_snap(SnapshotData(9, b"leader"))
+    log.save_snap(SnapshotData(9, b"leader"), CommitState(9))
+    assert place.open().last_index == 9
+
+
+@only_plain
+@pytest.mark.parametrize("step", ["own snapshot", "marker first", "restart"])
+def test_an_uncommitted_marker_does_not_block_an_older_snapshot(place, step):
+    (log := place.open(replace=True)).save(CommitState(3), OLD)
+    log.save_snap(SnapshotMarker(10))  # the node crashes before it saves the leader's hard state
+    log = place.open(replace=True)
+    index = 3 if step == "own snapshot" else 8
+    log.save_snap(SnapshotMarker(index), CommitState(8) if step == "restart" else None)
+    log.save(CommitState(index), [Entry(index + 1)])
+    place.close()
+    assert wal.valid_snapshots(place.location)[-1] == SnapshotMarker(index)
+    place.open(snapshot=SnapshotMarker(index))
+    assert place.entries == [Entry(index + 1)]
+
+
+@only_plain
+@pytest.mark.parametrize("committed", [1, 2])
+def test_the_marker_of_a_restart_is_refused_behind_a_newer_one_after_reopening(place, committed):
+    (log := place.open()).save_snap(SnapshotMarker(1), CommitState(committed))
+    log.save_snap(SnapshotMarker(2))
+    log = place.open()
+    with place.refuses("would undo snapshot 2. Do not save it"):
+        log.save_snap(SnapshotMarker(1))
+    log.save(None, [Entry(NEXT)])
+    assert place.open().last_index == 3
+
+
+# --------------------------------------------------------------------------------------------------- hard states
+
+
+@pytest.mark.parametrize("cls", [Ballot, SealedBallot])
+def test_the_advice_for_an_empty_hard_state_works(place, cls):
+    registry = wal.RecordRegistry(state=cls)
+    place.open(registry=registry).save(cls(4, "a"), OLD)
+    log = place.open(registry=registry)
+    with place.refuses("term=4.*pass None.*keep term. To start over, drop all entries with reset first"):
+        log.save(cls(), [Entry(4)])
+    log.save(None, [Entry(4)])
+    assert log.state == cls(4, "a")
+    log.save_state(cls(4))
+    log.reset(1)
+    log.save_state(cls())
+    assert place.open(registry=registry).state == cls()
+
+
+@pytest.mark.parametrize("has_snapshot", [False, True])
+def test_starting_over_is_not_advised_where_it_would_be_refused_too(place, has_snapshot):
+    log = place.open(registry=BALLOTS)
+    log.save(Ballot(4, "a", NEXT), OLD if has_snapshot else None)
+    if has_snapshot:
+        log.save_snap(SnapshotMarker(3))
+    with place.refuses("(?s)^(?!.*start over)"):
+        log.save_state(Ballot())
+
+
+def test_asyncio_accepts_the_empty_hard_state_behind_a_pending_reset(path):
+    async def main():
+        async with wal.aio.AsyncWAL.create(path, registry=BALLOTS) as log:
+            await log.save(Ballot(4, "a"), OLD)
+            await asyncio.gather(log.reset(1), log.submit(Ballot(), [Entry(NEXT)]))
+            assert (log.state, log.last_index) == (Ballot(), 1)
+
+    asyncio.run(main())
+
+
+def test_the_advice_for_a_hard_state_that_voids_the_snapshot_works(place):
+    (log := place.open(registry=BALLOTS)).save(Ballot(1, None, 3), OLD)
+    log.save_snap(SnapshotMarker(2))
+    log = place.open(registry=BALLOTS)
+    with place.refuses("Ballot.committed must be at least 2. To keep the previous hard state, pass None"):
+        log.save(Ballot(2), [Entry(4)])
+    log.save(None, [Entry(4)])
+    log.save_state(Ballot(2, None, 2))
+    assert place.open(registry=BALLOTS).state == Ballot(2, None, 2)
+
+
+@only_plain
+def test_an_uncommitted_marker_does_not_hide_the_valid_snapshot_after_reopening(place):
+    (log := place.open()).save(CommitState(1), [*OLD, Entry(4)])
+    for index in 1, 2, 4:
+        log.save_snap(SnapshotMarker(index))
+    log = place.open()
+    log.save_state(CommitState(3))
+    with place.refuses("must be at least 2"):
+        log.save_state(CommitState(1))
+    log.save_state(CommitState(2))
+    assert wal.valid_snapshots(place.location)[-1] == SnapshotMarker(2)
+
+
+def test_a_class_takes_snapshots_once_it_has_the_field_that_the_error_names(place):
+    @dataclass
+    class Visits(wal.JSONRecord, wal.HardState):
+        count: int = 0
+
+    (log := place.open(registry=wal.RecordRegistry(state=Visits))).save(Visits(1), OLD)
+    with place.refuses("Visits needs a field or a property named committed"):
+        log.save_snap(SnapshotMarker(3))
+
+    @dataclass
+    class Visits(wal.JSONRecord, wal.HardState):
+        count: int = 0
+        committed: int = 0
+
+    (log := place.open(registry=wal.RecordRegistry(state=Visits))).save_state(Visits(1, NEXT))
+    log.save_snap(SnapshotMarker(3))
+    with place.refuses("snapshot 3 covers it"):
+        log.save(None, OLD)
+
+
+def test_a_first_hard_state_without_committed_does_not_void_a_snapshot(place):
+    (log := place.open(registry=wal.RecordRegistry(state=Runs))).save(None, OLD)
+    log.save_snap(SnapshotMarker(3))
+    with place.refuses("Runs needs a field or a property named committed"):
+        log.save_state(Runs(1))
+
+
+@only_storages
+@pytest.mark.parametrize("cls", [Ballot, SealedBallot])
+def test_a_snapshot_that_would_undo_a_vote_can_be_repeated_with_the_current_state(place, cls):
+    registry = wal.RecordRegistry(state=cls)
+    (log := place.open(registry=registry, replace=True)).save(cls(4, "a"), OLD)
+    refused = pytest.raises(wal.IndexOrderError, match="Repeat the call with the current state")
+    with refused, log.write_snapshot(9, state=cls(4, "a", 9)):
+        log.save_state(cls(5, "b"))
+    assert (log.state, log.entries()) == (cls(5, "b"), OLD)
+    with log.write_snapshot(9, state=cls(5, "b", 9)):
+        log.save_state(cls(5, "b", 2))  # a heartbeat
+    log = place.open(registry=registry)
+    assert (log.state, log.last_index) == (cls(5, "b", 9), 9)
+
+
+@only_plain
+def test_the_snapshot_of_a_plain_log_does_not_undo_a_vote_that_is_saved_while_its_data_is_written(place, monkeypatch):
+    log = place.open(registry=BALLOTS)
+    blocking = getattr(log, "log", log)
+    just_before(monkeypatch, blocking._saver, "commit", lambda: blocking.save_state(Ballot(5, "b")))
+    with pytest.raises(wal.IndexOrderError, match="would undo one"):
+        log.save_snap(SnapshotData(9, b"leader"), Ballot(4, "a", 9))
+    assert (log.state, log.last_index) == (Ballot(5, "b"), 0)

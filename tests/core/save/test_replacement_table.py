@@ -1,14 +1,14 @@
-"""Each row of the table in ``replacement.py``, for each value of ``replace=``. The table itself gives the outcomes."""
+"""Each row of the table in ``replacement.py``, with and without ``replace=True``. The table gives the outcomes."""
 
 import re
-import warnings
-from contextvars import Context
 from dataclasses import dataclass
 from functools import partial
 
 import pytest
 
 import wal
+from support.every_log import KINDS
+from wal import SnapshotData, SnapshotMarker
 from wal._core.save import replacement
 
 
@@ -18,19 +18,24 @@ class Ballot(wal.JSONRecord, wal.HardState):
     committed: int = 0
 
 
-REGISTRY = wal.RecordRegistry(state=Ballot)
-WORD = r" +(refused|warns|allowed|below)"
-TABLE = {row: outcomes for row, *outcomes in re.findall(rf"^  (\S.*?){WORD * 3}$", replacement.__doc__, re.MULTILINE)}
-COLUMNS = [False, None, True]
-ANY, STORAGES, PLAIN = ["wal", "directory", "store"], ["directory", "store"], ["wal"]
-SCENARIOS = {}
+@dataclass
+class Runs(wal.JSONRecord, wal.HardState):
+    runs: int = 0
 
 
-def row(text, kinds=ANY, *, below=None):
-    """Register a function that prepares a log, and returns the call. ``below`` is the row that applies otherwise."""
+WORD = r" +(refused|allowed)"
+TABLE = {row: outcomes for row, *outcomes in re.findall(rf"^  (\S.*?){WORD * 2}$", replacement.__doc__, re.MULTILINE)}
+COLUMNS = [{}, {"replace": True}]
+STORAGES = ["directory", "store"]
+SCENARIOS = []
+
+
+def row(text, message=None, *, kinds=KINDS, state=Ballot):
+    """Register a function that prepares a log, and returns the call. ``message`` is in the error of that row."""
 
     def register(prepare):
-        SCENARIOS[text] = prepare, kinds, below
+        SCENARIOS.extend(pytest.param(text, message, kind, state, prepare, id=f"{text}-{kind}") for kind in kinds)
+        return prepare
 
     return register
 
@@ -44,127 +49,194 @@ def replacing(log, index):
 
 
 def restarting(log, index, committed):
-    return partial(log.save_snap, wal.SnapshotData(index, b"leader"), Ballot(1, committed))
+    return partial(log.save_snap, SnapshotData(index, b"leader"), Ballot(1, committed))
 
 
-@row("a concurrent save, although the caller means to append (``races``)", below="any other entries")
-def _(log):
-    index = log.last_index + 1
-    Context().run(log.save, None, entries(wal.NEXT))  # as if in another thread
-    return replacing(log, index)
-
-
-@row("an index that a snapshot covers, in a storage", STORAGES)
+@row(COVERED := "a valid snapshot covers the index", "snapshot 2 covers it")
 def _(log):
     log.save(None, entries(1, 2))
-    log.save_snap(wal.SnapshotMarker(2))
+    log.save_snap(SnapshotMarker(2))
     return replacing(log, 2)
 
 
-@row("nothing, because only a snapshot past the last entry has the index", PLAIN)
+@row(COVERED, "snapshot 5 covers it")
 def _(log):
-    log.save(None, entries(1))
-    log.save_snap(wal.SnapshotMarker(5))
+    log.save_snap(SnapshotMarker(5))
+    return replacing(log, 1)
+
+
+@row(COVERED, "snapshot 5 covers it", kinds=["wal"])
+def _(log):
+    log.save_state(Ballot(1, 5))
+    log.save_snap(SnapshotMarker(5))
+    log.save_snap(SnapshotMarker(9))
+    return replacing(log, 1)
+
+
+@row("the entry is committed", "is taken|are committed")
+def _(log):
+    log.save(Ballot(1, 2), entries(1, 2, 3))
     return replacing(log, 2)
 
 
-@row(
-    "a save in progress that ``last_index`` did not count (``races``)",
-    below="entries that a hard state shows to be uncommitted",
-)
+@row(TAKEN := "any other taken index", "is taken")
 def _(log):
-    log.save(Ballot(1, 1), entries(1))
-    log.submit(None, entries(2))
-    return replacing(log, Context().run(lambda: log.last_index) + 1)
-
-
-@row("entries that are committed, or that a snapshot covers")
-def _(log):
-    log.save(Ballot(1, 2), entries(1, 2))
+    log.save(None, entries(1, 2))
     return replacing(log, 2)
 
 
-@row("entries that a hard state shows to be uncommitted")
+@row(TAKEN, "is taken")
 def _(log):
     log.save(Ballot(1, 1), entries(1, 2))
+    return partial(log.save, Ballot(2, 2), entries(2))
+
+
+@row(TAKEN, "is taken", kinds=["wal"])
+def _(log):
+    log.save(Ballot(1, 1), entries(1, 2, 3))
+    log.save_snap(SnapshotMarker(3))
     return replacing(log, 2)
 
 
-@row("any other entries")
+@row("it is uncommitted, and the hard state's class has no ``committed``", "property named committed", state=Runs)
 def _(log):
-    log.save(None, entries(1, 2))
-    return replacing(log, 2)
+    log.save(Runs(1), entries(1))
+    return partial(log.save_snap, SnapshotData(1, b"own"))
 
 
-@row("entries saved at ``NEXT`` since opening, which no snapshot covers")
+@row("it is uncommitted, in a storage", "must be at least 2", kinds=STORAGES)
 def _(log):
-    log.save(None, entries(wal.NEXT))
-    return partial(log.save_snap, wal.SnapshotMarker(2))
+    log.save(Ballot(1, 1), entries(1, 2))
+    return partial(log.save_snap, SnapshotData(2, b"own"))
 
 
-@row("any other earlier entries")
+@row(UNDOES := "it would undo a newer snapshot, which has skipped indexes or restarted the log", "undo snapshot 5")
 def _(log):
-    log.save(None, entries(1))
-    return partial(log.save_snap, wal.SnapshotMarker(2))
+    log.save_snap(SnapshotMarker(5))
+    return partial(log.save_snap, SnapshotMarker(3))
 
 
-@row("no entry after the snapshot")
+@row(UNDOES, "undo snapshot 2", kinds=["wal"])
 def _(log):
-    log.save(None, entries(wal.NEXT, wal.NEXT))
-    return restarting(log, 2, committed=2)
+    log.save_snap(SnapshotMarker(1), Ballot(1, 1))
+    log.save_snap(SnapshotMarker(2))
+    return partial(log.save_snap, SnapshotMarker(1))
 
 
-@row("later entries, and the hard state is the log's first")
+@row("it would restart the log before a newer valid snapshot", "undo snapshot 3")
 def _(log):
     log.save(None, entries(1, 2, 3))
+    log.save_snap(SnapshotMarker(3))
     return restarting(log, 2, committed=2)
 
 
-@row("later entries, and the hard state commits one of them")
+@row(HARMLESS := "it skips or restarts, and earlier snapshots cover all entries, if there are any")
+def _(log):
+    return restarting(log, 9, committed=9)
+
+
+@row(HARMLESS)
+def _(log):
+    log.save(None, entries(1, 2))
+    log.save_snap(SnapshotMarker(2))
+    return partial(log.save_snap, SnapshotMarker(9))
+
+
+@row(HARMLESS)
+def _(log):
+    log.save(None, entries(1, 2))
+    log.reset(3)
+    return partial(log.save_snap, SnapshotMarker(9))
+
+
+@row("it restarts, and drops a later entry that its own hard state commits", "would drop")
 def _(log):
     log.save(Ballot(1, 1), entries(1, 2, 3))
     return restarting(log, 2, committed=3)
 
 
-@row("later entries that were meant to append (``races``)")
+@row(DROPS := "it skips or restarts, and drops any other entries", "past the last entry")
 def _(log):
-    log.save(Ballot(1, 1), entries(wal.NEXT) * 3)
-    return restarting(log, 2, committed=2)
+    log.save(None, entries(1))
+    return partial(log.save_snap, SnapshotData(2, b"leader"))
 
 
-@row("any other later entries")
+@row(DROPS, "would drop all entries")
 def _(log):
     log.save(Ballot(1, 1), entries(1, 2, 3))
     return restarting(log, 2, committed=2)
 
 
-@row("the snapshot of a storage, by committing less than it covers", STORAGES)
+@row(DROPS, "would drop all entries")
+def _(log):
+    log.save(None, entries(1, 2))
+    return restarting(log, 2, committed=2)
+
+
+@row(OTHER := "any other snapshot")
+def _(log):
+    log.save(Ballot(1, 2), entries(1, 2, 3))
+    return restarting(log, 2, committed=3)  # no restart, since the log had committed entry 2
+
+
+@row(OTHER, kinds=["wal"])
+def _(log):
+    log.save(None, entries(1, 2, 3))
+    log.save_snap(SnapshotMarker(3))
+    return partial(log.save_snap, SnapshotMarker(2))
+
+
+@row("it comes with a snapshot, and undoes a state that was saved during the call", "would undo one", kinds=STORAGES)
+def _(log):
+    log.save_state(Ballot(1, 0))
+
+    def call():
+        with log.write_snapshot(9, state=Ballot(1, 9)):
+            log.save_state(Ballot(2, 0))
+
+    call.saves = Ballot(2, 0)
+    return call
+
+
+@row(VOIDS := "it commits less than the newest valid snapshot covers", "must be at least 2")
 def _(log):
     log.save(Ballot(1, 2), entries(1, 2))
-    log.save_snap(wal.SnapshotMarker(2))
+    log.save_snap(SnapshotMarker(2))
     return partial(log.save_state, Ballot(1, 1))
 
 
-@row("with a snapshot: a hard state that was saved during the call", STORAGES)
+@row(VOIDS, "must be at least 2")
 def _(log):
-    log.save(Ballot(1, 1), entries(1))
-    block = log.write_snapshot(9, state=Ballot(1, 9))
-    block.__enter__()
-    log.save_state(Ballot(2, 1))
-    return partial(block.__exit__, None, None, None)
+    log.save(None, entries(1, 2))
+    log.save_snap(SnapshotMarker(2))
+    return partial(log.save, Ballot(1, 0), entries(3))
 
 
-@row("with the empty state: nothing, in an emptied log with no snapshot")
+@row(VOIDS, "must be at least 2", kinds=["wal"])
+def _(log):
+    log.save(Ballot(1, 2), entries(1, 2, 3))
+    log.save_snap(SnapshotMarker(2))
+    log.save_snap(SnapshotMarker(3))
+    return partial(log.save_state, Ballot(1, 1))
+
+
+@row("it is the empty one, in a log that was emptied and has no snapshot")
 def _(log):
     log.save(Ballot(1, 1), entries(1))
     log.reset(1)
-    return partial(log.save_state, Ballot())
+    return partial(log.save, Ballot(), entries(1))
 
 
-@row("with the empty state: a positive ``term``, or the log's snapshot")
+@row("it is the empty one, over a positive ``term``", "term=1")
 def _(log):
-    log.save(Ballot(1, 1), entries(1))
+    log.save(Ballot(1, 0), entries(1))
     return partial(log.save_state, Ballot())
+
+
+@row("it is the empty one, comes with entries, and lowers the commit index", "committed=1")
+def _(log):
+    log.save(Ballot(0, 1), entries(1))
+    return partial(log.save, Ballot(), entries(2))
 
 
 @row("any other hard state")
@@ -173,38 +245,37 @@ def _(log):
     return partial(log.save_state, Ballot(1, 0))
 
 
-def outcome_of(call):
-    with warnings.catch_warnings(record=True) as caught:
-        warnings.simplefilter("always", RuntimeWarning)
-        try:
-            call()
-        except wal.IndexOrderError:
-            assert not caught
-            return "refused"
-    assert len(caught) <= 1
-    return "warns" if caught else "allowed"
+@row("any other hard state")
+def _(log):
+    log.save(Ballot(0, 1), entries(1))
+    return partial(log.save_state, Ballot())
 
 
 def test_every_row_has_a_scenario():
     rows = re.findall(r"^  \S", replacement.__doc__, re.MULTILINE)
-    assert [*SCENARIOS] == [*TABLE] and len(TABLE) == len(rows)
+    assert [*dict.fromkeys(each.values[0] for each in SCENARIOS)] == [*TABLE] and len(TABLE) == len(rows)
 
 
-@pytest.mark.parametrize("replace", COLUMNS)
-@pytest.mark.parametrize(("text", "kind"), [(text, kind) for text in SCENARIOS for kind in SCENARIOS[text][1]])
-def test_a_call_ends_as_its_row_says(path, text, kind, replace):
-    prepare, _, below = SCENARIOS[text]
-    expected = TABLE[text][COLUMNS.index(replace)]
-    if expected == "below":
-        expected = TABLE[below][COLUMNS.index(replace)]
-    if kind == "wal":
-        log = wal.WAL.create(path, registry=REGISTRY, replace=replace)
+@pytest.mark.parametrize("options", COLUMNS, ids=["default", "replace"])
+@pytest.mark.parametrize(("text", "message", "kind", "state", "prepare"), SCENARIOS)
+def test_a_call_ends_as_its_row_says(place, text, message, state, prepare, options):
+    registry = wal.RecordRegistry(state=state)
+    log = place.open(registry=registry, **options)
+    call = prepare(log)
+    before, old_state = place.contents(), log.state
+    if TABLE[text][COLUMNS.index(options)] == "allowed":
+        call()
+        assert place.contents() != before
+    elif hasattr(call, "saves"):
+        with pytest.raises(wal.IndexOrderError, match=message):
+            call()
+        assert (log.state, place.contents()[:2]) == (call.saves, before[:2])
     else:
-        log, _ = wal.open_storage(
-            wal.stores.MemoryStore() if kind == "store" else path, registry=REGISTRY, replace=replace
-        )
-    with log:
-        call = prepare(log)
-        log_before = log._commits.submitted_state
-        assert outcome_of(call) == expected
-        assert (log._commits.submitted_state == log_before) is (expected == "refused")
+        with place.refuses(message):
+            call()
+        assert log.state == old_state
+
+    [index] = log.save(None, [wal.Entry(wal.NEXT, b"later")])
+    last_state = log.state
+    log = place.open(registry=registry)
+    assert (log.state, place.entries[-1]) == (last_state, wal.Entry(index, b"later"))

@@ -1,0 +1,1 @@
+from support.every_log import kind, place  # noqa: F401  # fixtures
