@@ -16,10 +16,10 @@ class Location:
     def __init__(self, kind, path):
         self.is_remote = kind == "remote"
         self.path = FailingStore() if self.is_remote else path
-        self._options = {} if self.is_remote else {"fs": UNSYNCED, "segment_bytes": 4096, "packed": kind == "packed"}
+        self.options = {} if self.is_remote else {"fs": UNSYNCED, "segment_bytes": 4096, "packed": kind == "packed"}
 
     def __call__(self, **options):
-        return wal.open_storage(self.path, b"node", **self._options | options)
+        return wal.open_storage(self.path, b"node", **self.options | options)
 
     def recover(self, **options):
         storage, recovered = self(**options)
@@ -53,3 +53,8 @@ def new_storage(request, memory):
 @pytest.fixture
 def location(new_storage):
     return new_storage()
+
+
+@pytest.fixture(params=[False, True], ids=["defaults", "replace"])
+def replace(request):
+    return request.param

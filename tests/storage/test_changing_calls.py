@@ -4,7 +4,6 @@ import asyncio
 import copy
 import json
 import pickle
-import warnings
 from dataclasses import dataclass, field
 
 import pytest
@@ -68,7 +67,7 @@ class Wrapper(PlainIndex):
 
 
 ENTRIES_ONLY, WITH_TALLY = wal.RecordRegistry(entry=Sale), wal.RecordRegistry(entry=Sale, snapshot=Tally)
-BLANK = r"taken by a StateMachine, so its state is in recovered\.snapshot"
+BLANK = r"a StateMachine took this snapshot.*Test recovered\.snapshot for None"
 
 
 @pytest.fixture(params=["directory", "store"])
@@ -94,10 +93,20 @@ def recover(location, registry, **options):
     return recovered
 
 
-def sell_with_snapshots(log, snapshot=lambda tally: tally):
+def check_marker_is_refused(recovered):
+    with pytest.raises(wal.RecordTypeError, match=BLANK):
+        recovered.marker  # noqa: B018
+    assert recovered.snapshot.index == 3 and recovered.snapshot.data
+
+
+def sell_with_snapshots(log, data=None):
     for count in range(1, 6):
         [index] = log.save(None, [Sale()])
-        log.save_snap(snapshot(tally := Tally(index, {"tea": count})))
+        tally = Tally(index, {"tea": count})
+        if data is None:
+            log.save_snap(tally)
+        else:
+            log.save_snap(wal.SnapshotData(index, data), marker=tally)
         log.release(tally)
     return tally
 
@@ -107,23 +116,20 @@ def sell_with_snapshots(log, snapshot=lambda tally: tally):
 
 @pytest.mark.parametrize("lazy", [False, True])
 @pytest.mark.parametrize("cls", [Tally, wal.etcd.Snapshot])
-def test_a_marker_of_defaults_is_returned_only_after_a_warning(location, cls, lazy):
+def test_a_marker_of_defaults_is_not_returned(location, cls, lazy):
     run_machine(location)
     recovered = recover(location, wal.RecordRegistry(entry=Sale, snapshot=cls), lazy=lazy)
-    with pytest.warns(RuntimeWarning, match=BLANK) as caught:
-        assert recovered.marker == cls(index=3)
-    assert [warning.filename for warning in caught] == [__file__]
+    check_marker_is_refused(recovered)
 
 
 @pytest.mark.parametrize("cls", [Tally, OwnFormat, Wrapper])
-def test_a_class_that_the_machine_had_gets_the_warning_too(location, cls):
+def test_a_class_that_the_machine_had_is_refused_too(location, cls):
     run_machine(location, registry := wal.RecordRegistry(entry=Sale, snapshot=cls))
     recovered = recover(location, registry)
-    with pytest.warns(RuntimeWarning, match=BLANK):
-        assert recovered.marker.index == 3
+    check_marker_is_refused(recovered)
 
 
-def test_asyncio_and_a_remote_reader_get_the_warning():
+def test_asyncio_and_a_remote_reader_refuse_it_too():
     async def recover_in_asyncio():
         storage, recovered = await wal.aio.open_storage(store, registry=WITH_TALLY)
         await storage.close()
@@ -132,40 +138,37 @@ def test_asyncio_and_a_remote_reader_get_the_warning():
     run_machine(store := wal.stores.MemoryStore(), WITH_TALLY)
     with wal.open_reader(store, registry=WITH_TALLY) as reader:
         for recovered in reader.read_all(), asyncio.run(recover_in_asyncio()):
-            with pytest.warns(RuntimeWarning, match=BLANK):
-                assert recovered.marker == Tally(3)
+            check_marker_is_refused(recovered)
 
 
-def test_only_reading_the_marker_warns(location):
+def test_only_reading_the_marker_raises(location):
     run_machine(location, WITH_TALLY)
     recovered = recover(location, WITH_TALLY)
     for copied in pickle.loads(pickle.dumps(recovered)), copy.deepcopy(recovered), recovered._replace(entries=[]):
         assert copied.snapshot.index == 3
         assert repr(copied).endswith("marker=Tally(index=3, sold={}))")
-        with pytest.warns(RuntimeWarning, match=BLANK):
-            assert copied.marker == Tally(3)
-    with machine(location, WITH_TALLY) as counter:  # a machine itself gets no warning
+        check_marker_is_refused(copied)
+    with machine(location, WITH_TALLY) as counter:
         assert counter.state == 4
 
 
-def test_a_fallback_to_an_older_snapshot_of_a_machine_warns(path):
+def test_a_fallback_to_an_older_snapshot_of_a_machine_has_no_marker_either(path):
     run_machine(path)
     run_machine(path)
     max(path.glob("*.snap")).write_bytes(b"damaged")
-    with pytest.warns(RuntimeWarning, match=BLANK):
-        assert recover(path, WITH_TALLY).marker == Tally(3)
+    check_marker_is_refused(recover(path, WITH_TALLY))
 
 
 @pytest.mark.parametrize(
     ("written", "read"),
     [(wal.SnapshotMarker, wal.SnapshotMarker), (wal.SnapshotMarker, OnlyIndex), (PlainIndex, PlainIndex)],
 )
-def test_a_class_that_invents_nothing_gets_no_warning(location, written, read):
+def test_a_class_that_invents_nothing_is_returned(location, written, read):
     run_machine(location, wal.RecordRegistry(entry=Sale, snapshot=written))
     assert recover(location, wal.RecordRegistry(entry=Sale, snapshot=read)).marker.marshal() == read(3).marshal()
 
 
-def test_the_programs_own_snapshot_with_a_default_marker_gets_no_warning(location):
+def test_the_default_marker_of_the_programs_own_snapshot_is_returned(location):
     with wal.open_storage(location, registry=ENTRIES_ONLY)[0] as storage:
         storage.save(None, [Sale()])
         storage.save_snap(wal.SnapshotData(1, b"mine"))
@@ -201,19 +204,17 @@ def test_a_machine_loads_its_own_empty_snapshot_without_a_warning(location):
 # ------------------------------------------------------------------------------------------------------- advice
 
 
-def purge_warning(path, snapshot):
+def error_after_a_purge(path, data=None):
     with wal.WAL.create(path, registry=WITH_TALLY) as log:
-        tally = sell_with_snapshots(log, snapshot)
+        tally = sell_with_snapshots(log, data)
     wal.purge(path, tally, registry=WITH_TALLY)
-    with warnings.catch_warnings(record=True) as caught:
-        warnings.simplefilter("always")
-        wal.read_wal(path, registry=WITH_TALLY).wal.close()
-    [warning] = caught
-    return str(warning.message)
+    with pytest.raises(wal.SnapshotNotFoundError) as refused:
+        wal.read_wal(path, registry=WITH_TALLY)
+    return str(refused.value)
 
 
 def test_after_a_purge_without_snapshot_files_both_calls_name_the_one_that_works(path):
-    message = purge_warning(path, lambda tally: tally)
+    message = error_after_a_purge(path)
     with pytest.raises(wal.SnapshotNotFoundError) as refused:
         wal.open_storage(path, registry=WITH_TALLY)
     call = message[message.index("read_wal(") :]
@@ -224,7 +225,7 @@ def test_after_a_purge_without_snapshot_files_both_calls_name_the_one_that_works
 
 
 def test_after_a_purge_with_snapshot_files_read_wal_names_open_storage(path):
-    assert "open_storage" in purge_warning(path, lambda tally: wal.SnapshotData(tally.index, b"state"))
+    assert "open_storage" in error_after_a_purge(path, b"state")
     assert recover(path, WITH_TALLY).snapshot == wal.SnapshotData(5, b"state")
 
 

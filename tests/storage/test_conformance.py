@@ -14,7 +14,7 @@ from wal import CommitState, Entry, HardState, LogEntry, SnapshotData, SnapshotM
 from wal.testing import StorageConformance
 
 Opened = tuple[wal.Storage, HardState, Sequence[LogEntry]]
-SMALL: dict[str, Any] = {"segment_bytes": 4096}
+OPTIONS: dict[str, Any] = {"segment_bytes": 4096, "replace": True}
 
 
 def open_log(path: Path, **options: Any) -> Opened:
@@ -28,7 +28,7 @@ def open_log(path: Path, **options: Any) -> Opened:
 
 
 def open_storage(path: Path, **options: Any) -> Opened:
-    storage, recovered = wal.open_storage(path, **{"fs": UNSYNCED, **SMALL, **options})
+    storage, recovered = wal.open_storage(path, **{"fs": UNSYNCED, **OPTIONS, **options})
     return storage, recovered.state, recovered.entries
 
 
@@ -36,20 +36,10 @@ class TestWAL(StorageConformance):
     options: ClassVar[dict[str, Any]] = {}
 
     def open(self, path: Path) -> Opened:
-        return open_log(path, fs=UNSYNCED, **SMALL, **self.options)
+        return open_log(path, fs=UNSYNCED, **OPTIONS, **self.options)
 
     def snapshot(self, index: int) -> SnapshotMarker:
         return SnapshotMarker(index)
-
-    def test_covered_entries_cannot_be_replaced(self, tmp_path: Path) -> None:
-        """In a log, they can: you choose where to start reading."""
-        with self.opened(tmp_path) as log:
-            log.save(None, [Entry(1), Entry(2), Entry(3)])
-            log.save_snap(SnapshotMarker(2))
-            with pytest.warns(RuntimeWarning, match="snapshot 2 covers them"):
-                log.save_entry([Entry(2, b"new")])
-
-        assert wal.WALReader(tmp_path).read_all().entries == [Entry(1), Entry(2, b"new")]
 
 
 class TestWALWithoutMarksAndSyncs(TestWAL):

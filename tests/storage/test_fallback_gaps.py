@@ -14,12 +14,13 @@ REFUSALS = wal.CorruptionError, wal.SnapshotNotFoundError
 class Place:
     """A storage in a directory or in a store, and the file of each of its snapshots."""
 
-    def __init__(self, path, is_store):
+    def __init__(self, path, is_store, replace=False):
+        self.replace = replace
         self.path, self.location = path, path.as_uri() if is_store else path
         self._pattern = "snapshots/[0-9]*" if is_store else "*.snap"
 
     def open(self, **options):
-        return wal.open_storage(self.location, replace=True, **options)
+        return wal.open_storage(self.location, replace=self.replace, **options)
 
     def snapshot_files(self):
         return sorted(self.path.glob(self._pattern))
@@ -41,7 +42,7 @@ def snapshot_at(index):
 @pytest.mark.parametrize("harm", [damage, lose])
 @pytest.mark.parametrize("truncates", [False, True])
 def test_a_storage_without_its_skipping_snapshot_is_refused_until_that_is_back(path, is_store, harm, truncates):
-    place = Place(path, is_store)
+    place = Place(path, is_store, replace=True)
     with place.open()[0] as storage:
         storage.save(None, [wal.Entry(wal.NEXT, b"old")] * 3)
         storage.save_snap(snapshot_at(2))
@@ -70,7 +71,7 @@ def test_a_state_reader_applies_no_event_across_a_gap(path):
     def collect(seen, event):
         return [*seen, event.index]
 
-    place, registry = Place(path, is_store=True), wal.RecordRegistry()
+    place, registry = Place(path, is_store=True, replace=True), wal.RecordRegistry()
     with wal.StateMachine(place.location, collect, [], registry=registry) as machine:
         machine.update(wal.Entry(wal.NEXT, b""))
         machine.snapshot()
@@ -87,8 +88,8 @@ def test_a_state_reader_applies_no_event_across_a_gap(path):
 class History:
     """Makes the same random changes to any storage, and knows what the storage then holds."""
 
-    def __init__(self, seed):
-        self.chance = random.Random(seed)
+    def __init__(self, seed, may_replace):
+        self.chance, self.may_replace = random.Random(seed), may_replace
         self.has_state = self.chance.random() < 0.3
         self.entries = {}
         self.first = 1  # the first entry that recovery from the newest snapshot returns
@@ -108,6 +109,8 @@ class History:
 
     def replace(self, storage):
         self._end_at(self.chance.randint(self.first - 1, self.last))
+        if not self.may_replace:
+            storage.truncate_after(self.last)
         self.append(storage)
 
     def cover(self, storage):
@@ -115,6 +118,8 @@ class History:
             self._save_snapshot(storage, self.chance.randint(self.first, self.last), restarts=False)
 
     def skip(self, storage):
+        if self.first <= self.last and not self.may_replace:
+            self._save_snapshot(storage, self.last, restarts=False)
         self.last += self.chance.choice((1, 2, 7))
         self._save_snapshot(storage, self.last, restarts=self.has_state and self.chance.random() < 0.5)
 
@@ -158,7 +163,7 @@ class History:
 
 def live(place, seed):
     """Change a storage and harm its snapshots in turns, and yield the outcome of each opening."""
-    history, chance, is_harmed = History(seed), random.Random(f"harm {seed}"), False
+    history, chance, is_harmed = History(seed, place.replace), random.Random(f"harm {seed}"), False
     for _ in range(5):
         try:
             storage, recovered = place.open(lazy=chance.random() < 0.3)
@@ -183,11 +188,11 @@ def live(place, seed):
 
 
 @pytest.mark.parametrize("is_store", [False, True], ids=["directory", "store"])
-def test_no_history_is_recovered_with_a_gap(memory, is_store, effort, count):
+def test_no_history_is_recovered_with_a_gap(memory, is_store, replace, effort, count):
     histories, outcomes = effort(quick=60, full=2000, deep=50_000), Counter()
     for seed in range(histories):
         try:
-            outcomes.update(live(Place(memory / "log", is_store), seed))
+            outcomes.update(live(Place(memory / "log", is_store, replace), seed))
         except Exception as error:
             error.add_note(f"the seed is {seed}")
             raise

@@ -24,9 +24,9 @@ TOP = SimulatedDisk.top / "storage"
 class Life:
     """A storage in use on a simulated disk. Before each change of the disk, all crashes are tried."""
 
-    def __init__(self, disk: SimulatedDisk, *, sync: bool = True, subsets: int = 1) -> None:
+    def __init__(self, disk: SimulatedDisk, *, sync: bool = True, subsets: int = 1, replace: bool = True) -> None:
         self.history = [Held()]
-        self.sync = sync
+        self.sync, self.replace = sync, replace
         self.watch = Watch(disk, self.check, subsets=subsets)
 
     def check(self, disk: SimulatedDisk, first: int, last: int) -> None:
@@ -53,12 +53,15 @@ class Life:
 
     def open(self) -> None:
         def call() -> None:
-            self.storage, recovered = open_storage(TOP, self.watch.disk, sync=self.sync, retention=Retention(1))
+            options = {"sync": self.sync, "retention": Retention(1), "replace": self.replace}
+            self.storage, recovered = open_storage(TOP, self.watch.disk, **options)
             assert Held.of(recovered) == self.history[-1]
 
         self.step(self.history[-1], call)
 
     def save(self, committed: int, first: int, last: int, data: bytes = b"") -> None:
+        if first <= self.storage.last_index and not self.replace:
+            self.truncate("truncate_after", first - 1, 1, first - 1)
         new = [Entry(index, data + entry(index).data[: 99 * (index % 7)]) for index in range(first, last + 1)]
         before = self.history[-1]
         kept = [old for old in before.entries if old.index < first]
@@ -66,6 +69,8 @@ class Life:
         self.step(after, lambda: self.storage.save(CommitState(committed), new), durable=self.sync)
 
     def snap(self, index: int, committed: int | None = None) -> None:
+        if committed and not self.replace:
+            self.truncate("reset", index, index, index - 1)
         before = self.history[-1]
         kept = () if committed else tuple(old for old in before.entries if old.index > index)
         after = Held(snapshot(index), committed or before.committed, kept)
@@ -109,9 +114,9 @@ def quiet(caplog: pytest.LogCaptureFixture) -> None:
 @pytest.mark.usefixtures("quiet")
 @pytest.mark.parametrize("sync", [True, False], ids=["sync", "no sync"])
 @pytest.mark.proof
-def test_no_crash_loses_an_acknowledged_save_or_snapshot(sync: bool, effort: Callable[..., int]) -> None:
+def test_no_crash_loses_an_acknowledged_save_or_snapshot(sync: bool, replace: bool, effort: Callable[..., int]) -> None:
     """A snapshot from another node comes with its state, and replaces all entries, or it is not there at all."""
-    life = Life(SimulatedDisk(), sync=sync, subsets=effort(quick=1, full=20, deep=200))
+    life = Life(SimulatedDisk(), sync=sync, subsets=effort(quick=1, full=20, deep=200), replace=replace)
     life.live()
 
     assert not life.watch.failure
@@ -120,10 +125,10 @@ def test_no_crash_loses_an_acknowledged_save_or_snapshot(sync: bool, effort: Cal
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("quiet")
-def test_no_crash_during_a_recovery_loses_anything() -> None:
+def test_no_crash_during_a_recovery_loses_anything(replace: bool) -> None:
     """A recovery that is interrupted at any point can be repeated."""
     recoveries = crashes = 0
-    life = Life(SimulatedDisk())
+    life = Life(SimulatedDisk(), replace=replace)
 
     def recover_and_crash(disk: SimulatedDisk, first: int, last: int) -> None:
         nonlocal recoveries, crashes
@@ -147,8 +152,8 @@ def test_no_crash_during_a_recovery_loses_anything() -> None:
 
 @pytest.mark.usefixtures("quiet")
 @pytest.mark.proof
-def test_a_truncation_is_atomic_and_durable_even_without_sync(effort):
-    life = Life(SimulatedDisk(), sync=False, subsets=effort(quick=0, full=20, deep=200))
+def test_a_truncation_is_atomic_and_durable_even_without_sync(replace, effort):
+    life = Life(SimulatedDisk(), sync=False, subsets=effort(quick=0, full=20, deep=200), replace=replace)
     with life.watch:
         life.open()
         life.save(2, 1, 6, bytes(900))

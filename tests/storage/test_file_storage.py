@@ -16,7 +16,7 @@ import pytest
 
 import wal
 from support.damage import flip_bit, truncate, zero
-from support.formats import BOTH_FORMATS, REPLACES_COMMITTED
+from support.formats import BOTH_FORMATS
 from support.logs import Disk, files_in, segments, tree, untouched
 from support.processes import in_child
 from support.storages import (
@@ -281,12 +281,12 @@ def test_damage_to_the_log_changes_nothing(path: Path) -> None:
 # ------------------------------------------------------------------------------------ what can be saved
 
 
-@REPLACES_COMMITTED
 def test_a_storage_with_covered_entries_opens(path: Path) -> None:
-    """Version 0.1 accepted them, and a ``WAL`` does. What comes after the snapshot counts."""
-    grown(path, 7, 5)
-    with wal.WAL.open(path) as log:
-        log.save_entry(entries(1, 2))
+    """A ``WAL`` accepts them until the snapshot is committed. What comes after the snapshot counts."""
+    with wal.WAL.create(path, b"node", replace=True) as log:
+        log.save(CommitState(1), entries(1, 7))
+        log.save_snap(snapshot(5))
+        log.save(CommitState(7), [entry(2)])
 
     storage, recovered = open_storage(path)
     with storage:
@@ -301,10 +301,10 @@ def test_a_storage_with_covered_entries_opens(path: Path) -> None:
 def test_a_marker_that_is_not_committed_covers_nothing(path: Path) -> None:
     """A crash of etcd while it received a snapshot leaves one. The leader then sends the entries again."""
     grown(path, 5, 3)
-    with wal.WAL.open(path) as log:
+    with wal.WAL.open(path, replace=True) as log:
         log.save_snap(SnapshotMarker(10))
 
-    storage, recovered = open_storage(path)
+    storage, recovered = open_storage(path, replace=True)
     with storage:
         assert recovered.snapshot == snapshot(3)
         storage.save_entry(entries(6, 7))

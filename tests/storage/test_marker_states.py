@@ -8,7 +8,7 @@ import weakref
 from dataclasses import dataclass, field, make_dataclass, replace
 from types import SimpleNamespace
 from unittest.mock import patch
-from uuid import UUID, uuid4
+from uuid import uuid4
 
 import pytest
 
@@ -117,7 +117,7 @@ def test_opening_does_not_marshal_a_snapshot_at_index_0(location, registry):
 def test_a_truncation_repeats_the_newest_valid_marker_and_not_an_uncommitted_one(path, registry, has_file):
     with wal.WAL.create(path, registry=registry) as log:
         log.save(CommitState(2), [Entry(wal.NEXT)] * 4)
-        log.save_snap(wal.SnapshotData(2 if has_file else 1))
+        log.save_snap(wal.SnapshotData(index := 2 if has_file else 1), marker=registry.snapshot(index))
         log.save_snap(registry.snapshot(2, "valid"))
         log.save_snap(registry.snapshot(4, "uncommitted"))
     with wal.open_storage(path, registry=registry)[0] as storage:
@@ -179,7 +179,7 @@ def tally_with(*gained):
     return wal.RecordRegistry(snapshot=make_dataclass("Tally", fields, bases=(wal.JSONRecord, wal.Snapshot))), item
 
 
-NOTE, ID = ("note", str, str), ("id", UUID, uuid4)
+NOTE = "note", str, str
 
 
 def save_old_tally(location, index):
@@ -189,25 +189,17 @@ def save_old_tally(location, index):
         storage.save_snap(old.snapshot(index, [item(5)]))
 
 
-@pytest.mark.filterwarnings("ignore:.*whose default differs on each restart:RuntimeWarning")
 @pytest.mark.parametrize("index", [0, 1])
-@pytest.mark.parametrize("gained", [[NOTE], [NOTE, ID]], ids=["constant", "generated"])
-def test_the_recovered_marker_can_be_saved_again_and_so_can_a_changed_one(location, index, gained):
+def test_the_recovered_marker_can_be_saved_again_but_not_a_changed_one(location, index):
     save_old_tally(location, index)
-    storage, recovered = location(registry=tally_with(*gained)[0])
+    storage, recovered = location(registry=tally_with(NOTE)[0])
     with storage:
         before = location.stored()
         storage.save_snap(recovered.marker)
-        assert ID in gained or location.stored() == before
-    assert location.recover(registry=storage.registry).marker == recovered.marker
-
-    changed = replace(recovered.marker, note="new")
-    with location(registry=storage.registry)[0] as storage:
-        if ID not in gained:  # the stored marker still has the old format
-            storage.save_snap(changed)
-            recovered.marker = changed
-        with pytest.raises(wal.IndexOrderError, match="has snapshot"):
-            storage.save_snap(replace(changed, items=[]))
+        for changed in replace(recovered.marker, note="new"), replace(recovered.marker, items=[]):
+            with pytest.raises(wal.IndexOrderError, match="has snapshot"):
+                storage.save_snap(changed)
+        assert location.stored() == before
     assert location.recover(registry=storage.registry).marker == recovered.marker
 
 
@@ -220,33 +212,25 @@ class OwnFormat:
         return cls(**json.loads(data))
 
 
-@pytest.mark.filterwarnings("ignore:.*whose default differs on each restart:RuntimeWarning")
-@pytest.mark.parametrize("base", [wal.JSONRecord, OwnFormat])
 @pytest.mark.parametrize("generate", [lambda: uuid4().time_low, lambda: int(time.time())], ids=["id", "seconds"])
 @pytest.mark.parametrize("later_entries", [0, 1])
-def test_another_generated_value_is_saved_or_refused_but_never_dropped(location, base, generate, later_entries):
-    old = make_dataclass("Mark", [("index", int, 0)], bases=(base, wal.Snapshot))
+def test_another_value_of_a_generated_field_is_refused(location, generate, later_entries):
+    old = make_dataclass("Mark", [("index", int, 0)], bases=(OwnFormat, wal.Snapshot))
     new = make_dataclass("Mark", [("stamp", int, field(default_factory=generate))], bases=(old,))
     with location(registry=wal.RecordRegistry(snapshot=old))[0] as storage:
         storage.save(None, [Entry(wal.NEXT)] * (1 + later_entries))
         storage.save_snap(wal.SnapshotData(1, b"data"))
     storage, recovered = location(registry=wal.RecordRegistry(snapshot=new))
     with storage:
-        if not later_entries:
-            with pytest.raises(wal.IndexOrderError, match="being written"), storage.write_snapshot(2):
-                storage.save_snap(recovered.snapshot, marker=new(1, 7))
-            storage.save_snap(recovered.snapshot, marker=(changed := new(1, generate() - 1)))
-            storage.release(recovered.snapshot)
+        before = location.stored()
         with pytest.raises(wal.IndexOrderError, match="has snapshot"):
-            storage.save_snap(recovered.snapshot, marker=new(1, 8))
-    recovered = location.recover(registry=storage.registry)
-    assert (recovered.snapshot.data, len(recovered.entries)) == (b"data", later_entries)
-    assert later_entries or recovered.marker == changed
+            storage.save_snap(recovered.snapshot, marker=new(1, generate() - 1))
+        assert location.stored() == before
 
 
 @pytest.mark.parametrize("is_cyclic", [False, True])
-@pytest.mark.parametrize("generate", [str, uuid4, time.time])
-def test_another_state_is_saved_if_the_bytes_of_its_class_always_vary(location, generate, is_cyclic):
+@pytest.mark.parametrize("later_entries", [0, 1])
+def test_another_state_is_refused_even_if_the_bytes_of_its_class_always_vary(location, is_cyclic, later_entries):
     class Encrypted(wal.Snapshot):
         def __init__(self, index=0, cents=0):
             self.index, self.account = index, SimpleNamespace(bank=self if is_cyclic else None, cents=cents)
@@ -256,19 +240,15 @@ def test_another_state_is_saved_if_the_bytes_of_its_class_always_vary(location, 
 
         @classmethod
         def unmarshal(cls, data):
-            marker = cls(*pickle.loads(data[16:]))
-            marker.account.stamp = generate()
-            return marker
+            return cls(*pickle.loads(data[16:]))
 
     with location(registry=wal.RecordRegistry(snapshot=Encrypted))[0] as storage:
-        storage.save(None, [Entry(1)])
+        storage.save(None, [Entry(wal.NEXT)] * (1 + later_entries))
         for _ in range(2):
             storage.save_snap(Encrypted(1, 5))
-        storage.save_snap(Encrypted(1, 6))
-        storage.save(None, [Entry(2)])
         with pytest.raises(wal.IndexOrderError, match="has snapshot"):
-            storage.save_snap(Encrypted(1, 0))
-    assert location.recover(registry=storage.registry).marker.account.cents == 6
+            storage.save_snap(Encrypted(1, 6))
+    assert location.recover(registry=storage.registry).marker.account.cents == 5
 
 
 def test_asyncio_saves_the_unchanged_marker_again(location):

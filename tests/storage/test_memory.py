@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import ctypes
 import threading
 from collections.abc import Callable, Iterable
+from io import BytesIO
 from typing import Any
 
 import pytest
@@ -152,6 +154,48 @@ def test_entries_stay_until_they_are_compacted() -> None:
     assert contents(memory) == (created, 7, [])
     memory.append(entries([7]))
     assert memory.entry(7) == Entry(7)
+
+
+KEEP_SNAPSHOT = {
+    "create": lambda memory, data, metadata: memory.create_snapshot(1, data, metadata),
+    "apply": lambda memory, data, metadata: memory.apply_snapshot(SnapshotData(1, data, metadata)),
+}
+keep_snapshot = pytest.mark.parametrize("keep", KEEP_SNAPSHOT.values(), ids=KEEP_SNAPSHOT)
+
+
+@keep_snapshot
+@pytest.mark.parametrize("view", [lambda buffer: buffer, memoryview, lambda buffer: memoryview(buffer).toreadonly()])
+@pytest.mark.parametrize("name", ["data", "metadata"])
+def test_the_buffer_of_a_snapshot_can_be_reused(keep, view, name):
+    memory, buffer, parts = storage(0, 1), bytearray(b"state"), {"data": b"state", "metadata": b"state"}
+    keep(memory, **parts | {name: view(buffer)})
+    buffer[:] = b"resized"
+    assert memory.snapshot == SnapshotData(1, b"state", b"state")
+
+
+@keep_snapshot
+def test_bytes_are_not_copied(keep):
+    memory, data = storage(0, 1), bytes(100)
+    keep(memory, data, b"")
+    assert memory.snapshot.data is data
+
+
+@keep_snapshot
+def test_an_array_of_objects_is_no_snapshot(keep):
+    memory = storage(0, 1)
+    with pytest.raises(wal.RecordTypeError, match="array of objects"):
+        keep(memory, (ctypes.py_object * 1)("state"), b"")
+    assert contents(memory) == contents(storage(0, 1))
+
+
+def test_a_lazy_snapshot_is_not_loaded(path):
+    with wal.open_storage(path)[0] as durable:
+        durable.save_snap(SnapshotData(1, bytes(1 << 20)))
+    durable, recovered = wal.open_storage(path, lazy=True)
+    with durable:
+        (memory := MemoryStorage()).apply_snapshot(recovered.snapshot)
+        with memory.snapshot.open() as file:
+            assert not isinstance(file, BytesIO) and file.read() == bytes(1 << 20)
 
 
 STEPS = st.lists(

@@ -1,4 +1,4 @@
-"""A snapshot that does not belong to the log's entries gets a warning: one past the end, or one of a deleted log."""
+"""A snapshot that does not belong to the log's entries is refused: one past the end, or one of a deleted log."""
 
 import asyncio
 
@@ -10,7 +10,7 @@ from support.logs import tree
 from support.storages import snapshot
 from wal import CommitState, Entry, SnapshotMarker
 
-PAST, ORPHANED = "snapshot 3 is past the last entry, 2,", "the log that belongs to them is missing"
+PAST, ORPHANED = "snapshot 3 is past the last entry, 2", "the log that belongs to them is missing"
 TWO = [Entry(wal.NEXT)] * 2
 
 
@@ -28,37 +28,44 @@ SNAPSHOTS = {
 
 
 @pytest.mark.parametrize("save", SNAPSHOTS.values(), ids=SNAPSHOTS)
-def test_a_snapshot_past_appended_entries_is_saved_only_after_a_warning(location, save):
-    with location(replace=False)[0] as storage:
+@pytest.mark.parametrize("first", [1, 2])
+def test_a_snapshot_past_the_entries_needs_replace(location, save, first):
+    with location()[0] as storage:
         storage.save(None, TWO)
-        storage.truncate_before(2)
+        storage.truncate_before(first)
+    with location()[0] as storage:
         before = location.stored()
-        with pytest.raises(RuntimeWarning, match=PAST):
+        with pytest.raises(wal.IndexOrderError, match=PAST + ".*replace=True"):
             save(storage)
         assert location.stored() == before
-        with pytest.warns(RuntimeWarning, match=PAST) as caught:
-            save(storage)
-        assert [warning.filename for warning in caught] == [__file__]
+    with location(replace=True)[0] as storage:
+        save(storage)
     assert location.recover().snapshot.index == 3
 
 
 @pytest.mark.parametrize(
     ("method", "argument"), [("save_snap", snapshot(2)), ("truncate_before", 3), ("truncate_after", 0)]
 )
-def test_entries_that_are_covered_or_dropped_need_no_warning(location, method, argument):
-    with location(replace=False)[0] as storage:
-        storage.save(None, TWO)
-        getattr(storage, method)(argument)
-        storage.save_snap(snapshot(3))
-    assert location.recover().snapshot == snapshot(3)
+@pytest.mark.parametrize("save", SNAPSHOTS.values(), ids=SNAPSHOTS)
+@pytest.mark.parametrize("reopens", [False, True])
+def test_a_snapshot_may_skip_entries_that_are_covered_or_dropped(location, method, argument, save, reopens):
+    storage, _ = location()
+    storage.save(None, TWO)
+    getattr(storage, method)(argument)
+    if reopens:
+        storage.close()
+        storage, _ = location()
+    with storage:
+        save(storage)
+    assert location.recover().snapshot.index == 3
 
 
-def test_asyncio_warns_of_a_snapshot_past_the_entries_of_a_batcher(location):
+def test_asyncio_refuses_a_snapshot_past_the_entries_of_a_batcher(location):
     async def main():
-        storage, _ = await wal.aio.open_storage(location.path, replace=False)
+        storage, _ = await wal.aio.open_storage(location.path)
         async with storage, wal.aio.Batcher(storage) as batcher:
             await asyncio.gather(*map(batcher.save, TWO))
-            with pytest.raises(RuntimeWarning, match=PAST):
+            with pytest.raises(wal.IndexOrderError, match=PAST):
                 await storage.save_snap(snapshot(3))
 
     location.recover()  # creates the log in the location's format
@@ -66,26 +73,43 @@ def test_asyncio_warns_of_a_snapshot_past_the_entries_of_a_batcher(location):
     assert location.recover().entries == [Entry(1), Entry(2)]
 
 
-@pytest.mark.parametrize("lazy", [False, True])
-def test_a_log_is_created_beside_snapshot_files_only_after_a_warning(path, packed, lazy):
-    wal.Snapshotter(path).save(snapshot(3))
+OPENINGS = {
+    "read_wal": lambda path: wal.read_wal(path, create=True).wal.close(),
+    "lazy": lambda path: wal.read_wal(path, create=True, lazy=True).wal.close(),
+    "open_storage": lambda path: wal.open_storage(path)[0].close(),
+    "read_wal in asyncio": lambda path: asyncio.run(open_and_close(wal.aio.read_wal, path)),
+    "open_storage in asyncio": lambda path: asyncio.run(open_and_close(wal.aio.open_storage, path)),
+}
+
+
+async def open_and_close(open, path):
+    await (await open(path, create=True))[0].close()
+
+
+@pytest.mark.parametrize("open", OPENINGS.values(), ids=OPENINGS)
+@pytest.mark.parametrize("advice", ["move the .snap files away", "use WAL.create"])
+def test_no_log_is_created_beside_snapshot_files(path, packed, open, advice):
+    file = wal.Snapshotter(path).save(snapshot(3))
     before = tree(path)
-    with pytest.raises(wal.WALNotFoundError):
-        wal.read_wal(path, lazy=lazy)
-    with pytest.raises(RuntimeWarning, match=ORPHANED):
-        asyncio.run(wal.aio.read_wal(path, create=True, lazy=lazy))
+    with pytest.raises(wal.WALNotFoundError, match=f"{ORPHANED}.*{advice}"):
+        open(path)
     assert tree(path) == before
 
-    with pytest.warns(RuntimeWarning, match=ORPHANED) as caught:
-        wal.read_wal(path, create=True, lazy=lazy).wal.close()
-    assert [warning.filename for warning in caught] == [__file__]
-    assert wal.Snapshotter(path).load() == snapshot(3)
+    if advice == "use WAL.create":
+        wal.WAL.create(path).close()
+    else:
+        file.rename(path.parent / file.name)
+    open(path)
+    assert wal.exists(path)
 
 
-def test_create_adopts_snapshot_files_without_a_warning(path):
-    wal.Snapshotter(path).save(snapshot(3))
-    wal.WAL.create(path).close()
-    with wal.read_wal(path, create=True).wal as log:
+@pytest.mark.parametrize(("segments", "snapshots"), [(".", "."), ("wal", "snap")], ids=["one directory", "split"])
+def test_create_and_a_marker_adopt_a_snapshot_file(path, segments, snapshots):
+    wal.Snapshotter(path / snapshots).save(snapshot(3))
+    (path / segments).mkdir(exist_ok=True)
+    with pytest.raises(wal.WALNotFoundError, match=ORPHANED) as refused:
+        wal.open_storage(path)
+    with wal.WAL.create(refused.value.path) as log:
         log.save_snap(SnapshotMarker(3))
     storage, recovered = wal.open_storage(path)
     storage.close()

@@ -13,7 +13,6 @@ import pytest
 
 import wal
 from support.failing_store import FailingStore
-from support.formats import REPLACES_COMMITTED
 from support.logs import HANG
 from wal import CommitState, Entry, SnapshotData
 from wal._remote.log import create_claim
@@ -117,13 +116,13 @@ def test_an_observer_is_notified_of_each_object() -> None:
 # ------------------------------------------------------------------------------------------ entries by index
 
 
-@REPLACES_COMMITTED
 def test_entries_are_found_by_index() -> None:
     store = MemoryStore()
-    storage = wal.open_storage(store)[0]
+    storage = wal.open_storage(store, replace=True)[0]
     for first in range(1, 31, 3):
         storage.save(CommitState(1), entries(first, first + 2))
         storage.save_state(CommitState(first))
+    storage.save_state(CommitState(7))
     storage.save_entry(entries(8, 9, b"new"))
     storage.save_entry(entries(10, 20, b"newer"))
     expected = [*entries(1, 7), *entries(8, 9, b"new"), *entries(10, 20, b"newer")]
@@ -150,7 +149,7 @@ def test_entries_are_found_by_index() -> None:
 
 def test_recovery_can_start_in_an_object_that_replaces_its_own_entries():
     store = MemoryStore()
-    with wal.open_storage(store)[0] as storage:
+    with wal.open_storage(store, replace=True)[0] as storage:
         storage.save_entry(entries(1, 9))
         storage.submit(None, entries(10, 11))
         storage.save_entry(entries(5, 6, b"new"))

@@ -102,12 +102,60 @@ def test_an_unchanged_marker_writes_nothing_even_if_its_bytes_differ(save, cls):
     assert not save(second, entries=1)
 
 
-@pytest.mark.parametrize("cls", [Members, Model, Own])
-def test_other_values_are_refused_if_the_class_still_writes_the_stored_bytes(save, location, cls):
+@pytest.mark.parametrize("cls", [Members, Model, Own, sealed(Own)])
+def test_other_values_are_refused_until_an_entry_follows(save, location, cls):
     save(cls(index=1, ids={1}), entries=1)
-    with pytest.raises(wal.IndexOrderError, match="has snapshot 1"):
+    with pytest.raises(wal.IndexOrderError, match=r"has snapshot 1.*once you have applied a later entry"):
         save(cls(index=1, ids={2}))
     assert recovered_marker(location, cls).ids == {1}
+    save(cls(index=2, ids={2}), entries=1)
+    assert recovered_marker(location, cls).ids == {2}
+
+
+class Attributes(wal.Snapshot):
+    """It has no ``==``, and only the attributes that it is given."""
+
+    def __init__(self, index=0, **values):
+        vars(self).update(index=index, **values)
+
+    def marshal(self):
+        return json.dumps(vars(self)).encode()
+
+    @classmethod
+    def unmarshal(cls, data):
+        return cls(**json.loads(data))
+
+
+class Chain(wal.Snapshot):
+    """It is nested too deeply to be compared."""
+
+    def __init__(self, index=0, end=0):
+        self.index, self.links = index, end
+        for _ in range(2000 if index else 0):
+            self.links = [self.links]
+
+    def marshal(self):
+        end = self.links
+        while isinstance(end, list):
+            [end] = end
+        return json.dumps([self.index, end]).encode()
+
+    @classmethod
+    def unmarshal(cls, data):
+        return cls(*json.loads(data))
+
+
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [(Attributes(1), Attributes(1, total=5)), (Attributes(1, total=5), Attributes(1)), (Chain(1, 5), Chain(1, 6))],
+    ids=["more attributes", "fewer attributes", "cannot be compared"],
+)
+def test_a_marker_that_is_not_known_to_be_equal_is_refused(save, location, first, second):
+    save(first, entries=1)
+    assert not save(first)
+    with pytest.raises(wal.IndexOrderError, match="has snapshot 1"):
+        save(second)
+    assert recovered_marker(location, type(first)).marshal() == first.marshal()
 
 
 @pytest.mark.parametrize("cls", [Members, Own, sealed(Own)])
@@ -117,6 +165,14 @@ def test_a_change_that_equality_ignores_is_saved_unless_entries_follow(save, loc
     with pytest.raises(wal.IndexOrderError, match="has snapshot 1"):
         save(cls(1, {1}, "third"), entries=1)
     assert recovered_marker(location, cls).note == "second"
+
+
+def test_an_equal_marker_does_not_replace_the_stored_one_while_a_snapshot_is_written(location):
+    with location(registry=wal.RecordRegistry(snapshot=Members))[0] as storage:
+        storage.save_snap(Members(1, note="first"))
+        with pytest.raises(wal.IndexOrderError, match="being written"), storage.write_snapshot(2, marker=Members(2)):
+            storage.save_snap(Members(1, note="second"))
+    assert recovered_marker(location, Members).note == "first"
 
 
 def test_a_model_that_was_rebuilt_from_equal_values_is_saved_once(save, location):

@@ -96,7 +96,7 @@ def test_recovery_is_right_or_raises_and_raises_only_if_it_must(new_storage, kin
     recovered_without_class = 0
     for seed in range(effort(quick=60, full=3000, deep=30_000)):
         location, replaces = new_storage(), seed % 3 > 0
-        with location(registry=RecordRegistry(entry=before))[0] as storage:
+        with location(registry=RecordRegistry(entry=before), replace=replaces)[0] as storage:
             is_packed = storage.packed and not location.is_remote
             if seed % 2:
                 with markers_anywhere():
@@ -147,7 +147,7 @@ def test_every_reader_of_a_log_skips_what_its_snapshot_covers(path, kind):
 @pytest.mark.parametrize("lazy", [False, True])
 def test_an_entry_that_may_have_replaced_another_needs_its_class(path, lazy):
     """Without the class, the log looks the same whether that entry has index 2 or 3."""
-    with wal.WAL.create(path, registry=RecordRegistry(entry=Binary), fs=UNSYNCED) as log:
+    with wal.WAL.create(path, registry=RecordRegistry(entry=Binary), fs=UNSYNCED, replace=True) as log:
         for entry in Binary(1), Binary(2), Binary(2, 1, is_old=True), Binary(3):
             log.save_entry([entry])
     options, before = {"registry": RecordRegistry(entry=NewBinary), "fs": UNSYNCED}, tree(path)
@@ -191,7 +191,7 @@ def test_an_entry_whose_index_follows_from_others_needs_no_class(path, saves):
 def test_opening_blames_the_first_entry_whose_unknown_index_matters(path, steps, blamed):
     """A step saves an entry or a marker, or truncates. The log is opened at the marker called ``start``."""
     start = None
-    with wal.WAL.create(path, registry=RecordRegistry(entry=Binary)) as log, markers_anywhere():
+    with wal.WAL.create(path, registry=RecordRegistry(entry=Binary), replace=True) as log, markers_anywhere():
         for step, index in map(str.split, steps.split(",")):
             if step in ("old", "new"):
                 log.save_entry([Binary(int(index), is_old=step == "old")])

@@ -73,7 +73,7 @@ def test_a_rejected_snapshot_changes_nothing(location):
 
 def test_without_states_everything_is_committed(location):
     """Then a snapshot can also cover entries that were never here."""
-    storage, _ = location()
+    storage, _ = location(replace=True)
     with storage:
         storage.save_entry([entry(1)])
         storage.save_snap(snapshot(100))
@@ -85,7 +85,7 @@ def test_without_states_everything_is_committed(location):
 
 def test_a_snapshot_from_another_node_cannot_be_replaced_by_an_older_one(location):
     """The entries between them were never here."""
-    storage, _ = location()
+    storage, _ = location(replace=True)
     with storage:
         grow(storage, 5, 3)
         storage.save_snap(snapshot(20), CommitState(20))
@@ -192,7 +192,7 @@ def test_custom_records_are_recovered(location):
     with pytest.raises(wal.RecordDecodeError):
         location()
     with location(registry=registry)[0] as storage:
-        storage.save_snap(snapshot(2))
+        storage.save_snap(snapshot(2), marker=wal.etcd.Snapshot(index=2))
     assert location.recover(registry=registry).marker == wal.etcd.Snapshot(index=2)
 
 

@@ -54,7 +54,7 @@ def test_a_streamed_snapshot_is_recovered(location):
     for index, size in enumerate([0, 1, PART - 5, PART, PART + 1, 2 * PART, len(DATA)], 1):
         expected = SnapshotData(index, DATA[:size], b"members" * (index % 3 * 100))
         with location()[0] as storage:
-            storage.save(CommitState(index), entries(index, index + 1))
+            storage.save(CommitState(index), entries(storage.last_index + 1, index + 1))
             stream(storage, index, expected.data, metadata=expected.metadata)
             storage.release(SnapshotMarker(index))
             storage.save_state(CommitState(index))
@@ -192,7 +192,7 @@ def test_a_streamed_snapshot_does_not_replace_a_newer_one_that_ended_first(locat
 
 
 def test_a_snapshot_is_validated_before_and_after_the_block(location):
-    with location()[0] as storage:
+    with location(replace=True)[0] as storage:
         storage.save(CommitState(3), entries(1, 4))
         for index, metadata in (0, b""), (4, b""), (2, "text"):
             with (
@@ -218,7 +218,7 @@ def test_a_snapshot_is_validated_before_and_after_the_block(location):
 
 
 def test_a_streamed_snapshot_from_a_leader_restarts_the_log(location):
-    with location()[0] as storage:
+    with location(replace=True)[0] as storage:
         storage.save(CommitState(1), entries(1, 4))
         stream(storage, 3, state=CommitState(3))
     recovered = location.recover()

@@ -6,23 +6,18 @@ import pytest
 
 import wal
 from support.failing_store import FailingStore
-from support.formats import REPLACES_COMMITTED
 from support.storages import entries, snapshot
 from wal import CommitState, Entry, RecordType
 from wal.stores import MemoryStore
 
-pytestmark = [
-    REPLACES_COMMITTED,
-    pytest.mark.filterwarnings("ignore:a snapshot that is saved with a state"),  # the model restarts logs on purpose
-    pytest.mark.wine(repeats=True),
-]
+pytestmark = pytest.mark.wine(repeats=True)
 
 
 class Model:
     """Applies random calls to a storage and to a list."""
 
-    def __init__(self, seed):
-        self.random = Random(seed)
+    def __init__(self, seed, replace):
+        self.random, self.replace = Random(seed), replace
         self.first, self.entries, self.covered, self.committed = 1, [], 0, 0
 
     @property
@@ -42,12 +37,20 @@ class Model:
         assert self.first <= storage.first_index <= max(self.first, self.covered + 1)
         self.keep(storage.first_index, self.last)
 
+    def expect_refusal(self, storage, name, *arguments):
+        if not isinstance(storage, Memory):  # it always follows a leader
+            with pytest.raises(wal.IndexOrderError):
+                getattr(storage, name)(*arguments)
+
     def save(self, storage):
         for _ in range(self.random.randint(1, 3)):  # one group commit
             first = max(self.first, self.covered + 1, self.last + 1 - self.random.choice([0, 0, 0, 2, 6]))
+            if first <= self.last and (first <= self.committed or not self.replace):
+                self.expect_refusal(storage, "submit", None, [Entry(first)])
+                first = self.last + 1
             new = [Entry(first + i, self.random.randbytes(700)) for i in range(self.random.randint(1, 4))]
             self.entries[first - self.first :] = new
-            self.committed = self.random.randint(self.covered, self.last)
+            self.committed = self.random.randint(max(self.covered, 1), self.last)
             storage.submit(CommitState(self.committed), new)
         storage.sync()
 
@@ -70,6 +73,8 @@ class Model:
         if index <= min(self.committed, self.last):
             self.covered = index
             storage.save_snap(snapshot(index))
+        elif index > self.committed and self.recoverable[2] and not self.replace:
+            self.expect_refusal(storage, "save_snap", snapshot(index), CommitState(index))
         elif index > self.committed and self.random.random() < 0.3:
             self.covered = self.committed = index
             self.keep(index + 1, index)
@@ -93,11 +98,12 @@ def contents(recovered):
 
 
 @pytest.mark.proof
-def test_a_storage_behaves_like_a_list(new_storage, effort):
+def test_a_storage_behaves_like_a_list(new_storage, replace, effort):
     for seed in range(effort(quick=8, full=300, deep=5000)):
-        model, open_storage = Model(seed), new_storage()
+        model, open_storage = Model(seed, replace), new_storage()
         for session in range(10):
-            storage, recovered = open_storage(lazy=session % 2 == 1, retention=wal.Retention(1 + seed % 2))
+            retention = wal.Retention(1 + seed % 2)
+            storage, recovered = open_storage(lazy=session % 2 == 1, retention=retention, replace=replace)
             with storage:
                 assert contents(recovered) == model.recoverable, seed
                 assert recovered.marker == (wal.SnapshotMarker(model.covered) if model.covered else None)
@@ -107,10 +113,10 @@ def test_a_storage_behaves_like_a_list(new_storage, effort):
                     model.step(storage)
 
 
-def test_truncation_works_in_every_store(any_backend):
-    model = Model(1)
+def test_truncation_works_in_every_store(any_backend, replace):
+    model = Model(1, replace)
     for _ in range(3):
-        storage, recovered = wal.open_storage(any_backend(), lazy=True)
+        storage, recovered = wal.open_storage(any_backend(), lazy=True, replace=replace)
         with storage:
             assert contents(recovered) == model.recoverable
             model.follow_compaction(storage)
@@ -139,16 +145,16 @@ class Memory(wal.MemoryStorage):
 
 def test_a_memory_storage_behaves_like_a_list():
     for seed in range(20):
-        model, storage = Model(seed), Memory()
+        model, storage = Model(seed, replace=True), Memory()
         for _ in range(100):
             model.step(storage)
 
 
 @pytest.mark.slow
-def test_a_remote_reader_agrees_with_the_writer():
+def test_a_remote_reader_agrees_with_the_writer(replace):
     for seed in range(5):
-        model, store = Model(seed), MemoryStore()
-        with wal.open_storage(store)[0] as storage, wal.open_reader(store) as reader:
+        model, store = Model(seed, replace), MemoryStore()
+        with wal.open_storage(store, replace=replace)[0] as storage, wal.open_reader(store) as reader:
             for _ in range(60):
                 model.step(storage)
                 assert contents(reader.read_all()) == model.recoverable
@@ -162,7 +168,7 @@ def test_a_remote_reader_agrees_with_the_writer():
 
 
 @pytest.mark.proof
-def test_a_remote_writer_can_crash_after_any_request(effort):
+def test_a_remote_writer_can_crash_after_any_request(replace, effort):
     def crash_here(request, answer):
         if request in ("create", "delete"):
             storage, recovered = wal.open_storage(store.clone())
@@ -171,8 +177,8 @@ def test_a_remote_writer_can_crash_after_any_request(effort):
         return answer
 
     for seed in range(effort(quick=4, full=100, deep=2000)):
-        model, store = Model(seed), FailingStore()
-        with wal.open_storage(store)[0] as storage:
+        model, store = Model(seed, replace), FailingStore()
+        with wal.open_storage(store, replace=replace)[0] as storage:
             store.after = crash_here
             for _ in range(50):
                 before, found = model.recoverable, []

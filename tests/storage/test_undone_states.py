@@ -1,10 +1,9 @@
-"""A call warns before it undoes a term or a vote: at the end of ``write_snapshot``, or with the empty hard state."""
+"""No call undoes a term or a vote, whether at the end of ``write_snapshot`` or with the empty hard state."""
 
 import asyncio
 import json
 import os
 import threading
-import warnings
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
@@ -18,7 +17,7 @@ import wal.aio
 import wal.etcd
 from wal._core.snapshot_streams import PartWriter
 
-UNDONE, EMPTY = "is undone.*abandon the write_snapshot block", "empty hard state.*in Go, pass None"
+UNDONE, EMPTY = "would undo.*Repeat the call with the current state", "empty hard state.*pass None"
 
 
 @dataclass
@@ -103,7 +102,7 @@ class Mark(wal.JSONRecord, wal.Snapshot):
     parts: int = 0
 
 
-REGISTRY = wal.RecordRegistry(state=Ballot, snapshot=Mark)
+REGISTRY = wal.RecordRegistry(state=Ballot)
 classes = pytest.mark.parametrize("cls", [Ballot, Frozen, Model, Ported, Wrapper, Salted])
 
 
@@ -121,16 +120,20 @@ def values(state):
 
 
 @contextmanager
-def voted(location, cls=Ballot):
+def voted(location, cls=Ballot, marker=wal.SnapshotMarker):
     """Yield a storage that has voted for node 1 in term 4."""
-    storage, _ = wal.open_storage(location, registry=wal.RecordRegistry(state=cls, snapshot=Mark), replace=True)
+    storage, _ = wal.open_storage(location, registry=wal.RecordRegistry(state=cls, snapshot=marker), replace=True)
     with storage:
         storage.save(make(cls, 4, 1, 1), [wal.Entry(1), wal.Entry(2)])
         yield storage
 
 
-def recover(location):
-    storage, recovered = wal.open_storage(location, registry=REGISTRY)
+def stored_snapshots(storage):
+    return (storage.snapshotter if isinstance(storage, wal.FileStorage) else storage._snapshots).indexes()
+
+
+def recover(location, marker=wal.SnapshotMarker):
+    storage, recovered = wal.open_storage(location, registry=wal.RecordRegistry(state=Ballot, snapshot=marker))
     storage.close()
     return recovered
 
@@ -140,13 +143,15 @@ def recover(location):
 
 @classes
 @pytest.mark.parametrize("meanwhile", [(5, 2, 1), (4, 2, 1), (900, 1, 900)])
-def test_a_vote_during_the_block_is_undone_only_after_a_warning(location, cls, meanwhile):
+def test_a_vote_during_the_block_is_not_undone(location, cls, meanwhile):
     with voted(location, cls) as storage:
-        with pytest.warns(RuntimeWarning, match=UNDONE) as caught:
+        with pytest.raises(wal.IndexOrderError, match=UNDONE):
             with storage.write_snapshot(900, state=make(cls, 4, 1, 900)):
                 storage.save_state(make(cls, *meanwhile))
-        assert [warning.filename for warning in caught] == [__file__]
-        assert values(storage.state) == (4, 1, 900)
+        assert values(storage.state) == meanwhile
+        with storage.write_snapshot(900, state=make(cls, *meanwhile[:2], 900)):
+            pass
+        assert (values(storage.state), storage.last_index) == ((*meanwhile[:2], 900), 900)
 
 
 @classes
@@ -154,7 +159,7 @@ def test_a_vote_during_the_block_is_undone_only_after_a_warning(location, cls, m
     ("meanwhile", "final"),
     [((4, 1, 2), (4, 1, 900)), ((5, 0, 1), (5, 0, 900)), ((4, 1, 2), (5, 0, 900)), ((4, 1, 1), (5, 0, 900))],
 )
-def test_a_heartbeat_during_the_block_gets_no_warning(location, cls, meanwhile, final):
+def test_a_heartbeat_during_the_block_is_no_conflict(location, cls, meanwhile, final):
     with voted(location, cls) as storage:
         with storage.write_snapshot(900, state=make(cls, *final)):
             storage.save(make(cls, *meanwhile), [wal.Entry(3)])
@@ -170,17 +175,20 @@ def test_a_state_that_loses_an_attribute_during_the_block_does_not_pass_for_a_he
             if vote:
                 self.vote = vote
 
-    with voted(location, Sparse) as storage, pytest.warns(RuntimeWarning, match=UNDONE):
+    with voted(location, Sparse) as storage, pytest.raises(wal.IndexOrderError, match=UNDONE):
         with storage.write_snapshot(900, state=Sparse(4, 1, 900)):
             storage.save_state(Sparse(4, 0, 1))
 
 
-def test_as_an_error_the_warning_keeps_the_vote_and_leaves_no_snapshot(location):
+def test_the_refusal_keeps_the_vote_and_leaves_no_snapshot(location):
     with voted(location) as storage:
-        with pytest.raises(RuntimeWarning, match=UNDONE), storage.write_snapshot(900, state=Ballot(4, 1, 900)) as file:
+        with (
+            pytest.raises(wal.IndexOrderError, match=UNDONE),
+            storage.write_snapshot(900, state=Ballot(4, 1, 900)) as file,
+        ):
             file.write(b"data")
             storage.submit(Ballot(5, 2, 1), None)
-        assert (storage.snapshotter if isinstance(storage, wal.FileStorage) else storage._snapshots).indexes() == []
+        assert stored_snapshots(storage) == []
     recovered = recover(location)
     assert (recovered.state, recovered.snapshot, len(recovered.entries)) == (Ballot(5, 2, 1), None, 2)
 
@@ -191,31 +199,8 @@ def test_a_block_without_a_state_keeps_the_vote(location):
     assert recover(location).state == Ballot(5, 2, 1)
 
 
-def test_a_warning_about_entries_does_not_hide_the_one_about_the_vote(location):
-    with voted(location) as storage, pytest.warns(RuntimeWarning) as caught:
-        storage.save(None, [wal.Entry(3)])
-        with storage.write_snapshot(2, state=Ballot(4, 1, 3)):
-            storage.save_state(Ballot(5, 2, 1))
-    assert ["undone" in str(warning.message) for warning in caught] == [False, True]
-
-
-def test_a_vote_while_save_snap_stores_its_data_gets_the_warning(path):
-    with voted(path) as storage:
-        save_snapshot = storage._save_data_and_marker
-
-        def vote_first(*arguments):
-            storage.save_state(Ballot(5, 2, 1))
-            save_snapshot(*arguments)
-
-        storage._save_data_and_marker = vote_first
-        with pytest.raises(RuntimeWarning, match=UNDONE):
-            storage.save_snap(wal.SnapshotData(900, b"data"), Ballot(4, 1, 900))
-    recovered = recover(path)
-    assert (recovered.state, recovered.snapshot) == (Ballot(5, 2, 1), None)
-
-
 @pytest.mark.parametrize("when", ["while the block is entered", "in the block"])
-def test_asyncio_warns_of_a_vote_by_another_task(location, when):
+def test_asyncio_keeps_a_vote_by_another_task(location, when):
     async def main():
         storage, _ = await wal.aio.open_storage(location, registry=REGISTRY, replace=True)
 
@@ -225,7 +210,7 @@ def test_asyncio_warns_of_a_vote_by_another_task(location, when):
         async with storage:
             await storage.save(Ballot(4, 1, 1), [wal.Entry(1)])
             voting = asyncio.create_task(vote()) if when != "in the block" else vote()
-            with pytest.raises(RuntimeWarning, match=UNDONE):
+            with pytest.raises(wal.IndexOrderError, match=UNDONE):
                 async with storage.write_snapshot(900, state=Ballot(4, 1, 900)):
                     await voting
             if asyncio.isfuture(voting):
@@ -244,40 +229,40 @@ def test_asyncio_tells_a_waiting_save_from_before_the_block_from_a_later_one(loc
         async with storage:
             await storage.save(Ballot(4, 1, 1), [wal.Entry(1)])
             storage._worker.post(may_continue.wait)
-            calls = [storage.save_snap(Mark(1)), storage.submit(Ballot(5, 2, 1), None)]
+            calls = [storage.save_snap(wal.SnapshotMarker(1)), storage.submit(Ballot(5, 2, 1), None)]
             if has_later_vote:
                 loop.call_soon(lambda: calls.append(storage.submit(Ballot(7, 3, 1), None)))
             loop.call_soon(may_continue.set)
-            async with storage.write_snapshot(900, state=Ballot(6, 0, 900)):
-                await asyncio.gather(*calls)
+            with pytest.raises(wal.IndexOrderError, match=UNDONE) if has_later_vote else nullcontext():
+                async with storage.write_snapshot(900, state=Ballot(6, 0, 900)):
+                    await asyncio.gather(*calls)
 
-    with pytest.warns(RuntimeWarning, match=UNDONE) if has_later_vote else nullcontext():
-        asyncio.run(main())
-    assert recover(location).state == Ballot(6, 0, 900)
+    asyncio.run(main())
+    assert recover(location).state == (Ballot(7, 3, 1) if has_later_vote else Ballot(6, 0, 900))
 
 
-def test_the_warning_names_no_vote_for_a_state_that_has_none(location):
+def test_the_error_names_no_vote_for_a_state_that_has_none(location):
     with wal.open_storage(location, registry=wal.RecordRegistry(state=Switch))[0] as storage:
-        with pytest.warns(RuntimeWarning, match=UNDONE) as caught, storage.write_snapshot(2, state=Switch()):
+        with pytest.raises(wal.IndexOrderError, match=UNDONE) as caught, storage.write_snapshot(2, state=Switch()):
             storage.save_state(Switch(is_on=True))
-    assert not [word for word in ("term", "vote", "election") if word in str(caught[0].message)]
+    assert not [word for word in ("term", "vote", "election") if word in str(caught.value)]
 
 
 def test_the_state_and_the_marker_are_saved_as_the_block_leaves_them(location):
     state, marker = Ballot(4, 1, 900), Mark(900)
-    with voted(location) as storage, storage.write_snapshot(900, state=state, marker=marker):
+    with voted(location, marker=Mark) as storage, storage.write_snapshot(900, state=state, marker=marker):
         storage.save_state(Ballot(5, 2, 1))
         state.term, state.vote, marker.parts = 5, 2, 7
-    recovered = recover(location)
+    recovered = recover(location, Mark)
     assert (recovered.state, recovered.marker) == (Ballot(5, 2, 900), Mark(900, 7))
 
 
 def test_a_block_that_changes_the_index_of_its_marker_saves_nothing(location):
     marker = Mark(1)
-    with voted(location) as storage:
+    with voted(location, marker=Mark) as storage:
         with pytest.raises(wal.RecordTypeError, match="snapshot's index"), storage.write_snapshot(1, marker=marker):
             marker.index = 2
-    assert recover(location).marker is None
+    assert recover(location, Mark).marker is None
 
 
 # ------------------------------------------------------------------------------- a hard state that threads share
@@ -302,7 +287,7 @@ def stream_snapshot(log, state):
 
 
 SNAPSHOTS = {
-    "marker": lambda log, state: log.save_snap(Mark(1), state),
+    "marker": lambda log, state: log.save_snap(wal.SnapshotMarker(1), state),
     "data": lambda log, state: log.save_snap(wal.SnapshotData(1, b"data"), state),
     "stream": stream_snapshot,
 }
@@ -315,7 +300,18 @@ def test_a_shared_state_keeps_a_vote_from_while_the_data_is_stored(location, whi
         while_storing(lambda: vote(storage, state))
         save(storage, state)
     recovered = recover(location)
-    assert (recovered.state, recovered.marker, recovered.entries) == (Ballot(5, 2, 2), Mark(1), [wal.Entry(2)])
+    assert (recovered.state, recovered.marker.index, recovered.entries) == (Ballot(5, 2, 2), 1, [wal.Entry(2)])
+
+
+@pytest.mark.parametrize("save", SNAPSHOTS.values(), ids=SNAPSHOTS)
+def test_a_vote_while_the_data_is_stored_is_kept_and_the_data_is_deleted(location, while_storing, save):
+    with voted(location) as storage:
+        while_storing(lambda: vote(storage, Ballot()))
+        with pytest.raises(wal.IndexOrderError, match=UNDONE):
+            save(storage, Ballot(4, 1, 1))
+        assert stored_snapshots(storage) == []
+    recovered = recover(location)
+    assert (recovered.state, recovered.snapshot) == (Ballot(5, 2, 2), None)
 
 
 def test_a_shared_state_keeps_the_vote_in_a_plain_wal(path, packed, while_storing):
@@ -327,7 +323,7 @@ def test_a_shared_state_keeps_the_vote_in_a_plain_wal(path, packed, while_storin
     assert recover(path).state == Ballot(5, 2, 2)
 
 
-def test_a_shared_state_gets_no_warning_for_a_vote_while_the_snapshot_waits_its_turn(location):
+def test_a_shared_state_keeps_a_vote_from_while_the_snapshot_waits_its_turn(location):
     state = Ballot(4, 1, 1)
 
     @contextmanager
@@ -337,7 +333,7 @@ def test_a_shared_state_gets_no_warning_for_a_vote_while_the_snapshot_waits_its_
 
     with voted(location) as storage:
         storage._snapshot_lock = contended_lock()
-        storage.save_snap(Mark(1), state)
+        storage.save_snap(wal.SnapshotMarker(1), state)
     assert recover(location).state == Ballot(5, 2, 2)
 
 
@@ -367,30 +363,27 @@ saves = pytest.mark.parametrize("save", SAVES.values(), ids=SAVES)
 
 @saves
 @pytest.mark.parametrize("cls", [Ballot, Model, Ported, Wrapper])
-def test_the_empty_state_erases_the_vote_only_after_a_warning(location, cls, save):
+def test_the_empty_state_erases_no_vote(location, cls, save):
     with voted(location, cls) as storage:
-        with pytest.raises(RuntimeWarning, match=EMPTY):
+        with pytest.raises(wal.IndexOrderError, match=EMPTY):
             save(storage, cls())
         storage.sync()
         assert (values(storage.state), storage.last_index) == ((4, 1, 1), 2)
 
-        with pytest.warns(RuntimeWarning, match="erases term 4") as caught:
-            save(storage, cls())
-        storage.sync()
-        assert [warning.filename for warning in caught] == [__file__]
-        assert values(storage.state) == (0, 0, 0)
-        storage.save_state(cls())  # now there is nothing to lose
+        storage.save(None, [wal.Entry(3)])
+        storage.save_state(make(cls, 4, 0, 0))  # keeps the term, and resets the other fields
+        assert (values(storage.state), storage.last_index) == ((4, 0, 0), 3)
 
 
 @saves
 @pytest.mark.parametrize("is_deferred", [False, True])
-def test_asyncio_warns_of_the_empty_state(location, save, is_deferred):
+def test_asyncio_refuses_the_empty_state(location, save, is_deferred):
     async def main():
         storage, _ = await wal.aio.open_storage(location, registry=REGISTRY)
         async with storage:
             await storage.save(Ballot(4, 1, 1), [wal.Entry(1), wal.Entry(2)])
             before = storage.truncate_before(1) if is_deferred else asyncio.sleep(0)
-            with pytest.raises(RuntimeWarning, match=EMPTY):
+            with pytest.raises(wal.IndexOrderError, match=EMPTY):
                 await save(storage, Ballot())
             await before
             assert (storage.state, storage.last_index) == (Ballot(4, 1, 1), 2)
@@ -398,37 +391,30 @@ def test_asyncio_warns_of_the_empty_state(location, save, is_deferred):
     asyncio.run(main())
 
 
-def test_the_empty_state_warns_after_a_reopening_and_with_a_snapshot(path):
+def test_the_empty_state_is_refused_after_a_reopening_and_with_a_snapshot(path):
     with wal.WAL.create(path, registry=REGISTRY) as log:
         log.save(Ballot(4, 1, 1), [wal.Entry(1)])
-    with wal.WAL.open(path, registry=REGISTRY) as log, pytest.raises(RuntimeWarning, match=EMPTY):
-        log.save_snap(Mark(1), Ballot())
+    with wal.WAL.open(path, registry=REGISTRY) as log, pytest.raises(wal.IndexOrderError, match=EMPTY):
+        log.save_snap(wal.SnapshotMarker(1), Ballot())
 
 
 @pytest.mark.parametrize("is_emptied", [False, True])
-def test_the_empty_state_without_a_term_warns_if_it_invalidates_the_snapshot(path, is_emptied):
+def test_the_empty_state_without_a_term_is_refused_if_it_invalidates_the_snapshot(path, is_emptied):
     with wal.WAL.create(path) as log:
         log.save(wal.CommitState(2), [wal.Entry(1), wal.Entry(2)])
         log.save_snap(wal.SnapshotMarker(2))
         if is_emptied:
             log.truncate_before(3)
-        with pytest.raises(RuntimeWarning, match="leaves snapshot 2 uncommitted"):
+        with pytest.raises(wal.IndexOrderError, match=EMPTY):
             log.save(wal.CommitState(), [wal.Entry(3)])
 
 
-def test_an_empty_state_that_commits_the_snapshot_gets_no_warning(location):
+def test_an_empty_state_that_commits_the_snapshot_is_accepted(location):
     with wal.open_storage(location, registry=wal.RecordRegistry(state=Switch))[0] as storage:
         storage.save(Switch(is_on=True), [wal.Entry(1), wal.Entry(2)])
         storage.save_snap(wal.SnapshotMarker(2))
         storage.save_state(Switch())
         assert storage.state == Switch()
-
-
-def test_a_save_that_replaces_entries_and_the_vote_gets_both_warnings(location):
-    with voted(location) as storage, warnings.catch_warnings(record=True) as caught:
-        warnings.simplefilter("always")
-        storage.save(Ballot(), [wal.Entry(1)])
-    assert ["empty hard state" in str(warning.message) for warning in caught] == [False, True]
 
 
 def test_a_log_that_starts_over_takes_the_empty_state_after_a_reopening(location):
@@ -439,7 +425,7 @@ def test_a_log_that_starts_over_takes_the_empty_state_after_a_reopening(location
         assert storage.state == Ballot()
 
 
-def test_repeating_an_empty_state_that_has_a_term_gets_no_warning(path):
+def test_repeating_an_empty_state_that_has_a_term_is_accepted(path):
     @dataclass
     class FromOne(wal.JSONRecord, wal.HardState):
         term: int = 1
