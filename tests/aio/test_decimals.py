@@ -157,7 +157,7 @@ def test_jobs_are_decoded_with_the_callers_settings(path):
 @pytest.mark.parametrize("in_background", [False, True])
 def test_events_are_decoded_with_the_callers_settings(path, in_background):
     def open():
-        options = {"codec": Settings(), "background_snapshots": in_background}
+        options = {"codec": Settings(), "state_codec": None, "background_snapshots": in_background}
         return wal.aio.StateMachine(path, lambda state, event: list(event), [], **options)
 
     async def main():

@@ -57,7 +57,7 @@ def test_a_stale_last_index_does_not_replace_what_child_tasks_have_appended(path
         async with wal.aio.AsyncWAL.create(path) as log:
             late = Entry(log.last_index + 1)
             await asyncio.gather(append(), append())
-            with pytest.raises(wal.IndexOrderError, match="concurrent save"):
+            with pytest.raises(wal.IndexOrderError, match="is taken"):
                 await log.save_entry([late])
 
     run(main)

@@ -77,10 +77,9 @@ def test_neither_a_copy_nor_a_forked_child_can_use_the_log(path):
         lambda log: log.save_snap(wal.SnapshotMarker(1), CommitState(1)),
     ],
 )
-@pytest.mark.filterwarnings("ignore:a snapshot that is saved with a state")
 def test_a_save_does_not_overtake_a_call_that_drops_entries(path, drop):
     async def main():
-        async with wal.aio.AsyncWAL.create(path) as log:
+        async with wal.aio.AsyncWAL.create(path, replace=True) as log:
             await log.save_entry([Entry(1), Entry(2), Entry(3)])
             buffer = [Entry(2, b"new")]
             calls = [drop(log), log.save_entry(buffer), log.save_entry([Entry(9)]), log.save_entry([Entry(3, b"new")])]

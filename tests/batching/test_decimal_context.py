@@ -1,11 +1,13 @@
-"""A batcher says when its ``on_saved`` would compute other amounts than a replay."""
+"""A batcher is refused if its ``on_saved`` would compute other amounts than a replay."""
 
 import decimal
+import threading
 from decimal import ROUND_HALF_UP, localcontext
 
 import pytest
 
 import wal.aio
+from support.every_log import kind, place  # noqa: F401  # fixtures
 from support.tasks import run
 
 
@@ -22,35 +24,39 @@ def in_asyncio(path, on_saved):
     run(main)
 
 
-pytestmark = pytest.mark.parametrize("save", [blocking, in_asyncio])
+both = pytest.mark.parametrize("save", [blocking, in_asyncio])
 
 
+@both
 @pytest.mark.parametrize(("name", "value"), [("rounding", ROUND_HALF_UP), ("prec", 50), ("prec", 6)])
-def test_other_settings_are_reported_until_the_default_context_has_them(
-    tmp_path, caplog, monkeypatch, save, name, value
-):
-    seen = []
+def test_other_settings_are_refused_until_the_default_context_has_them(tmp_path, monkeypatch, save, name, value):
+    seen, threads = [], threading.enumerate()
 
     def on_saved(entry):
         seen.append(getattr(decimal.getcontext(), name))
 
     with localcontext(**{name: value}):
-        save(tmp_path / "before", on_saved)
+        with pytest.raises(ValueError, match=f"{name}={value}.*Give DefaultContext the same settings"):
+            save(tmp_path / "before", on_saved)
+        assert not [thread for thread in threading.enumerate() if thread not in threads and "batcher" in thread.name]
         monkeypatch.setattr(decimal.DefaultContext, name, value)
         save(tmp_path / "after", on_saved)
-    [record] = caplog.records
-    assert (record.wal_event, record.levelname, record.wal_path) == (
-        "decimal_context",
-        "WARNING",
-        str(tmp_path / "before"),
-    )
-    assert "decimal.DefaultContext" in record.getMessage() and f"{name}={value}" in record.getMessage()
-    assert seen[0] != value == seen[1]
+    assert seen == [value]
 
 
-def test_a_batcher_without_on_saved_and_a_trap_are_not_reported(tmp_path, caplog, save):
+@both
+def test_a_batcher_without_on_saved_and_a_trap_are_accepted(tmp_path, caplog, save):
     with localcontext(rounding=ROUND_HALF_UP):
         save(tmp_path / "plain", None)
     with localcontext(traps=[decimal.Inexact]):
         save(tmp_path / "trap", id)
     assert not caplog.records
+    assert [wal.WALReader(tmp_path / name).last_index for name in ("plain", "trap")] == [1, 1]
+
+
+def test_every_kind_of_log_refuses_the_batcher_and_stays_usable(place):  # noqa: F811
+    log = place.open()
+    cls, target = (wal.Batcher, log) if isinstance(log, wal.WAL) else (wal.aio.Batcher, log.target)
+    with place.refuses("DefaultContext", ValueError), localcontext(prec=50):
+        cls(target, on_saved=id)
+    assert log.save(None, [wal.Entry(wal.NEXT)]) == range(1, 2)

@@ -96,12 +96,13 @@ def test_get_index_is_named(tmp_path):
         wal.WAL.create(tmp_path / "b", registry=wal.RecordRegistry(snapshot=PortedMarker))
 
 
-def test_get_committed_gets_a_warning_and_keeps_working(path):
-    with pytest.warns(RuntimeWarning, match=r"property named committed\. The log does not call get_committed\(\)"):
-        log = wal.WAL.create(path, registry=wal.RecordRegistry(state=PortedState))
-    with log:
+def test_get_committed_is_named_once_a_snapshot_needs_it(path):
+    advice = r"property named committed\. The log does not call get_committed\(\)"
+    with wal.WAL.create(path, registry=wal.RecordRegistry(state=PortedState)) as log:
         log.save(PortedState(1), [Entry(1)])
         assert log.state.number == 1
+        with pytest.raises(wal.IndexOrderError, match=advice):
+            log.save_snap(wal.SnapshotMarker(1))
 
 
 def test_a_getter_beside_the_property_is_no_mistake(path):
@@ -110,6 +111,7 @@ def test_a_getter_beside_the_property_is_no_mistake(path):
 
     with wal.WAL.create(path, registry=wal.RecordRegistry(state=Both)) as log:
         assert log.save(Both(1), [Entry(1)]) == range(1, 2)
+        log.save_snap(wal.SnapshotMarker(1))
 
 
 @pytest.mark.parametrize("open_log", [partial(wal.read_wal, create=True), wal.open_storage], ids=["wal", "storage"])

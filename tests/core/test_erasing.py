@@ -68,7 +68,7 @@ def test_every_erasing_removes_the_entries_and_keeps_the_rest(path, ahead, optio
 )
 @pytest.mark.parametrize("times", [1, 2])
 def test_a_log_that_is_empty_already_is_erased(path, empty, times):
-    with create(path) as log:
+    with create(path, replace=True) as log:
         for _ in range(times):
             fill(log, 2)
             empty(log)

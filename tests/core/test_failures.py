@@ -62,7 +62,7 @@ class Acknowledged:
 
 
 def create(path: Path, fs: wal.FileSystem = UNSYNCED, *, sync: bool = True) -> wal.WAL:
-    return wal.WAL.create(path, b"node", segment_bytes=SMALL, sync=sync, fs=fs)
+    return wal.WAL.create(path, b"node", segment_bytes=SMALL, sync=sync, fs=fs, replace=True)
 
 
 def workload(log: wal.WAL, acknowledged: Acknowledged) -> None:

@@ -50,28 +50,6 @@ def test_releasing_an_index_in_place_of_a_snapshot(path, call, remote):
             log.release(1)
 
 
-def test_replacing_entries_that_a_snapshot_covers(path):
-    with wal.WAL.create(path) as log:
-        log.save_entry(map(wal.Entry, range(1, 11)))
-        log.save_snap(wal.SnapshotData(6))
-        log.save_entry([wal.Entry(7, b"after the snapshot")])
-        with pytest.warns(RuntimeWarning, match="snapshot 6 covers them"):
-            log.save_entry([wal.Entry(6, b"covered")])
-        assert log.entry(6).data == b"covered"
-
-
-@pytest.mark.parametrize(
-    ("call", "remote"), [(wal.WAL.create, False), (wal.open_storage, False), (wal.open_storage, True)]
-)
-def test_committing_a_local_snapshot_with_the_first_hard_state(path, call, remote):
-    opened = call(path.as_uri() if remote else path)
-    with opened if isinstance(opened, wal.WAL) else opened[0] as log:
-        log.save_entry(map(wal.Entry, range(1, 11)))
-        with pytest.warns(RuntimeWarning, match="drops entries 9 to 10") as caught:
-            log.save_snap(wal.SnapshotData(8), wal.CommitState(8))
-        assert ([each.filename for each in caught], log.last_index) == ([__file__], 8)
-
-
 def test_a_snapshot_of_uncommitted_entries(path):
     with wal.open_storage(path)[0] as storage:
         storage.save(wal.CommitState(5), map(wal.Entry, range(1, 11)))

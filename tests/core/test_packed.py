@@ -33,7 +33,7 @@ def test_a_log_keeps_the_format_that_it_was_created_with(path, choice):
             assert (log.packed, types(segments(path)[-1])[-1]) == (choice, BATCH if choice else ENTRY)
     with wal.WAL.open(path) as log:
         log.save_snap(wal.SnapshotMarker(3))
-        for committed in range(200):  # more than recovery reads at first
+        for committed in range(3, 203):  # more than recovery reads at first
             log.submit(CommitState(committed), None)
     with wal.WAL.open(path, save_marks=False) as log:
         log.save(None, [Entry(4)])

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-from contextlib import nullcontext
 from itertools import count
 from pathlib import Path
 
@@ -58,7 +57,7 @@ def test_every_listed_snapshot_opens(path: Path) -> None:
 # Reported in https://github.com/etcd-io/etcd/issues/11308: Live segments were purged.
 def test_what_is_needed_is_never_purged(path: Path) -> None:
     """Before the snapshot, entries were replaced, so the indexes in the names of segments go up and down."""
-    with wal.WAL.create(path, segment_bytes=SMALL, fs=UNSYNCED) as log:
+    with wal.WAL.create(path, segment_bytes=SMALL, fs=UNSYNCED, replace=True) as log:
         for index in (1, 2, 3, 4, 2, 3, 1, 2, 3, 4, 5):
             log.save_entry([Entry(index, bytes([len(segments(path))]) * SMALL)])
         log.save(CommitState(2), None)
@@ -99,13 +98,17 @@ def test_a_purge_stops_at_a_segment_in_use(path: Path) -> None:
 @pytest.mark.parametrize("save_marks", [True, False], ids=["marks", "no marks"])
 @pytest.mark.parametrize("last", [3, 9, 20], ids=["fewer entries", "as many entries", "more entries"])
 def test_a_snapshot_from_another_node_replaces_all_entries(path: Path, last: int, save_marks: bool) -> None:
-    log = wal.WAL.create(path, save_marks=save_marks, fs=UNSYNCED)
+    log = wal.WAL.create(path, save_marks=save_marks, fs=UNSYNCED, replace=True)
     log.save(CommitState(3), [Entry(index, b"old") for index in range(1, last + 1)])
     log.save_snap(SnapshotMarker(2))
-    with pytest.warns(RuntimeWarning, match="drops entries 10 to 20") if last > 9 else nullcontext():
-        log.save_snap(SnapshotMarker(9), CommitState(12))
+    state = CommitState(12)
+    if last > 9:
+        with pytest.raises(wal.IndexOrderError, match="would drop entries 10 to 20"):
+            log.save_snap(SnapshotMarker(9), state)
+        state = CommitState(9)
+    log.save_snap(SnapshotMarker(9), state)
     for entries in ([], [Entry(10, b"new"), Entry(11, b"new")]):
-        assert (log.first_index, log.last_index, log.state) == (10, 9, CommitState(12))
+        assert (log.first_index, log.last_index, log.state) == (10, 9, state)
         with pytest.raises(wal.CompactedError):
             log.entry(3)
         with pytest.raises(wal.IndexOrderError):
@@ -115,11 +118,11 @@ def test_a_snapshot_from_another_node_replaces_all_entries(path: Path, last: int
         assert check_each_snapshot(path) == [9]
         with pytest.raises(wal.SnapshotNotFoundError):
             read(path, SnapshotMarker(2))
-        log, _, state, found = wal.read_wal(path, save_marks=save_marks, fs=UNSYNCED)
-        assert (state, found) == (CommitState(12), entries)
+        log, _, recovered, found = wal.read_wal(path, save_marks=save_marks, fs=UNSYNCED)
+        assert (recovered, found) == (state, entries)
     log.close()
     assert wal.purge(path, SnapshotMarker(9))
-    assert read(path) == (b"", CommitState(12), entries, None)
+    assert read(path, SnapshotMarker(9)) == (b"", state, entries, None)
 
 
 def test_a_snapshot_of_committed_entries_keeps_the_others(path: Path) -> None:
@@ -139,7 +142,7 @@ def test_a_snapshot_from_another_node_is_saved_in_one_step(memory: Path) -> None
     """A crash before any call leaves the log as it was, or as it should be."""
     for number in count(1):
         path, fs = memory / str(number), Disk()
-        log = wal.WAL.create(path, fs=fs)
+        log = wal.WAL.create(path, fs=fs, replace=True)
         log.save(CommitState(3), [Entry(index) for index in range(1, 6)])
         before = read(path)
         fs.fail("any", number=number, error=5, persistent=True)
@@ -162,7 +165,7 @@ def test_a_snapshot_from_another_node_is_saved_in_one_step(memory: Path) -> None
 
 
 def test_saves_submitted_around_a_snapshot_from_another_node_keep_their_order(path: Path) -> None:
-    with wal.WAL.create(path, fs=UNSYNCED) as log:
+    with wal.WAL.create(path, fs=UNSYNCED, replace=True) as log:
         log.submit(None, [Entry(1), Entry(2)])
         log.save_snap(SnapshotMarker(9), CommitState(9))
         log.submit(None, [Entry(10)])
@@ -175,7 +178,7 @@ def test_saves_submitted_around_a_snapshot_from_another_node_keep_their_order(pa
 def test_a_marker_with_the_index_in_its_segments_name_is_not_always_a_restart(path: Path, has_entries: bool) -> None:
     """It is one only if it is committed, and precedes the entries of the segment."""
     entries = [Entry(1, bytes(SMALL)), *([Entry(2), Entry(3)] if has_entries else [])]
-    with wal.WAL.create(path, segment_bytes=SMALL, save_marks=False) as log:
+    with wal.WAL.create(path, segment_bytes=SMALL, save_marks=False, replace=not has_entries) as log:
         for entry in entries:
             log.save(CommitState(entry.index), [entry])
         log.save_snap(SnapshotMarker(2))
@@ -185,7 +188,8 @@ def test_a_marker_with_the_index_in_its_segments_name_is_not_always_a_restart(pa
 def test_a_marker_at_0_does_not_undo_a_later_one(path: Path) -> None:
     with wal.WAL.create(path) as log:
         log.save_snap(SnapshotMarker(5))
-        log.save_snap(SnapshotMarker(0))
+        with pytest.raises(wal.IndexOrderError, match="would undo snapshot 5"):
+            log.save_snap(SnapshotMarker(0))
     with wal.WAL.open(path) as log:
         assert log.last_index == 5
 

@@ -26,8 +26,14 @@ def entries(first, last, size=10):
 
 
 @pytest.fixture
-def log(path):
-    with wal.WAL.create(path, segment_bytes=SMALL, fs=UNSYNCED) as log:
+def replace():
+    """Tests that replace entries or skip indexes override this with a parameter."""
+    return False
+
+
+@pytest.fixture
+def log(path, replace):
+    with wal.WAL.create(path, segment_bytes=SMALL, fs=UNSYNCED, replace=replace) as log:
         log.save(None, entries(1, 10))
         yield log
 
@@ -45,7 +51,8 @@ def mirror(items, records):
 class Model:
     """A list that goes through the same random steps as a log."""
 
-    def __init__(self, rng, *more_actions):
+    def __init__(self, rng, *more_actions, replace):
+        self.replace = replace
         self.actions = ["append"] * 5 + ["replace", "after", "after", "before", "before", "reset", "snapshot"]
         self.actions += more_actions
         self.rng, self.items, self.first, self.last, self.snapshot = rng, [], 1, 0, 0
@@ -61,6 +68,10 @@ class Model:
             size, type = rng.choice([0, 20, 200, 3000]), rng.choice([0, 0, 0, 7])
             indexes = range(self.last + 1, self.last + rng.randint(2, 12))
             new = [Entry(index, rng.randbytes(rng.randint(0, size)), rng.choice([0, type])) for index in indexes]
+            if self.last < log.last_index and (not self.replace or self.last < log.state.committed):
+                with pytest.raises(wal.IndexOrderError):
+                    log.save(None, new)
+                log.truncate_after(self.last)
             log.save(None, new)
         elif action == "after":
             self.last = self.pick(lowest - 1, self.last)
@@ -75,6 +86,10 @@ class Model:
         elif action == "restart":
             self.snapshot = self.last = self.pick(lowest, self.last + 3)
             self.first = self.last + 1
+            if not self.replace and any(item.index > lowest - 1 for item in self.items):
+                with pytest.raises(wal.IndexOrderError):
+                    log.save_snap(SnapshotMarker(self.snapshot), CommitState(self.snapshot))
+                log.reset(lowest)
             log.save_snap(SnapshotMarker(self.snapshot), CommitState(self.snapshot))
         else:
             self.snapshot = self.pick(self.snapshot, self.last)
@@ -96,11 +111,13 @@ class Model:
 
 
 @pytest.mark.proof
-def test_a_log_behaves_like_a_list(memory, effort):
+@pytest.mark.parametrize("replace", [False, True])
+def test_a_log_behaves_like_a_list(memory, effort, replace):
     for seed in range(effort(quick=4, full=200, deep=5000)):
         rng, path, followed = random.Random(seed), memory / "log", []
         options = {"segment_bytes": (SMALL, 60_000)[seed % 2], "save_marks": seed % 3 > 0, "fs": UNSYNCED}
-        model, log, reader = Model(rng), wal.WAL.create(path, **options), WALReader(path)
+        options["replace"] = replace
+        model, log, reader = Model(rng, replace=replace), wal.WAL.create(path, **options), WALReader(path)
         try:
             with reader.follow(timeout_s=0) as follower:
                 for _ in range(100):
@@ -122,12 +139,13 @@ def test_a_log_behaves_like_a_list(memory, effort):
             file.unlink()
 
 
-@pytest.mark.filterwarnings("ignore:a snapshot that is saved with a state")
+@pytest.mark.parametrize("replace", [False, True])
 @pytest.mark.parametrize("seed", range(8))
-def test_a_log_behaves_like_a_list_across_power_cuts(seed):
+def test_a_log_behaves_like_a_list_across_power_cuts(seed, replace):
     rng, disk = random.Random(seed), SimulatedDisk()
-    model, path = Model(rng, "erase", "restart", "snapshot"), disk.top / "log"
-    log = wal.WAL.create(path, segment_bytes=SMALL, fs=disk)
+    model, path = Model(rng, "erase", "restart", "snapshot", replace=replace), disk.top / "log"
+    options = {"segment_bytes": SMALL, "replace": replace}
+    log = wal.WAL.create(path, fs=disk, **options)
     for _ in range(15):
         with log:
             for _ in range(rng.randint(1, 5)):
@@ -139,7 +157,7 @@ def test_a_log_behaves_like_a_list_across_power_cuts(seed):
         valid = wal.valid_snapshots(path, fs=disk)
         assert valid[-1] == SnapshotMarker(model.snapshot)
         start = rng.choice([None, *valid])
-        log, _, _, found = wal.read_wal(path, start, lazy=rng.random() < 0.5, segment_bytes=SMALL, fs=disk)
+        log, _, _, found = wal.read_wal(path, start, lazy=rng.random() < 0.5, fs=disk, **options)
         assert found == [item for item in model.items if not start or item.index > start.index]
     log.close()
 
@@ -157,7 +175,7 @@ def test_every_truncation_of_a_short_log_keeps_the_right_entries(method, snapsho
     }
     for index, (first, last) in bounds[method].items():
         disk, kept = SimulatedDisk(), entries(first, min(last, 3), SMALL)
-        log = wal.WAL.create(disk.top / "log", segment_bytes=SMALL, fs=disk)
+        log = wal.WAL.create(disk.top / "log", segment_bytes=SMALL, fs=disk, replace=snapshot > 3)
         for entry in entries(1, 3, SMALL):
             log.save(None, [entry])
         log.save_snap(marker)
@@ -206,7 +224,7 @@ def test_an_index_out_of_range_changes_nothing(log, method, index, error):
     assert log.entries(log.first_index, log.last_index + 1) == entries(3, 10)
 
 
-@pytest.mark.parametrize("snapshot", [0, 15])
+@pytest.mark.parametrize(("snapshot", "replace"), [(0, False), (15, True)])
 def test_dropping_nothing_writes_nothing(log, snapshot):
     log.save_snap(SnapshotMarker(snapshot))
     before = untouched(log.path)
@@ -293,6 +311,7 @@ def test_the_front_can_be_truncated_while_another_thread_appends(log):
     assert [entry.index for entry in read(log.path).entries] == list(range(first, 301))
 
 
+@pytest.mark.parametrize("replace", [True])
 def test_a_truncation_does_not_bring_back_an_entry_that_was_replaced_meanwhile(log, monkeypatch):
     rewrite = log._backend.records_to_repeat
 

@@ -17,10 +17,10 @@ class _Blocking:
     """Runs each method of an asyncio object to its end."""
 
     def __init__(self, runner, target):
-        self._runner, self._target = runner, target
+        self._runner, self.target = runner, target
 
     def __getattr__(self, name):
-        found = getattr(self._target, name)
+        found = getattr(self.target, name)
         if not inspect.ismethod(found):
             return found
 

@@ -148,7 +148,7 @@ def test_several_threads_can_wait_for_one_save(held: tuple[wal.WAL, HeldDisk]) -
 
 
 def test_an_index_must_follow_the_submitted_saves(path: Path) -> None:
-    with wal.WAL.create(path) as log:
+    with wal.WAL.create(path, replace=True) as log:
         log.submit(None, [entry(1), entry(2)])
         with pytest.raises(wal.IndexOrderError):
             log.submit(None, [entry(4)])

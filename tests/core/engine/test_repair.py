@@ -95,7 +95,7 @@ TORN: dict[str, Damage] = {
 def assert_continues(path: Path, before: list[Entry], **options: Any) -> None:
     """Check that a repaired log holds these entries, and can be appended to over several segments."""
     more = [Entry(before[-1].index + 1 + n, b"more" * n * 300) for n in range(4)]
-    log, *_, found = wal.read_wal(path, segment_bytes=SMALL, fs=UNSYNCED, **options)
+    log, *_, found = wal.read_wal(path, segment_bytes=SMALL, fs=UNSYNCED, replace=True, **options)
     with log:
         assert log.repaired is None
         assert found == before

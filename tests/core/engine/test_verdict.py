@@ -458,7 +458,7 @@ def test_a_storage_with_only_its_snapshot_left_is_a_known_loss(memory):
 
 @pytest.mark.parametrize("finish", ["sync", "close"])
 def test_saves_that_were_synced_later_are_a_loss(memory, finish):
-    with wal.WAL.create(memory, sync=False) as log:
+    with wal.WAL.create(memory, sync=False, replace=True) as log:
         for data in b"old", b"new":
             log.save(None, [wal.Entry(1, data)])
         getattr(log, finish)()

@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 import wal
 from support.damage import flip_bit, overwrite
 from support.faults import FaultyFileSystem
-from support.formats import BOTH_FORMATS, REPLACES_COMMITTED
+from support.formats import BOTH_FORMATS
 from support.logs import HANG, SMALL, HeldDisk, comes_to_its_end, segments
 from support.processes import Child
 from support.unsynced import UNSYNCED
@@ -39,8 +39,8 @@ def entry(index: int, size: int | None = None) -> Entry:
 ENTRIES = [entry(index) for index in range(1, LAST + 1)]
 
 
-def create(path: Path, segment_bytes: int = SMALL) -> wal.WAL[Any]:
-    return wal.WAL.create(path, segment_bytes=segment_bytes, fs=UNSYNCED)
+def create(path: Path, segment_bytes: int = SMALL, **options: Any) -> wal.WAL[Any]:
+    return wal.WAL.create(path, segment_bytes=segment_bytes, fs=UNSYNCED, **options)
 
 
 def fill(log: wal.WAL[Any]) -> None:
@@ -56,7 +56,7 @@ def fill(log: wal.WAL[Any]) -> None:
 @pytest.fixture(params=["many segments", "one segment", "open log", "reopened log"])
 def source(request: pytest.FixtureRequest, path: Path) -> Iterator[WALReader[Any] | wal.WAL[Any]]:
     """Whatever returns the entries of a log."""
-    with create(path, 1 << 20 if request.param == "one segment" else SMALL) as log:
+    with create(path, 1 << 20 if request.param == "one segment" else SMALL, replace=True) as log:
         fill(log)
         assert (len(segments(path)) > 3) == (request.param != "one segment")
         if request.param == "open log":
@@ -112,36 +112,45 @@ Step = st.tuples(
 
 @pytest.mark.slow
 @settings(max_examples=25, derandomize=True)
+@pytest.mark.parametrize("replace", [False, True])
 @given(steps=st.lists(Step, max_size=30))
-@REPLACES_COMMITTED
 def test_a_reader_agrees_with_a_list_whatever_is_saved(
-    steps: list[tuple[str, int]], tmp_path_factory: pytest.TempPathFactory
+    steps: list[tuple[str, int]], replace: bool, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     path = tmp_path_factory.mktemp("entries") / "wal"
-    log = create(path)
+    log = create(path, replace=replace)
     reader = WALReader(path)
     numbers = count()
-    first, expected = 1, list[Entry]()
+    first, expected, covered = 1, list[Entry](), 0
     for step, number in steps:
         last = first + len(expected) - 1
         if step in ("save", "replace", "large"):
-            start = max(first, last + 1 - number) if step == "replace" else last + 1
+            start = (
+                max(first, covered + 1, log.state.committed + 1, last + 1 - number) if step == "replace" else last + 1
+            )
             size = SMALL if step == "large" else number
             new = [Entry(start + at, b"%d" % next(numbers) * size) for at in range(1 + number % 3)]
+            if start <= last and not replace:
+                with pytest.raises(wal.IndexOrderError):
+                    log.save(None, new)
+                log.truncate_after(start - 1)
             log.save(None, new)
             expected = [*expected[: start - first], *new]
         elif step == "state":
-            log.save_state(CommitState(next(numbers)))
+            log.save_state(CommitState(max(covered, last - number)))
         elif step == "marker":
-            log.save_snap(SnapshotMarker(max(last - number, 0)))
+            log.save_snap(SnapshotMarker(index := max(last - number, 0)))
+            covered = max(covered, index)
         elif step == "received snapshot":
-            log.save_snap(SnapshotMarker(log.last_index + number))
+            if not replace:
+                log.save_snap(SnapshotMarker(last))
+            log.save_snap(SnapshotMarker(covered := last + number))
             first = log.last_index + 1
             expected = [Entry(first, b"after it")]
             log.save(None, expected)
         else:
             log.close()
-            log = wal.WAL.open(path, segment_bytes=SMALL, fs=UNSYNCED)
+            log = wal.WAL.open(path, segment_bytes=SMALL, fs=UNSYNCED, replace=replace)
         last = first + len(expected)
         for source in (reader, WALReader(path), log):
             assert source.entries(first, last) == expected
@@ -222,7 +231,7 @@ def test_an_entry_is_there_when_it_is_durable(path: Path) -> None:
     """Until then, the log returns the one that it replaces."""
     disk = HeldDisk()
     disk.go_on.set()
-    with wal.WAL.create(path, fs=disk) as log:
+    with wal.WAL.create(path, fs=disk, replace=True) as log:
         log.save(None, [entry(1), entry(2)])
         disk.go_on.clear()
         disk.begun.clear()
@@ -330,22 +339,26 @@ def test_a_cached_entry_is_compacted_once_it_is_purged(path):
 
 
 @pytest.mark.parametrize("seed", range(4))
-@REPLACES_COMMITTED
+@pytest.mark.parametrize("replace", [False, True])
 @pytest.mark.slow
-def test_a_writer_that_caches_and_skips_finds_what_a_full_read_does(path, monkeypatch, seed):
+def test_a_writer_that_caches_and_skips_finds_what_a_full_read_does(path, monkeypatch, seed, replace):
     for module in "wal._core.recovery.index", "wal._core.recovery.replay":
         monkeypatch.setattr(f"{module}.CHECKPOINT_BYTES", 300)
     monkeypatch.setattr("wal._core.lookup.entries.LONGEST_CHUNK", 500)
     monkeypatch.setattr("wal._core.recovery.unindexed.RANGE_BYTES", 1000)
     monkeypatch.setattr("wal._core.recovery.unindexed.MAX_RANGES", 16)
     monkeypatch.setattr("wal._core.lookup.recent.CACHE_BYTES", 20_000)
-    rng, log, expected, first, covered = random.Random(seed), create(path, 20_000), {}, 1, 0
+    rng, log, expected, first, covered = random.Random(seed), create(path, 20_000, replace=replace), {}, 1, 0
     for step in range(150):
         last, choice = log.last_index, rng.random()
         floor = max(first - 1, covered)
         if choice < 0.8:
             start = rng.randint(max(floor, last - 60), last) + 1 if choice < 0.1 else last + 1
             new = [Entry(start + at, b"%d " % step * rng.randrange(9)) for at in range(rng.choice([1, 2, 9, 50]))]
+            if start <= last and not replace:
+                with pytest.raises(wal.IndexOrderError):
+                    log.submit(None, new)
+                log.truncate_after(start - 1)
             log.submit(CommitState(covered) if rng.random() < 0.3 else None, new)
             log.sync()
             expected = {index: old for index, old in expected.items() if index < start} | {e.index: e for e in new}
@@ -359,6 +372,8 @@ def test_a_writer_that_caches_and_skips_finds_what_a_full_read_does(path, monkey
         elif choice < 0.95:
             log.save_snap(SnapshotMarker(covered := rng.randint(floor, last)), None)
         elif choice < 0.96:
+            if not replace:
+                log.save_snap(SnapshotMarker(last))
             log.save_snap(SnapshotMarker(covered := last + 9), CommitState(last + 9))
             first = covered + 1
         else:
@@ -472,7 +487,7 @@ def test_the_index_grows_with_the_log_and_not_with_its_entries(path: Path) -> No
 @pytest.mark.parametrize("looked_up_before", [False, True])
 @pytest.mark.parametrize("later_saves", [0, 1, 200])
 def test_a_writer_does_not_take_damage_for_the_end_of_its_log(path, looked_up_before, later_saves):
-    with create(path, 1 << 22) as log:
+    with create(path, 1 << 22, replace=True) as log:
         log.save(None, [Entry(1), Entry(2, b"replaced")])
         if looked_up_before:
             assert log.entry(2).data == b"replaced"
@@ -487,7 +502,7 @@ def test_a_writer_does_not_take_damage_for_the_end_of_its_log(path, looked_up_be
 
 
 def test_lookups_know_of_a_marker_among_the_saves_that_they_skip(path):
-    with wal.WAL.create(path) as log:
+    with wal.WAL.create(path, replace=True) as log:
         log.save(None, [Entry(1, bytes(2 * CHECKPOINT_BYTES))])
         log.save_snap(SnapshotMarker(5))
         log._backend._writer.unindexed.due = 0

@@ -18,8 +18,8 @@ import pytest
 
 import wal
 from support.damage import overwrite
-from support.formats import BOTH_FORMATS, REPLACES_COMMITTED
-from support.frames import FIRST_HEAD, SNAPSHOT, frames, segment, varint
+from support.formats import BOTH_FORMATS
+from support.frames import FIRST_HEAD, SNAPSHOT, STATE, frames, segment, varint
 from support.interrupts import Interrupt
 from support.logs import SMALL, Disk, indexes, read, segments, tree, untouched
 from support.processes import in_child
@@ -442,13 +442,12 @@ def test_a_log_with_many_segments_opens(path: Path) -> None:
         assert log.last_index == 300
 
 
-@REPLACES_COMMITTED
 def test_a_segment_keeps_growing_if_the_next_one_could_have_no_name(path: Path) -> None:
-    """Only other programs write a marker with the greatest index that there is."""
+    """Only other programs write a marker with the greatest index that there is. This one is uncommitted."""
     path.mkdir()
     greatest = b"\x08" + varint(2**64 - 1)
-    (path / FIRST).write_bytes(segment([FIRST_HEAD], [[(SNAPSHOT, greatest)]]))
-    with wal.WAL.open(path, segment_bytes=SMALL, fs=UNSYNCED) as log:
+    (path / FIRST).write_bytes(segment([FIRST_HEAD], [[(STATE, CommitState().marshal())], [(SNAPSHOT, greatest)]]))
+    with wal.WAL.open(path, segment_bytes=SMALL, fs=UNSYNCED, replace=True) as log:
         log.save_entry([Entry(1, bytes(SMALL))])
         log.save_entry([Entry(1, b"instead")])
         log.save_state(CommitState(1))

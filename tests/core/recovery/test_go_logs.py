@@ -149,7 +149,7 @@ def test_the_same_saves_give_the_same_segments(unpacked: Path, path: Path, name:
     for file, (first, *rest) in saves_by_segment(log):
         # The segment before is full to the byte, so this save starts the next one, and those after it find room.
         for saves, options in [([first], {"segment_bytes": limit}), (rest, {})]:
-            with wal.WAL.open(path, save_marks=False, fs=UNSYNCED, **options) as writer:  # type: ignore[arg-type]
+            with wal.WAL.open(path, save_marks=False, fs=UNSYNCED, replace=True, **options) as writer:
                 for save in saves:
                     if isinstance(save, wal.Snapshot):
                         writer.save_snap(save)

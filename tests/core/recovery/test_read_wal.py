@@ -66,7 +66,7 @@ def test_create_does_not_hide_that_the_log_of_a_snapshot_is_missing(path):
 
 
 def test_lazy_entries_behave_like_the_list(path):
-    with wal.WAL.create(path, segment_bytes=200_000, fs=UNSYNCED) as log:
+    with wal.WAL.create(path, segment_bytes=200_000, fs=UNSYNCED, replace=True) as log:
         for first in range(1, 300, 10):
             log.save(None, [Entry(index, b"%d" % first * 1000) for index in range(first, first + 15)])
         log.save_snap(SnapshotMarker(3))
@@ -136,27 +136,6 @@ def test_a_pending_save_keeps_its_log_open(path):
 def test_help_names_every_option():
     for call in wal.read_wal, wal.WAL.create:
         assert [name for name in wal.Options.__annotations__ if f"``{name}" not in inspect.getdoc(call)] == []
-
-
-@pytest.mark.parametrize("lazy", [False, True])
-def test_entries_that_start_after_a_purge_get_a_warning_unless_the_snapshot_is_given(path, lazy):
-    marker = wal.SnapshotMarker(2)
-    with wal.WAL.create(path) as log:
-        for index in 1, 2:
-            log.save(None, [wal.Entry(index)])
-            log.save_snap(wal.SnapshotMarker(index))
-        log.save(None, [wal.Entry(3)])
-    wal.read_wal(path, lazy=lazy).wal.close()
-    assert wal.purge(path, marker)
-    with pytest.raises(RuntimeWarning, match=r"after snapshot 2.*read_wal"):  # which must unlock the log
-        wal.read_wal(path, lazy=lazy)
-    with pytest.warns(RuntimeWarning) as caught:
-        log, _, _, entries = wal.read_wal(path, lazy=lazy)
-    with log:
-        assert (list(entries), caught[0].filename) == ([wal.Entry(3)], __file__)
-    with wal.read_wal(path, marker, lazy=lazy).wal as log:
-        log.truncate_before(3)
-    wal.read_wal(path, lazy=lazy).wal.close()  # now the application has chosen the start
 
 
 def test_lazy_entries_give_no_position_for_what_is_not_among_them(path):

@@ -1,4 +1,4 @@
-"""What a save checks about its records, and what it warns about."""
+"""What a save checks about its records."""
 
 import os
 from collections import UserList
@@ -55,26 +55,6 @@ def test_random_bytes_do_not_excuse_a_lossy_marshal(path):
         with pytest.raises(wal.RecordTypeError, match="would be read back as"):
             log.save(None, [Sealed(1, "short"), Sealed(2, "too long")])
         assert log.last_index == 0
-
-
-def test_a_subclass_that_comes_back_as_its_parent_is_saved_with_a_warning(path):
-    class Delete(Sealed):
-        pass
-
-    with wal.WAL.create(path, registry=RecordRegistry(entry=Sealed)) as log:
-        with pytest.warns(RuntimeWarning, match="Delete will be read back as Sealed") as caught:
-            log.save_entry([Delete(1, "a")])
-        assert (caught[0].filename, log.entry(1)) == (__file__, Sealed(1, "a"))
-
-
-@pytest.mark.parametrize("method", ["save", "submit"])
-def test_replacing_committed_entries_works_with_a_warning(path, method):
-    with wal.WAL.create(path) as log:
-        log.save(CommitState(2), [Entry(1), Entry(2), Entry(3)])
-        log.save(None, [Entry(3, b"not committed")])
-        with pytest.warns(RuntimeWarning, match="replaces committed entries") as caught:
-            getattr(log, method)(None, [Entry(2, b"new")])
-    assert (caught[0].filename, read(path).entries) == (__file__, [Entry(1), Entry(2, b"new")])
 
 
 @pytest.mark.parametrize("type", [0, 1])

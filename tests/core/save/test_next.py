@@ -113,7 +113,7 @@ def test_next_is_an_int_that_prints_as_its_name():
 
 
 def test_explicit_indexes_are_reported_too(path, packed):
-    with wal.WAL.create(path) as log:
+    with wal.WAL.create(path, replace=True) as log:
         assert log.save(None, [Entry(1), Entry(2)]) == range(1, 3)
         assert log.submit(None, [Entry(2)]).indexes == range(2, 3)
         assert log.save(CommitState(1), []) == range(0)
@@ -121,7 +121,7 @@ def test_explicit_indexes_are_reported_too(path, packed):
 
 
 def test_next_follows_truncations_and_snapshots(backend):
-    with open_storage(backend)[0] as log:
+    with open_storage(backend, replace=True)[0] as log:
         log.save_entry([Entry(NEXT)] * 5)
         log.truncate_after(3)
         assert log.save_entry([Entry(NEXT)]) == range(4, 5)
@@ -155,7 +155,7 @@ def test_a_state_commits_the_last_index_after_its_save(backend, cls, state):
         ([Entry(NEXT), Entry(NEXT + 1)], wal.IndexOrderError, "all entries of a save"),
         ([Entry(NEXT), Entry(NEXT, bytes(2000))], wal.EntryTooLargeError, "2,00"),
         ([Entry(NEXT), Put(NEXT)], wal.RecordTypeError, "registered class"),
-        ([Entry(NEXT), "text"], wal.RecordTypeError, "text"),
+        ([Entry(NEXT), "text"], wal.RecordTypeError, "wal.NEXT, not .*str"),
     ],
 )
 def test_a_rejected_save_spends_no_index(backend, entries, error, message):
@@ -311,7 +311,6 @@ def busy_threads():
 
 
 @pytest.mark.usefixtures("busy_threads")
-@pytest.mark.filterwarnings("ignore:this save replaces a save in progress")
 @pytest.mark.parametrize("next_index", [lambda _: NEXT, lambda log: log.last_index + 1], ids=["NEXT", "last_index"])
 def test_64_threads_lose_no_acknowledged_save(path, packed, next_index):
     registry, acknowledged = wal.RecordRegistry(entry=Put), []
@@ -339,7 +338,7 @@ def test_a_stale_last_index_does_not_replace_a_save_in_progress(backend, state):
         log.submit(state, [Entry(1, b"first")])
         late = Entry(log.last_index + 1, b"second")
         for save in log.save, log.submit:  # and a retry fares no better
-            with pytest.raises(wal.IndexOrderError, match=r"concurrent save.*wal\.NEXT") as caught:
+            with pytest.raises(wal.IndexOrderError, match=r"is taken.*wal\.NEXT") as caught:
                 save(state, [late])
             assert (caught.value.found, caught.value.expected) == (1, 2)
         log.sync()
@@ -351,44 +350,20 @@ def test_a_stale_last_index_does_not_replace_an_append_that_has_completed_since(
     with wal.WAL.create(path) as log:
         late = Entry(log.last_index + 1, b"late")
         in_thread(lambda: log.save_entry([Entry(next_index(log), b"acknowledged")]))
-        with pytest.raises(wal.IndexOrderError, match="concurrent save"):
+        with pytest.raises(wal.IndexOrderError, match="is taken"):
             log.save_entry([late])
         log.truncate_after(0)
         log.save_entry([late])
 
 
 def test_a_raft_follower_overwrites_its_pipelined_entries(backend):
-    with open_storage(backend)[0] as log:
+    with open_storage(backend, replace=True)[0] as log:
         for start in 1, 3:
             log.submit(None, [Entry(log.last_index + offset, b"term 1") for offset in (1, 2, 3)])
             log.submit(None, [Entry(start, b"term 2"), Entry(start + 1, b"term 2")])
             assert log.last_index == start - 1
             log.save(None, [Entry(start + 1, b"term 3")])
         assert [entry.data for entry in log.entries(1, 5)] == [b"term 2", b"term 3"] * 2
-
-
-@pytest.mark.filterwarnings("ignore:this save replaces a save in progress")
-def test_a_new_term_overwrites_even_after_a_reading_of_last_index(path):
-    def append_entries(previous, term):
-        assert previous <= log.last_index
-        log.submit(None, [wal.etcd.Entry(index=previous + offset, term=term) for offset in (1, 2)])
-
-    with wal.WAL.create(path, registry=wal.etcd.registry()) as log:
-        append_entries(0, term=1)
-        append_entries(0, term=2)
-        with pytest.raises(wal.IndexOrderError, match="concurrent save"):
-            append_entries(0, term=2)
-        log.sync()
-        assert [entry.term for entry in log.entries(1, 3)] == [2, 2]
-
-
-def test_a_thread_that_watches_the_log_does_not_make_a_replacement_fail(path):
-    with wal.WAL.create(path) as log:
-        log.submit(None, [Entry(1, b"old")])
-        in_thread(lambda: log.last_index)
-        with pytest.warns(RuntimeWarning, match=r"save in progress.*wal\.NEXT") as caught:
-            log.save(None, [Entry(1, b"new")])
-        assert (caught[0].filename, log.entry(1).data) == (__file__, b"new")
 
 
 class OwnCopy(Wrapper):

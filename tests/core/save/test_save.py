@@ -17,7 +17,7 @@ import pytest
 from google_crc32c import extend
 
 import wal
-from support.formats import BOTH_FORMATS, ETCD_FORMAT, REPLACES_COMMITTED
+from support.formats import BOTH_FORMATS, ETCD_FORMAT
 from support.frames import CRC, ENTRY, METADATA, SNAPSHOT, STATE, frames, record_types, types
 from support.logs import SMALL, Disk, files_in, indexes, read, segments
 from support.processes import in_child
@@ -42,6 +42,13 @@ def log(path: Path, fs: Disk) -> Iterator[wal.WAL]:
     with wal.WAL.create(path, b"node", segment_bytes=SMALL, fs=fs) as log:
         fs.trace.clear()
         fs.calls.clear()
+        yield log
+
+
+@pytest.fixture
+def raft_log(path: Path, fs: Disk) -> Iterator[wal.WAL]:
+    """A new log that may replace entries."""
+    with wal.WAL.create(path, b"node", segment_bytes=SMALL, fs=fs, replace=True) as log:
         yield log
 
 
@@ -85,7 +92,8 @@ def test_a_save_of_nothing_new_does_not_touch_the_disk(log: wal.WAL, fs: Disk) -
     assert fs.trace == []
 
 
-def test_any_bytes_come_back(log: wal.WAL) -> None:
+def test_any_bytes_come_back(raft_log: wal.WAL) -> None:
+    log = raft_log
     for data in (b"", b"\0", bytes(600), b"\xff" * 600, bytes(range(256)) * 8):
         log.save_entry([Entry(1, data), Entry(2, data, 2**64 - 1)])
         assert read(log.path).entries == [Entry(1, data), Entry(2, data, 2**64 - 1)]
@@ -135,7 +143,8 @@ def test_a_state_that_commits_nothing_new_is_written(path: Path) -> None:
 # ----------------------------------------------------------------------------------------------------- indexes
 
 
-def test_an_entry_replaces_all_from_its_index_on(log: wal.WAL) -> None:
+def test_an_entry_replaces_all_from_its_index_on(raft_log: wal.WAL) -> None:
+    log = raft_log
     for first, count in [(1, 1), (1, 9), (3, 1), (3, 3), (5, 1), (5, 4), (6, 1)]:
         log.save_entry(entries(1, 5, b"old"))
         log.save_entry(entries(first, count, b"new"))
@@ -143,10 +152,12 @@ def test_an_entry_replaces_all_from_its_index_on(log: wal.WAL) -> None:
         assert read(log.path).entries == [*entries(1, first - 1, b"old"), *entries(first, count, b"new")]
 
 
-def test_entries_continue_after_a_snapshot_that_covers_more_than_the_log(log: wal.WAL) -> None:
+def test_entries_continue_after_a_snapshot_that_covers_more_than_the_log(raft_log: wal.WAL) -> None:
+    log = raft_log
     log.save_entry(entries(1, 3))
     log.save_snap(SnapshotMarker(10))
-    log.save_snap(SnapshotMarker(5))  # does not lower the last index
+    with pytest.raises(wal.IndexOrderError, match="out of date"):
+        log.save_snap(SnapshotMarker(5))
     assert log.last_index == 10
     with pytest.raises(wal.IndexOrderError) as caught:
         log.save_entry([Entry(12)])
@@ -166,7 +177,7 @@ def test_the_greatest_indexes_fit_into_the_name_of_a_segment(path: Path, marker:
                 taken.append(index)
             except wal.IndexOrderError:
                 break
-        log.save_state(CommitState(7))
+        log.save_state(CommitState(marker))
     assert [entry.index for entry in read(path, SnapshotMarker(marker)).entries] == taken
     assert all(len(file.name) == 37 for file in files_in(path))
 
@@ -189,11 +200,11 @@ def test_a_full_segment_is_followed_by_another_one(log: wal.WAL) -> None:
     assert [frame.data for frame in frames(third)[1:3]] == [b"node", CommitState(50).marshal()]
 
 
-@REPLACES_COMMITTED
-def test_a_segment_is_named_after_its_number_and_the_next_index(log: wal.WAL) -> None:
+def test_a_segment_is_named_after_its_number_and_the_next_index(raft_log: wal.WAL) -> None:
+    log = raft_log
     for index in (1, 2, 1):
-        log.save_entry([Entry(index, bytes(SMALL))])
-    log.save_snap(SnapshotMarker(30))
+        log.save(CommitState(1) if log.last_index == 2 else None, [Entry(index, bytes(SMALL))])
+    log.save_snap(SnapshotMarker(30))  # uncommitted, so the entries before it can still be replaced
     for index in (31, 2):
         log.save_entry([Entry(index, bytes(SMALL))])
     log.save_state(CommitState(31))
@@ -306,7 +317,6 @@ def test_without_sync_a_killed_process_loses_nothing(path: Path) -> None:
 # -------------------------------------------------------------------------------------------------- the object
 
 
-@REPLACES_COMMITTED
 def test_a_log_describes_itself(path: Path, fs: Disk) -> None:
     with wal.WAL.create(path, b"node", fs=fs) as log:
         assert (log.path, log.metadata, log.state) == (path, b"node", CommitState(0))
@@ -318,7 +328,7 @@ def test_a_log_describes_itself(path: Path, fs: Disk) -> None:
         assert (log.first_index, log.last_index, log.repaired, log.closed) == (1, 3, None, False)
         fs.fail("pwrite")
         with pytest.raises(wal.WALFailedError):
-            log.save_entry([Entry(1)])
+            log.save_entry([Entry(4)])
         assert repr(log) == f"<WAL {str(path)!r} failed>"
     assert repr(log) == f"<WAL {str(path)!r} closed>"
     assert (log.metadata, log.state, log.last_index, log.closed) == (b"node", CommitState(2), 3, True)
@@ -403,7 +413,7 @@ def test_entries_default_to_the_whole_log(path, kind):
 
 
 def test_entries_default_to_those_that_exist_if_a_snapshot_is_ahead_of_them(path):
-    with wal.WAL.create(path) as log:
+    with wal.WAL.create(path, replace=True) as log:
         log.save(None, [wal.Entry(1)])
         log.save_snap(wal.SnapshotMarker(5))
         assert log.entries() == wal.WALReader(path).entries()
