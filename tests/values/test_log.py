@@ -156,7 +156,7 @@ def test_a_trim_does_not_disturb_those_who_start_to_read(backend, monkeypatch: p
             monkeypatch.setattr(wal.LogReader, "first_index", property(interrupted))
 
         renew(before=True)
-        assert len(reader) >= 0
+        assert len(reader) == 1
         renew(before=False)
         assert list(reader.read()) == [(3, b"new")]  # as if it had started after the trim
         renew(before=False)

@@ -11,9 +11,9 @@ that it skipped does not count towards the age of a value. Errors are on the sid
    how long a machine was off.
 3. Where no id tells boots apart, only a lower uptime shows a reboot. So the stored reading is renewed as the uptime
    grows. A reboot that still goes unnoticed counts as a jump.
-4. Version 0.6 shares the state. It looks up a reading of ``time.monotonic`` under the boot id, and passes over other
-   keys. Each reading is stored in that form too, so that after an upgrade or a rollback, no jump is missed or counted
-   twice.
+4. The state has two readings for each boot: the uptime, and ``time.monotonic`` under the bare boot id. A ``clock``
+   file from 0.6 has only the second. So if no uptime was stored with it, that reading is the one to compare with, or
+   a jump since then would be missed.
 """
 
 from __future__ import annotations

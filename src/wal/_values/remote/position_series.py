@@ -8,7 +8,7 @@ A position is either ``REMOVED``, or has these fields::
     fences            8 bytes each, little-endian: the numbers of up to ten fences, oldest first
     owner             16 bytes: a random name of the process
 
-Release 0.7 names no fences, and ignores what is between the bookmark and the owner.
+The number of fences follows from the size. Positions that 0.7 and earlier stored have none.
 """
 
 from __future__ import annotations
