@@ -1,7 +1,6 @@
 """The manual's remedies for lost data. Where a page prints a call, the test runs that text."""
 
 import base64
-import json
 import logging.handlers
 import pickle
 import queue
@@ -148,7 +147,7 @@ def test_a_follower_reads_a_remote_storage_whose_snapshots_are_all_damaged(tmp_p
         for entry in entries:
             storage.save(None, [entry])
             if entry.index in (2, 4):
-                storage.save_snap(wal.SnapshotData(entry.index, b"intact"))
+                storage.save_snap(wal.SnapshotData(entry.index, b"intact"), marker=Total(entry.index))
     for file in tmp_path.rglob("*"):
         if file.is_file():
             file.write_bytes(file.read_bytes().replace(b"intact", b"broken"))
@@ -182,13 +181,8 @@ def test_the_rollback_of_a_move_to_a_store_keeps_values_and_positions(tmp_path, 
         billing.commit()
 
     copy("wal copy s3:")
-    listed = json.loads(run("ls", url, "--json")[1])
     with wal.consumer("orders", "billing") as billing:
-        values = billing.poll()
-        assert values == [(1, b"book"), (2, b"lamp"), (3, b"vase")]
-        billing.seek(eval(printed("docs/remote.md", "- lag"), listed | {"lag": listed["lags"]["billing"]}))
-    with wal.consumer("orders", "billing") as billing:
-        assert billing.poll(timeout_s=0) == values[committed:]
+        assert billing.poll(timeout_s=0) == [(1, b"book"), (2, b"lamp"), (3, b"vase")][committed:]
 
 
 def test_deploying_again_after_a_rollback_keeps_all_values_only_at_a_new_url(tmp_path, monkeypatch):

@@ -25,6 +25,7 @@ from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
+from .._codec.messages import explain_error
 from .._core.options import Settings
 from .._core.records import RecordRegistry, resolve_registry
 from .._core.segment.checksum import extend
@@ -85,6 +86,8 @@ def _copy_and_commit(source: EtcdLog, store: Store, commits: RepeatedRequests, r
 
 
 class EtcdLog:
+    """The keys of a log to import. ``skipped`` collects the errors of its damaged snapshots."""
+
     def __init__(self, store: EtcdStore, snapshot_store: Any = None) -> None:
         self.skipped: list[CorruptionError] = []
         self._store = store
@@ -160,7 +163,7 @@ class EtcdLog:
         if not manifest["chunks"] and self._snapshot_store is None:
             reason = (
                 f"snapshot {index} is in an object store. Import the log once, with that store of obstore:"
-                f" {__name__}.import_log(url, registry=registry, snapshot_store=store)"
+                f" from {__name__} import import_log; import_log(url, registry=registry, snapshot_store=store)"
             )
             raise SnapshotNotFoundError(index, reason)
         try:
@@ -187,7 +190,7 @@ class EtcdLog:
         try:
             return cls.unmarshal(data)
         except Exception as error:
-            raised = f"{type(error).__name__}: {error}"
+            raised = f"{type(error).__name__}: {explain_error(error)}"
             reason = f"{cls.__qualname__}.unmarshal failed ({raised}); pass the registry that wrote the log"
             raise RecordDecodeError(Path(self._name), 0, reason) from error
 

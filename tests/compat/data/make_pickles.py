@@ -64,7 +64,7 @@ PRIVATE_ERRORS = [
     ),
     "wal._backup.copy.NeedsReplicaError(Path('a'), 'why')",
     "wal._backup.salvaging.salvage.UnsalvageableError('why')",
-    "wal._deprecation.LegacyFormatError('why')",
+    "wal._errors.LegacyFormatError('why')",
 ]
 # Handles keep an absolute path. This one, unresolved, leads to the samples wherever they are unpacked.
 HERE = "/proc/self/cwd"
