@@ -82,7 +82,7 @@ def check_every_crash(top, disk, target, arguments, succeeds=True):
     "command, source",
     [
         ("restore", value_log),
-        ("restore --to-index 3", storage),
+        ("restore --to-index 3 --split-save", storage),
         ("restore --to-index 2", unmarked),
         ("restore --to-index 3", unmarked),
         ("copy", value_log),
