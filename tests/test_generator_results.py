@@ -1,10 +1,12 @@
-"""Handlers of either queue, and ``on_saved`` of either batcher, whose result is a generator."""
+"""Handlers of either queue, and ``on_saved`` of either batcher, that return a generator, a future or a coroutine."""
 
 import asyncio
 import gc
 import logging
+import threading
 import types
 import weakref
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import partial, wraps
 
@@ -15,7 +17,7 @@ from support.batchers import REGISTRY, Put, Tasks, Threads, in_thread, outcome
 from support.interrupts import time_out_in_handler
 from support.logs import HANG
 from support.tasks import run
-from support.waiting import wait_until
+from support.waiting import until, wait_until
 
 JOBS = [b"a", b"b", b"c", b"d"]
 OPTIONS = {"attempts": 2, "retry_delay_s": 0}
@@ -102,68 +104,39 @@ async def async_steps(job, database=None):
     yield "progress"
 
 
-# ------------------------------------------------------------------------------------------------ generator functions
+async def send(job):
+    await asyncio.sleep(0)
+    handled.append(job)
+
+
+def fail(job):
+    raise ConnectionError("the server is down")
+
+
+@pytest.fixture
+def pool():
+    with ThreadPoolExecutor(2) as pool:
+        yield pool
+
+
+@pytest.fixture
+def other_loop():
+    """An event loop that runs in another thread."""
+    loop = asyncio.new_event_loop()
+    running = in_thread(loop.run_forever)
+    wait_until(loop.is_running)
+    yield loop
+    loop.call_soon_threadsafe(loop.stop)
+    running.result(HANG)
+    loop.close()
+
+
+# --------------------------------------------------------------------------------------------------------- generators
 
 
 class Service:
-    def steps(self, job):
-        yield from steps(job)
-
-    @classmethod
-    async def async_steps(cls, job):
-        yield
-
     def __call__(self, job):
         yield from steps(job)
-
-
-class NamedPartial(partial):
-    pass
-
-
-WITH_YIELD = {
-    "function": steps,
-    "async function": async_steps,
-    "method": Service().steps,
-    "async class method": Service.async_steps,
-    "partial": partial(steps, database="shop"),
-    "async partial": partial(async_steps, database="shop"),
-    "partial of a method": partial(Service().steps),
-    "method of a partial": types.MethodType(partial(steps), "self"),
-    "subclass of partial": NamedPartial(steps),
-}
-
-
-@pytest.mark.parametrize("name", WITH_YIELD)
-def test_a_handler_with_yield_loses_no_job(name, drain, path, caplog):
-    failed = drain(path, WITH_YIELD[name])
-    assert sorted(each.job for each in failed) == JOBS
-    assert all(each.error.startswith("TypeError: the handler contains yield") for each in failed)
-    assert sorted(events(caplog)) == ["attempt_failed"] * 8 + ["job_failed"] * 4
-
-    with wal.Queue(path) as queue:
-        queue.retry(*(each.index for each in failed))
-    assert (drain(path, handled.append), sorted(handled)) == ([], JOBS)
-
-
-@types.coroutine
-def generator_based_coroutine(job):
-    yield from asyncio.sleep(0)
-    return stream_after_work(job)
-
-
-def test_a_generator_based_coroutine_fails_in_threads_and_runs_in_tasks(path, caplog):
-    failed = drain_in_threads(path, generator_based_coroutine)
-    assert (len(failed), handled) == (4, [])
-
-    with wal.Queue(path) as queue:
-        queue.retry(*(each.index for each in failed))
-    caplog.clear()
-    assert drain_in_tasks(path, generator_based_coroutine) == []
-    assert (sorted(handled), events(caplog)) == (JOBS, ["returned_generator"])
-
-
-# ---------------------------------------------------------------------------------------------------- other functions
 
 
 def stream_after_work(job):
@@ -177,22 +150,13 @@ def exhausted(job):
     return generator
 
 
-class TransparentDecorator:
-    """``inspect`` takes it for the generator function that it runs, as with a decorator from ``wrapt``."""
-
-    __class__ = types.FunctionType
-
-    def __getattr__(self, name):
-        return getattr(steps, name)
-
-    def __call__(self, job):
-        return exhausted(job)
+def yields_steps(job):
+    yield steps(job)
 
 
-class RunningPartial(partial):
-    def __call__(self, job):
-        list(generator := super().__call__(job))
-        return generator
+def returns_steps(job):
+    yield "progress"
+    return steps(job)
 
 
 class Settings(dict):
@@ -202,96 +166,278 @@ class Settings(dict):
         return stream_after_work(job)
 
 
+WORKING = {
+    "generator expression": stream_after_work,
+    "exhausted generator": exhausted,
+    "partial": partial(stream_after_work),
+}
+WRAPPED = {
+    "lambda": lambda job: steps(job, "shop"),
+    "decorator": wraps(steps)(lambda job: steps(job)),
+    "callable object": Service(),
+}
+GENERATORS = WORKING | WRAPPED | {"function": steps, "yielded": yields_steps, "returned": returns_steps}
+
+
+@pytest.mark.parametrize("name", GENERATORS)
+def test_a_generator_is_run_to_its_end_once(name, drain, path, caplog):
+    assert (drain(path, GENERATORS[name]), sorted(handled), events(caplog)) == ([], JOBS, [])
+
+
+def test_a_generator_is_closed_before_its_failed_job_runs_again(drain, path, pool):
+    def handler(job):
+        handled.append((job, "start"))
+        try:
+            yield pool.submit(fail, job)
+        finally:
+            handled.append((job, "end"))
+
+    assert len(drain(path, handler)) == 4
+    assert [step for job, step in handled if job == b"a"] == ["start", "end"] * 2
+
+
+def test_an_idle_worker_keeps_no_result_alive(drain, path):
+    def handler(job):
+        results.append(weakref.ref(result := steps(job)))
+        return result
+
+    def wait_until_freed():
+        wait_until(lambda: gc.collect() >= 0 and not any(result() for result in results))
+
+    results = []
+    drain(path, handler, wait_until_freed)
+    assert len(results) == 4
+
+
+# ------------------------------------------------------------------------------------------------------------ futures
+
+IN_POOL = {
+    "future": lambda pool, work, job: pool.submit(work, job),
+    "future of a future": lambda pool, work, job: pool.submit(pool.submit, work, job),
+    "generator of futures": lambda pool, work, job: (pool.submit(work, each) for each in [job]),
+    "map": lambda pool, work, job: pool.map(work, [job]),
+}
+
+
+@pytest.mark.parametrize("name", IN_POOL)
+def test_a_job_fails_with_its_future_and_finishes_with_it(name, drain, path, pool):
+    failed = drain(path, partial(IN_POOL[name], pool, fail))
+    assert sorted((each.job, each.error) for each in failed) == [
+        (job, "ConnectionError: the server is down") for job in JOBS
+    ]
+    with wal.Queue(path) as queue:
+        queue.retry(*(each.index for each in failed))
+    assert (drain(path, partial(IN_POOL[name], pool, handled.append)), sorted(handled)) == ([], JOBS)
+
+
+def test_a_stop_iteration_in_a_future_fails_the_job(drain, path, pool):
+    assert len(drain(path, lambda job: pool.submit(next, iter(())))) == 4
+
+
+def test_a_cancelled_future_fails_the_job(drain, path):
+    (future := Future()).cancel()
+    assert [each.error for each in drain(path, lambda job: future)] == ["CancelledError: "] * 4
+
+
+def test_a_handler_that_returns_none_does_not_wait_for_its_future(drain, path):
+    assert (drain(path, lambda job: handled.append(Future())), len(handled)) == ([], 4)
+
+
+def test_a_blocking_queue_waits_for_a_task_of_another_thread(path, other_loop):
+    async def work(job):
+        await asyncio.sleep(0.01)
+        (fail if job == b"a" else handled.append)(job)
+
+    async def start(job):
+        return asyncio.create_task(work(job))
+
+    failed = drain_in_threads(path, lambda job: asyncio.run_coroutine_threadsafe(start(job), other_loop))
+    assert [(each.job, each.error) for each in failed] == [(b"a", "ConnectionError: the server is down")]
+    assert sorted(handled) == JOBS[1:]
+
+
+def test_a_blocking_queue_does_not_wait_for_a_loop_that_is_not_running(path):
+    loop = asyncio.new_event_loop()
+    failed = drain_in_threads(path, lambda job: loop.create_future())
+    loop.close()
+    assert len(failed) == 4 and "needs a running event loop" in failed[0].error
+
+
+# --------------------------------------------------------------------------------------------------------- coroutines
+
+
+@types.coroutine
+def generator_based_coroutine(job):
+    yield from asyncio.sleep(0)
+    handled.append(job)
+
+
+NEED_A_LOOP = {
+    "coroutine": lambda job: send(job),
+    "async generator": async_steps,
+    "generator-based coroutine": generator_based_coroutine,
+    "generator of coroutines": lambda job: (send(each) for each in [job]),
+}
+
+
+@pytest.mark.parametrize("name", NEED_A_LOOP)
+def test_what_needs_a_loop_fails_in_threads_and_runs_in_tasks(name, path):
+    failed = drain_in_threads(path, NEED_A_LOOP[name])
+    assert (len(failed), handled) == (4, [])
+    assert all(each.error.startswith("TypeError") and each.error.endswith("Use wal.aio.Queue") for each in failed)
+
+    with wal.Queue(path) as queue:
+        queue.retry(*(each.index for each in failed))
+    assert (drain_in_tasks(path, NEED_A_LOOP[name]), sorted(handled)) == ([], JOBS)
+
+
+@pytest.mark.parametrize(
+    "start",
+    [send, async_steps, steps, lambda job: asyncio.create_task(send(job)), lambda job: asyncio.gather(send(job))],
+)
+def test_what_an_async_handler_returns_is_finished_too(start, path):
+    async def handler(job):
+        return start(job)
+
+    assert (drain_in_tasks(path, handler), sorted(handled)) == ([], JOBS)
+
+
+def test_a_coroutine_that_was_awaited_does_not_run_again(path):
+    async def handler(job):
+        await (coroutine := send(job))
+        return coroutine
+
+    assert (drain_in_tasks(path, handler), sorted(handled)) == ([], JOBS)
+
+
+# ------------------------------------------------------------------------------------------------------ other results
+
+
 class LazyProxy:
     @property
     def __class__(self):
         raise RuntimeError("evaluated outside of its context")
 
 
-WORKING = {
-    "generator expression": stream_after_work,
-    "exhausted generator": exhausted,
-    "async generator": lambda job: handled.append(job) or async_steps(job),
-    "partial": partial(stream_after_work),
-}
-DISGUISED = {"transparent decorator": TransparentDecorator(), "subclass of partial": RunningPartial(steps)}
-WRAPPED = {
-    "lambda": lambda job: steps(job, "shop"),
-    "async lambda": lambda job: async_steps(job, "shop"),
-    "decorator": wraps(steps)(lambda job: steps(job)),
-    "callable object": Service(),
-}
+class Cursor:
+    def __iter__(self):
+        return self
+
+    def __next__(self):
+        raise RuntimeError("the last statement has no result")
 
 
-@pytest.mark.parametrize("name", WORKING | DISGUISED)
-def test_a_handler_that_has_done_its_work_may_return_a_generator(name, drain, path, caplog):
-    assert drain(path, (WORKING | DISGUISED)[name]) == []
-    assert (sorted(handled), events(caplog)) == (JOBS, ["returned_generator"])
+class Model:
+    def __await__(self):
+        yield
+        return self
 
 
-@pytest.mark.parametrize("name", WRAPPED)
-def test_a_wrapped_handler_with_yield_is_logged_once_for_each_run(name, drain, path, caplog):
-    for runs in 1, 2:
-        assert drain(path, WRAPPED[name]) == []
-        assert events(caplog) == ["returned_generator"] * runs
-        with wal.Queue(path) as queue:
-            queue.put(*JOBS)
-    record = caplog.records[0]
-    assert (record.levelname, record.wal_path) == ("WARNING", str(path))
-    assert "the handler returned <" in record.getMessage()
-
-
-def test_the_result_of_an_async_handler_is_judged(path, caplog):
-    async def handler(job):
-        return async_steps(job)
-
-    assert (drain_in_tasks(path, handler), events(caplog)) == ([], ["returned_generator"])
-
-
-@pytest.mark.parametrize("result", [None, [1], iter([1]), steps], ids=["None", "list", "iterator", "function"])
-def test_other_results_are_not_logged(result, drain, path, caplog):
-    assert (drain(path, lambda job: result), events(caplog)) == ([], [])
-
-
-def test_an_awaited_proxy_is_not_evaluated(path, caplog):
-    async def handler(job):
-        return LazyProxy()
-
-    assert (drain_in_tasks(path, handler), events(caplog)) == ([], [])
+@pytest.mark.parametrize("make", [bool, list, LazyProxy, Cursor, Model, lambda: steps])
+def test_any_other_result_finishes_the_job(make, drain, path, caplog):
+    failed = drain(path, lambda job: handled.append(job) or make())
+    assert (failed, sorted(handled), events(caplog)) == ([], JOBS, [])
 
 
 def test_an_error_from_the_handlers_getattr_repeats_no_job(path):
     assert (drain_in_tasks(path, Settings()), sorted(handled)) == ([], JOBS)
 
 
-def test_a_logging_handlers_error_repeats_no_job(drain, path):
-    with logging_calls(lambda record: 1 / 0):
-        assert (drain(path, stream_after_work), sorted(handled)) == ([], JOBS)
+# ----------------------------------------------------------------------------------------------------------- shutdown
 
 
-def test_neither_an_idle_worker_nor_the_warning_keeps_a_result_alive(drain, path, caplog):
-    def handler(job):
-        results.append(weakref.ref(result := steps(job)))
-        return result
+def left_over(location):
+    """Return the jobs that are delivered again, although each had only one attempt."""
+    with wal.Queue(location, attempts=1) as queue:
+        jobs = []
+        while len(queue):
+            with queue.take(timeout_s=HANG) as job:
+                jobs.append(job)
+        assert queue.failed() == []
+    return jobs
 
-    async def async_handler(job):
-        return handler(job)
 
-    def wait_until_freed():
-        wait_until(lambda: gc.collect() >= 0 and not any(result() for result in results))
+def test_closing_a_blocking_queue_waits_for_the_future_of_a_job(backend):
+    future, started = Future(), threading.Event()
+    with wal.Queue(backend(), attempts=1) as queue:
+        queue.put(b"a", b"b")
+        running = in_thread(queue.run, lambda job: started.set() or future)
+        assert started.wait(HANG)
+        closing = in_thread(queue.close)
+        wait_until(lambda: queue._session._is_closing)
+        assert not closing.done() and len(queue) == 2
+        future.set_result(None)
+        assert closing.result(HANG) is running.result(HANG) is None
+    assert left_over(backend()) == [b"b"]
 
-    results = []
-    drain(path, handler if drain is drain_in_threads else async_handler, wait_until_freed)
-    assert (len(results), events(caplog)) == (4, ["returned_generator"])
+
+def test_ctrl_c_in_a_close_does_not_wait_for_the_future_and_costs_no_attempt(backend, monkeypatch):
+    def interrupt(_):
+        raise KeyboardInterrupt
+
+    future, started = Future(), threading.Event()
+    with wal.Queue(backend(), attempts=1) as queue:
+        queue.put(b"a")
+        running = in_thread(queue.run, lambda job: started.set() or future)
+        assert started.wait(HANG)
+        monkeypatch.setattr("wal._queue.session.time", types.SimpleNamespace(sleep=interrupt))
+        with pytest.raises(KeyboardInterrupt):
+            queue.close()
+    assert left_over(backend()) == [b"a"]
+    future.set_result(None)
+    running.result(HANG)
+
+
+def test_a_loop_that_a_job_needs_closes_the_blocking_queue_in_a_thread(path):
+    async def main():
+        async def work(job):
+            handled.append(job)
+            await until(lambda: queue._session._is_closing)
+
+        loop = asyncio.get_running_loop()
+        with wal.Queue(path) as queue:
+            running = in_thread(queue.run, lambda job: asyncio.run_coroutine_threadsafe(work(job), loop))
+            await until(lambda: handled)
+            await asyncio.to_thread(queue.close)
+        await asyncio.wrap_future(running)
+
+    run(main)
+    assert left_over(path) == JOBS[1:]
+
+
+@pytest.mark.parametrize("new_future", [Future, asyncio.Future], ids=["concurrent", "asyncio"])
+@pytest.mark.parametrize("how", ["close", "cancel run", "cancel close"])
+def test_an_asyncio_queue_waits_for_a_future_unless_it_is_cancelled(backend, new_future, how):
+    async def main():
+        future = new_future()
+        async with wal.aio.Queue(backend(), attempts=1) as queue:
+            await queue.put(b"a", b"b")
+            running = asyncio.create_task(queue.run(lambda job: handled.append(job) or future))
+            await until(lambda: handled)
+            closing = asyncio.create_task(queue.close())
+            assert await asyncio.to_thread(len, queue) == 2 and not closing.done()
+            if how == "close":
+                future.set_result(None)
+            else:
+                (running if how == "cancel run" else closing).cancel()
+            await asyncio.wait([running, closing])
+        assert future.cancelled() == (how != "close")
+        assert [task.exception() for task in (running, closing) if not task.cancelled()] in ([None], [None, None])
+
+    run(main)
+    assert left_over(backend()) == ([b"b"] if how == "close" else [b"a", b"b"])
 
 
 # ----------------------------------------------------------------------------------------------------------- on_saved
 
 
-@pytest.mark.parametrize("name", WORKING | WRAPPED)
+ASYNC = {"async generator": lambda job: async_steps(job, "shop")}
+
+
+@pytest.mark.parametrize("name", WORKING | WRAPPED | ASYNC)
 def test_a_generator_from_on_saved_is_logged_once_for_each_batcher(name, save_all, caplog):
     for batchers in 1, 2:
-        assert save_all((WORKING | WRAPPED)[name], f"log-{batchers}") == [1, 2, 3]
+        assert save_all((WORKING | WRAPPED | ASYNC)[name], f"log-{batchers}") == [1, 2, 3]
         assert events(caplog) == ["returned_generator"] * batchers
     assert len(handled) == (6 if name in WORKING else 0)
     assert "on_saved returned <" in caplog.records[0].getMessage()

@@ -1,9 +1,11 @@
 """Paths and URLs as users type them."""
 
+import asyncio
 import os
 import re
 import shutil
 from pathlib import Path
+from urllib.parse import unquote
 
 import pytest
 
@@ -122,13 +124,26 @@ def test_a_url_that_is_not_utf8_can_be_verified_and_hold_a_replica(tmp_path, kin
         parse_url("file://./caf%E9/log")
 
 
-def test_a_log_under_the_name_with_a_replacement_character_still_opens(tmp_path):
+def test_a_log_under_the_name_with_a_replacement_character_is_not_hidden(tmp_path):
     former, url = (tmp_path / "caf\ufffd" / "log").as_uri(), f"{tmp_path.as_uri()}/caf%E9/log"
     with wal.open(former) as log:
         log.append(b"kept")
-    with pytest.warns(RuntimeWarning, match=re.escape(former)), wal.open(url) as log:
-        assert list(log) == [(1, b"kept")]
+    with pytest.raises(ValueError, match=f"open it as {re.escape(former)}$"):
+        wal.open(url)
     assert os.listdir() == ["caf\ufffd"]
+    with wal.open(former) as log:
+        assert list(log) == [(1, b"kept")]
+
+
+@ANY_BYTES
+def test_a_log_that_is_moved_to_the_exact_name_opens_at_its_url(tmp_path):
+    with wal.open((tmp_path / "caf\ufffd").as_uri()) as log:
+        log.append(b"kept")
+    with pytest.raises(ValueError, match="move it to the first directory"):
+        wal.open(url := f"{tmp_path.as_uri()}/caf%E9")
+    os.rename("caf\ufffd", b"caf\xe9")
+    with wal.open(url) as log:
+        assert list(log) == [(1, b"kept")]
 
 
 @ANY_BYTES
@@ -142,10 +157,78 @@ def test_the_exact_name_wins_if_both_directories_have_a_log(tmp_path):
 
 
 @pytest.mark.parametrize("start", ["etcd://127.0.0.1:1/", "postgresql://127.0.0.1:1/app?log="])
-def test_a_server_keeps_the_name_of_a_log_that_is_not_utf8_and_warns(start):
-    lossy, exact = parse_url(f"{start}caf%E9"), parse_url(f"{start}caf%EF%BF%BD")
-    assert (lossy.name, exact.name, exact.warning) == ("caf\ufffd", "caf\ufffd", "")
-    assert "share one log" in lossy.warning
+@pytest.mark.parametrize("escapes", ["%E9", "%E2%82", "%FF%FE"])
+def test_a_name_on_a_server_must_be_utf8_and_the_error_gives_its_former_name(start, escapes):
+    with pytest.raises(ValueError, match="not UTF-8") as caught:
+        wal.open(f"{start}caf{escapes}")
+    assert parse_url(start + str(caught.value).split()[-1]).name == unquote(f"caf{escapes}")
+    assert parse_url(f"{start}caf%C3%A9").name == "caf\xe9"
+
+
+def test_an_option_of_postgres_must_be_utf8():
+    with pytest.raises(ValueError, match="not UTF-8"):
+        parse_url("postgresql://127.0.0.1:1/app?log=orders&user=caf%E9")
+
+
+async def open_in_asyncio(open, path):
+    async with open(path):
+        pass
+
+
+EVERY_OPENER = {
+    **LOCAL_OPENERS,
+    "machine": lambda path: wal.StateMachine(path, lambda count, _: count + 1, 0),
+    "consumer": lambda path: wal.consumer(path, "shipper", missing_ok=True),
+    "restore": lambda path: wal.restore(wal.stores.MemoryStore(), path),
+    "asyncio log": lambda path: asyncio.run(open_in_asyncio(wal.aio.open, path)),
+    "asyncio queue": lambda path: asyncio.run(open_in_asyncio(wal.aio.Queue, path)),
+    "asyncio storage": lambda path: asyncio.run(wal.aio.open_storage(path)),
+}
+COLONS = pytest.mark.posix("a colon in a file name")
+
+
+@pytest.mark.parametrize("kind", EVERY_OPENER)
+def test_an_empty_path_or_a_mangled_url_is_refused(tmp_path, kind):
+    with pytest.raises(ValueError, match="is empty"):
+        EVERY_OPENER[kind]("")
+    for url in "s3://bucket/orders", "FILE:///data/orders", "postgresql+psycopg://db/app?log=orders":
+        for mangled in tmp_path / url, Path("~/logs") / url, os.path.normpath(f"{tmp_path}/{url}"):
+            with pytest.raises(ValueError, match="Pass the URL unchanged"):
+                EVERY_OPENER[kind](mangled)
+    assert os.listdir() == []
+
+
+def test_a_command_refuses_an_empty_path_or_a_mangled_url(tmp_path):
+    wal.open("log").close()
+    for target, cause in ("", "is empty"), (tmp_path / "s3://bucket/orders", "s3: inside"):
+        code, output = run("copy", "log", target)
+        assert code == 2 and cause in " ".join(output.split())
+    assert os.listdir() == ["log"]
+
+
+@pytest.mark.parametrize("path", ["", pytest.param("logs/s3:/bucket/orders", marks=COLONS)])
+@pytest.mark.parametrize("kind", OPENERS)
+def test_a_log_under_an_empty_path_or_a_mangled_url_still_opens(kind, path):
+    OPENERS[kind]("new").close()
+    for name in os.listdir("new"):
+        os.renames(Path("new", name), Path(path, name))
+    OPENERS[kind](path).close()
+    assert run("verify", path)[0] == run("verify", os.path.dirname(path))[0] == 0
+
+
+@COLONS
+def test_a_log_under_a_mangled_url_does_not_excuse_another():
+    wal.open("new").close()
+    os.renames("new", "logs/s3:/bucket/orders")
+    with pytest.raises(ValueError, match="s3: inside"):
+        wal.open("logs/s3:/bucket/invoices")
+    assert os.listdir("logs/s3:/bucket") == ["orders"]
+
+
+@pytest.mark.parametrize("path", [".", pytest.param("logs/tenant:/etcd:2379/orders", marks=COLONS)])
+def test_a_dot_or_another_colon_is_no_mistake(path):
+    wal.open(path).close()
+    assert wal.exists(path)
 
 
 @pytest.mark.parametrize("hosts", ["127.0.0.1:1,[::1]:2", "[::1]:1,localhost:2,[::1]:3"])

@@ -80,7 +80,7 @@ def test_every_index_can_be_restored(tmp_path: Path) -> None:
     everything = values(path)
     for index in range(len(everything) + 1):
         new = tmp_path / str(index)
-        wal.restore(store, new, to_index=index)
+        wal.restore(store, new, to_index=index, split_save=True)
         assert values(new) == {number: value for number, value in everything.items() if number <= index}
         with wal.open(new) as log:
             assert log.append(b"") == index + 1
@@ -92,11 +92,11 @@ def test_every_index_can_be_restored(tmp_path: Path) -> None:
 @BOTH_FORMATS
 def test_replaced_entries_come_back_as_they_were(tmp_path: Path) -> None:
     store, path = MemoryStore(), tmp_path / "log"
-    with wal.WAL.create(path) as log, replicator(path, store):
+    with wal.WAL.create(path, replace=True) as log, replicator(path, store):
         log.save(CommitState(2), [Entry(index, b"old") for index in range(1, 6)])
         log.save(CommitState(3), [Entry(index, b"new") for index in range(3, 9)])
     for index, expected in ((4, [b"old"] * 4), (6, [b"old"] * 2 + [b"new"] * 4)):
-        wal.restore(store, tmp_path / str(index), to_index=index)
+        wal.restore(store, tmp_path / str(index), to_index=index, split_save=True)
         assert [entry.data for entry in wal.WALReader(tmp_path / str(index)).read_all().entries] == expected
 
 

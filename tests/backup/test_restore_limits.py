@@ -2,6 +2,7 @@
 
 import json
 import shutil
+import time
 
 import pytest
 
@@ -30,23 +31,14 @@ def flip(file, offset):
 def test_restore_prints_where_it_ends_and_warns_of_a_time_that_it_cannot_reach(memory, classes, packed):
     entry, state, marker = CLASSES[classes]
     url, registry = (memory / "replica").as_uri(), wal.RecordRegistry(entry=entry, state=state, snapshot=marker)
-    with wal.open_storage(memory / "log", registry=registry, packed=packed)[0] as storage:
+    with wal.open_storage(memory / "log", registry=registry, packed=packed, replace=True)[0] as storage:
         storage.save(state(100), [entry(index, b"x") for index in range(1, 201)])
         storage.save(state(100), [entry(123, b"replaced")])
         replicator(storage.path, url).close()
-    code, output = run("restore", url, memory / "late", "--to-time", "2999-01-01")
+    code, output = run("restore", url, memory / "late", "--to-time", time.time() + 3600)
     assert code == 0 and "up to index 123" in output and "the newest restore point is from 2" in output
     assert ("or later" in output) == (classes == "struct" and not packed)
     assert "newest restore point" not in run("restore", url, memory / "latest")[1]
-
-
-@pytest.mark.parametrize(("index", "is_inside"), [(2, True), (3, False), (4, True), (6, False)])
-def test_an_index_inside_a_save_gets_a_warning(memory, caplog, index, is_inside):
-    with wal.open_storage(memory / "log")[0] as storage, replicator(storage.path, store := MemoryStore()):
-        for _ in range(2):
-            storage.save(CommitState(wal.NEXT), [Entry(wal.NEXT)] * 3)
-    wal.restore(store, memory / "new", to_index=index)
-    assert ("inside an atomic save" in caplog.text) == is_inside
 
 
 @pytest.mark.parametrize("kind", ["values", "wal"])

@@ -63,10 +63,10 @@ def test_only_verify_fails_if_one_of_its_arguments_is_unreadable(secret):
     assert (run("ls", secret, other)[0], run("verify", secret, other)[0]) == (Exit.OK, Exit.SYSTEM)
 
 
-@pytest.mark.parametrize("secret, code", [("directory", Exit.OK), ("files", Exit.SYSTEM)], indirect=["secret"])
-def test_a_search_by_verify_fails_only_for_the_unreadable_logs_that_it_finds(secret, code):
+@pytest.mark.parametrize("secret", ["directory", "files"], indirect=True)
+def test_a_search_by_verify_fails_for_what_it_cannot_read(secret):
     wal.open(secret.with_name("other")).close()
-    assert run("verify", secret.parent)[0] == code
+    assert run("verify", secret.parent)[0] == Exit.SYSTEM
 
 
 def test_the_exporter_reports_an_unreadable_log_in_each_scrape_and_once_on_stderr(secret, capsys):

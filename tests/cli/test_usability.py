@@ -37,10 +37,10 @@ def replica(memory, monkeypatch):
 
 def test_printed_times_and_indexes_can_be_passed_back(replica):
     printed = json.loads(run("dump", "log", "--from", "2,000", "--to", "2,000", "--json")[1])["time"]
-    for name, limit, index in ("a", ["--to-time", printed], "2,000"), ("b", ["--to-index", "1,500"], "1,500"):
+    inside = ["--to-index", "1,500", "--split-save"]
+    for name, limit, index in ("a", ["--to-time", printed], "2,000"), ("b", inside, "1,500"):
         output = f"Restored {name} up to index {index}\nIts last value was appended at {format_time(1_700_000_001)}\n"
-        code, said = run("restore", replica, name, *limit)
-        assert (code, said.endswith(output), "inside an atomic save" in said) == (0, True, name == "b")
+        assert run("restore", replica, name, *limit) == (Exit.OK, output)
     appended = json.loads(run("ls", "log", "--json")[1])["appended_s"]
     assert "3,000" in run("restore", replica, "c", "--to-time", appended)[1]
     assert "3,000" in run("restore", replica, "d", "--to-time", "20231227")[1]
@@ -57,12 +57,17 @@ def test_a_rejected_option_is_named(replica, option):
 def test_restore_can_run_at_every_start_of_a_container(replica, memory):
     flags = "--if-not-exists", "--if-replica-exists"
     assert run("restore", f"{replica}-new", "data")[0] == Exit.SYSTEM
+    code, output = run("restore", f"{replica}-new", "data", *flags)
+    assert code == Exit.SYSTEM and "volume is mounted. For a new replica, create it" in " ".join(output.split())
+    assert not (memory / "data").exists()
+    (memory / "replica-new").mkdir()
     assert run("restore", f"{replica}-new", "data", *flags)[0] == Exit.OK
     assert not (memory / "data").exists()
     for expected in 3001, 3002:
         assert run("restore", replica, "data", *flags)[0] == Exit.OK
         with wal.open("data") as log:
             assert log.append(b"more") == expected
+    assert run("restore", f"{replica}-unmounted", "data", *flags)[0] == Exit.OK
     assert run("restore", replica, "data")[0] == run("restore", replica, ".", *flags)[0] == Exit.SYSTEM
     shutil.rmtree(memory / "replica" / "log")
     assert run("restore", replica, "other", *flags)[0] != Exit.OK, "a damaged replica is not a missing one"

@@ -104,10 +104,10 @@ def test_restore_cuts_a_save_and_undoes_a_later_reset(storage, memory):
     url = (memory / "replica").as_uri()
     with wal.Replicator(storage.path, url):
         storage.reset(100)
-    for index in 11, 30:
-        assert run("restore", url, memory / str(index), "--to-index", index, *REGISTRY)[0] == Exit.OK
+    for index, flags in (11, ["--split-save"]), (30, []):
+        assert run("restore", url, memory / str(index), "--to-index", index, *flags, *REGISTRY)[0] == Exit.OK
         assert recover(memory / str(index), OPAQUE) == (0, entries(1, index), index)
-    code, output = run("restore", url, memory / "new", "--to-index", 11)
+    code, output = run("restore", url, memory / "new", "--to-index", 12)
     assert (code, "--registry" in output) == ((Exit.OK, False) if storage.packed else (Exit.SYSTEM, True))
 
 

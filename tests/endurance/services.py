@@ -10,7 +10,8 @@ import random
 import tempfile
 import time
 from collections.abc import Callable
-from contextlib import asynccontextmanager, suppress
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -48,15 +49,21 @@ def forks(me, action):
     return [] if me.flavor == "gevent" or random.random() < 0.5 else [me.now_and_then(action)]
 
 
+@contextmanager
+def refused(error, what):
+    with suppress(error):
+        yield
+        raise AssertionError(f"{what} was not refused")
+
+
 def refusals_in_forks(me, call):
     """Return the steps that fork a child, which must not be able to use this process's log."""
 
-    def refused():
-        with suppress(wal.WALClosedError):
+    def in_child():
+        with refused(wal.WALClosedError, "a forked child's use of its parent's log"):
             call()
-            raise AssertionError("a forked child has used its parent's log")
 
-    return forks(me, partial(me.in_fork, (lambda: None) if me.is_async else refused))
+    return forks(me, partial(me.in_fork, (lambda: None) if me.is_async else in_child))
 
 
 async def listed(items):
@@ -141,6 +148,9 @@ async def truncate_records(me):
             await done(log.truncate_after(drafts[0] - 1))
             assert log.last_index == drafts[0] - 1
         [index] = await done(log.save(None, [numbered(item)]))
+        if random.random() < 0.1:
+            with refused(wal.IndexOrderError, "a taken index"):
+                await done(log.save(None, [replace(DRAFT, index=index)]))
         assert await done(log.entry(index)) == replace(item, index=index)
 
     async def truncate_before():
@@ -227,9 +237,11 @@ async def consume(me):
     async def poll(timeout_s):
         call = partial(consumer.poll, 50, timeout_s)
         pairs = await me.wait_for_item("poll", timeout_s, call, lambda found: found[0][1])
+        if is_partial := pairs and random.random() < 0.3:
+            del pairs[random.randint(1, len(pairs)) :]
         for _, item in pairs:
             me.boards.tick_off(me.name, item.writer, item.number)
-        await me.call(consumer.commit)
+        await me.call(consumer.commit, pairs[-1][0] if is_partial else None)
         if pairs:
             me.board.position = pairs[-1][0]
         elif not timeout_s or timeout_s < 0.1:
@@ -287,7 +299,14 @@ class State:
     gaps: int = 0
 
 
+class DeliberateRefusal(Exception):
+    """``apply`` refuses an event after it has changed the state."""
+
+
 def apply(state, item):
+    if item.writer == DRAFT.writer:
+        state.gaps += 1
+        raise DeliberateRefusal
     state.gaps += item.number > state.last.get(item.writer, 0) + 1
     state.last[item.writer] = max(item.number, state.last.get(item.writer, 0))
 
@@ -323,6 +342,10 @@ async def own_machine(me):
         await me.call(owner.transact, lambda tx, expected: check(tx.state, expected), me.boards.acknowledged())
         await (me.call(owner.sync) if me.is_async else me.call(owner.peek, check, me.boards.acknowledged()))
 
+    async def refuse():
+        with refused(DeliberateRefusal, "a draft"):
+            await me.call(save, DRAFT)
+
     async def maintain():
         await me.call(random.choice((owner.snapshot, owner.verify)))
         with suppress(wal.CompactedError):
@@ -330,7 +353,8 @@ async def own_machine(me):
 
     async with owned(me, **owner_options(me)) as owner:
         forking = refusals_in_forks(me, lambda: owner.update(event(me, DRAFT)))
-        await me.together(me.often(read), me.now_and_then(maintain), *me.writers(3, save), uncancelled=forking)
+        others = me.often(read), me.now_and_then(maintain), me.now_and_then(refuse)
+        await me.together(*others, *me.writers(3, save), uncancelled=forking)
 
 
 async def read_machine(me):
@@ -421,6 +445,15 @@ async def work(me):
         with suppress(StopIteration):
             handle(item).send(None)
 
+    def in_steps(item):
+        yield pool.submit(handle_blocking, item)
+
+    def handler(item):
+        """Do the work, or return something that does it."""
+        ways = [partial(pool.submit, handle_blocking), in_steps]
+        ways += [handle, lambda item: asyncio.create_task(handle(item))] if me.is_async else [handle_blocking]
+        return random.choice(ways)(item)
+
     async def retry():
         for job in await me.call(queue.failed):
             with suppress(LookupError):  # another process was quicker
@@ -436,7 +469,8 @@ async def work(me):
             steps += forks(me, me.writer(2, lambda item: me.in_fork(partial(queue.put, item)), run=1))
         if random.random() < 0.5:
             return await me.together(take, take, *steps)
-        await me.until_closed(queue, partial(queue.run, handle if me.is_async else handle_blocking, workers=3), *steps)
+        with ThreadPoolExecutor(2) as pool:
+            await me.until_closed(queue, partial(queue.run, handler, workers=3), *steps)
 
 
 def create_queue(log):

@@ -114,6 +114,10 @@ def test_no_command_shows_a_password(path):
         "postgresql://127.0.0.1/shop&password=Zm9v",
         "postgresql:/app:Zm9v@127.0.0.1/shop",
         "app:Zm9v@127.0.0.1/shop",
+        "postgresql://app:Zm9v127.0.0.1/shop",
+        "postgresql://app:Zm9v127.0.0.1:1/shop",
+        "postgresql:///app:Zm9v@127.0.0.1/shop",
+        "host=127.0.0.1 port=Zm9v",
     ],
 )
 def test_a_mistyped_connection_string_is_refused_without_its_password(conninfo):

@@ -197,7 +197,7 @@ class RemoteConformance(StorageConformance):
 
     def open(self, path: Path) -> tuple[wal.RemoteStorage[wal.Entry], wal.HardState, list[wal.Entry]]:
         store = DirectoryStore(path) if self.server is None else self.server.store(str(path).strip("/"))
-        storage, recovered = wal.open_storage(store)
+        storage, recovered = wal.open_storage(store, replace=True)
         return storage, recovered.state, recovered.entries
 
     def snapshot(self, index: int) -> wal.SnapshotData:

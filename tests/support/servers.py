@@ -351,11 +351,14 @@ class PgBouncer(Server):
     user = Postgres.user
 
     def __init__(self, directory, postgres):
+        """``url`` leads to the database ``pooled``. With ``blue`` or ``green`` instead, it connects as that role."""
         (self.port,) = free_ports(1)
         self.url = f"postgresql://postgres@{HOST}:{self.port}/pooled"
         config = directory.with_suffix(".ini")
         config.write_text(
             f"[databases]\npooled = host={HOST} port={postgres.port} user=postgres\n"
+            f"blue = host={HOST} port={postgres.port} user=blue dbname=roles\n"
+            f"green = host={HOST} port={postgres.port} user=green dbname=roles\n"
             f"[pgbouncer]\nlisten_addr = {HOST}\nlisten_port = {self.port}\nunix_socket_dir =\n"
             "auth_type = any\npool_mode = transaction\nserver_round_robin = 1\n"
         )

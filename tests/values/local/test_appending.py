@@ -33,7 +33,7 @@ def test_mistakes_are_explained(path: Path) -> None:
         assert reader[-1] == b"3"
         with pytest.raises(TypeError, match="not reversible"):
             reversed(reader)
-        with pytest.raises(TypeError, match="b'4' is one value"):
+        with pytest.raises(TypeError, match="is one value"):
             log.extend(b"4")
     with pytest.raises(TypeError, match=r"Pass the rest by keyword: wal\.open\(path, codec=\.\.\.\)"):
         wal.open(path, wal.JSON(dict))

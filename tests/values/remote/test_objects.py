@@ -125,7 +125,7 @@ def test_trim_deletes_objects_but_no_fence() -> None:
     fences.append(numbers(store)[-1] + 1)
     with wal.open(store) as log:
         log.append(b"last")
-        assert log.trim(100) == 23
+        assert log.trim(23) == 23
         assert numbers(store) == [*fences, fences[-1] + 2]  # the last object says where the log starts
         with pytest.raises(wal.FencedError):
             asleep.append(b"late")
@@ -143,7 +143,7 @@ def test_an_interrupted_trim_is_completed() -> None:
             log.append(b"old")
     before = numbers(store)
     with wal.open(store) as log:
-        log.trim(100)
+        log.trim(7)
     fences = numbers(store)[:4]
     for lost in set(before) - set(fences):  # as if the process had died after it had deleted only this one
         copy = MemoryStore()

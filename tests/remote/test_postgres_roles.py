@@ -1,0 +1,124 @@
+"""Two roles with their own schemas do not get two logs at one URL, directly or behind a pooler."""
+
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+
+import pytest
+
+import wal
+from support.commands import run
+from support.logs import HANG
+from support.tasks import run as run_in_loop
+from support.waiting import wait_until
+from wal._cli.exits import Exit
+
+psycopg = pytest.importorskip("psycopg")
+
+ROLES = "blue", "green"
+
+
+def direct_url(postgres, role):
+    return f"{postgres.url.rpartition('/')[0]}/roles?user={role}"
+
+
+@pytest.fixture
+def admin(postgres):
+    """A connection to a new database, in which each role has a schema."""
+    with psycopg.connect(postgres.url, autocommit=True) as server:
+        server.execute("CREATE DATABASE roles")
+        server.execute("CREATE ROLE blue LOGIN; CREATE ROLE green LOGIN")
+        with psycopg.connect(direct_url(postgres, "postgres"), autocommit=True) as admin:
+            admin.execute("CREATE SCHEMA AUTHORIZATION blue; CREATE SCHEMA AUTHORIZATION green")
+            yield admin
+        server.execute("DROP DATABASE roles WITH (FORCE)")
+        server.execute("DROP ROLE blue, green")
+
+
+@pytest.fixture(params=["postgres", "pgbouncer"])
+def url_of(request, postgres, admin):
+    if request.param == "postgres":
+        return lambda role: f"{direct_url(postgres, role)}&log=orders"
+    pooler = request.getfixturevalue("pgbouncer").url.rpartition("/")[0]
+    return lambda role: f"{pooler}/{role}?log=orders"
+
+
+def schemas(admin):
+    return [name for (name,) in admin.execute("SELECT schemaname FROM pg_tables WHERE tablename = 'wal_objects'")]
+
+
+def append(url, value):
+    """Return all values of the log."""
+    with wal.open(url) as log:
+        log.append(value)
+        return log[1:]
+
+
+def test_the_second_role_is_refused_until_it_sees_the_table(admin, url_of, tmp_path):
+    async def main():
+        with pytest.raises(wal.StoreRefusedError, match="role green does not see"):
+            await wal.aio.open(url_of("green"))
+
+    append(url_of("blue"), b"blue")
+    with pytest.raises(wal.StoreRefusedError, match=r"in blue\.wal_objects.*grant it access.*its search_path"):
+        wal.open(url_of("green"))
+    run_in_loop(main)
+    wal.open(tmp_path / "log").close()
+    assert run("copy", tmp_path / "log", url_of("green"))[0] == Exit.SYSTEM
+    assert schemas(admin) == ["blue"]
+
+    admin.execute("GRANT USAGE ON SCHEMA blue TO green")
+    admin.execute("GRANT SELECT, INSERT, UPDATE, DELETE ON blue.wal_objects TO green")
+    admin.execute("ALTER ROLE green SET search_path = green, blue")
+    admin.execute("SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity WHERE usename = 'green'")  # pooled
+    assert append(url_of("green"), b"green") == [b"blue", b"green"]
+
+
+def test_a_separate_table_is_asked_for_once_and_found_from_then_on(admin, url_of, postgres, monkeypatch):
+    append(url_of("blue"), b"blue")
+    with pytest.raises(wal.StoreRefusedError, match="once without a pooler, with PGOPTIONS=-csearch_path=SCHEMA"):
+        wal.open(url_of("green"))
+    with monkeypatch.context() as patch:
+        patch.setenv("PGOPTIONS", "-csearch_path=green")
+        append(f"{direct_url(postgres, 'green')}&log=orders", b"green")
+    assert [append(url_of(role), b"more") for role in ROLES] == [[b"blue", b"more"], [b"green", b"more"]]
+
+
+def test_the_tables_that_version_1_has_created_are_still_found(admin, url_of):
+    for role in ROLES:
+        admin.execute(
+            f"CREATE TABLE {role}.wal_objects (series text, number bigint, data bytea NOT NULL,"
+            f" PRIMARY KEY (series, number)); ALTER TABLE {role}.wal_objects OWNER TO {role}"
+        )
+    assert [append(url_of(role), role.encode()) for role in ROLES] == [[b"blue"], [b"green"]]
+
+
+@pytest.mark.parametrize(
+    "setup",
+    [
+        "SELECT",
+        "ALTER DATABASE roles SET default_transaction_isolation = 'repeatable read'",
+        "DROP SCHEMA blue; GRANT CREATE ON SCHEMA public TO blue",  # green sees that table, but prefers its own schema
+    ],
+    ids=["own schemas", "repeatable read", "public schema"],
+)
+def test_roles_that_start_together_create_one_table(admin, url_of, setup):
+    def waiting():
+        return admin.execute("SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND NOT granted").fetchone()[0]
+
+    admin.execute(setup)
+    admin.execute("SELECT pg_advisory_lock(hashtext('wal_objects'))")  # so that both have missed the table
+    with ThreadPoolExecutor(2) as pool:
+        started = []
+        for role in ROLES:
+            started.append(pool.submit(append, url_of(role), b"first"))
+            wait_until(lambda: waiting() == len(started))
+        admin.execute("SELECT pg_advisory_unlock_all()")
+        assert started[0].result(HANG) == [b"first"]
+        assert isinstance(started[1].exception(HANG), wal.StoreRefusedError)
+    assert len(schemas(admin)) == 1
+
+
+def test_a_temporary_table_does_not_count(admin, postgres):
+    admin.execute("CREATE TEMPORARY TABLE wal_objects ()")
+    with closing(wal.stores.PostgresStore(direct_url(postgres, "blue"), "orders")) as store:
+        assert append(store, b"first") == [b"first"]
