@@ -73,7 +73,7 @@ def test_apply_must_return_a_state(backend) -> None:
 
     initial: dict[str, int] = {}
     with wal.StateMachine(backend(), apply, initial) as machine:
-        with pytest.raises(TypeError, match=r"apply returned 1\. It must return the new dict"):
+        with pytest.raises(TypeError, match=r"apply returned this int\. It must return the new dict"):
             machine.update(b"a")
         assert machine.state == {}
 

@@ -1,7 +1,7 @@
-"""Random programs with a state machine: a correct one gets no ``state_changed``, and one planted change gets one."""
+"""Random programs with a state machine: a correct one is never refused, and a planted change is refused and undone."""
 
 import random
-from contextlib import suppress
+import re
 from copy import copy
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
@@ -79,10 +79,10 @@ CHANGES = {
     "Books.total was changed": lambda books: assign(books, "total", Decimal("0.001")),
     "Books.seen was changed": lambda books: assign(books, "seen", START - timedelta(1)),
     "Books.names was changed": lambda books: books.names.add("eve"),
-    "Books.accounts['eve'] was added": lambda books: books.accounts.update(eve=Account()),
-    "Books.accounts['bank'] was removed": lambda books: books.accounts.pop("bank"),
-    "Books.accounts['bank'].moves was changed": lambda books: books.accounts["bank"].moves.append(1),
-    "Books.accounts['bank'].is_closed was changed": lambda books: setattr(books.accounts["bank"], "is_closed", True),
+    "Books.accounts[...] was added": lambda books: books.accounts.update(eve=Account()),
+    "Books.accounts[...] was removed": lambda books: books.accounts.pop("bank"),
+    "Books.accounts[...].moves was changed": lambda books: books.accounts["bank"].moves.append(1),
+    "Books.accounts[...].is_closed was changed": lambda books: setattr(books.accounts["bank"], "is_closed", True),
 }
 
 
@@ -180,7 +180,7 @@ class Program:
 
 @pytest.mark.parametrize("kind", CLASSES)
 @pytest.mark.parametrize("seed", range(4))
-def test_a_correct_program_is_not_reported(memory, caplog, kind, seed):
+def test_a_correct_program_is_not_refused(memory, caplog, kind, seed):
     program = Program(f"{kind} {seed}", kind, memory / "log")
     try:
         program.run(50)
@@ -193,15 +193,15 @@ def test_a_correct_program_is_not_reported(memory, caplog, kind, seed):
 
 @pytest.mark.parametrize("kind", CLASSES)
 @pytest.mark.parametrize("words", CHANGES)
-def test_a_planted_change_is_reported_once_with_its_field(memory, caplog, kind, words):
+def test_a_planted_change_fails_one_call_with_its_field_and_is_undone(memory, caplog, kind, words):
     program = Program(f"{kind} {words}", kind, memory / "log")
     try:
         program.run(program.chance.randint(0, 15))
-        program.plant(CHANGES[words])
-        for _ in range(5):
-            with suppress(wal.WALError):  # ``verify`` finds the change, too
-                program.run(1)
+        with pytest.raises(wal.WALError, match=re.escape(f": {words} ")):
+            program.plant(CHANGES[words])
+            program.chance.choice([program.update, program.transact, program.read, program.snapshot])()
+        program.machine.verify(rebuild=True)
+        program.run(5)
     finally:
         program.machine.close()
-    [report] = [each.getMessage() for each in caplog.records if each.wal_event == "state_changed"]
-    assert f": {words} " in report
+    assert {each.wal_event for each in caplog.records} <= {"upgrade_skipped"}

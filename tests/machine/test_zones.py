@@ -1,7 +1,6 @@
-"""A snapshot that drops a datetime's zone says so once, if adding days gives another offset after a restart."""
+"""A snapshot that would drop a datetime's zone is refused, if adding days would give another offset after a restart."""
 
 import dataclasses
-import logging
 from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from typing import Annotated, Any
 from zoneinfo import ZoneInfo
@@ -12,8 +11,8 @@ import pydantic
 import pytest
 
 import wal
+from support.machines import nothing
 from support.shops import order
-from wal._codec import zones
 
 pytestmark = pytest.mark.filterwarnings("error")
 
@@ -22,10 +21,8 @@ def winter(zone="Europe/London", year=2027):
     return datetime(year, 1, 10, 9, tzinfo=ZoneInfo(zone) if isinstance(zone, str) else zone)
 
 
-@pytest.fixture
-def reports(monkeypatch, caplog):
-    monkeypatch.setattr(zones, "_reported", set())
-    return lambda: [each for each in caplog.records if getattr(each, "wal_event", None) == "zone_not_stored"]
+def refused():
+    return pytest.raises(wal.RecordTypeError, match="would lose its time zone")
 
 
 def state_class(library, annotation):
@@ -65,19 +62,55 @@ PLACES = {
 @pytest.mark.parametrize("library", ["dataclass", "attrs", "msgspec", "pydantic"])
 @pytest.mark.parametrize(("annotation", "wrap"), PLACES.values(), ids=PLACES)
 @pytest.mark.parametrize("is_json", [False, True], ids=["default", "JSON"])
-def test_a_dropped_zone_is_logged_once_and_the_snapshot_is_saved(path, reports, library, annotation, wrap, is_json):
+def test_a_snapshot_that_would_drop_a_zone_is_refused(path, library, annotation, wrap, is_json):
     cls = state_class(library, annotation)
-    assert restart(path, cls, wrap(winter()), state_codec=wal.JSON(cls) if is_json else None) == wrap(winter())
-    [report] = reports()
-    assert report.levelno == logging.WARNING and "Europe/London" in report.getMessage()
+    with refused():
+        restart(path, cls, wrap(winter()), state_codec=wal.JSON(cls) if is_json else None)
+    assert not [*path.glob("*.snap")]
 
 
-def test_each_kind_of_machine_logs_it(local_shops, reports):
-    cls = state_class("dataclass", datetime)
-    with local_shops(lambda state, event: cls(winter()), cls()) as machine:
+@dataclasses.dataclass
+class Plan:
+    due: datetime | None = None
+
+
+def postpone(plan, event):
+    """The first event sets a time in UTC, and later ones move it by days in London."""
+    if plan.due is None:
+        plan.due = winter(UTC)
+    else:
+        plan.due = plan.due.astimezone(winter().tzinfo) + timedelta(event.cents)
+
+
+def postpone_in_utc(plan, event):
+    postpone(plan, event)
+    plan.due = plan.due.astimezone(UTC)
+
+
+@pytest.mark.parametrize("days", [1, 180], ids=["winter", "summer"])
+@pytest.mark.parametrize("is_large", [False, True])
+def test_each_machine_refuses_it_in_any_season_and_both_remedies_work(shops, monkeypatch, days, is_large):
+    if is_large:
+        monkeypatch.setattr("wal._machine.snapshots.LARGE_BYTES", 1)
+    with shops(postpone, Plan()) as machine:
         machine.update(order())
         machine.snapshot()
-    assert len(reports()) == 1
+        machine.update(order(days))
+        with pytest.raises(wal.RecordTypeError, match=r"UTC.*wal\.Pickle\(\)"):
+            machine.snapshot()
+    assert shops.stored(postpone, Plan()).due.tzinfo is winter().tzinfo
+    for apply, options in (postpone_in_utc, {}), (postpone, {"state_codec": wal.Pickle(), "version": 1}):
+        with shops(apply, Plan(), **options) as machine:
+            machine.snapshot()
+        assert shops.stored(nothing, Plan(), **options).due == winter() + timedelta(days)
+
+
+def test_an_automatic_snapshot_logs_the_refusal_and_keeps_the_events(shops, caplog):
+    with shops(postpone, Plan(), snapshot_every=1, keep_events=False) as machine:
+        for _ in range(4):
+            machine.update(order())
+    assert {record.wal_event for record in caplog.records} == {"snapshot_failed"}
+    assert shops.stored(postpone, Plan()).due.tzinfo is winter().tzinfo
 
 
 class Factory(tzinfo):
@@ -92,9 +125,9 @@ class Factory(tzinfo):
     [winter("Europe/Berlin"), winter("Australia/Sydney"), winter("Africa/Casablanca", 2024), winter(Factory())],
     ids=["Berlin", "Sydney", "Casablanca", "own class"],
 )
-def test_a_pydantic_state_loses_any_zone(path, reports, moment):
-    assert restart(path, state_class("pydantic", datetime), moment).utcoffset() == moment.utcoffset()
-    assert len(reports()) == 1
+def test_a_pydantic_state_would_lose_any_zone(path, moment):
+    with refused():
+        restart(path, state_class("pydantic", datetime), moment)
 
 
 @pytest.mark.parametrize(
@@ -109,18 +142,17 @@ def test_a_pydantic_state_loses_any_zone(path, reports, moment):
     ],
     ids=["UTC", "naive", "offset", "Tokyo", "end of a zone", "end of the calendar"],
 )
-def test_a_time_whose_offset_does_not_change_is_not_logged(path, reports, moment):
+def test_a_time_whose_offset_does_not_change_is_accepted(path, moment):
     assert restart(path, state_class("pydantic", datetime), moment) == moment
-    assert not reports()
 
 
-def test_a_zone_that_is_constant_today_is_logged_for_a_time_when_it_was_not(path, reports):
+def test_a_zone_that_is_constant_today_is_refused_for_a_time_when_it_was_not(path):
     moments = [winter("Asia/Shanghai"), winter("Asia/Shanghai", 1988)]
-    assert restart(path, state_class("pydantic", list[datetime]), moments) == moments
-    assert len(reports()) == 1
+    with refused():
+        restart(path, state_class("pydantic", list[datetime]), moments)
 
 
-def test_a_zone_that_comes_back_is_not_logged(path, reports):
+def test_a_zone_that_comes_back_is_accepted(path):
     local = Annotated[datetime, pydantic.AfterValidator(lambda moment: moment.astimezone(winter().tzinfo))]
     moment = winter(ZoneInfo.no_cache("Europe/London"))
     assert restart(path / "validator", state_class("pydantic", local), moment).tzinfo.key == "Europe/London"
@@ -128,18 +160,17 @@ def test_a_zone_that_comes_back_is_not_logged(path, reports):
         machine.update(b"plan")
         machine.snapshot()
         machine.verify()
-    assert not reports()
 
 
 @pytest.mark.parametrize("library", ["dataclass", "pydantic"])
-def test_a_value_or_an_event_with_a_zone_is_not_logged(path, reports, library):
+def test_a_value_or_an_event_with_a_zone_is_accepted(path, library):
     cls = state_class(library, datetime)
     with wal.StateMachine(path, lambda state, event: state + 1, 0, codec=wal.JSON(cls)) as machine:
         machine.update(cls(due=winter()))
         machine.snapshot()
-    assert not reports()
+    assert len([*path.glob("*.snap")]) == 1
 
 
-def test_a_field_without_a_type_logs_it_too(path, reports):
-    assert restart(path, state_class("dataclass", dict[str, Any]), {"a": winter()}) == {"a": winter()}
-    assert len(reports()) == 1
+def test_a_field_without_a_type_is_refused_too(path):
+    with refused():
+        restart(path, state_class("dataclass", dict[str, Any]), {"a": winter()})

@@ -1,0 +1,406 @@
+"""Programs whose state would not survive a restart are refused, similar correct ones are not, and the advice works."""
+
+import json
+import pickle
+from collections import Counter, OrderedDict, UserDict, deque
+from dataclasses import dataclass, field
+from enum import Flag
+from typing import ClassVar, NamedTuple
+
+import attrs
+import msgspec
+import pydantic
+import pytest
+
+import wal
+from support.machines import nothing
+from support.shops import InLoop, Shop, careful, order, shop_after
+from wal._machine import mistakes, reducer, watch
+from wal.stores import MemoryStore
+
+PICKLE = {"state_codec": wal.Pickle()}
+
+
+@pytest.fixture(params=["watched", "unwatched"])
+def watched_or_not(request, monkeypatch):
+    if request.param == "unwatched":
+        monkeypatch.setattr(watch, "BUDGET_BYTES", 0)
+
+
+# ----------------------------------------------------------------------------------------- a container in the class
+
+
+@dataclass
+class Unannotated:
+    seats = {}  # noqa: RUF012
+
+
+class Undecorated(Shop):
+    seats: dict[str, int] = {}  # noqa: RUF012
+
+
+@attrs.define
+class WithAttrs:
+    seats = set()  # noqa: RUF012
+
+
+class WithStruct(msgspec.Struct):
+    seats = deque()  # noqa: RUF012
+
+
+class Plain:
+    seats = Counter()  # noqa: RUF012
+
+
+class Inherited(Plain):
+    pass
+
+
+class Wrapped:
+    seats = UserDict()
+
+
+class Named(NamedTuple):
+    count: int = 0
+    seats = []  # noqa: RUF012
+
+
+@dataclass(frozen=True, slots=True)
+class Frozen:
+    seats = []  # noqa: RUF012
+
+
+@pytest.mark.parametrize(
+    ("cls", "options", "advice"),
+    [
+        (Unannotated, {}, "Make it an annotated field, and"),
+        (Unannotated, {"state_codec": wal.JSON(Unannotated)}, "Make it an annotated field, and"),
+        (Undecorated, {}, "decorate Undecorated with @dataclass"),
+        (WithAttrs, {}, "Make it an annotated field"),
+        (WithStruct, PICKLE, "Make it an annotated field"),
+        (Frozen, PICKLE, "Make it an annotated field"),
+        (Named, PICKLE, "Make it an annotated field"),
+        (Plain, PICKLE, "Create it in __init__"),
+        (Inherited, PICKLE, "Create it in __init__"),
+        (Wrapped, {"state_codec": pickle}, "Create it in __init__"),
+    ],
+)
+def test_a_container_of_the_class_is_refused_before_a_log_is_created(path, cls, options, advice):
+    with pytest.raises(TypeError, match=rf"\.seats belongs to the class.*{advice}.*new version="):
+        wal.StateMachine(path / "log", nothing, cls(), **options)
+    assert not (path / "log").exists()
+
+
+class Constants:
+    PRICES = {"lamp": 3}  # noqa: RUF012
+    cache: ClassVar[dict] = {}
+    later: "ClassVar[list]" = []
+    sizes = (1, 2)
+
+
+class Shadowed(Plain):
+    def __init__(self):
+        self.seats = Counter()
+
+
+class Overridden(Plain):
+    seats = None
+
+
+@dataclass
+class SelfPickling:
+    table = {"lamp": 3}  # noqa: RUF012
+
+    def __reduce__(self):
+        return SelfPickling, ()
+
+
+class Model(pydantic.BaseModel):
+    seats: dict[str, int] = {}
+    _cache = {}
+
+
+class Point(NamedTuple):
+    x: int = 0
+
+
+Lights = Flag("Lights", "RED GREEN")
+
+
+@pytest.mark.parametrize(
+    "initial",
+    [Constants(), Shadowed(), Overridden(), SelfPickling(), Model(), Point(), Lights.RED, OrderedDict()],
+    ids=lambda initial: type(initial).__name__,
+)
+def test_a_class_may_hold_what_is_declared_or_stored(initial):
+    with wal.StateMachine(MemoryStore(), nothing, initial, **PICKLE) as machine:
+        assert machine.update(b"") == 1
+        machine.snapshot()
+
+
+def book(hall, event):
+    hall.seats[event.account] = event.cents
+
+
+@pytest.mark.parametrize("remedy", ["field", "__init__", "ClassVar"])
+def test_the_advice_for_a_container_works_on_a_log_with_snapshots(shops, monkeypatch, remedy):
+    def define(body, decorate=dataclass):
+        cls = decorate(type("Hall", (), {"__module__": __name__, **body}))
+        monkeypatch.setitem(globals(), "Hall", cls)
+        return cls()
+
+    options, decorate = (PICKLE, lambda cls: cls) if remedy == "__init__" else ({}, dataclass)
+    with monkeypatch.context() as patch:
+        patch.setattr(reducer, "check_class", lambda *_, **__: None)  # wal 1 wrote such logs
+        with shops(book, define({"seats": {}}, decorate), **options) as hall:
+            hall.update(order(5))
+            hall.snapshot()
+    for open_it in shops, shops.reader:
+        with pytest.raises(TypeError, match="belongs to the class"):
+            open_it(book, define({"seats": {}}, decorate), **options)
+    body = {
+        "field": {"__annotations__": {"seats": dict[str, int]}, "seats": field(default_factory=dict)},
+        "__init__": {"__init__": lambda self: setattr(self, "seats", {})},
+        "ClassVar": {"__annotations__": {"seats": ClassVar[dict]}, "seats": {}},
+    }[remedy]
+    version, seats = (0, {}) if remedy == "ClassVar" else (1, {"ada": 5})
+    assert shops.stored(book, define(body, decorate), version=version, **options).seats == seats
+
+
+# --------------------------------------------------------------------------------------------- what apply returns
+
+
+def log_in(sessions, event):
+    sessions[event.account] = {"role": "guest"} if event.cents else {}
+
+
+STRAY_RESULTS = {
+    "popped": lambda sessions: sessions.pop("ada"),
+    "popped and empty": lambda sessions: sessions.pop("bob"),
+    "added": lambda sessions: sessions.setdefault("cy", {"role": "admin"}),
+    "added and empty": lambda sessions: sessions.setdefault("cy", {}),
+    "an answer": lambda sessions: sessions.clear() or {"ok": True},
+    "another class": lambda sessions: sessions.pop("ada")["role"],
+}
+
+
+@pytest.mark.parametrize("options", [{}, PICKLE], ids=["default", "Pickle"])
+def test_a_stray_result_is_refused_and_leaves_no_trace(shops, options, watched_or_not):
+    def apply(sessions, event):
+        return STRAY_RESULTS[event.account](sessions) if event.cents < 0 else log_in(sessions, event)
+
+    expected = {"ada": {"role": "guest"}, "bob": {}}
+    with shops(apply, {}, **options) as machine:
+        machine.update(order(1, "ada"))
+        machine.snapshot()
+        machine.update(order(0, "bob"))
+        for name in STRAY_RESULTS:
+            for call in machine.update, lambda event: machine.transact(lambda tx: tx.update(event)):
+                with pytest.raises(TypeError, match="None"):
+                    call(order(-1, name))
+                assert machine.state == expected
+        assert [index for index, _ in machine.events()] == [1, 2]
+    assert shops.stored(apply, {}, **options) == expected
+
+
+def flush_at_three(pending, number):
+    pending[str(number)] = {"number": number}
+    return {} if len(pending) == 3 else None
+
+
+def drop_one_and_expire_the_rest(deadlines, number):
+    if number < 3:
+        return deadlines | {str(number): number}
+    del deadlines["1"]
+    return {key: deadline for key, deadline in deadlines.items() if deadline > number}
+
+
+def keep_the_best(scores, number):
+    scores[str(number)] = number
+    return dict(sorted(scores.items())[-2:])
+
+
+@dataclass(frozen=True)
+class Idle:
+    pass
+
+
+@dataclass
+class Open:
+    bids: int = 0
+
+
+@dataclass
+class Sold:
+    price: int
+
+
+@pytest.mark.parametrize(
+    ("apply", "initial", "options", "expected"),
+    [
+        (flush_at_three, {}, {}, {}),
+        (drop_one_and_expire_the_rest, {}, {}, {}),
+        (keep_the_best, {}, {}, {"2": 2, "3": 3}),
+        (lambda _, number: {str(number): number}, {}, {}, {"3": 3}),
+        (lambda state, number: {**state, "last": number}, Counter(), PICKLE, {"last": 3}),
+        (lambda total, number: total + number / 2, 0, PICKLE, 3.0),
+        (lambda state, number: {} if number < 3 else state.update(done=True) or number, None, PICKLE, 3),
+        (lambda _, number: Sold(number), Idle(), PICKLE, Sold(3)),
+        (lambda _, number: Sold(number), Open(), {"state_codec": wal.JSON(Open, Sold)}, Sold(3)),
+    ],
+)
+def test_a_result_that_is_meant_as_the_state_is_accepted(apply, initial, options, expected):
+    with wal.StateMachine(MemoryStore(), apply, initial, codec=json, **options) as machine:
+        for number in 1, 2, 3:
+            machine.update(number)
+        assert machine.state == expected
+
+
+@dataclass(frozen=True)
+class Limiter:
+    hits: dict[str, int] = field(default_factory=dict)
+
+
+def test_a_frozen_class_that_holds_a_dict_is_not_replaced_by_an_answer():
+    with wal.StateMachine(MemoryStore(), lambda state, _: state.hits.setdefault("a", 1), Limiter(), **PICKLE) as machine:
+        with pytest.raises(TypeError, match="this int, which would replace the whole Limiter"):
+            machine.update(b"")
+        assert machine.state == Limiter()
+
+
+def test_a_common_base_lets_the_state_change_its_class(shops, monkeypatch):
+    def define(*bases):
+        for name in "Bidding", "Closed":
+            monkeypatch.setitem(globals(), name, type(name, bases, {"__module__": __name__}))
+        return globals()["Bidding"]()
+
+    def apply(_, event):
+        return globals()["Closed"]() if event.cents else None
+
+    with shops(apply, define(), **PICKLE) as machine:
+        machine.update(order(0))
+        machine.snapshot()
+        with pytest.raises(TypeError, match="give them a common base class"):
+            machine.update(order(1))
+    with shops(apply, define(type("Auction", (), {})), **PICKLE) as machine:
+        assert machine.update(order(1)) == 2
+        assert type(machine.state).__name__ == "Closed"
+
+
+def test_a_log_with_a_stray_result_still_opens(shops, monkeypatch):
+    def apply(sessions, event):
+        return log_in(sessions, event) if event.cents else sessions.pop(event.account)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(mistakes, "_is_stray", lambda *_, **__: False)  # wal 1 wrote such logs
+        with shops(apply, {}) as machine:
+            machine.update(order(1))
+            machine.update(order(0))
+    assert shops.stored(apply, {}) == {"role": "guest"}
+
+
+# ----------------------------------------------------------------------------------------------- the initial object
+
+
+def test_an_apply_that_changes_the_initial_object_is_refused_however_often(shops, monkeypatch):
+    monkeypatch.setattr(watch, "BUDGET_BYTES", 6 * watch.MIN_CHARGE_BYTES)
+    initial = Shop()
+    with shops(lambda _, event: careful(initial, event), initial) as shop:
+        for _ in range(8):
+            with pytest.raises(TypeError, match=r"passed as the initial state\. Change its argument"):
+                shop.update(order())
+        assert shop.state == Shop()
+    with shops(careful) as shop:
+        assert shop.update(order()) == 1
+        assert shop.state == shop_after(1)
+
+
+def test_other_code_may_change_the_initial_object(shops):
+    with shops(nothing, initial := Shop()) as shop:
+        for number in range(3):
+            initial.orders += 1
+            assert shop.update(order()) == number + 1
+
+
+# ------------------------------------------------------------------------------------------ events that may be secret
+
+
+class Sealed:
+    """Stands in for a cipher."""
+
+    def encode(self, value):
+        return json.dumps(value).encode()[::-1]
+
+    def decode(self, data):
+        return json.loads(data[::-1])
+
+
+@dataclass
+class SealedNote(wal.LogEntry):
+    text: str
+    index: int = wal.NEXT
+
+    def marshal(self):
+        return Sealed().encode([self.text, self.index])
+
+    @classmethod
+    def unmarshal(cls, data):
+        return cls(*Sealed().decode(data))
+
+
+def note(notes, event):
+    notes.append(getattr(event, "text", event))
+
+
+@pytest.mark.parametrize("new", [wal.StateMachine, InLoop], ids=["blocking", "asyncio"])
+@pytest.mark.parametrize("is_store", [False, True], ids=["directory", "store"])
+@pytest.mark.parametrize("has_records", [False, True], ids=["values", "records"])
+@pytest.mark.parametrize("state_codec", [Sealed(), None], ids=["sealed", "plaintext"])
+def test_events_of_an_own_format_require_a_choice_for_snapshots(path, new, is_store, has_records, state_codec):
+    location = (path / "log").as_uri() if is_store else path / "log"
+    events = {"registry": wal.RecordRegistry(entry=SealedNote)} if has_records else {"codec": Sealed()}
+    for count in 1, 2:  # the second time, the log has a snapshot
+        with pytest.raises(TypeError, match=r"pass a state_codec= that does too.*pass state_codec=None"):
+            new(location, note, [], **events)
+        assert (path / "log").exists() == (count == 2)
+        with new(location, note, [], **events, state_codec=state_codec) as notes:
+            notes.update(SealedNote("secret") if has_records else "secret")
+            notes.snapshot()
+            assert notes.state == ["secret"] * count
+    is_revealed = any(b"secret" in file.read_bytes() for file in path.rglob("*") if file.is_file())
+    assert is_revealed == (state_codec is None)
+
+
+@pytest.mark.parametrize("codec", [None, json, pickle, wal.JSON(str), wal.Pickle()])
+def test_a_known_codec_requires_no_choice(codec):
+    with wal.StateMachine(MemoryStore(), note, [], codec=codec) as notes:
+        assert notes.update("text" if codec else b"text") == 1
+
+
+# ------------------------------------------------------------------------------------------- a forgotten version
+
+
+@dataclass
+class Renamed:
+    count: int = 0
+    balances: dict[str, int] = field(default_factory=dict)
+
+    def apply(self, event):
+        self.count += 1
+        self.balances[event.account] = self.balances.get(event.account, 0) + event.cents
+
+
+@pytest.mark.parametrize("keep_events", [True, False])
+def test_a_snapshot_with_an_unknown_field_is_refused_until_the_advice_is_followed(shops, keep_events):
+    with shops(keep_events=keep_events, snapshot_every=2) as old:
+        for _ in range(7):
+            old.update(order())
+        if shops.is_local:
+            old.close()
+        for open_it, advice in (shops, "Pass a new version=, with upgrades="), (shops.reader, "Pass the same classes"):
+            with pytest.raises(wal.RecordTypeError, match=rf"Renamed\.orders is dropped.*{advice}"):
+                open_it(Renamed.apply, Renamed())
+        if not shops.is_local:
+            assert old.transact(lambda tx: tx.state.orders) == 7  # it was not fenced
+    upgrades = None if keep_events else {0: lambda old: {"count": old.pop("orders"), **old}}
+    assert shops.stored(Renamed.apply, Renamed(), version=1, upgrades=upgrades) == Renamed(7, {"ada": 7})
