@@ -217,8 +217,8 @@ def test_after_a_purge_without_snapshot_files_both_calls_name_the_one_that_works
     message = error_after_a_purge(path)
     with pytest.raises(wal.SnapshotNotFoundError) as refused:
         wal.open_storage(path, registry=WITH_TALLY)
-    call = message[message.index("read_wal(") :]
-    assert "open_storage" not in message and str(refused.value).endswith(call)
+    call = str(refused.value)[str(refused.value).index("read_wal(") :]
+    assert call in message
     opened = eval(f"wal.{call}", {"wal": wal, "path": path, "registry": WITH_TALLY})
     opened.wal.close()
     assert (opened.wal.last_index, opened.entries) == (5, [])

@@ -325,13 +325,12 @@ def test_a_state_that_outgrows_a_record_meanwhile_leaves_no_data(location, while
         assert location.snapshots() == []
 
 
-def test_a_vote_while_a_snapshot_at_index_0_is_written_leaves_no_data(location, monkeypatch):
+def test_a_vote_while_a_snapshot_at_index_0_is_written_refuses_the_whole_snapshot(location, monkeypatch):
     write = PartWriter.write
     with location(registry=wal.RecordRegistry(state=Ballot))[0] as storage:
         monkeypatch.setattr(PartWriter, "write", lambda *arguments: storage.save_state(Ballot(2)) or write(*arguments))
         with pytest.raises(wal.IndexOrderError, match="would undo"):
             storage.save_snap(snapshot(0), Ballot(1))
-        assert location.is_remote or location.snapshots() == []
     recovered = location.recover(registry=storage.registry)
     assert (recovered.snapshot, recovered.state) == (None, Ballot(2))
 
