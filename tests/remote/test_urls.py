@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 import pytest
@@ -29,8 +30,14 @@ def test_a_url_opens_the_storage(tmp_path: Path, etcd: Etcd, postgres: Postgres)
     assert Path(tmp_path, "with a space", "log").is_dir()
 
 
-def test_buckets_have_urls() -> None:
+def test_buckets_have_urls(monkeypatch: pytest.MonkeyPatch) -> None:
     pytest.importorskip("obstore")
+    account = dict.fromkeys(["client_email", "private_key", "private_key_id"], "dummy")
+    account |= {"gcs_base_url": "http://127.0.0.1:1", "disable_oauth": True}
+    monkeypatch.setenv("GOOGLE_SERVICE_ACCOUNT_KEY", json.dumps(account))
+    monkeypatch.setenv("AWS_ENDPOINT_URL", "http://127.0.0.1:1")
+    for name in "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY":
+        monkeypatch.setenv(name, "dummy")
     for url in ("s3://bucket/orders", "gs://bucket/orders/eu"):
         assert open_store(url).name == url
 
