@@ -7,7 +7,7 @@ import pydantic
 import pytest
 
 import wal
-from wal._codec.drift import checks_all
+from wal._codec.messages import checks_all
 
 
 def test_a_value_against_a_constraint_comes_back():
