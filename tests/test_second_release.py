@@ -87,6 +87,10 @@ def add_a_field():
     return plain(), upgrading_state(summing("fee", fee, renamed("Paid", add_fee)), add_fee)
 
 
+def add_a_field_under_the_same_names():
+    return plain(), replace(summing("fee", fee), version=2, upgrades={0: add_fee})
+
+
 def remove_a_field():
     def drop_fee(old):
         old.pop("fee")
@@ -121,12 +125,20 @@ def change_a_default():
     return plain(), upgrading_state(summing("fee", fee, renamed("Paid", add_fee), default=5), add_fee)
 
 
+def drops_comments():
+    return eval(printed(EVOLUTION, 'droppable=["comment"]').removeprefix("@").replace("Order", "Paid"))
+
+
+def commented(stored_as=None):
+    return Release([entry("Paid", stored_as, comment=(str, ""))], lambda *_: {"comment": "thanks"})
+
+
 def add_a_comment():
-    return plain(), Release([entry(comment=(str, ""))], lambda *_: {"comment": "thanks"})
+    return plain(), commented(drops_comments())
 
 
 def remove_a_comment():
-    return add_a_comment()[::-1]
+    return commented(), Release([entry("Paid", drops_comments())])
 
 
 def add_a_nested_field():
@@ -159,6 +171,13 @@ def given_fields(paid):
     return paid.model_dump(mode="json", exclude_unset=True, exclude={"index", "receipt"})
 
 
+def from_partial_dollars(old):
+    amount = old.pop("dollars")
+    if isinstance(amount, (int, float, str)):  # and not the placeholder of an unset field
+        amount = int(Decimal(str(amount)) * 100)
+    return {**old, "cents": amount}
+
+
 def convert_a_partial_update(kind=int | None, default=None):
     class Edited(wal.JSONRecord, wal.LogEntry, pydantic.BaseModel, ser_json_bytes="base64", val_json_bytes="base64"):
         index: int = wal.NEXT
@@ -173,7 +192,7 @@ def convert_a_partial_update(kind=int | None, default=None):
         return Release([cls], lambda number, _: edits[number % 3], state, effect)
 
     second = release("cents", 500, (int | None, None if default is None else int(default * 100)), fee=(int, 0))
-    renamed("Paid", printed_upgrade("from_partial_dollars"))(second.entries[0])
+    renamed("Paid", from_partial_dollars)(second.entries[0])
     return release("dollars", 5, (kind, default)), replace(second, version=2)
 
 
@@ -378,6 +397,17 @@ def add_a_field_in_step_one():
     return plain(), replace(step_one(), values=lambda *_: {})
 
 
+def add_a_droppable_field_in_step_one():
+    first, second = remove_droppable_in_step_two()
+    return plain(), replace(first, values=lambda *_: {})
+
+
+def remove_droppable_in_step_two():
+    second = replace(summing("fee", fee), version=2, upgrades={0: add_fee})
+    entries = [entry("Paid", wal.stored_as("Paid", droppable=["fee"]), fee=(int, 0))]
+    return replace(second, entries=entries, state_stored_as=wal.stored_as("Totals", droppable=["fee"])), second
+
+
 def add_a_field_in_step_two():
     return step_one(), add_a_field()[1]
 
@@ -405,7 +435,7 @@ def add_a_field_to_the_hard_state_in_step_two(saves_it_again=True):
     """Step two keeps the total of the fees in its hard state. Step one charges no fee."""
 
     def host(release, place, payments, keeps_fees=True):
-        storage, recovered = wal.open_storage(place, registry=release.registry(), replace=False)
+        storage, recovered = wal.open_storage(place, registry=release.registry())
         with storage:
             bank = release.replay(release.bank(), recovered.entries)
             bank.fee = recovered.state.fee
@@ -498,6 +528,9 @@ ADVICE = [
     (move_from_a_machine_with_unset_fields, OWN_HOSTS, MAY_RAISE),
     (move_from_a_machine_with_models_that_forbid_extras, OWN_HOSTS, MAY_RAISE),
     (move_from_a_machine_with_a_codec, OWN_HOSTS, MAY_RAISE),
+    (add_a_field_under_the_same_names, ["hard state", *WITH_ENTRIES], MAY_RAISE),
+    (add_a_droppable_field_in_step_one, ["hard state", *STORAGES, *WITH_ENTRIES[::2]], ROLLS_BACK),
+    (remove_droppable_in_step_two, EVERYWHERE, ROLLS_BACK),
     (add_a_field_in_step_one, EVERYWHERE, MAY_RAISE),
     (add_a_field_in_step_two, EVERYWHERE, ROLLS_BACK),
     (count_from_now_on_in_step_two, STORAGES + MACHINES, ROLLS_BACK),
@@ -533,10 +566,6 @@ def test_an_advised_change_loses_nothing(memory, change, host, must_roll_back, s
         place = MemoryStore() if in_store else memory / str(number)
         has_rolled_back = deploy(*releases_of(change), host, place, counts, snapshot_at_shutdown)
         assert has_rolled_back or not must_roll_back
-
-
-def add_a_field_under_the_same_names():
-    return plain(), replace(summing("fee", fee), version=2, upgrades={0: add_fee})
 
 
 def start_a_count_at_zero():
@@ -589,9 +618,6 @@ def decode_the_models_of_a_machine_with_pydantic_alone():
 @pytest.mark.parametrize(
     ("mistake", "host"),
     [
-        (add_a_field_under_the_same_names, "hard state"),
-        (add_a_field_under_the_same_names, "marker"),
-        (add_a_field_under_the_same_names, "machine"),
         (start_a_count_at_zero, "marker"),
         (start_a_count_at_zero, "machine"),
         (renumber_an_enum, "entries"),

@@ -5,7 +5,6 @@ import tracemalloc
 from contextlib import closing
 from dataclasses import dataclass, make_dataclass
 
-import pydantic
 import pytest
 
 import wal
@@ -117,7 +116,7 @@ def test_a_field_that_was_renamed_without_an_upgrade_is_reported(path, monkeypat
         log.save(None, [old(1, 500)])
     monkeypatch.setitem(globals(), "NEW", wal.RecordRegistry(entry=new))
     code, output = verify(path, "NEW")
-    assert (code, "warning: Deposit was stored with amount" in output) == (Exit.OK, True)
+    assert (code, "has amount, which is no field of Deposit" in output) == (Exit.FOUND, True)
 
 
 def test_the_hard_state_is_decoded(path):
@@ -144,23 +143,6 @@ def test_a_log_of_values_does_not_pass_unchecked(memory):
         with wal.open(location) as log:
             log.append(b"value")
         assert verify(location, "NEW")[0] == Exit.USAGE
-
-
-class Paid(wal.JSONRecord, wal.LogEntry, pydantic.BaseModel):
-    index: int
-
-
-@pytest.mark.filterwarnings("ignore:Pay was stored with")
-def test_a_renamed_field_is_found_between_records_that_recovery_would_check(path, monkeypatch):
-    def define(name):
-        return pydantic.create_model("Pay", __base__=Paid, **{name: (int, 0)})
-
-    for index, name in enumerate(["cents", "cents", "amount", "cents", "cents"], 1):
-        cls = define(name)
-        with wal.open_storage(path, registry=wal.RecordRegistry(entry=cls))[0] as storage:
-            storage.save(None, [cls(index=index, **{name: 5})])
-    monkeypatch.setitem(globals(), "PAID", wal.RecordRegistry(entry=define("cents")))
-    assert "Pay was stored with amount" in verify(path, "PAID")[1]
 
 
 @dataclass

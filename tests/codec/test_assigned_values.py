@@ -18,8 +18,8 @@ def test_a_value_against_a_constraint_comes_back():
     codec, stock = wal.JSON(Stock), Stock(1)
     stock.count -= 2
     with pytest.warns(RuntimeWarning, match="Stock does not pass its validation of count"):
-        assert codec.decode(b'{"Stock":{"count":-1}}') == stock
-    assert codec.encode(stock) == b'{"Stock":{"count":-1}}'
+        assert codec.decode(b'{"Stock":{"count":-1} }') == stock
+    assert codec.encode(stock) == b'{"Stock":{"count":-1} }'
 
 
 @pytest.mark.parametrize(("counts", "is_thorough"), [([-1, 1, 2], False), ([1, 2, -1], False), ([1, -1, 2], True)])
@@ -42,5 +42,5 @@ def test_a_value_that_a_converter_would_change_is_saved():
 
     user = User("ada")
     user.name = "Ada"
-    assert wal.JSON(User).encode(user) == b'{"User":{"name":"Ada"}}'
-    assert wal.JSON(User).decode(b'{"User":{"name":"Ada"}}') == user
+    assert wal.JSON(User).encode(user) == b'{"User":{"name":"Ada"} }'
+    assert wal.JSON(User).decode(b'{"User":{"name":"Ada"} }') == user

@@ -101,7 +101,7 @@ def test_a_converter_rebuilds_a_type_that_json_lacks(define, annotation, convert
 def test_a_converter_may_contradict_its_annotation(define, annotation, convert, stored, expected):
     cls, data = define(annotation, convert), b'{"Upload":{"field":%b}}' % stored
     assert [repr(each.field) for each in read(cls, data)] == [repr(expected)] * 4
-    assert wal.JSON(cls).encode(cls(json.loads(stored))) == data
+    assert wal.JSON(cls).encode(cls(json.loads(stored))) == data[:-1] + b" }"
 
 
 def test_a_converter_that_takes_a_part_of_its_argument_does_not_retype_a_stored_value():

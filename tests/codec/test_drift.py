@@ -1,126 +1,399 @@
-"""A renamed field is noticed in whichever record it is, and old records that are harmless are not walked each time."""
+"""A record that its class would not read whole is refused, unless the field is droppable or wal 1 has stored it."""
 
+import asyncio
+import itertools
+import json
+import random
+import re
 import warnings
-from dataclasses import field, make_dataclass
-from typing import Literal
+from contextlib import suppress
+from dataclasses import dataclass, field, make_dataclass
+from typing import Annotated, Any, Generic, Literal, TypeVar
 from uuid import UUID, uuid4
 
+import attrs
+import msgspec
+import pydantic
 import pytest
-from pydantic import Field, create_model
+from typing_extensions import TypeAliasType
 
 import wal
-from wal._codec import drift
+from support.random_classes import KINDS, RandomClasses
+from wal._codec import drift, probes
+
+T = TypeVar("T")
 
 
-def model(name, **fields):
-    return create_model(name, **fields)
+def model(name, /, bases=(), **fields):
+    return pydantic.create_model(name, __base__=(*bases, pydantic.BaseModel), **fields)
 
 
-def dataclass(name, **fields):
-    return make_dataclass(
-        name, [(key, kind) if value is ... else (key, kind, value) for key, (kind, value) in fields.items()]
-    )
+def specs(fields):
+    return [(key, kind) if value is ... else (key, kind, value) for key, (kind, value) in fields.items()]
+
+
+def plain(name, /, bases=(), **fields):
+    return make_dataclass(name, specs(fields), bases=bases, kw_only=True)
+
+
+def struct(name, /, **fields):
+    return msgspec.defstruct(name, specs(fields), kw_only=True)
+
+
+def attrs_class(name, /, **fields):
+    body = {key: value for key, (_, value) in fields.items() if value is not ...}
+    body["__annotations__"] = {key: kind for key, (kind, _) in fields.items()}
+    return attrs.define(type(name, (), body), kw_only=True)
+
+
+in_each_library = pytest.mark.parametrize("define", [plain, attrs_class, struct, model])
+
+
+def texts(define, name, *names, droppable=(), **fields):
+    return wal.stored_as(name, droppable=droppable)(define(name, **dict.fromkeys(names, (str, "")), **fields))
+
+
+def stored(value):
+    return wal.JSON(type(value)).encode(value)
+
+
+def read(cls, data):
+    codec = wal.JSON(cls)
+    assert codec.decode_many([data] * 3) == [value := codec.decode(data)] * 3
+    return value
+
+
+def refusal(cls, data):
+    """Return the message with which a record is refused, alone and in a run."""
+    codec = wal.JSON(cls)
+    with pytest.raises(wal.RecordTypeError) as alone:
+        codec.decode(data)
+    with pytest.raises(wal.RecordTypeError, match=re.escape(str(alone.value))):
+        codec.decode_many([data] * 3)
+    return str(alone.value)
 
 
 @pytest.fixture
 def walks(monkeypatch):
     """The values that were walked in Python."""
-    found, walk = [], drift.DriftCheck._walk
-    monkeypatch.setattr(drift.DriftCheck, "_walk", lambda *args: found.append(args[-1]) or walk(*args))
+    found, walk = [], drift._objects
+    monkeypatch.setattr(drift, "_objects", lambda *args: found.append(args[1]) or walk(*args))
     return found
 
 
 @pytest.fixture(params=["msgspec", "no msgspec"])
-def probes(request, monkeypatch):
+def with_and_without_probes(request, monkeypatch):
     def missing():
         raise ModuleNotFoundError("msgspec")
 
     if request.param == "no msgspec":
-        monkeypatch.setattr(drift, "import_msgspec", missing)
+        monkeypatch.setattr(probes, "import_msgspec", missing)
+
+
+# ------------------------------------------------------------------------------------------- unknown fields
 
 
 def orders(key, place, gained):
     """Return a class that may have an address, the annotation's value for none, and that for one."""
     address = model("Address", kind=(Literal["address"], "address"), **{key: (str, "")})
     tagged = model("Pickup", kind=(Literal["pickup"], ...), store=(int, ...))
-    plain = model("Pickup", store=(int, ...))
+    untagged = model("Pickup", store=(int, ...))
     given = address(**{key: "53111"})
     kind, without, with_address = {
         "optional": (address | None, None, given),
         "list": (list[address], [], [given]),
         "dict": (dict[int, address], {}, {1: given}),
         "tagged union": (address | tagged, tagged(kind="pickup", store=1), given),
-        "union": (plain | address, plain(store=1), given),
+        "union": (untagged | address, untagged(store=1), given),
+        "union of lists": (list[untagged] | list[address], [untagged(store=1)], [given]),
+        "generic alias": (TypeAliasType("Many", list[T], type_params=(T,))[address], [], [given]),
     }[place]
     return model("Order", to=(kind, ...), **({"note": (str, "")} if gained else {})), without, with_address
 
 
-@pytest.mark.usefixtures("probes")
+@pytest.mark.usefixtures("with_and_without_probes")
 @pytest.mark.parametrize("gained", [False, True])
-@pytest.mark.parametrize("place", ["optional", "list", "dict", "tagged union", "union"])
-def test_a_renamed_field_is_noticed_if_only_one_record_has_its_model(place, gained):
+@pytest.mark.parametrize(
+    "place", ["optional", "list", "dict", "tagged union", "union", "union of lists", "generic alias"]
+)
+def test_a_renamed_field_is_refused_if_only_one_record_has_its_model(place, gained):
     old, without, with_address = orders("zip", place, gained=False)
     datas = wal.JSON(old).encode_many([old(to=each) for each in (without, without, with_address, without)])
-    wal.JSON(orders("zip", place, gained)[0]).decode_many(datas)
-    with pytest.warns(RuntimeWarning, match="Address was stored with zip, .* without postcode"):
+    assert len(wal.JSON(orders("zip", place, gained)[0]).decode_many(datas)) == 4
+    with pytest.raises(wal.RecordTypeError, match="has zip, which is no field of Address"):
         wal.JSON(orders("postcode", place, gained)[0]).decode_many(datas)
 
 
-@pytest.mark.parametrize("define", [dataclass, model])
-@pytest.mark.parametrize("default", ["constant", "factory"])
-def test_old_records_are_walked_once_after_a_class_has_gained_a_field(walks, define, default):
-    factory = (Field if define is model else field)(default_factory=lambda: "new")
-    line = define("Line", item=(str, ...), note=(str, "new" if default == "constant" else factory))
-    codec = wal.JSON(define("Order", lines=(list[line], ...), paid=(bool, False)))
-    old = b'{"Order":{"lines":[{"item":"tea"}]}}'
-    new = b'{"Order":{"lines":[{"item":"tea","note":"","removed":1}],"paid":true}}'
-    for data in [old, new] * 5:
+def test_a_value_that_now_fits_only_a_smaller_member_of_its_union_is_refused():
+    cls = model("Paid", method=(model("Card", number=(int, ...)) | model("Cash"), ...))
+    assert "has number, which is no field of Cash" in refusal(cls, b'{"Paid":{"method":{"number":"DE12"}} }')
+
+
+def test_a_class_behind_a_type_variable_is_checked():
+    bound = TypeVar("bound", bound=plain("Line", item=(str, "")))
+
+    @dataclass
+    class Box(Generic[bound]):
+        line: bound
+
+    assert "has note, which is no field of Line" in refusal(Box, b'{"Box":{"line":{"note":"a"}} }')
+
+
+def test_a_recursive_class_is_checked_at_every_level():
+    class Node(pydantic.BaseModel):
+        children: list["Node"]
+
+    assert "has name" in refusal(Node, b'{"Node":{"children":[{"children":[{"children":[],"name":"a"}]}]} }')
+
+
+def test_a_removed_attrs_field_is_refused_although_a_base_has_its_slot():
+    cls = attrs.define(type("Cart", (type("Base", (), {"__slots__": ("coupon",)}),), {}))
+    assert "has coupon" in refusal(cls, b'{"Cart":{"coupon":"a"} }')
+
+
+@pytest.mark.filterwarnings("ignore:.* stores its fields by position")
+@pytest.mark.parametrize(("tag", "start"), [(None, b""), ("p", b'"p",')])
+def test_an_array_with_too_many_items_is_refused(tag, start):
+    cls = msgspec.defstruct("Pay", [("account", int), ("cents", int)], array_like=True, tag=tag)
+    assert read(cls, b'{"Pay":[%b7,500] }' % start) == cls(7, 500)
+    message = refusal(cls, b'{"Pay":[%b7,2,500] }' % start)
+    assert "beyond the end of Pay" in message and "droppable" not in message
+    assert "beyond the end" in refusal(plain("All", pays=(list[cls], ...)), b'{"All":{"pays":[[%b7,2,5]]} }' % start)
+
+
+def test_a_model_may_read_old_keys_through_a_path_or_keep_them():
+    line = model("Line", item=(str, ""))
+    cls = model("Order", line=(line, pydantic.Field(validation_alias=pydantic.AliasPath("old", "line"))))
+    assert read(cls, b'{"Order":{"old":{"line":{"item":"tea"}}} }').line.item == "tea"
+
+    class Open(pydantic.BaseModel, extra="allow"):
+        pass
+
+    assert read(Open, b'{"Open":{"note":"a","__droppable__":["note"]} }').model_extra == {"note": "a"}
+
+
+def test_a_model_reads_the_keys_that_its_own_serializer_writes():
+    point = model("Point", x=(int, ...))
+    to_json = pydantic.PlainSerializer(lambda point: {"X": point.x})
+    from_json = pydantic.BeforeValidator(lambda data: {"x": data["X"]} if isinstance(data, dict) else data)
+    at = Annotated[point, to_json, from_json], ...
+    data = stored(model("Move", at=at)(at=point(x=1)))
+    assert read(model("Move", at=at, gained=(int, 0)), data).at == point(x=1)
+
+
+def objects_in(parsed):
+    parts = parsed.values() if isinstance(parsed, dict) else parsed if isinstance(parsed, list) else ()
+    return [parsed] * isinstance(parsed, dict) + [each for part in parts for each in objects_in(part)]
+
+
+@pytest.mark.filterwarnings("ignore")
+@pytest.mark.parametrize("kind", KINDS)
+def test_an_unknown_key_in_any_object_of_a_random_class_is_kept_or_refused(kind, effort):
+    refused = 0
+    for seed in range(effort(quick=60, full=600, deep=6000)):
+        try:
+            record = RandomClasses(random.Random(f"{kind} {seed}")).record(kind, depth=3)
+            codec = wal.JSON(record.annotation)
+            data = codec.encode(record.make())
+        except (TypeError, NameError, pydantic.PydanticUserError):  # includes RecordTypeError
+            continue
+        for number in range(1, len(objects_in(json.loads(data)))):
+            objects_in(parsed := json.loads(data))[number]["surplus"] = 1
+            changed = msgspec.json.encode(parsed)[:-1] + b" }"
+            for decode in codec.decode, lambda each: codec.decode_many([data, each, data])[1]:  # noqa: B023
+                try:
+                    value = decode(changed)
+                except wal.RecordTypeError:
+                    refused += 1
+                else:
+                    assert b"surplus" in codec._plans[next(iter(parsed))].dump_whole(value).lower(), (seed, changed)
+    assert refused > 40
+
+
+# ------------------------------------------------------------------------------------------------ droppable
+
+
+@in_each_library
+def test_the_advice_for_an_unknown_field_works(define):
+    data = stored(texts(define, "Order", "item", "comment", "note")(item="lamp", comment="a", note="b"))
+    message = refusal(texts(define, "Order", "item"), data)
+    names = json.loads(re.search(r"droppable=(\[.*?\])", message)[1])
+    assert read(texts(define, "Order", "item", droppable=names), data).item == "lamp"
+    assert '@wal.stored_as("Order.2", upgrades={"Order": ...})' in message
+    upgrades = {"Order": lambda old: {"item": old["item"], "text": old["comment"] + old["note"]}}
+    cls = wal.stored_as("Order.2", upgrades=upgrades)(define("Order", item=(str, ""), text=(str, "")))
+    assert read(cls, data) == cls(item="lamp", text="ab")
+
+
+@in_each_library
+@pytest.mark.parametrize("other", [plain, model])
+def test_either_class_may_declare_a_field_droppable_and_no_other_is_dropped(define, other):
+    writer = texts(define, "Order", "item", "comment", droppable=["comment"])
+    data = stored(value := writer(item="lamp", comment="urgent"))
+    assert data == b'{"Order":{"item":"lamp","comment":"urgent","__droppable__":["comment"]} }'
+    assert read(writer, data) == value and wal.JSON(writer).encode_many([value] * 3) == [data] * 3
+    assert read(texts(other, "Order", "item"), data).item == "lamp"
+    assert "has item," in refusal(texts(other, "Order", "comment"), data)
+    assert read(texts(other, "Order", "comment", droppable=["item"]), data).comment == "urgent"
+    assert read(texts(other, "Order", "id", droppable=True), data).id == ""
+
+
+def test_the_list_of_one_record_does_not_excuse_another_in_its_run():
+    datas = [stored(texts(plain, "Order", "note", droppable=names)(note="a")) for names in (["note"], [])]
+    with pytest.raises(wal.RecordTypeError, match="has note,"):
+        wal.JSON(texts(plain, "Order")).decode_many([datas[0], datas[1], datas[0]])
+
+
+@in_each_library
+def test_a_nested_class_declares_only_its_own_fields(define):
+    def order(*names, inner=(), droppable=()):
+        address = texts(define, "Address", "city", *inner, droppable=droppable)
+        return texts(define, "Order", *names, to=(address, ...)), address
+
+    cls, address = order(inner=["note"], droppable=["note"])
+    assert read(order()[0], stored(cls(to=address(city="Ulm")))).to.city == "Ulm"
+    cls, address = order(inner=["note"])
+    assert read(order(droppable=["note"])[0], stored(cls(to=address(city="Ulm")))).to.city == "Ulm"
+    cls, address = order("note", inner=["note"], droppable=["note"])
+    assert "no field of Order" in refusal(order(droppable=["note"])[0], stored(cls(to=address())))
+
+
+def test_a_class_that_forbids_unknown_keys_reads_its_own_list():
+    class Model(pydantic.BaseModel, extra="forbid"):
+        note: str = ""
+
+    for cls in Model, msgspec.defstruct("Strict", [("note", str, "")], forbid_unknown_fields=True):
+        wal.stored_as("Order", droppable=["note"])(cls)
+        assert read(cls, stored(cls())) == cls()
+
+
+@pytest.mark.parametrize("names", ["comment", [1], False, None, iter(["comment"])])
+def test_droppable_must_be_a_list_of_names(names):
+    with pytest.raises(TypeError, match="must be a list of names"):
+        wal.stored_as("Order", droppable=names)
+
+
+# ----------------------------------------------------------------------------------- defaults and upgrades
+
+
+def test_a_default_that_varies_is_refused_after_a_constant_one_and_an_upgrade_fills_it():
+    def order():
+        numbers = itertools.count()
+        note, number = field(default_factory=lambda: "new"), field(default_factory=numbers.__next__)
+        return plain("Order", note=(str, note), id=(int, number))
+
+    codec, data = wal.JSON(order()), b'{"Order":{} }'
+    assert codec.decode(b'{"Order":{"id":1} }').note == "new"
+    with pytest.raises(wal.RecordTypeError, match=r'lacks Order\.id, .*stored_as\("Order\.2"'):
         codec.decode(data)
-        codec.decode_many([data] * 3)
-    assert len(walks) == 1
-
-    renamed = b'{"Order":{"lines":[{"item":"tea","text":"hot"}]}}'
-    with pytest.warns(RuntimeWarning, match="Line was stored with text"):
-        codec.decode(renamed)
-    codec.decode(renamed)
-    assert len(walks) == 2
+    assert "Set it in the upgrade" in refusal(wal.stored_as("Order.2", upgrades={"Order": dict})(order()), data)
+    assert read(wal.stored_as("Order.2", upgrades={"Order": lambda old: {"id": 0, **old}})(order()), data).id == 0
 
 
-def test_a_default_that_differs_is_noticed_after_a_harmless_one():
-    numbers = iter(range(100))
-    codec = wal.JSON(dataclass("Order", note=(str, ""), id=(int, field(default_factory=numbers.__next__))))
-    codec.decode(b'{"Order":{"id":1}}')
-    with pytest.warns(RuntimeWarning, match="without id, whose default differs"):
-        codec.decode(b'{"Order":{}}')
+def test_the_error_for_a_nested_default_that_varies_advises_an_upgrade_of_the_record():
+    cls = plain("Closed", what=(plain("Visit", key=(UUID, field(default_factory=uuid4))), ...))
+    assert re.search(r'lacks Visit\.key, .*stored_as\("Closed\.2"', refusal(cls, b'{"Closed":{"what":{}} }'))
+
+
+@in_each_library
+def test_an_upgrade_must_pop_an_unknown_key_and_keep_a_nested_value(define):
+    def order(upgrade):
+        line = define("Line", cents=(int, 0), note=(str, ""))
+        upgrades = {"Order": lambda old: {"lines": [upgrade(each) for each in old["lines"]]}}
+        return wal.stored_as("Order.2", upgrades=upgrades)(define("Order", lines=(list[line], ...)))
+
+    data = b'{"Order":{"lines":[{"dollars":5,"note":"fragile"}]} }'
+    assert "Pop it in the upgrade" in refusal(order(lambda old: {**old, "cents": old["dollars"]}), data)
+    assert "Line.note, which its upgrade omits" in refusal(order(lambda old: {"cents": old["dollars"]}), data)
+    [line] = read(order(lambda old: {"cents": old.pop("dollars"), **old}), data).lines
+    assert (line.cents, line.note) == (5, "fragile")
+
+
+# ------------------------------------------------------------------------------------------ other writers
+
+
+@pytest.mark.parametrize(
+    "data", [b'{"Order":{"note":"a }"}}', b'{ "Order": { "note": "a" } }', b'{"Order":{"note":"a"}  }']
+)
+def test_a_record_that_is_not_in_format_14_opens_with_one_warning(data):
+    cls = texts(plain, "Order", "item")
+    with pytest.warns(RuntimeWarning, match="by wal 1 or another writer, and has note") as caught:
+        assert read(cls, data) == read(cls, data) == cls()
+    assert len(caught) == 1
+    with pytest.raises(wal.RecordTypeError, match="has note"):
+        wal.JSON(cls).decode_many([data, b'{"Order":{"note":"a b"} }', data])
 
 
 def test_a_warning_that_was_an_error_excuses_nothing():
-    codec = wal.JSON(dataclass("Order", line=(dataclass("Line", note=(str, "")), ...), cents=(int, 0)))
-    with warnings.catch_warnings():
-        warnings.simplefilter("error")
+    codec = wal.JSON(plain("Order", cents=(int, 0)))
+    with warnings.catch_warnings(action="error"):
         for _ in range(2):
-            with pytest.raises(RuntimeWarning, match="Order was stored with amount"):
-                codec.decode(b'{"Order":{"line":{},"amount":1}}')
+            with pytest.raises(RuntimeWarning, match="has amount"):
+                codec.decode(b'{"Order":{"amount":1}}')
 
 
-def test_a_run_without_a_probe_is_not_walked_record_by_record(walks):
-    old, without, with_address = orders("zip", "union", gained=False)
-    datas = wal.JSON(old).encode_many([old(to=without), old(to=with_address)] * 20)
-    wal.JSON(orders("zip", "union", gained=True)[0]).decode_many(datas)
-    assert len(walks) <= 2
+# ------------------------------------------------------------------------------------------------------ cost
 
 
-@pytest.mark.parametrize("define", [model, dataclass])
-def test_the_warning_for_a_nested_class_names_each_record_that_needs_an_upgrade(define):
-    visit = define("Visit", paths=(int, 0))
-    codec = wal.JSON(define("Opened", what=(visit, ...)), define("Closed", what=(list[visit], ...)))
-    with pytest.warns(RuntimeWarning, match="^Visit was stored with pages.* give Opened a new name"):
-        codec.decode(b'{"Opened":{"what":{"pages":1}}}')
-    with pytest.warns(RuntimeWarning, match="^Visit was stored with pages.* give Closed a new name"):
-        codec.decode(b'{"Closed":{"what":[{"pages":1}]}}')
+@pytest.mark.parametrize("define", [plain, model])
+def test_harmless_records_are_not_walked_one_by_one(walks, define):
+    factory = (pydantic.Field if define is model else field)(default_factory=lambda: "new")
+    line = define("Line", größe=(str, ...), note=(str, factory), parts=(Any, None))
+    codec = wal.JSON(define("Order", lines=(list[line], ...), paid=(bool, False)))
+    old = '{"Order":{"lines":[{"größe":"tea"}]} }'.encode()
+    later = b'{"Order":{"lines":[],"comment":"a","__droppable__":["comment"]} }'
+    for data in [old, later] * 5:
+        codec.decode(data)
+        codec.decode_many([data, old, later])
+    assert len(walks) == 1
 
 
-def test_the_warning_for_a_volatile_default_in_a_nested_class_names_the_record():
-    visit = dataclass("Visit", key=(UUID, field(default_factory=uuid4)))
-    with pytest.warns(RuntimeWarning, match="^Visit was stored without key.* or give Closed a new name"):
-        wal.JSON(dataclass("Closed", what=(visit, ...))).decode(b'{"Closed":{"what":{}}}')
+def test_an_unchanged_class_without_a_probe_is_not_walked(walks):
+    cls, without, with_address = orders("zip", "union", gained=False)
+    values = [cls(to=without), cls(to=with_address)] * 5
+    assert wal.JSON(cls).decode_many(wal.JSON(cls).encode_many(values)) == values
+    assert walks == []
+
+
+# ------------------------------------------------------------------------------------------- kinds of log
+
+
+@pytest.mark.parametrize("define", [plain, model])
+def test_a_storage_refuses_an_entry_and_opens_again_with_the_later_class(backend, define):
+    def registry(**fields):
+        return wal.RecordRegistry(entry=define("Paid", (wal.JSONRecord, wal.LogEntry), index=(int, wal.NEXT), **fields))
+
+    async def open_in_asyncio():
+        await wal.aio.open_storage(place, registry=registry())
+
+    place, later = backend(), registry(fee=(int, 0))
+    with wal.open_storage(place, registry=later)[0] as storage:
+        storage.save(None, [later.entry(fee=5)] * 3)
+    for attempt in lambda: wal.open_storage(place, registry=registry()), lambda: asyncio.run(open_in_asyncio()):
+        with pytest.raises(wal.RecordDecodeError, match="has fee, which is no field of Paid"):
+            attempt()
+    storage, recovered = wal.open_storage(place, registry=later)
+    with storage:
+        assert [each.fee for each in (*recovered.entries, *storage.entries(1, 4))] == [5] * 6
+
+
+def test_a_value_log_refuses_only_the_value_with_the_field(backend):
+    place, earlier, later = backend(), texts(plain, "Order", "item"), texts(plain, "Order", "item", "note")
+    for cls in earlier, later:
+        with wal.open(place, codec=wal.JSON(cls)) as log:
+            log.append(cls(item="lamp"))
+    with wal.open(place, codec=wal.JSON(earlier)) as log:
+        values = iter(log)
+        assert next(values) == (1, earlier(item="lamp"))
+        with pytest.raises(wal.RecordTypeError, match="has note"):
+            next(values)
+
+
+def test_a_job_with_an_unknown_field_becomes_a_whole_dead_letter(path):
+    earlier, later = texts(plain, "Email", "to"), texts(plain, "Email", "to", "cc")
+    with wal.Queue(path, wal.JSON(later)) as queue:
+        queue.put(later(cc="ada"))
+    with wal.Queue(path, wal.JSON(earlier), attempts=1) as queue, suppress(wal.RecordTypeError), queue.take():
+        pytest.fail("the job was handed out without its field")
+    with wal.Queue(path, wal.JSON(later)) as queue:
+        assert [each.job for each in queue.failed()] == [later(cc="ada")]

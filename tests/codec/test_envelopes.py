@@ -34,7 +34,7 @@ def test_an_old_name_within_a_run_is_upgraded():
 
 def test_a_renamed_field_within_a_run_is_warned_about():
     cls = make_dataclass("Pay", [("cents", int, 0)])
-    with pytest.warns(RuntimeWarning, match="stored with amount"):
+    with pytest.warns(RuntimeWarning, match="has amount, which is no field"):
         values = wal.JSON(cls).decode_many([b'{"Pay":{"cents":1}}', b'{"Pay":{"amount":2}}', b'{"Pay":{"cents":3}}'])
     assert values == [cls(1), cls(0), cls(3)]
 

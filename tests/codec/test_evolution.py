@@ -55,7 +55,7 @@ def read(cls, data):
 
 def test_a_class_can_be_renamed(kind):
     cls = wal.stored_as("Old")(define(kind, "New", {"cents": int}))
-    assert wal.JSON(cls).encode(cls(cents=5)) == b'{"Old":{"cents":5}}'
+    assert wal.JSON(cls).encode(cls(cents=5)) == b'{"Old":{"cents":5} }'
     assert read(cls, b'{"Old":{"cents":5}}') == cls(cents=5)
 
 
@@ -87,7 +87,7 @@ def test_a_stored_name_is_not_inherited():
     class Child(Parent):
         pass
 
-    assert wal.JSON(Parent, Child).encode_many([Parent(), Child()] * 2) == [b'{"Old":{}}', b'{"Child":{}}'] * 2
+    assert wal.JSON(Parent, Child).encode_many([Parent(), Child()] * 2) == [b'{"Old":{} }', b'{"Child":{} }'] * 2
 
 
 def test_mistakes_with_stored_names_are_reported():
@@ -143,15 +143,14 @@ NESTINGS = {
 
 
 @pytest.mark.parametrize("nesting", [None, *NESTINGS])
-def test_a_renamed_field_is_warned_about_once(kind, nesting):
+def test_a_renamed_field_of_wal_1_is_warned_about_once(kind, nesting):
     cls, body = define(kind, "Pay", {"amount": int, "fee": int}, amount=0, fee=0), "%s"
     if nesting:
         wrap, body = NESTINGS[nesting]
         cls, body = define(kind, "Outer", {"amount": int, "inner": wrap(cls)}), f'{{"amount":1,"inner":{body}}}'
     template = f'{{"{cls.__name__}":{body}}}'.encode()
-    for harmless in b'{"amount":5}', b'{"amount":5,"fee":1,"removed":2}':
-        read(cls, template % harmless)
-    with pytest.warns(RuntimeWarning, match="Pay was stored with cents, .* without amount, ") as caught:
+    read(cls, template % b'{"amount":5}')
+    with pytest.warns(RuntimeWarning, match="has cents, which is no field of Pay") as caught:
         read(cls, template % b'{"cents":500,"fee":1}')
     assert [warning.filename for warning in caught] == [__file__]
 
@@ -161,17 +160,19 @@ def test_only_the_stored_member_of_a_union_is_warned_about():
     cash = define("pydantic", "Cash", {"kind": Literal["cash"], "till": int}, till=0)
     paid = define("pydantic", "Paid", {"method": card | cash})
     read(paid, b'{"Paid":{"method":{"kind":"cash","till":1}}}')
-    with pytest.warns(RuntimeWarning, match="Cash was stored with digits"):
+    with pytest.warns(RuntimeWarning, match="has digits, which is no field of Cash"):
         read(paid, b'{"Paid":{"method":{"kind":"cash","digits":"1"}}}')
 
 
 @pytest.mark.parametrize("factory", [uuid.uuid4, datetime.now, date.today, itertools.count().__next__])
-def test_a_default_that_differs_on_each_restart_is_warned_about(kind, factory):
+def test_a_default_that_differs_on_each_restart_is_refused_or_for_wal_1_warned_about(kind, factory):
     cls = define(kind, "Order", {"id": type(factory())}, id=FACTORIES[kind](factory))
     read(cls, wal.JSON(cls).encode(cls()))
-    with pytest.warns(RuntimeWarning, match="Order was stored without id, whose default differs") as caught:
+    with pytest.warns(RuntimeWarning, match="lacks Order.id, whose default would differ") as caught:
         read(cls, b'{"Order":{}}')
     assert len(caught) == 1
+    with pytest.raises(wal.RecordTypeError, match=r"lacks Order\.id, whose default would differ"):
+        read(cls, b'{"Order":{} }')
 
 
 def test_a_constant_factory_is_not_warned_about(kind):
@@ -210,9 +211,9 @@ def test_a_renamed_optional_key_is_warned_about(kind, total):
         tax: optional
 
     cls = define(kind, "Pay", {"fees": Fees})
-    for harmless in b"{}", b'{"tax":1}', b'{"amount":5,"tax":1,"removed":2}':
+    for harmless in b"{}", b'{"tax":1}':
         read(cls, b'{"Pay":{"fees":%b}}' % harmless)
-    with pytest.warns(RuntimeWarning, match="Fees was stored with cents, .* without amount, which stays absent"):
+    with pytest.warns(RuntimeWarning, match="has cents, which is no field of Fees"):
         assert read(cls, b'{"Pay":{"fees":{"cents":500,"tax":1}}}').fees == {"tax": 1}
 
 
@@ -365,7 +366,7 @@ def test_a_rename_that_a_validator_handles_is_not_warned_about(mode):
         "pydantic", "Pay", {"cents": int}, cents=0, old=pydantic.model_validator(mode=mode)(classmethod(function))
     )
     assert read(cls, b'{"Pay":{"amount":5}}').cents == 5
-    with pytest.warns(RuntimeWarning, match="stored with sum, which is ignored"):
+    with pytest.warns(RuntimeWarning, match="has sum, which is no field of Pay"):
         read(cls, b'{"Pay":{"sum":5}}')
 
 

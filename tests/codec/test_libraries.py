@@ -153,7 +153,7 @@ def test_unset_fields_stay_unset(through):
     for patch in Patch(), Patch(name=None, more=1), Patch(homes={UUID(int=1): Address(street=None)}):
         assert through(patch).model_dump(exclude_unset=True) == patch.model_dump(exclude_unset=True)
     data = wal.JSON(Address).encode(Address(street="a"))
-    assert data == b'{"Address":{"city":"Ulm","street":"a","__unset__":["city"]}}'
+    assert data == b'{"Address":{"city":"Ulm","street":"a","__unset__":["city"]} }'
 
 
 def test_unset_fields_that_cannot_be_stored_are_warned_about():
@@ -178,11 +178,11 @@ def test_an_attribute_is_not_lost_beside_a_constant_field():
     assert "Put.author is not a field" in refusal(value)
 
 
-def test_a_slot_that_is_no_field_is_warned_about():
+def test_a_slot_that_is_no_field_is_refused():
     base = type("Base", (), {"__slots__": ("token",)})
     value = make_dataclass("Job", [], bases=(base,), slots=True)()
     value.token = 1
-    with pytest.warns(RuntimeWarning, match=r"Job\.token is not a field"):
+    with pytest.raises(wal.RecordTypeError, match=r"Job\.token is not a field"):
         again(value)
 
 
@@ -296,8 +296,8 @@ def test_bulk_calls_use_overridden_methods():
         def decode(self, data):
             return super().decode(data[::-1])
 
-    assert Reversed(int).encode_many([1] * 3) == [b'}1:"tni"{'] * 3
-    assert Reversed(int).decode_many([b'}1:"tni"{'] * 3) == [1] * 3
+    assert Reversed(int).encode_many([1] * 3) == [b'} 1:"tni"{'] * 3
+    assert Reversed(int).decode_many([b'} 1:"tni"{'] * 3) == [1] * 3
 
 
 def test_a_complete_record_with_converters_is_decoded_without_a_walk(monkeypatch):

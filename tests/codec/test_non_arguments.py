@@ -60,7 +60,7 @@ def test_the_stored_value_outlives_the_default(kind, place):
 
 
 def test_a_record_that_was_stored_without_the_field_gets_the_default():
-    assert wal.JSON(sale(2)).decode(b'{"Sale":{"cents":5,"removed":1}}').version == 2
+    assert wal.JSON(sale(2)).decode(b'{"Sale":{"cents":5} }').version == 2
 
 
 @pytest.mark.parametrize("place", ["alone", "in a dataclass", "beside a model"])

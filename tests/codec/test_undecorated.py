@@ -104,5 +104,5 @@ def test_a_slot_of_an_undecorated_subclass_is_told_its_decorator(memory):
         __slots__ = ("percent",)
         percent: int
 
-    with pytest.warns(RuntimeWarning, match="Decorate Discounted with @dataclass"):
+    with pytest.raises(wal.RecordTypeError, match="Decorate Discounted with @dataclass"):
         as_entry(memory, with_discount(Discounted))

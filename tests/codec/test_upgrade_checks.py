@@ -1,4 +1,4 @@
-"""The warnings for an upgrade that omits a field or leaves JSON undecoded. Any unexpected warning is an error here."""
+"""An upgrade that omits a field or leaves JSON undecoded. Records of wal 1 warn, and those of format 14 are refused."""
 
 import enum
 import itertools
@@ -74,11 +74,14 @@ in_each_library = pytest.mark.parametrize("library", ["dataclass", "attrs", "msg
 )
 def test_an_omitted_field_warns_once_and_still_gets_its_default(library, kind, default, stored):
     cls = with_default(library, kind, default)
-    with pytest.warns(RuntimeWarning, match="Order was stored with value, which its upgrade omits") as caught:
+    with pytest.warns(RuntimeWarning, match=r"has Order\.value, which its upgrade omits") as caught:
         records = upgraded(cls, lambda old: {}, {}, {"value": stored}, {"value": stored}, {})
     assert records == [cls()] * 4
     assert len(caught) == 1
     assert "secret" not in str(caught[0].message)
+    with pytest.raises(wal.RecordTypeError, match=r"has Order\.value, which its upgrade omits") as refusal:
+        wal.JSON(cls).decode(b'{"Old":%b }' % msgspec.json.encode({"value": stored}))
+    assert "secret" not in str(refusal.value)
 
 
 @in_each_library
@@ -102,7 +105,7 @@ def test_one_warning_names_every_omitted_field_and_no_other():
         kept: int = 0
         note: str = ""
 
-    with pytest.warns(RuntimeWarning, match="Order was stored with cents, note, which its upgrade omits"):
+    with pytest.warns(RuntimeWarning, match=r"has Order\.cents, Order\.note, which its upgrade omits"):
         upgraded(Order, lambda old: {"kept": old["kept"]}, {"cents": 5, "kept": 6, "note": "urgent"})
 
 
@@ -117,7 +120,7 @@ class AliasedModel(pydantic.BaseModel):
 @pytest.mark.parametrize("base", [RenamedStruct, AliasedModel])
 def test_an_omitted_field_warns_if_it_was_stored_under_another_key(base):
     cls = type(base)("Order", (base,), {"__module__": __name__})
-    with pytest.warns(RuntimeWarning, match="Order was stored with unit_price, which its upgrade omits"):
+    with pytest.warns(RuntimeWarning, match=r"has Order\.unit_price, which its upgrade omits"):
         assert upgraded(cls, lambda old: {}, {"unitPrice": 5}) == [cls()]
 
 
@@ -169,7 +172,7 @@ def test_checking_an_omitted_field_does_not_call_its_factory_again():
 
     with pytest.warns(RuntimeWarning) as caught:  # one is for the default that differs on each call
         *_, first, second = upgraded(Order, lambda old: {}, *[{"serial": -1}] * 3)
-    assert any("stored with serial, which its upgrade omits" in str(each.message) for each in caught)
+    assert any("has Order.serial, which its upgrade omits" in str(each.message) for each in caught)
     assert second.serial == first.serial + 1
 
 
@@ -248,7 +251,7 @@ def test_an_upgrade_that_returns_an_instance_must_keep_the_index():
 
 def test_a_field_named_index_is_like_any_other_in_a_hard_state():
     cls = make_dataclass("Position", [("index", int, 0)], bases=(wal.JSONRecord, wal.HardState))
-    with pytest.warns(RuntimeWarning, match="stored with index, which its upgrade omits"):
+    with pytest.warns(RuntimeWarning, match=r"has Position\.index, which its upgrade omits"):
         wal.stored_as("New", upgrades={"Old": lambda old: {}})(cls).unmarshal(b'{"Old":{"index":2}}')
 
 
@@ -275,10 +278,12 @@ def test_a_field_named_index_is_like_any_other_in_a_hard_state():
 )
 def test_undecoded_json_in_an_instance_warns_once_and_stays(library, kind, raw):
     cls = with_default(library, kind, None)
-    with pytest.warns(RuntimeWarning, match=r"^Order\.value holds undecoded JSON") as caught:
+    with pytest.warns(RuntimeWarning, match="holds undecoded JSON in value after") as caught:
         records = upgraded(cls, lambda old: cls(raw), {}, {})
     assert [record.value is raw for record in records] == [True, True]
     assert len(caught) == 1
+    with pytest.raises(wal.RecordTypeError, match="holds undecoded JSON in value after"):
+        wal.JSON(cls).decode(b'{"Old":{} }')
 
 
 @in_each_library
@@ -312,7 +317,7 @@ def test_undecoded_json_warns_in_an_instance_of_another_listed_class():
     class Payment:
         amount: str
 
-    with pytest.warns(RuntimeWarning, match=r"^Refund\.amount holds undecoded JSON"):
+    with pytest.warns(RuntimeWarning, match="^Refund .* holds undecoded JSON in amount"):
         assert wal.JSON(Payment, Refund).decode(b'{"Payment":{"amount":"15"}}') == Refund("15")
 
 
@@ -345,7 +350,7 @@ def test_a_class_gets_the_warnings_for_both_mistakes():
 
 def test_a_harmless_difference_does_not_hide_undecoded_json_after_it():
     cls = make_dataclass("Order", [("extra", Any), ("price", Decimal)])
-    with pytest.warns(RuntimeWarning, match=r"Order\.price holds undecoded JSON"):
+    with pytest.warns(RuntimeWarning, match="holds undecoded JSON in price"):
         upgraded(cls, lambda old: cls((1, 2), old["price"]), {"price": "15"})
 
 
@@ -434,7 +439,7 @@ def verify(tmp_path, monkeypatch):
         (lambda cls, old: old, 0, "no damage"),
         (lambda cls, old: cls(old["index"], Decimal(old["price"])), 0, "no damage"),
         (lambda cls, old: {"index": old["index"]}, 1, "which its upgrade omits"),
-        (lambda cls, old: cls(**old), 1, "Order.price holds undecoded JSON"),
+        (lambda cls, old: cls(**old), 1, "holds undecoded JSON in price"),
     ],
 )
 def test_strict_verify_finds_both_mistakes_in_a_class_with_a_hook(verify, upgrade, expected_code, message):

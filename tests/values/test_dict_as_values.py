@@ -1,9 +1,9 @@
-"""A dict that is passed in place of a list of values."""
+"""A dict or a buffer that is passed in place of a list of values."""
 
-import asyncio
 import builtins
+import ctypes
 import json
-import warnings
+import mmap
 from collections import Counter, OrderedDict
 
 import pytest
@@ -34,31 +34,22 @@ def save(request, log):
     }[request.param]
 
 
-def test_a_dict_warns_the_caller_and_its_keys_are_stored(log, save):
+def test_a_dict_is_refused_and_a_list_of_its_keys_is_stored(log, save):
     for kind in dict, OrderedDict, Counter, Attributes, getattr(builtins, "frozendict", dict):
-        with pytest.warns(RuntimeWarning, match="only the keys") as caught:
-            indexes = save(kind(ORDER))
-        assert [warning.filename for warning in caught] == [__file__]
-        assert [log[index] for index in indexes] == list(kind(ORDER))
+        last = log.last_index
+        with pytest.raises(TypeError, match=r"only the keys .* list\(value\)"):
+            save(kind(ORDER))
+        assert log.last_index == last
+        assert [log[index] for index in save(list(kind(ORDER)))] == list(kind(ORDER))
 
 
-def test_nothing_is_stored_if_the_warning_is_an_error(log, save):
-    with warnings.catch_warnings(action="error"), pytest.raises(RuntimeWarning):
-        save(ORDER)
-    assert log.append("next") == 1
+def test_a_view_of_the_keys_is_stored(log, save):
+    assert [log[index] for index in save(ORDER.keys())] == list(ORDER)
 
 
-def test_keys_alone_do_not_warn(log, save):
-    with warnings.catch_warnings(action="error"):
-        for keys in dict.fromkeys(ORDER), ORDER.keys(), list(ORDER), {}:
-            assert [log[index] for index in save(keys)] == list(keys)
-
-
-def test_a_dict_warns_the_caller_in_asyncio(path):
-    async def extend():
-        async with wal.aio.open(path, codec=json) as log:
-            return await log.extend(ORDER)
-
-    with pytest.warns(RuntimeWarning, match="only the keys") as caught:
-        assert asyncio.run(extend()) == range(1, 3)
-    assert [warning.filename for warning in caught] == [__file__]
+def test_a_buffer_is_not_stored_byte_by_byte(path):
+    with wal.open(path) as log, mmap.mmap(-1, 3) as mapped:
+        for buffer in mapped, ctypes.create_string_buffer(b"abc"):
+            with pytest.raises(TypeError, match="is one value"):
+                log.extend(buffer)
+        assert len(log) == 0

@@ -76,14 +76,13 @@ def test_a_decoding_error_names_the_entry_the_stored_class_and_the_remedy(path):
 )
 @pytest.mark.parametrize(("name", "new_name"), [("Totals", "Totals.2"), ("Totals.2", "Totals.3")])
 def test_the_error_for_a_new_field_advises_a_new_stored_name_before_a_default(base, first_field, name, new_name):
-    """With only a default, the earlier release reads the record after a rollback, and saves it without the field."""
     old = wal.stored_as(name)(record("Totals", base, (first_field, int)))
     new = wal.stored_as(name)(record("Totals", base, (first_field, int), ("fees", int)))
     with pytest.raises(ValueError, match="missing required field `fees`") as caught:
         new.unmarshal(old(1).marshal())
     before, decorator, after = str(caught.value).partition(f'@wal.stored_as("{new_name}", upgrades={{"{name}": ...}})')
     assert decorator and "default" not in before
-    assert "may ignore it after a rollback, give it a default" in after
+    assert "If a field is new, you can give it a default" in after
 
 
 def write_defaults(path):
@@ -180,7 +179,10 @@ def test_equal_records_may_have_other_bytes(path):
     cycle.append(cycle)
     sparse -= set(range(100)) - {1, 8, 64}
     values = [7, sparse, cycle, numpy.arange(3), float("nan"), {Pickled(0, "key", None)}]
-    for cls, entries in [(Pickled, [Pickled(1, "value", each) for each in values]), (Tagged, [Tagged(1, sparse)])]:
+    for cls, entries in [
+        (Pickled, [Pickled(index, "value", each) for index, each in enumerate(values, 1)]),
+        (Tagged, [Tagged(1, sparse)]),
+    ]:
         with wal.WAL.create(path / cls.__name__, registry=wal.RecordRegistry(entry=cls)) as log:
             for entry in entries:
                 assert cls.unmarshal(entry.marshal()).marshal() != entry.marshal()
@@ -189,13 +191,13 @@ def test_equal_records_may_have_other_bytes(path):
 
 def test_a_loss_in_a_custom_format_names_the_field(path):
     with wal.WAL.create(path, registry=wal.RecordRegistry(entry=Tagged)) as log:
-        with pytest.raises(wal.RecordTypeError, match=r"Tagged\.secret\[0\] would be read back as another str$"):
+        with pytest.raises(wal.RecordTypeError, match=r"Tagged\.secret\[0\] would be read back as another str\. Check"):
             log.save(None, [Tagged(1, set(), ["HUNTER2"])])
 
 
 @pytest.mark.parametrize("decorate", [dataclass, dataclass(eq=False), attrs.define(slots=False)])
 @pytest.mark.parametrize(("name", "value"), [("ttl", 60), ("counts", {1: 2})])
-def test_a_loss_that_the_bytes_do_not_show_is_warned_about_once(path, decorate, name, value):
+def test_a_loss_that_the_bytes_do_not_show_is_refused(path, decorate, name, value):
     @decorate
     class Put(wal.LogEntry):
         index: int
@@ -215,9 +217,9 @@ def test_a_loss_that_the_bytes_do_not_show_is_warned_about_once(path, decorate, 
 
     with wal.WAL.create(path, registry=wal.RecordRegistry(entry=Put)) as log:
         log.save(None, [Put(1, hits=3, counts=(1, 2))])
-        with pytest.warns(RuntimeWarning, match=rf"Put\.{name} would be read back as") as caught:
+        with pytest.raises(wal.RecordTypeError, match=rf"Put\.{name} would be read back as"):
             log.save(None, [Put(index, hits=3, **{name: value}) for index in (2, 3)])
-        assert (len(caught), log.last_index) == (1, 3)
+        assert log.last_index == 1
 
 
 def test_a_cache_is_not_a_loss(path):
@@ -243,7 +245,7 @@ def test_a_cache_is_not_a_loss(path):
         log.save(None, [tick])
         tick.index, tick.note = 2, "lost"
         del tick.text
-        with pytest.warns(RuntimeWarning, match=r"Tick\.note would"):
+        with pytest.raises(wal.RecordTypeError, match=r"Tick\.note would"):
             log.save(None, [tick])
 
 

@@ -150,8 +150,9 @@ class Place(wal.Snapshot):
 def test_applications_get_their_own_classes_back(path: Path) -> None:
     registry = wal.RecordRegistry(entry=Put, snapshot=Place)
     with wal.WAL.create(path, registry=registry) as log:
-        with pytest.warns(RuntimeWarning, match="read back as Put"):
+        with pytest.raises(wal.RecordTypeError, match="read back as Put"):
             log.save(CommitState(2), [Put(1, "ü"), Delete(2, "b")])
+        log.save(CommitState(2), [Put(1, "ü"), Put(2, "b")])
         log.save_snap(Place(7, 1))
         assert log.entry(2) == Put(2, "b")
     reader = wal.WALReader(path, registry=registry)
