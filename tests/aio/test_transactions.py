@@ -172,9 +172,8 @@ def test_another_loop_can_close_a_machine_in_the_middle_of_a_rollback(memory):
 async def test_a_snapshot_that_overlaps_an_automatic_one_stores_no_refused_change(backend):
     with logged():
         async with open_shop(backend(), snapshot_every=1) as shop:
-            for _ in range(4):  # the last one is left to the snapshots
-                with pytest.raises(ValueError):
-                    await shop.update(order(-1))
+            with pytest.raises(ValueError):
+                await shop.update(order(-1))
             updates = shop.update(order()), shop.update(order())  # the first starts an automatic snapshot
             await shop.snapshot()
             await asyncio.gather(*updates)

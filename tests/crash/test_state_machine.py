@@ -18,6 +18,13 @@ from wal.testing import SimulatedDisk
 pytestmark = pytest.mark.proof
 
 
+def pay_carelessly(books: Books, entry: Payment) -> None:
+    """Change the state before some refusals."""
+    if entry.cents < -4:
+        books.indexes.append(0)
+    pay(books, entry)
+
+
 def check(entries: list[Payment], options: dict, disk: SimulatedDisk, first: int, last: int) -> None:
     """The log has every acknowledged entry, and the state is a replay of exactly those that it has."""
     open_books = partial(wal.StateMachine, PATH, pay, Books(), registry=REGISTRY, fs=disk, **options)
@@ -58,10 +65,13 @@ def test_after_any_crash_the_state_is_a_replay_of_the_entries(
                     storage.save_state(Progress(0, "eve"))
             for life in range(2):
                 options["version"] = life if keep_events else 0
-                with wal.StateMachine(PATH, pay, Books(), registry=REGISTRY, fs=watch.disk, **options) as books:
+                with wal.StateMachine(
+                    PATH, pay_carelessly, Books(), registry=REGISTRY, fs=watch.disk, **options
+                ) as books:
                     for _ in range(effort(quick=4, full=8, deep=12)):
-                        with suppress(ValueError):
+                        with pytest.raises(ValueError):
                             books.update(Payment(wal.NEXT, "nobody", -random.randrange(1, 9)))
+                        assert books.state.indexes == [*range(1, len(entries) + 1)]
                         account, index = random.choice(["ada", "bob" * 300]), len(entries) + 1
                         entries.append(Payment(index, account, index))
                         watch.report("begun", index)

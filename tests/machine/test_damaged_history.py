@@ -57,7 +57,7 @@ def count(total, event):
 
 
 def open_machine(location, cls=Binary, **options):
-    return wal.StateMachine(location, count, 0, registry=wal.RecordRegistry(entry=cls), **options)
+    return wal.StateMachine(location, count, 0, registry=wal.RecordRegistry(entry=cls), state_codec=None, **options)
 
 
 def readable(machine, indexes, error):

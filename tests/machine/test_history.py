@@ -14,7 +14,7 @@ import wal
 from support.commands import run
 from support.failing_store import FailingStore
 from support.logs import HANG
-from support.machines import REGISTRY, Payment, Progress, nothing
+from support.machines import REGISTRY, Checkpoint, Payment, Progress, nothing
 from support.shops import Gate, Shop, Unnumbered, careful, order, place
 
 pytestmark = pytest.mark.usefixtures("small_segments")
@@ -168,12 +168,12 @@ def test_an_event_that_cannot_be_decoded_follows_those_before_it(memory, backgro
             return super().decode(data)
 
     async def read():
-        options = {"codec": Picky(Payment), "background_snapshots": background}
+        options = {"codec": Picky(Payment), "state_codec": None, "background_snapshots": background}
         async with wal.aio.StateMachine(memory, careful, Shop(), **options) as shop:
             async for index, _ in shop.events():
                 found.append(index)
 
-    with wal.StateMachine(memory, careful, Shop(), codec=Unnumbered(Payment)) as shop:
+    with wal.StateMachine(memory, careful, Shop(), codec=Unnumbered(Payment), state_codec=None) as shop:
         shop.transact(lambda tx: [tx.update(order(1, account)) for account in ("a", "b", "needle", "c")])
         shop.snapshot()
     found = []
@@ -213,8 +213,8 @@ def test_the_history_starts_after_a_snapshot_that_has_restarted_the_log(backend)
     with wal.StateMachine(backend(), careful, Shop(), registry=REGISTRY) as shop:
         fill(shop, 1, 3)
         data, metadata = shop._core.capture().data, shop._core._reducer.metadata
-    with wal.open_storage(backend(), registry=REGISTRY)[0] as storage:
-        storage.save_snap(wal.SnapshotData(10, data, metadata), Progress(10))
+    with wal.open_storage(backend(), registry=REGISTRY, replace=True)[0] as storage:
+        storage.save_snap(wal.SnapshotData(10, data, metadata), Progress(10), marker=Checkpoint(10))
     with wal.StateMachine(backend(), careful, Shop(), registry=REGISTRY) as shop:
         for expected in [], numbered(11, 13):
             assert amounts(shop.events()) == expected
@@ -228,8 +228,8 @@ def test_entries_that_a_snapshot_has_skipped_are_reported_as_removed(backend):
     with wal.StateMachine(backend(), careful, Shop(), registry=REGISTRY) as shop:
         fill(shop, 1, 3)
         data, metadata = shop._core.capture().data, shop._core._reducer.metadata
-    with wal.open_storage(backend(), registry=REGISTRY)[0] as storage:
-        storage.save_snap(wal.SnapshotData(10, data, metadata))
+    with wal.open_storage(backend(), registry=REGISTRY, replace=True)[0] as storage:
+        storage.save_snap(wal.SnapshotData(10, data, metadata), marker=Checkpoint(10))
     with wal.StateMachine(backend(), careful, Shop(), registry=REGISTRY) as shop:
         fill(shop, 11, 13)
         assert amounts(shop.events(11)) == numbered(11, 13)
@@ -259,7 +259,7 @@ def test_asyncio_decodes_outside_the_loop_and_only_on_request_beside_transaction
             return super().decode(data)
 
     async def main():
-        options = {"codec": Held(Payment), "background_snapshots": background}
+        options = {"codec": Held(Payment), "state_codec": None, "background_snapshots": background}
         async with wal.aio.StateMachine(memory, careful, Shop(), **options) as shop:
             await shop.update(order(1))
             first = asyncio.ensure_future(anext(shop.events(1, 2)))

@@ -56,7 +56,9 @@ def encode(state):
 @pytest.mark.parametrize("cls", [Player, AttrsPlayer, StructPlayer, HashedByIdentity])
 def test_an_object_in_a_list_and_as_a_key_is_refused(cls):
     player = cls("ada")
-    with pytest.raises(wal.RecordTypeError, match=r"referenced twice.* at a key of Game.scores and Game.players\[0\]"):
+    with pytest.raises(
+        wal.RecordTypeError, match=r"referenced twice.* at a key of Game.scores and Game.players\[\.\.\.\]"
+    ):
         encode(game(cls, cls)([player], {player: 0}))
     assert encode(game(cls, cls)([cls("ada")], {player: 0}))
 

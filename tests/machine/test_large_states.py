@@ -283,11 +283,13 @@ def test_a_rebuild_encodes_no_entry(path):
             return cls(int(data))
 
     marshalled, registry = [], wal.RecordRegistry(entry=Add)
-    with wal.StateMachine(path, lambda count, _: count + 1, 0, registry=registry) as machine:
+    with wal.StateMachine(path, lambda count, _: count + 1, 0, registry=registry, state_codec=None) as machine:
         machine.transact(lambda tx: [tx.update(Add(wal.NEXT)) for _ in range(20)])
         machine.snapshot()
     marshalled.clear()
-    with wal.StateMachine(path, lambda count, _: count + 2, 0, registry=registry, version=2) as machine:
+    with wal.StateMachine(
+        path, lambda count, _: count + 2, 0, registry=registry, state_codec=None, version=2
+    ) as machine:
         machine.verify()
         assert (machine.state, marshalled) == (40, [])
 

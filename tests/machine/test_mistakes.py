@@ -1,4 +1,5 @@
 """Programs whose state would not survive a restart are refused, similar correct ones are not, and the advice works."""
+# ruff: noqa: RUF012
 
 import json
 import pickle
@@ -32,24 +33,24 @@ def watched_or_not(request, monkeypatch):
 
 @dataclass
 class Unannotated:
-    seats = {}  # noqa: RUF012
+    seats = {}
 
 
 class Undecorated(Shop):
-    seats: dict[str, int] = {}  # noqa: RUF012
+    seats: dict[str, int] = {}
 
 
 @attrs.define
 class WithAttrs:
-    seats = set()  # noqa: RUF012
+    seats = set()
 
 
 class WithStruct(msgspec.Struct):
-    seats = deque()  # noqa: RUF012
+    seats = deque()
 
 
 class Plain:
-    seats = Counter()  # noqa: RUF012
+    seats = Counter()
 
 
 class Inherited(Plain):
@@ -62,12 +63,12 @@ class Wrapped:
 
 class Named(NamedTuple):
     count: int = 0
-    seats = []  # noqa: RUF012
+    seats = []
 
 
 @dataclass(frozen=True, slots=True)
 class Frozen:
-    seats = []  # noqa: RUF012
+    seats = []
 
 
 @pytest.mark.parametrize(
@@ -92,7 +93,7 @@ def test_a_container_of_the_class_is_refused_before_a_log_is_created(path, cls, 
 
 
 class Constants:
-    PRICES = {"lamp": 3}  # noqa: RUF012
+    PRICES = {"lamp": 3}
     cache: ClassVar[dict] = {}
     later: "ClassVar[list]" = []
     sizes = (1, 2)
@@ -109,7 +110,7 @@ class Overridden(Plain):
 
 @dataclass
 class SelfPickling:
-    table = {"lamp": 3}  # noqa: RUF012
+    table = {"lamp": 3}
 
     def __reduce__(self):
         return SelfPickling, ()
@@ -262,7 +263,9 @@ class Limiter:
 
 
 def test_a_frozen_class_that_holds_a_dict_is_not_replaced_by_an_answer():
-    with wal.StateMachine(MemoryStore(), lambda state, _: state.hits.setdefault("a", 1), Limiter(), **PICKLE) as machine:
+    with wal.StateMachine(
+        MemoryStore(), lambda state, _: state.hits.setdefault("a", 1), Limiter(), **PICKLE
+    ) as machine:
         with pytest.raises(TypeError, match="this int, which would replace the whole Limiter"):
             machine.update(b"")
         assert machine.state == Limiter()

@@ -11,7 +11,7 @@ from support.costs import measure
 from support.machines import REGISTRY, nothing
 from support.shops import Shop, Unnumbered, careful, order, place
 
-KINDS = {"records": {"registry": REGISTRY}, "values": {"codec": Unnumbered(type(order()))}}
+KINDS = {"records": {"registry": REGISTRY}, "values": {"codec": Unnumbered(type(order())), "state_codec": None}}
 
 
 def indexes(pairs):

@@ -104,16 +104,19 @@ def test_new_class_variables_and_first_declarations_cause_no_warning(change):
     assert change(plain(), KINDS["dataclass"](NAMES)) == (500, 7)
 
 
-def test_a_machine_warns_once_and_not_with_an_upgrade(shops, define):
+def test_a_machine_warns_once_of_a_new_field_and_needs_an_upgrade_for_a_removed_one(shops, define):
     old = define(make_dataclass("Account", ["dollars"]))
     with shops(lambda *_: old(5), old(0), state_codec=wal.Pickle()) as machine:
         machine.update(order())
         machine.snapshot()
-    new = define(make_dataclass("Account", [("cents", int, 0)]))
-    with pytest.warns(RuntimeWarning, match="Account.dollars is gone, Account.cents is new.*version=") as warned:
-        with shops(None, new(), state_codec=wal.Pickle()) as machine:
+    wider = define(make_dataclass("Account", ["dollars", ("cents", int, 0)]))
+    with pytest.warns(RuntimeWarning, match="Account.cents is new.*version=") as warned:
+        with shops(None, wider(0), state_codec=wal.Pickle()) as machine:
             machine.verify()
     assert len(warned) == 1
+    new = define(make_dataclass("Account", [("cents", int, 0)]))
+    with pytest.raises(wal.RecordTypeError, match=r"Account.dollars is gone, Account.cents is new.*version="):
+        shops(None, new(), state_codec=wal.Pickle())
     upgrades = {0: lambda account: new(100 * account.dollars)}
     assert shops.stored(None, new(), state_codec=wal.Pickle(), version=1, upgrades=upgrades) == new(500)
 

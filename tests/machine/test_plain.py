@@ -127,8 +127,8 @@ def test_an_upgrade_may_mix_instances_and_plain_data():
     [
         (Site(), {"vists": 1}, "Site.vists is not a field"),
         (Site(), {"taken": [{"rwo": 1}]}, "rwo is not a field"),
-        (Site(), {"options": {"colour": "red"}}, "colour'] is not a field"),
-        (Site(), {"cats": [{"type": "Cat", "lives": 1}]}, r"Site.cats\[0\].lives is not a field"),
+        (Site(), {"options": {"colour": "red"}}, r"Site.options\[\.\.\.\] is not a field"),
+        (Site(), {"cats": [{"type": "Cat", "lives": 1}]}, r"Site.cats\[\.\.\.\].lives is not a field"),
         (Site(), {"visits": "many"}, "Expected `int`"),
         (Site(), {"extras": {"place": Place()}}, "would be read back"),
         (Site(), Site(extras={"pair": (1, 2)}), "would be read back"),

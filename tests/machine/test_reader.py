@@ -9,7 +9,7 @@ import pytest
 import wal
 from support.damage import overwrite
 from support.logs import Disk, open_descriptors, segments, tree
-from support.machines import REGISTRY, Checkpoint, Payment, Progress
+from support.machines import REGISTRY, Checkpoint, Payment, Progress, replacing_any_entry
 from support.shops import Shop, Shops, Unnumbered, careful, order, place, shop_after
 from wal._disk.files import OPERATING_SYSTEM
 from wal.stores import MemoryStore
@@ -176,8 +176,8 @@ def test_a_snapshot_whose_entries_were_replaced_is_not_used(memory):
     with wal.StateMachine(memory, note, [], registry=REGISTRY) as machine:
         machine.transact(place, 1, 2)
         machine.snapshot()
-    log, *_ = wal.read_wal(memory, registry=REGISTRY, replace=True)
-    with log, pytest.warns(RuntimeWarning, match="replaces committed entries"):
+    log, *_ = wal.read_wal(memory, registry=REGISTRY)
+    with log, replacing_any_entry():
         log.save(None, [Payment(2, "ada", 5), Payment(3, "ada", 6)])
     with wal.StateReader(memory, note, [], registry=REGISTRY, version=0) as reader:
         assert reader.peek(list) == [1, 5, 6]

@@ -17,7 +17,18 @@ import pytest
 
 import wal
 from support.commands import run
-from support.machines import REGISTRY, Books, Checkpoint, Payment, Progress, books_after, count, pay, payment
+from support.machines import (
+    REGISTRY,
+    Books,
+    Checkpoint,
+    Payment,
+    Progress,
+    books_after,
+    count,
+    pay,
+    payment,
+    replacing_any_entry,
+)
 from wal._core.engine import locks
 
 
@@ -102,7 +113,7 @@ def test_read_wal_and_a_machine_take_turns(memory, entry, state, marker, packed)
     with wal.read_wal(memory, registry=registry, create=True, packed=packed)[0] as log:
         log.save(state(wal.NEXT, "eve"), [new(index=wal.NEXT)] * 2)
     for last in 12, 23:
-        with open_books(memory, registry=registry, snapshot_every=3) as books:
+        with open_books(memory, registry=registry, state_codec=None, snapshot_every=3) as books:
             assert [books.update(new(index=wal.NEXT)) for _ in range(10)] == [*range(last - 9, last + 1)]
             assert books.state == books_after(last)
         log, _, found, entries = wal.read_wal(memory, registry=registry)
@@ -122,7 +133,8 @@ def test_open_storage_and_a_machine_take_turns(any_backend, entry, state, marker
     )
     for last in 8, 16:
         save(any_backend(), state(wal.NEXT, "eve"), [new(index=wal.NEXT)], registry)
-        with open_books(any_backend(), registry=registry, snapshot_every=3, keep_events=keep_events) as books:
+        options = {"state_codec": None, "snapshot_every": 3, "keep_events": keep_events}
+        with open_books(any_backend(), registry=registry, **options) as books:
             for _ in range(7):
                 books.update(new(index=wal.NEXT))
             assert books.state == books_after(last)
@@ -309,7 +321,7 @@ def test_a_log_without_its_first_entries_is_refused(backend):
 def test_entries_that_a_restart_has_dropped_are_not_replayed(backend):
     with wal.open_storage(backend(), registry=REGISTRY, replace=True)[0] as storage:
         storage.save(Progress(1), [payment()] * 5)
-        storage.save_snap(wal.SnapshotData(3, b"from the leader"), Progress(3))
+        storage.save_snap(wal.SnapshotData(3, b"from the leader"), Progress(3), marker=Checkpoint(3))
     with pytest.raises(wal.RecordTypeError, match="not saved by a state machine"):
         open_books(backend())
 
@@ -319,13 +331,13 @@ def test_replaced_entries_are_not_replayed(backend):
         storage.save(None, [payment(), payment(50), payment(50)])
         storage.truncate_after(1)
         storage.save(None, [payment()])
-        storage.save_snap(wal.SnapshotData(2, b"by hand"))
+        storage.save_snap(wal.SnapshotData(2, b"by hand"), marker=Checkpoint(2))
     with open_books(backend()) as books:
         assert books.state == books_after(2)
 
 
 def replace_entries(path, state, entries):
-    with wal.read_wal(path, registry=REGISTRY)[0] as log, pytest.warns(Warning, match="replaces committed entries"):
+    with wal.read_wal(path, registry=REGISTRY)[0] as log, replacing_any_entry():
         log.save(state, entries)
 
 
@@ -378,7 +390,7 @@ def test_replaced_entries_that_leave_no_way_to_rebuild_are_refused(memory, keep_
     with wal.read_wal(memory, Checkpoint(9), registry=REGISTRY)[0] as log:
         with pytest.raises(wal.CompactedError):
             log.truncate_after(last - 1)
-        with pytest.warns(Warning, match="replaces committed entries"):
+        with replacing_any_entry():
             log.save(None, [Payment(last, "ada", 2)])
         log.save(None, [payment()] * more)
     with pytest.raises(wal.SnapshotNotFoundError, match="that snapshot 9 covers were replaced"):
@@ -408,7 +420,7 @@ def test_a_snapshot_written_by_hand_is_read_only_by_a_codec_that_was_passed(back
 
     with wal.open_storage(backend(), registry=REGISTRY)[0] as storage:
         storage.save(None, [payment()] * 3)
-        storage.save_snap(wal.SnapshotData(3, b"3"))  # in MessagePack, this is 51
+        storage.save_snap(wal.SnapshotData(3, b"3"), marker=Checkpoint(3))  # in MessagePack, this is 51
         storage.truncate_before(4)
         storage.save(None, [payment()])
     with pytest.raises(wal.RecordTypeError, match="state_codec="):
@@ -445,3 +457,15 @@ def test_a_machine_waits_for_the_previous_owner(memory, monkeypatch, options):
             first.update(Payment(wal.NEXT if "registry" in options else 1, "ada", 1))
         with waiting.result() as second:
             assert second.state == books_after(1)
+
+
+@CLASSES
+def test_a_machine_needs_no_marker_but_its_blank_one_is_not_recovered(backend, entry, state, marker):
+    registry = wal.RecordRegistry(entry=entry, state=state, snapshot=marker)
+    with open_books(backend(), registry=registry, state_codec=None) as books:
+        books.update(entry(index=wal.NEXT, account="ada", cents=1))
+        books.snapshot()
+    recovered = recover(backend(), registry)
+    with pytest.raises(wal.RecordTypeError, match=r"recovered\.snapshot"):
+        assert recovered.marker
+    assert recovered.snapshot.index == 1

@@ -1,4 +1,4 @@
-"""An ``update`` that ``apply`` refuses leaves no trace, whatever ``apply`` has changed and whatever else is going on."""
+"""An ``update`` that ``apply`` refuses leaves no trace, whatever it has changed and whatever else is going on."""
 
 import json
 import random
@@ -39,7 +39,9 @@ def test_memory_and_a_restart_follow_a_model(shops, monkeypatch, small_segments,
     for _ in range(2):
         with shops(sometimes_careless, snapshot_every=4, keep_events=keep_events, **options) as shop:
             assert shop.state == model
-            for step in chance.choices(["update", "harmless", "careless", "rollback", "snapshot"], [8, 5, 3, 1, 1], k=40):
+            for step in chance.choices(
+                ["update", "harmless", "careless", "rollback", "snapshot"], [8, 5, 3, 1, 1], k=40
+            ):
                 if step == "update":
                     shop.update(event := order(chance.randrange(9), chance.choice("abc") * 500))
                     careful(model, event)

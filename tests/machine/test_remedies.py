@@ -44,16 +44,16 @@ def cycle(hall):
 
 LOCAL = datetime(2026, 1, 1, tzinfo=timezone(timedelta(hours=1)))
 CASES = [
-    ({}, lambda seats: seats.update(A1=Booking("ada")), r"dict\['A1'\] .* annotated field of a dataclass"),
-    ([], lambda seats: seats.append((1, 2)), r"list\[0\] .* annotated field of a dataclass"),
+    ({}, lambda seats: seats.update(A1=Booking("ada")), r"dict\[\.\.\.\] .* annotated field of a dataclass"),
+    ([], lambda seats: seats.append((1, 2)), r"list\[\.\.\.\] .* annotated field of a dataclass"),
     (Hall(), lambda hall: setattr(hall, "at", LOCAL), r"Hall\.at .* Convert it to UTC"),
     (Hall(), lambda hall: setattr(hall, "counts", Counter("a")), r"Hall\.counts .* Use a plain dict"),
     (Tally(), lambda tally: setattr(tally, "counts", Counter("a")), r"\$\.counts.* Use a plain dict"),
     (Hall(), lambda hall: setattr(hall, "notes", {1}), r"Hall\.notes .* annotation of that field"),
     (Hall(), lambda hall: hall.counts.update(a="b"), r"\$\.counts.* annotation of that field"),
-    (Hall(), lambda hall: hall.counts.update(a=2**70), r"at Hall\.counts\['a'\]\. .*state_codec="),
-    (Hall(), lambda hall: setattr(hall, "notes", [1, 1j]), r"at Hall\.notes\[1\]\. Store it as a dataclass"),
-    (Hall(), twice, r"refer to it by key. It is at Hall\.counts and Hall\.notes\[0\]"),
+    (Hall(), lambda hall: hall.counts.update(a=2**70), r"at Hall\.counts\[\.\.\.\]\. .*state_codec="),
+    (Hall(), lambda hall: setattr(hall, "notes", [1, 1j]), r"at Hall\.notes\[\.\.\.\]\. Store it as a dataclass"),
+    (Hall(), twice, r"refer to it by key. It is at Hall\.counts and Hall\.notes\[\.\.\.\]"),
 ]
 
 
@@ -123,13 +123,13 @@ REFUSED = [
     (lambda: holding(deque[int], deque([1])), r"State\.held\. Use a list"),
     (lambda: holding(Plain, Plain()), r"State\.held\. Store it as a dataclass"),
     (lambda: holding(list[Seat | Stock], []), r"State\.held has a union of classes. Keep each class in a field"),
-    (lambda: holding(list[Seat], [Box()]), r"State\.held\[0\] .* Keep each class in a field"),
+    (lambda: holding(list[Seat], [Box()]), r"State\.held\[\.\.\.\] .* Keep each class in a field"),
     (lambda: holding(str | datetime, ""), r"annotation of State\.held"),
     (lambda: holding(Enum("Size", {"A4": (210, 297)}), None), r"enum in State\.held only strings"),
     (lambda: holding(Stock, changed(Stock(), count=-1)), r"State\.held fails.* must accept the values"),
     (lambda: holding(Stock, changed(Stock(), extra=1)), r"State\.held\.extra .* Give it an annotation"),
-    (lambda: holding(list[Stock], [Stock()] * 2), r"by key. It is at State\.held\[0\]"),
-    (lambda: holding(list[Hall], all_linked()), r"State\.held\[0\]\.notes\[0\] leads into a cycle.* by key"),
+    (lambda: holding(list[Stock], [Stock()] * 2), r"by key. It is at State\.held\[\.\.\.\]"),
+    (lambda: holding(list[Hall], all_linked()), r"State\.held\[\.\.\.\]\.notes\[\.\.\.\] leads into a cycle.* by key"),
     (lambda: Model(second=Plain()), r"Model\.second\. Store it as a dataclass"),
 ]
 

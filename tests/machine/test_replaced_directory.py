@@ -9,7 +9,7 @@ import pytest
 import wal
 from support.directories import saves_do_not_notice, take_away  # noqa: F401  # a fixture
 from support.logs import Disk, tree
-from support.shops import Shop, Shops, order, shop_after
+from support.shops import Shop, Shops, order
 
 pytestmark = pytest.mark.posix("Windows cannot delete or move the directory of an open log")
 
@@ -57,7 +57,7 @@ def test_a_snapshot_does_not_bring_back_a_deleted_directory(local_shops):
     assert not local_shops.location.exists()
 
 
-def test_an_audit_does_not_load_the_state_of_a_new_log(local_shops):
+def test_a_refusal_does_not_load_the_state_of_a_new_log(local_shops):
     with local_shops(fs=Disk()) as old:
         old.update(order())
         old.update(order())
@@ -66,4 +66,5 @@ def test_an_audit_does_not_load_the_state_of_a_new_log(local_shops):
             old.update(order(-1))  # after a refusal, the state is compared with the log
         with pytest.raises(wal.WALFailedError):
             old.snapshot()
-        assert old.state.balances == shop_after(2).balances
+        with pytest.raises(wal.WALFailedError):
+            assert old.state

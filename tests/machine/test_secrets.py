@@ -134,7 +134,9 @@ def test_a_codec_that_changes_the_state_is_reported_without_contents(caplog, sta
 )
 def test_verify_names_the_key_and_the_values(options, change, words):
     numbers = itertools.count()
-    with wal.StateMachine(MemoryStore(), lambda state, _: change(state, next(numbers)), Sessions(), **options) as machine:
+    with wal.StateMachine(
+        MemoryStore(), lambda state, _: change(state, next(numbers)), Sessions(), **options
+    ) as machine:
         machine.update(b"")
         with pytest.raises(wal.WALError, match=words):
             machine.verify()

@@ -60,7 +60,7 @@ def test_a_state_with_an_object_in_two_places_gets_no_snapshot(path: Path) -> No
         with logged() as messages:
             for _ in range(2):
                 orders.update(b"shared")
-    assert "Order(paid=False) is referenced twice" in messages[0]
+    assert "Order is referenced twice" in messages[0]
     assert wal.Snapshotter(path).indexes() == [2]
 
 
@@ -75,7 +75,7 @@ def test_a_bytearray_in_two_places_gets_no_snapshot(path: Path) -> None:
 
     with wal.StateMachine(path, share, Buffers(), snapshot_every=1) as buffers, logged() as messages:
         buffers.update(b"")
-    assert "bytearray(b'') is referenced twice" in messages[0]
+    assert "bytearray is referenced twice" in messages[0]
 
 
 def fill(path: Path, number: int) -> None:

@@ -14,7 +14,7 @@ import pytest
 import wal
 from support.logs import HANG, logged
 from support.machines import REGISTRY, Payment, nothing
-from support.shops import Gate, InLoop, Shop, SlowSnapshots, careful, careless, order, place, shop_after
+from support.shops import Gate, InLoop, Shop, SlowSnapshots, careless, order, place, shop_after
 from wal._machine import snapshots
 
 
@@ -110,8 +110,8 @@ class OwnEntry(wal.LogEntry):
         ({"registry": REGISTRY}, Payment(wal.NEXT, "ada", 1), True),
         ({"registry": wal.RecordRegistry()}, wal.Entry(wal.NEXT, b""), True),
         ({"codec": pickle}, 1, False),
-        ({"codec": OwnJSON(int)}, 1, False),
-        ({"registry": wal.RecordRegistry(entry=OwnEntry)}, OwnEntry(), False),
+        ({"codec": OwnJSON(int), "state_codec": None}, 1, False),
+        ({"registry": wal.RecordRegistry(entry=OwnEntry), "state_codec": None}, OwnEntry(), False),
         ({"codec": pickle, "background_snapshots": None}, 1, False),
         ({"codec": pickle, "background_snapshots": True}, 1, True),
         ({"codec": wal.JSON(int), "background_snapshots": False}, 1, False),
@@ -147,50 +147,33 @@ def test_asyncio_transactions_wait_for_a_replay_as_chosen_and_never_for_the_savi
 
 
 @pytest.mark.parametrize(("state_codec", "continues"), [(wal.JSON(int), True), (pickle, False)])
-def test_a_state_codec_of_the_users_is_not_shared_with_a_snapshot_in_asyncio(memory, state_codec, continues):
-    def apply(total, event):
-        if event == b"refused":
-            raise ValueError
-        if threading.current_thread() is not threading.main_thread():
-            replay.enter()
-        return total + 1
-
+def test_a_state_codec_of_the_users_turns_background_work_off_in_asyncio(memory, state_codec, continues):
     async def main():
-        async with wal.aio.StateMachine(memory, apply, 0, state_codec=state_codec) as machine:
-            await asyncio.gather(*map(machine.update, [b"", *[b"refused"] * 4]), return_exceptions=True)
-            replay.shut()
-            snapshot, seen = asyncio.ensure_future(machine.snapshot()), []
-            assert await asyncio.to_thread(replay.is_reached.wait, HANG)
-            reading = machine.transact(seen.append)
-            has_run = bool(seen)
-            replay.is_open.set()
-            await asyncio.gather(snapshot, reading)
-            assert has_run == continues
+        async with wal.aio.StateMachine(memory, nothing, 0, state_codec=state_codec) as machine:
+            assert machine._driver._in_background == continues
 
-    replay = Gate()
     asyncio.run(main())
 
 
 # --------------------------------------------------------------------------------------------- beside a snapshot
 
 
-def test_a_refusal_during_a_snapshot_is_checked_by_the_next_one(shops):
+def test_a_refusal_during_an_audit_is_undone_at_once(shops, all_large):
     def apply(shop, event):
-        if event.cents > 0:
+        if is_held.acquire(blocking=False):  # only the audit
             gate.enter()
-        (careless if event.cents == -2 else careful)(shop, event)
+        careless(shop, event)
 
-    gate = Gate()
+    gate, is_held = Gate(), threading.Semaphore(0)
     with shops(apply, background_snapshots=True) as shop, ThreadPoolExecutor(1) as pool, logged():
         shop.update(order())
-        for _ in range(4):  # the first three are checked at once
-            with pytest.raises(ValueError):
-                shop.update(order(-1))
         gate.shut()
+        is_held.release()
         snapshot = pool.submit(shop.snapshot)
         assert gate.is_reached.wait(HANG)
         with pytest.raises(ValueError):
-            shop.update(order(-2))  # changes the state first
+            shop.update(order(-1))
+        assert shop.state == shop_after(1)
         gate.is_open.set()
         snapshot.result()
         shop.update(order())

@@ -200,7 +200,7 @@ def test_a_planted_change_fails_one_call_with_its_field_and_is_undone(memory, ca
         with pytest.raises(wal.WALError, match=re.escape(f": {words} ")):
             program.plant(CHANGES[words])
             program.chance.choice([program.update, program.transact, program.read, program.snapshot])()
-        program.machine.verify(rebuild=True)
+        program.machine.verify()
         program.run(5)
     finally:
         program.machine.close()

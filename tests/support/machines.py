@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from typing import Any
+from unittest.mock import patch
 
 import wal
+from wal._core.save.replacement import ReplacementRules
 
 
 @dataclass
@@ -93,6 +95,11 @@ def pay(books: Books, entry: Payment) -> None:
 
 def payment(cents: int = 1) -> Payment:
     return Payment(wal.NEXT, "ada", cents)
+
+
+def replacing_any_entry():
+    """Let saves replace committed entries and those that a snapshot covers, to write a log as wal 1 could."""
+    return patch.object(ReplacementRules, "_check_taken_index", lambda *_: None)
 
 
 def books_after(count: int) -> Books:

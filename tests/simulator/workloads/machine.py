@@ -1,11 +1,22 @@
 """``wal.StateMachine``, whose state is the list of its events. A read-only transaction must confirm the owner too."""
 
+from contextlib import suppress
+
 import wal
 from simulator.workloads.base import Workload
+
+REFUSED = "refused"
 
 
 def apply(state, event):
     return [*state, (event.data if isinstance(event, wal.Entry) else event).decode()]
+
+
+def apply_carelessly(state, event):
+    """Refuse an event only after adding it, so that the machine has to undo that."""
+    state[:] = apply(state, event)
+    if state[-1] == REFUSED:
+        raise LookupError(REFUSED)
 
 
 class MachineWorkload(Workload):
@@ -22,7 +33,10 @@ class MachineWorkload(Workload):
             tenure = self.opened(name, began, len(machine.state), at_least)
             for count in range(saves):
                 began, value = scheduler.steps, f"{name}.{count}"
-                machine.update(value.encode() if self._registry is None else wal.Entry(wal.NEXT, value.encode()))
+                if count % 3 == 2:  # a trace of this event would shift the index of the next one
+                    with suppress(LookupError):
+                        machine.update(self._event(REFUSED))
+                machine.update(self._event(value))
                 self.saved(tenure, began, len(machine.state), value)
                 if self.wants_to_trim():
                     machine.snapshot()
@@ -47,6 +61,9 @@ class MachineWorkload(Workload):
         with self._open() as machine:
             self.values.check_final(dict(enumerate(machine.state, 1)))
 
+    def _event(self, value):
+        return value.encode() if self._registry is None else wal.Entry(wal.NEXT, value.encode())
+
     def _open(self):
         options = {"registry": self._registry, "keep_events": False, "background_snapshots": False}
-        return wal.StateMachine(self.open_store(), apply, [], **options)
+        return wal.StateMachine(self.open_store(), apply_carelessly, [], **options)
