@@ -45,7 +45,8 @@ class Torn(NamedTuple):
 
 def make(path: Path, *, in_segment: int = 0, save_marks: bool = True) -> Torn:
     """Create a log of five acknowledged saves and a last one of four records."""
-    with wal.WAL.create(path, b"node", segment_bytes=SMALL, save_marks=save_marks, fs=UNSYNCED) as log:
+    options = {"segment_bytes": SMALL, "save_marks": save_marks, "replace": in_segment > 0}
+    with wal.WAL.create(path, b"node", fs=UNSYNCED, **options) as log:
         for number in range(in_segment):
             log.save_entry([Entry(1, b"%d" % number * SMALL)])
         for entry in ACKNOWLEDGED:

@@ -125,9 +125,8 @@ def test_a_reader_agrees_with_a_list_whatever_is_saved(
     for step, number in steps:
         last = first + len(expected) - 1
         if step in ("save", "replace", "large"):
-            start = (
-                max(first, covered + 1, log.state.committed + 1, last + 1 - number) if step == "replace" else last + 1
-            )
+            lowest = max(first, covered + 1, log.state.committed + 1)
+            start = max(lowest, last + 1 - number) if step == "replace" else last + 1
             size = SMALL if step == "large" else number
             new = [Entry(start + at, b"%d" % next(numbers) * size) for at in range(1 + number % 3)]
             if start <= last and not replace:
