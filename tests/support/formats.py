@@ -11,8 +11,6 @@ BOTH_FORMATS = pytest.mark.usefixtures("packed")
 ETCD_FORMAT = pytest.mark.parametrize("packed", [False], ids=["etcd"], indirect=True)
 """Exempts one test of a module from ``BOTH_FORMATS``, because its subject is etcd's bytes."""
 
-REPLACES_COMMITTED = pytest.mark.filterwarnings("ignore:this save replaces committed entries")
-
 
 @pytest.fixture(params=[False, True], ids=["etcd", "packed"])
 def packed(request, monkeypatch):
