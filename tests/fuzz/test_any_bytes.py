@@ -128,29 +128,15 @@ def check_log(files: Files) -> None:
     with unchanged(disk):
         found = outcome(lambda: wal.WALReader(LOG, fs=disk).read_all()[:3])
         outcome(lambda: list(wal.WALReader(LOG, fs=disk)))
-        outcome(lambda: wal.valid_snapshots(LOG, fs=disk))
+        valid = outcome(lambda: wal.valid_snapshots(LOG, fs=disk))
         outcome(lambda: list(wal.salvage(LOG, fs=disk)))
         outcome(lambda: wal.inspect(LOG, fs=disk))
     _, peak = tracemalloc.get_traced_memory()
     assert peak - before < 5_000_000 + 50 * sum(map(len, files.values()))
 
-    try:
-        log, *opened = wal.read_wal(LOG, segment_bytes=4096, fs=disk)
-    except wal.WALError as error:
-        assert found == outcome(lambda: wal.read_wal(LOG, fs=disk)), f"a reader finds {found}, a writer {error!r}"
-        assert disk.files().items() >= {name: data for name, data in content.items() if "tmp" not in name}.items()
-    else:
-        with log, suppress(wal.WALFailedError):  # segments can run out of numbers
-            assert tuple(opened) == found
-            if entries := opened[2]:
-                assert log.entries(entries[0].index, entries[-1].index + 1) == entries
-            for index in range(log.last_index + 1, min(log.last_index + 4, 2**64 - 1)):
-                log.save(None, [Entry(index, bytes(3000))])
-                if entries and entries[-1].index + 1 < index:
-                    entries.clear()  # a snapshot covers the gap, and the log now starts there
-                entries.append(Entry(index, bytes(3000)))
-        assert wal.WALReader(LOG, fs=disk).read_all() == (*opened, None)
-    assert not disk._open
+    check_writer(content, None, found)
+    if found[0] is wal.SnapshotNotFoundError and isinstance(valid, list) and valid:  # as after a purge
+        check_writer(content, valid[-1], outcome(lambda: wal.WALReader(LOG, valid[-1], fs=disk).read_all()[:3]))
 
     for force in (False, True):
         disk = SimulatedDisk(content)
@@ -165,6 +151,28 @@ def check_log(files: Files) -> None:
                 assert (force, report.offset, bool(report.backup)) == (True, 0, True)
             assert bool(report.backup) == (disk.files() != content)
         assert not disk._open
+
+
+def check_writer(content: dict[str, bytes | None], start: SnapshotMarker | None, found: Any) -> None:
+    """Open a log at a snapshot, where a writer must find what a reader has ``found``, and continue it."""
+    disk = SimulatedDisk(content)
+    try:
+        log, *opened = wal.read_wal(LOG, start, segment_bytes=4096, fs=disk)
+    except wal.WALError as error:
+        assert found == outcome(lambda: wal.read_wal(LOG, start, fs=disk)), f"a reader: {found}, a writer: {error!r}"
+        assert disk.files().items() >= {name: data for name, data in content.items() if "tmp" not in name}.items()
+    else:
+        with log, suppress(wal.WALFailedError):  # segments can run out of numbers
+            assert tuple(opened) == found
+            if entries := opened[2]:
+                assert log.entries(entries[0].index, entries[-1].index + 1) == entries
+            for index in range(log.last_index + 1, min(log.last_index + 4, 2**64 - 1)):
+                log.save(None, [Entry(index, bytes(3000))])
+                if entries and entries[-1].index + 1 < index:
+                    entries.clear()  # a snapshot covers the gap, and the log now starts there
+                entries.append(Entry(index, bytes(3000)))
+        assert wal.WALReader(LOG, start, fs=disk).read_all() == (*opened, None)
+    assert not disk._open
 
 
 def check_snapshots(files: Files) -> None:
