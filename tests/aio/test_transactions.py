@@ -220,7 +220,7 @@ async def test_a_failed_reload_names_the_file_that_it_cannot_read(memory):
             await shop.update(order())
 
 
-@pytest.mark.parametrize("options", [{"registry": REGISTRY}, {"codec": Unnumbered(Payment)}])
+@pytest.mark.parametrize("options", [{"registry": REGISTRY}, {"codec": Unnumbered(Payment), "state_codec": None}])
 @in_a_loop
 async def test_the_next_call_tries_a_failed_reload_again_and_waiting_calls_share_the_attempt(options):
     def apply(shop, event):

@@ -16,6 +16,12 @@ def small_segments(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(state_machine, "Log", partial(Log, segment_bytes=4096))
 
 
+@pytest.fixture
+def unwatched(monkeypatch):
+    """Turn off the watch for changes outside ``apply``, as in a service that has run for a while."""
+    monkeypatch.setattr("wal._machine.watch.BUDGET_BYTES", 0)
+
+
 @pytest.fixture(autouse=True)
 def replays_take_no_time(monkeypatch):
     """On a busy machine, a test that expects no log record would otherwise get ``slow_replay``."""

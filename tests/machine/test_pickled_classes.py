@@ -216,3 +216,15 @@ def test_a_submodule_that_its_parent_registers_is_imported(tmp_path, monkeypatch
     with pytest.raises(wal.RecordTypeError, match=r"native_parent\.shades\.Point cannot be imported"):
         wal.Pickle().decode(data.replace(b".shapes", b".shades"))
     forget()
+
+
+def test_a_machine_refuses_a_new_field_in_a_class_that_is_pickled_by_position(memory, define):
+    old = define(make_dataclass("Account", ["dollars"], frozen=True, slots=True))
+    with wal.StateMachine(memory, lambda *_: old(5), old(0), state_codec=wal.Pickle()) as machine:
+        machine.update(b"")
+        machine.snapshot()
+    new = define(make_dataclass("Account", ["dollars", ("cents", int, 0)], frozen=True, slots=True))
+    with pytest.raises(wal.RecordTypeError, match=r"Account.cents is new.*version="):
+        wal.StateMachine(memory, lambda *_: new(5), new(0), state_codec=wal.Pickle())
+    with wal.StateMachine(memory, lambda *_: new(5), new(0), state_codec=wal.Pickle(), version=1) as machine:
+        assert machine.state == new(5)

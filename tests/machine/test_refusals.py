@@ -10,14 +10,10 @@ import pytest
 
 import wal
 from support.shops import Shop, careful, careless, order, place, shop_after
-from wal._machine import snapshots, watch
+from wal._machine import snapshots
 from wal.stores import MemoryStore
 
-
-@pytest.fixture(autouse=True)
-def unwatched(monkeypatch):
-    """As in a service that has run for a while."""
-    monkeypatch.setattr(watch, "BUDGET_BYTES", 0)
+pytestmark = pytest.mark.usefixtures("unwatched")
 
 
 def refuse(shop, cents=-1):

@@ -69,11 +69,11 @@ def test_no_task_returns_before_the_lost_snapshot_is_replaced(memory):
 
 def seed(location, snapshot, later):
     with wal.open_storage(location, registry=REGISTRY)[0] as storage:
-        storage.save_snap(snapshot)
+        storage.save_snap(snapshot, marker=Checkpoint(0) if isinstance(snapshot, wal.SnapshotData) else None)
         if later != "nothing":
             storage.save(None, [order()])
         if later == "a snapshot":
-            storage.save_snap(wal.SnapshotData(1, b"{}"))
+            storage.save_snap(wal.SnapshotData(1, b"{}"), marker=Checkpoint(1))
 
 
 @pytest.mark.parametrize("later", ["nothing", "an entry", "a snapshot"])

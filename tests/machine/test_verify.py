@@ -32,7 +32,7 @@ def test_a_sound_machine_is_verified_and_stays_as_it_is(shops):
         assert shops.gate.passed == writes
 
 
-def test_a_change_outside_apply_is_named_and_not_undone(shops):
+def test_a_change_outside_apply_is_named_and_not_undone(shops, unwatched):
     with shops() as shop:
         shop.update(order())
         shop.transact(lambda tx: tx.state.balances.update(ada=7))
@@ -58,7 +58,7 @@ def test_an_apply_that_is_not_deterministic_is_exposed(shops):
     assert (threads[0] is threads[1]) == shops.is_blocking
 
 
-def test_a_restart_that_would_fail_is_reported(shops):
+def test_a_restart_that_would_fail_is_reported(shops, unwatched):
     def apply(shop, event):
         shop.balances[event.account] += event.cents
 
@@ -218,7 +218,7 @@ def test_a_codec_that_changes_the_state_is_logged_and_still_used(path, value, sn
     with wal.StateMachine(path, apply, {}, state_codec=json, snapshot_every=snapshot_every) as machine:
         machine.transact(lambda tx: [tx.update(b""), tx.update(b"")])  # passes over event 1
         assert [record.wal_event for record in caplog.records] == ["snapshot_differs"]
-        assert "dict['value']" in caplog.text
+        assert "dict[...]" in caplog.text
         machine.snapshot()
         with pytest.raises(wal.WALError, match="another state"):
             machine.verify()
@@ -244,7 +244,7 @@ def test_a_transaction_that_passes_over_an_early_check_gets_it(shops):
     assert "cannot save a snapshot" in messages[0]
 
 
-def test_a_rebuild_exposes_what_a_snapshot_has_made_permanent(shops):
+def test_a_rebuild_exposes_what_a_snapshot_has_made_permanent(shops, unwatched):
     with shops() as shop:
         shop.verify(rebuild=True)
         shop.update(order())

@@ -179,14 +179,14 @@ def new_class(library, name, **fields):
 
 @pytest.mark.parametrize("library", ["dataclass", "attrs", "pydantic", "msgspec"])
 @pytest.mark.parametrize("is_nested", [False, True])
-def test_a_renamed_field_warns(memory, library, is_nested):
+def test_a_renamed_field_is_refused(memory, library, is_nested):
     old, new = (new_class(library, "Account", **{name: (int, 0)}) for name in ("balance", "cents"))
     saved, initial = old(balance=5), new()
     if is_nested:
         old, new = (new_class(library, "Bank", accounts=(dict[int, list[cls]] | None, None)) for cls in (old, new))
         saved, initial = old(accounts={1: [saved]}), new()
     message = r"(?i)Account.balance is dropped, Account.cents gets its default\. .* version="
-    with pytest.warns(RuntimeWarning, match=message):
+    with pytest.raises(wal.RecordTypeError, match=message):
         reopen(memory, saved, initial)
 
 
@@ -200,7 +200,7 @@ def test_a_renamed_field_warns(memory, library, is_nested):
         (["row", "wing", "floor"], "balance", "fields: Key.floor gets its default"),
     ],
 )
-def test_changed_fields_warn_where_instances_are_keys(memory, size, is_bare, key_fields, value_field, message):
+def test_changed_fields_are_found_where_instances_are_keys(memory, size, is_bare, key_fields, value_field, message):
     def classes(key_fields, value_field):
         key = make_dataclass("Key", [(name, int, 0) for name in key_fields], frozen=True)
         account = make_dataclass("Account", [(value_field, int, 0)])
@@ -209,7 +209,10 @@ def test_changed_fields_warn_where_instances_are_keys(memory, size, is_bare, key
 
     key, account, bank = classes(["row", "wing"], "balance")
     accounts = {key(row): account(5) for row in range(size)}
-    with pytest.warns(RuntimeWarning, match=message):
+    expect = (
+        partial(pytest.raises, wal.RecordTypeError) if "dropped" in message else partial(pytest.warns, RuntimeWarning)
+    )
+    with expect(match=message):
         reopen(memory, bank(accounts if is_bare else [accounts]), classes(key_fields, value_field)[2]())
 
 
@@ -225,7 +228,7 @@ def test_an_added_field_warns_until_the_next_snapshot(memory):
         assert bank.state == wider(5, "EUR")
 
 
-def test_a_field_added_to_a_named_tuple_warns(memory):
+def test_a_field_added_to_a_named_tuple_is_refused(memory):
     class Short(NamedTuple):
         x: int
 
@@ -233,8 +236,8 @@ def test_a_field_added_to_a_named_tuple_warns(memory):
         x: int
         y: int = 0
 
-    with pytest.warns(RuntimeWarning, match=r"Long has \+1 fields"):
-        assert reopen(memory, Short(1), Long(0)) == (1, 0)
+    with pytest.raises(wal.RecordTypeError, match=r"Long has \+1 fields"):
+        reopen(memory, Short(1), Long(0))
 
 
 def test_a_snapshot_that_does_not_fit_points_to_the_version(memory):

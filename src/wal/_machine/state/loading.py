@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 
 
 class AddedField(str):
-    """The words for a field that a snapshot lacks. Unlike other changes of a class, that loses nothing."""
+    """The words for a field that a snapshot lacks, in a class that is stored by name. No other change only warns."""
 
 
 @dataclass
