@@ -1,4 +1,4 @@
-"""Programs written for the releases from 0.1 on keep working, without warnings."""
+"""The documented names, parameters, flags and exit codes of the last release remain."""
 
 import asyncio
 import sys

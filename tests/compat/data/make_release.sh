@@ -23,6 +23,7 @@ cd "$scratch/samples"
 for minor in {3..12}; do
     "$python" "$data/0.$minor/make.py" "format$((minor + 1))"
 done
+"$python" "$data/2.0/make.py" format14
 tar --create --xz --sort=name --owner=0 --group=0 --file "$data/$release/logs.tar.xz" -- *
 
 "$python" "$data/make_api.py" >"$data/api.json"
