@@ -233,7 +233,7 @@ def test_an_added_field_that_is_no_argument_is_noticed():
 
 def test_a_renamed_key_of_a_typed_dict_is_noticed():
     data = msgspec.msgpack.encode({"value": {"colour": "red"}})
-    assert StateCodec(holder(Options, {})).load(data)[1] == ["the key 'colour' is dropped"]
+    assert StateCodec(holder(Options, {})).load(data)[1] == ["a key is dropped from a dict or a TypedDict"]
 
 
 def test_a_field_that_is_read_by_its_alias_is_not_reported_as_dropped():
