@@ -377,7 +377,7 @@ def test_a_writer_that_caches_and_skips_finds_what_a_full_read_does(path, monkey
             first = covered + 1
         else:
             log.close()
-            log = wal.WAL.open(path, segment_bytes=20_000, fs=UNSYNCED)
+            log = wal.WAL.open(path, segment_bytes=20_000, fs=UNSYNCED, replace=replace)
         if rng.random() < (0.05, 0.5)[seed % 2] or step == 149:
             assert log.first_index == first
             indexes = range(first, log.last_index + 1)

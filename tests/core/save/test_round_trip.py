@@ -3,10 +3,12 @@
 import json
 import os
 import struct
+import traceback
 from array import array
 from collections import deque
 from dataclasses import dataclass, field
 
+import pydantic
 import pytest
 
 import wal
@@ -201,3 +203,34 @@ def test_a_private_cache_is_no_loss_and_hides_none(tmp_path):
     report.title = "lost"
     with pytest.raises(wal.RecordTypeError, match=r"Report\.title"):
         save_one(tmp_path / "titled", report)
+
+
+def test_an_error_of_pydantic_in_unmarshal_shows_no_other_field(path):
+    class Login(pydantic.BaseModel):
+        index: int
+        password: str
+
+    class StrictLogin(Login):
+        user: str
+
+    @dataclass
+    class Wrapped(wal.LogEntry):
+        index: int
+        password: str
+        model = Login
+
+        def marshal(self):
+            return json.dumps(vars(self)).encode()
+
+        @classmethod
+        def unmarshal(cls, data):
+            return cls(**dict(cls.model.model_validate_json(data)))
+
+    save_one(path / "old", entry := Wrapped(NEXT, "hunter2"))
+    Wrapped.model = StrictLogin
+    with pytest.raises(wal.RecordTypeError, match="unmarshal cannot read") as saving:
+        save_one(path / "new", entry)
+    with pytest.raises(wal.RecordDecodeError) as reading:
+        wal.read_wal(path / "old", registry=wal.RecordRegistry(entry=Wrapped))
+    for caught in saving, reading:
+        assert "hunter2" not in "".join(traceback.format_exception(caught.value))
