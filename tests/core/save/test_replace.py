@@ -3,7 +3,7 @@
 import asyncio
 import os
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 
 import pytest
@@ -125,7 +125,7 @@ def test_asyncio_judges_a_save_by_the_calls_before_it(backend, replace, call, is
         log, _ = await wal.aio.open_storage(backend(), replace=replace)
         async with log:
             earlier = [log.save(None, OLD), *([log.truncate_after(3)] if is_deferred else [])]
-            with suppress() if replace else pytest.raises(wal.IndexOrderError, match="is taken"):
+            with nullcontext() if replace else pytest.raises(wal.IndexOrderError, match="is taken"):
                 await getattr(log, call)(None, [NEW])
             await asyncio.gather(*earlier)
             assert await log.entries() == ([OLD[0], NEW] if replace else OLD)
