@@ -11,6 +11,7 @@ import pytest
 
 import wal
 from support.logs import HANG
+from support.machines import replacing_any_entry
 from support.shops import order
 from wal.stores import MemoryStore
 
@@ -212,8 +213,8 @@ def test_covered_entries_that_were_replaced_after_damage_do_not_come_back(memory
         for index in range(1, 7):
             machine.update(Binary(wal.NEXT, index))
     with (
-        wal.read_wal(memory, registry=wal.RecordRegistry(entry=Binary), replace=True)[0] as log,
-        pytest.warns(RuntimeWarning, match="snapshot 4 covers them"),
+        wal.read_wal(memory, registry=wal.RecordRegistry(entry=Binary))[0] as log,
+        replacing_any_entry(),
     ):
         log.save(None, [Binary(index, 20 + index) for index in range(2, 9)])
     with open_machine(memory) as machine:
