@@ -2,7 +2,9 @@
 One program that two releases run in turn on the same logs, for ``test_release_1_3_4.py``.
 
 A turn opens each log, reads the whole history, and adds two entries, with a snapshot between them unless the log is a
-queue. A storage and a machine delete what the snapshot covers. As a script, this takes the arguments of ``take_turn`` as JSON.
+queue. A storage and a machine delete what the snapshot covers.
+
+As a script, this takes the arguments of ``take_turn`` as JSON.
 """
 
 import json

@@ -144,7 +144,7 @@ def machine_short() -> None:
 
 
 def entries() -> None:
-    with wal.WAL.create("entries", metadata=b"node-1", segment_bytes=20_000) as log:
+    with wal.WAL.create("entries", metadata=b"node-1", segment_bytes=20_000, replace=True) as log:
         for index in range(1, 401):
             log.save(wal.CommitState(index // 2), [wal.Entry(index, b"%d" % index * 30)])
         log.save(None, [wal.Entry(390, b"replaced")])
