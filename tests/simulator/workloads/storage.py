@@ -1,30 +1,43 @@
-"""``wal.open_storage``, its reader and its follower. A snapshot holds all values so far."""
+"""
+``wal.open_storage``, its reader and its follower. A snapshot holds all values so far.
+
+Half of the runs use ``replace=True``. An owner then sometimes saves a draft, which it or its successor replaces.
+"""
 
 from contextlib import suppress
 
 import wal
 from simulator.workloads.base import Workload
 
+DRAFT = b"draft"
+
 
 def values_of(recovered):
     covered = recovered.snapshot.data.split() if recovered.snapshot else []
-    return covered + [entry.data for entry in recovered.entries]
+    values = covered + [entry.data for entry in recovered.entries]
+    return values[:-1] if values[-1:] == [DRAFT] else values
 
 
 class StorageWorkload(Workload):
     max_saves = 7
     _reader = None
 
+    def __init__(self, *arguments):
+        super().__init__(*arguments)
+        self._options = {"replace": True} if self.random.random() < 0.5 else {}
+
     def own(self, name, saves):
         scheduler = self.scheduler
         began, at_least = scheduler.steps, self.values.last_index
-        storage, recovered = wal.open_storage(self.open_store(), retention=wal.Retention(snapshots=1))
+        storage, recovered = wal.open_storage(self.open_store(), retention=wal.Retention(snapshots=1), **self._options)
         with storage:
             values = values_of(recovered)
             tenure = self.opened(name, began, len(values), at_least)
             for count in range(saves):
                 values.append(f"{name}.{count}".encode())
                 began, index = scheduler.steps, len(values)
+                if self._options and self.random.random() < 0.3:
+                    storage.save(None, [wal.Entry(index, DRAFT)])
                 storage.save(wal.CommitState(index), [wal.Entry(index, values[-1])])
                 self.saved(tenure, began, index, values[-1])
                 if self.wants_to_trim():
@@ -53,8 +66,9 @@ class StorageWorkload(Workload):
             for _ in range(2):
                 while records := follower.poll():
                     for entry in (record.value for record in records if record.type is wal.RecordType.ENTRY):
-                        self.values.seen_in_order(index, entry.index, entry.data)
-                        index += 1
+                        if entry != wal.Entry(index, DRAFT):
+                            self.values.seen_in_order(index, entry.index, entry.data)
+                            index += 1
                 self.check_current("short-read", index - 1, at_least)
                 self.scheduler.sleep(0.1)
 
