@@ -37,7 +37,7 @@ def test_a_snapshot_without_a_hard_state_covers_damage_before_a_truncation(path,
 @pytest.mark.parametrize("index", [2, 3])
 @pytest.mark.slow
 def test_a_lost_replacement_is_reported(path, tmp_path, index):
-    with wal.WAL.create(path) as log:
+    with wal.WAL.create(path, replace=True) as log:
         log.save_entry([Entry(1), Entry(2), Entry(3)])
         log.save_entry([Entry(index, b"victim")])
     assert b"which indexes are lost is unknown" in damage_and_salvage(path, tmp_path / "new")
@@ -47,7 +47,7 @@ def test_a_lost_replacement_is_reported(path, tmp_path, index):
 @pytest.mark.parametrize("last", [3, 4, 7])
 @pytest.mark.slow
 def test_entries_replaced_after_the_damage_are_not_reported_as_saved(path, tmp_path, packed, last):
-    with wal.WAL.create(path, packed=packed) as log:
+    with wal.WAL.create(path, packed=packed, replace=True) as log:
         for index in range(1, 7):
             log.save_entry([Entry(index, b"victim" if index == 5 else b"old")])
         log.save_entry([Entry(index, b"new") for index in range(3, last + 1)])

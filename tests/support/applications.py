@@ -113,6 +113,7 @@ class Storage:
         self.name = f"{type(self).__name__.lower()}/{self.classes}"
         self.steps = ["append"] * 9 + ["snapshot"] * 4 + rng.sample(["replace", "cut", "compact", "leader", "gap"], 3)
         self.steps += ["crash_in_snapshot"] * (rng.random() < 0.3)
+        self.options["replace"] = "replace" in self.steps or "leader" in self.steps
 
     def open(self, path):
         self.log, _ = wal.open_storage(path, b"node", retention=self.retention, sync=False, **self.options)
@@ -143,7 +144,7 @@ class Storage:
         self.log.save(self.hard(max(committed, self.saved[-1] - self.rng.randint(0, 2))), entries)
 
     def save_snapshot(self, index, data, state=None):
-        self.log.save_snap(wal.SnapshotData(index, data), state)
+        self.log.save_snap(wal.SnapshotData(index, data), state, marker=self.marker(index))
         if self.rng.random() < 0.85:
             self.log.release(self.marker(index))
 
