@@ -109,9 +109,11 @@ def print_stacks(*_):
 class FailOnError(logging.Handler):
     """Both the library and asyncio log what they cannot raise."""
 
+    DELIBERATE = services.DeliberateJobFailure.__name__, "after apply had refused an update"
+
     def emit(self, record):
         text = self.format(record)
-        if record.levelno >= logging.ERROR and services.DeliberateJobFailure.__name__ not in text:
+        if record.levelno >= logging.ERROR and not any(cause in text for cause in self.DELIBERATE):
             fail(f"logged an error: {text}")
 
 

@@ -300,12 +300,12 @@ class State:
 
 
 class DeliberateRefusal(Exception):
-    """``apply`` refuses an event after it has changed the state."""
+    """``apply`` refuses a draft. If its number is not 0, it has changed the state by then."""
 
 
 def apply(state, item):
     if item.writer == DRAFT.writer:
-        state.gaps += 1
+        state.gaps += item.number
         raise DeliberateRefusal
     state.gaps += item.number > state.last.get(item.writer, 0) + 1
     state.last[item.writer] = max(item.number, state.last.get(item.writer, 0))
@@ -344,7 +344,7 @@ async def own_machine(me):
 
     async def refuse():
         with refused(DeliberateRefusal, "a draft"):
-            await me.call(save, DRAFT)
+            await me.call(save, replace(DRAFT, number=random.randrange(2)))
 
     async def maintain():
         await me.call(random.choice((owner.snapshot, owner.verify)))
