@@ -13,10 +13,10 @@ from compat.test_data_0_2 import REGISTRY, Delete, Put, Vote, check_storage, ent
 
 
 @pytest.fixture(autouse=True, scope="module", params=written_since("0.9"))
-def _samples(request):
+def release(request):
     """The samples are unpacked once. Tests that share one change only copies."""
     with working_in(f"{request.param}/logs.tar.xz", "format10"):
-        yield
+        yield request.param
 
 
 @dataclass
@@ -79,9 +79,11 @@ class Stamped(wal.JSONRecord, wal.Snapshot):
     id: UUID = field(default_factory=uuid4)
 
 
-@pytest.mark.filterwarnings("ignore:.*default differs on each restart")
+@pytest.mark.filterwarnings("ignore:.*lacks Stamped.id")
 @pytest.mark.parametrize("kind", ["local", "remote"])
-def test_the_second_of_two_markers_at_one_index_counts(kind):
+def test_the_second_of_two_markers_at_one_index_counts(release, kind):
+    if not release.startswith(("0.", "1.")):
+        pytest.skip("that release refuses a second marker")
     location = url("remote-twice") if kind == "remote" else "local-twice"
     check_records(location, Stamped(10, 5, UUID(int=7)), Vote(20, 2), entries(11, 20))
 

@@ -73,6 +73,8 @@ class Stamped(wal.JSONRecord, wal.Snapshot):
 
 
 def make_twice() -> None:
+    if not wal.__version__.startswith(("0.", "1.")):
+        return  # a second marker at one index is refused
     warnings.filterwarnings("ignore", ".*default differs on each restart")
     for kind in "local", "remote":
         with open_with(Tally, place("twice", kind)) as opened:
