@@ -108,7 +108,7 @@ def blocks(page, heading):
 
 
 def check(changes, *, command=None, edits=None):
-    """Run a check on the changed program, by default that of a machine. Return ``None`` if it passes, and otherwise its error output."""
+    """Run a check, by default that of a machine, on the changed program. Return its error output if it fails."""
     program = edited(SERVICE, changes)
     Path("service2.py").write_text(program)
     Path("check_machine.py").write_text(edited(blocks("evolution.md", SECTION)["check_machine.py"], edits or {}))

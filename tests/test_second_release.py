@@ -398,7 +398,7 @@ def add_a_field_in_step_one():
 
 
 def add_a_droppable_field_in_step_one():
-    first, second = remove_droppable_in_step_two()
+    first, _ = remove_droppable_in_step_two()
     return plain(), replace(first, values=lambda *_: {})
 
 

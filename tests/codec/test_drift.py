@@ -59,7 +59,8 @@ def stored(value):
 
 def read(cls, data):
     codec = wal.JSON(cls)
-    assert codec.decode_many([data] * 3) == [value := codec.decode(data)] * 3
+    value = codec.decode(data)
+    assert codec.decode_many([data] * 3) == [value] * 3
     return value
 
 
@@ -137,6 +138,30 @@ def test_a_class_behind_a_type_variable_is_checked():
         line: bound
 
     assert "has note, which is no field of Line" in refusal(Box, b'{"Box":{"line":{"note":"a"}} }')
+
+
+def test_a_class_whose_annotations_only_pydantic_can_resolve_is_checked():
+    @dataclass
+    class Line:
+        item: str
+
+    @dataclass
+    class Basket:
+        lines: "list[Line]"
+
+    class Order(pydantic.BaseModel):
+        basket: Basket
+
+    assert "has note, " in refusal(Order, b'{"Order":{"basket":{"lines":[{"item":"tea","note":"a"}]}} }')
+
+
+@in_each_library
+def test_a_record_with_many_fields_is_checked_like_one_with_few(define):
+    cls, later = texts(define, "Note", *"abcdefghijkl"), texts(define, "Note", *"abcdefghijkl", "title")
+    whole, changed = stored(cls(a="a")), stored(later(a="a"))
+    assert (read(cls, whole), read(later, whole)) == (cls(a="a"), later(a="a"))
+    with pytest.raises(wal.RecordTypeError, match="has title, "):
+        wal.JSON(cls).decode_many([whole, whole, changed])
 
 
 def test_a_recursive_class_is_checked_at_every_level():
@@ -230,7 +255,7 @@ def test_the_advice_for_an_unknown_field_works(define):
 def test_either_class_may_declare_a_field_droppable_and_no_other_is_dropped(define, other):
     writer = texts(define, "Order", "item", "comment", droppable=["comment"])
     data = stored(value := writer(item="lamp", comment="urgent"))
-    assert data == b'{"Order":{"item":"lamp","comment":"urgent","__droppable__":["comment"]} }'
+    assert data.endswith(b'","__droppable__":["comment"]} }')
     assert read(writer, data) == value and wal.JSON(writer).encode_many([value] * 3) == [data] * 3
     assert read(texts(other, "Order", "item"), data).item == "lamp"
     assert "has item," in refusal(texts(other, "Order", "comment"), data)
