@@ -153,7 +153,7 @@ def as_data(release, index, bank):
 
 
 def in_storage(load, make_snapshot, release, place, payments):
-    storage, recovered = wal.open_storage(place, registry=release.registry(snapshot=release.marker), replace=False)
+    storage, recovered = wal.open_storage(place, registry=release.registry(snapshot=release.marker))
     with storage:
         bank = load(release, recovered)
         bank = release.replay(release.bank() if bank is None else bank, recovered.entries)
@@ -165,7 +165,8 @@ def in_storage(load, make_snapshot, release, place, payments):
             [index] = storage.save(type(recovered.state)(committed=wal.NEXT, **count), [paid])
             release.apply(bank, paid)
             if takes_snapshot:
-                storage.save_snap(snapshot := make_snapshot(release, index, bank))
+                is_data = isinstance(snapshot := make_snapshot(release, index, bank), wal.SnapshotData)
+                storage.save_snap(snapshot, marker=storage.registry.snapshot(index=index) if is_data else None)
                 storage.release(snapshot)
     return bank
 
