@@ -99,7 +99,7 @@ def payment(cents: int = 1) -> Payment:
 
 def replacing_any_entry():
     """Let saves replace committed entries and those that a snapshot covers, to write a log as wal 1 could."""
-    return patch.object(ReplacementRules, "_check_taken_index", lambda *_: None)
+    return patch.object(ReplacementRules, "checked_save", lambda rules, before, save: rules.save(before, save))
 
 
 def books_after(count: int) -> Books:
