@@ -470,7 +470,7 @@ def test_one_entry_takes_one_short_read(path: Path) -> None:
 @pytest.mark.slow
 def test_the_index_grows_with_the_log_and_not_with_its_entries(path: Path) -> None:
     """Also if each second entry replaces the one before."""
-    with create(path, 1 << 22) as log:
+    with create(path, 1 << 22, replace=True) as log:
         log.save(None, [Entry(1)])
         for index in range(1, 5_000, 100):
             log.save(None, [Entry(index + at) for at in range(100)])

@@ -60,7 +60,8 @@ def test_a_writer_does_what_a_reader_says(memory: Path) -> None:
     path, numbers = memory / "log", random.Random(1)
     outcomes: Counter[str] = Counter()
     for has_save_marks in True, False:
-        with wal.WAL.create(path, b"node", segment_bytes=4096, fs=UNSYNCED, save_marks=has_save_marks) as log:
+        options = {"segment_bytes": 4096, "save_marks": has_save_marks, "replace": True}
+        with wal.WAL.create(path, b"node", fs=UNSYNCED, **options) as log:
             for index in range(1, 100):
                 log.save(CommitState(index), [Entry(index, noise(index)), Entry(index + 1, b"replaced")])
             files = load(path)
