@@ -173,7 +173,7 @@ def test_seeking_in_a_remote_storage_loses_no_history(memory, monkeypatch, seed)
     monkeypatch.setattr("wal._cli.rows.remote._SEARCH_REQUESTS", 0)
     url, choose, last, covered = memory.as_uri(), random.Random(seed), 0, 0
     for change in "none", "snapshot", "truncate", "reset", "restart":
-        with wal.open_storage(url)[0] as storage:
+        with wal.open_storage(url, replace=True)[0] as storage:
             if change == "reset":
                 covered = last = last + 20
                 storage.reset(last + 1)
