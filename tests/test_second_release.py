@@ -426,7 +426,7 @@ def compute_a_field_of_the_marker_in_step_one():
         return bank
 
     second = counting(host=partial(in_storage, load, as_marker))
-    bases, stored_as = (second.bank, wal.JSONRecord, wal.Snapshot), reads_the_next_name("Totals")
+    bases, stored_as = (second.bank, wal.JSONRecord, wal.Snapshot), wal.stored_as("Totals", droppable=["count"])
     second.marker = define("Totals", bases, stored_as, index=(int, 0), count=(int | None, None))
     return plain(host="marker"), second
 
@@ -475,8 +475,8 @@ def register_both_classes_before_step_two():
 
     new = entry("InCents", wal.stored_as("Paid.2"), cents=int)
     first = Release([entry(dollars=int), new], values, {"cents": (int, 0)}, effect, lambda _, is_new: int(is_new))
-    upgrade = printed_upgrade("from_dollars")
-    return first, summing("cents", lambda number, is_new: number * 100 + is_new, renamed("Paid", upgrade))
+    stored_as = renamed("Paid", lambda old: {"cents": old.pop("dollars") * 100, **old})
+    return first, summing("cents", lambda number, is_new: number * 100 + is_new, stored_as)
 
 
 def move_to_a_large_state_in_step_two():
