@@ -55,7 +55,7 @@ def at_each_place(
 ) -> Iterator[wal.WAL]:
     """Make a call of a new log again and again, with a signal at each place where one can arrive. Yield each log."""
     for number in count(1):
-        log = create(memory / str(number))
+        log = create(memory / str(number), replace=call is CALLS["snapshot of another node"])
         log.entries(1, 2)  # the first one reads the whole log
         interrupt = Interrupt(number, partial(handler, log))
 
