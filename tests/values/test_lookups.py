@@ -49,7 +49,7 @@ def test_index_at_agrees_with_a_scan_across_trims_and_reopens(backend, monkeypat
             for _ in range(rng.randrange(4)):
                 now_us += rng.randrange(3)
                 times |= dict.fromkeys(log.extend([bytes(900)] * rng.randrange(1, 4)), now_us)
-            first = log.trim(log.first_index + rng.randrange(5))
+            first = log.trim(min(log.first_index + rng.randrange(5), log.last_index + 1))
             for us in range(-1, now_us + 2):
                 wanted = min((i for i in times if i >= first and times[i] >= us), default=len(times) + 1)
                 moment = start + timedelta(microseconds=us)
