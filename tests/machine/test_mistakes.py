@@ -180,7 +180,8 @@ STRAY_RESULTS = {
     "popped and empty": lambda sessions: sessions.pop("bob"),
     "added": lambda sessions: sessions.setdefault("cy", {"role": "admin"}),
     "added and empty": lambda sessions: sessions.setdefault("cy", {}),
-    "an answer": lambda sessions: sessions.clear() or {"ok": True},
+    "an answer": lambda sessions: sessions.pop("ada") and {"ok": True},
+    "the last one": lambda sessions: [sessions.pop("bob"), sessions.pop("ada")][1],
     "another class": lambda sessions: sessions.pop("ada")["role"],
 }
 
@@ -216,6 +217,28 @@ def drop_one_and_expire_the_rest(deadlines, number):
     return {key: deadline for key, deadline in deadlines.items() if deadline > number}
 
 
+def log_out_and_expire(sessions, event):
+    action, user, now = event
+    if action == "log in":
+        sessions[user] = {"expires": now + 10}
+        return None
+    del sessions[user]
+    return {user: session for user, session in sessions.items() if session["expires"] > now}
+
+
+@pytest.mark.parametrize("users", [1, 2, mistakes.MAX_REMEMBERED_ITEMS + 1])
+def test_a_filter_may_leave_nothing_of_a_dict_of_dicts(users):
+    with wal.StateMachine(MemoryStore(), log_out_and_expire, {}, codec=json) as machine:
+        machine.transact(lambda tx: [tx.update(["log in", str(user), 0]) for user in range(users)])
+        machine.update(["log out", "0", 60])
+        assert machine.state == {}
+
+
+def rename_the_only_key(names, number):
+    item = names.pop(str(number - 1), 0)
+    return {**names, str(number): item + number}
+
+
 def keep_the_best(scores, number):
     scores[str(number)] = number
     return dict(sorted(scores.items())[-2:])
@@ -241,6 +264,8 @@ class Sold:
     [
         (flush_at_three, {}, {}, {}),
         (drop_one_and_expire_the_rest, {}, {}, {}),
+        (rename_the_only_key, {}, {}, {"3": 6}),
+        (lambda state, number: state.clear() or {str(number): number}, {}, {}, {"3": 3}),
         (keep_the_best, {}, {}, {"2": 2, "3": 3}),
         (lambda _, number: {str(number): number}, {}, {}, {"3": 3}),
         (lambda state, number: {**state, "last": number}, Counter(), PICKLE, {"last": 3}),
