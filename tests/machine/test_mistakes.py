@@ -3,10 +3,12 @@
 
 import json
 import pickle
+from abc import ABC
 from collections import Counter, OrderedDict, UserDict, deque
 from dataclasses import dataclass, field
 from enum import Flag
-from typing import ClassVar, NamedTuple
+from types import new_class
+from typing import ClassVar, Generic, NamedTuple, TypeVar
 
 import attrs
 import msgspec
@@ -294,6 +296,27 @@ def test_a_frozen_class_that_holds_a_dict_is_not_replaced_by_an_answer():
         with pytest.raises(TypeError, match="this int, which would replace the whole Limiter"):
             machine.update(b"")
         assert machine.state == Limiter()
+
+
+@pytest.mark.parametrize("base", [ABC, Generic[TypeVar("T")], pydantic.BaseModel, msgspec.Struct])
+def test_a_base_class_of_a_framework_does_not_make_an_item_the_state(monkeypatch, base):
+    for name in "Store", "Item":
+        cls = new_class(name, (base,), exec_body=lambda body: body.update(__module__=__name__))
+        monkeypatch.setitem(globals(), name, cls)
+    with wal.StateMachine(MemoryStore(), lambda *_: globals()["Item"](), globals()["Store"](), **PICKLE) as machine:
+        with pytest.raises(TypeError, match="this Item, which would replace the whole Store"):
+            machine.update(b"")
+        assert type(machine.state).__name__ == "Store"
+
+
+def test_apply_may_return_the_class_that_an_upgrade_has_given_the_state(shops):
+    with shops(nothing, Open(), **PICKLE) as old:
+        old.update(order())
+        old.snapshot()
+    upgrades = {0: lambda _: Sold(1)}
+    with shops(lambda sold, _: Sold(sold.price + 1), Open(), version=1, upgrades=upgrades, **PICKLE) as machine:
+        machine.update(order())
+        assert machine.state == Sold(2)
 
 
 def test_a_common_base_lets_the_state_change_its_class(shops, monkeypatch):
