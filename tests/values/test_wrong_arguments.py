@@ -66,3 +66,21 @@ def test_trim_refuses_a_time_or_an_index_past_the_end(backend, api):
             assert await done(log.trim(4)) == 4
 
     run(main)
+
+
+def test_trim_past_the_end_reports_a_log_that_cannot_be_used(api, tmp_path):
+    async def main():
+        url = (tmp_path / "store").as_uri()
+        async with entered(api.open(url)) as log:
+            with wal.open(url) as successor:
+                index = successor.append(b"value")
+            with pytest.raises(wal.FencedError):
+                await done(log.append(b"too late"))
+            with pytest.raises(wal.FencedError):
+                await done(log.trim(index + 1))
+        async with entered(api.open(tmp_path / "directory")) as log:
+            pass
+        with pytest.raises(wal.WALClosedError):
+            await done(log.trim(2))
+
+    run(main)
