@@ -126,6 +126,15 @@ def test_a_mistyped_connection_string_is_refused_without_its_password(conninfo):
     assert not shows_password(with_causes(caught.value))
 
 
+@pytest.mark.parametrize("key", ["host", "dbname", "user"])
+def test_a_url_with_a_password_is_refused_as_a_parameter(key):
+    url = "postgresql://app:Zm9v@127.0.0.1:1/shop"
+    with pytest.raises(ValueError, match=f"{key} holds a URL.*as the whole connection string") as caught:
+        PostgresStore(f"{key}={url}", "orders")
+    assert not shows_password(with_causes(caught.value))
+    assert not shows_password(PostgresStore(url, "orders").name)
+
+
 def test_a_translated_error_of_libpq_shows_no_password(monkeypatch):
     def refuse(conninfo):
         raise psycopg.ProgrammingError("fehlendes Zeichen nach »password:Zm9v«")
