@@ -66,6 +66,20 @@ def test_a_purged_log_is_refused_until_its_snapshot_is_given(purged, read):
 
 
 @every_read
+def test_the_advice_names_the_marker_if_no_snapshot_is_valid(path, read):
+    with wal.WAL.create(path, segment_bytes=4096) as log:
+        log.save(wal.CommitState(1), [Entry(1, bytes(5000))])
+        log.save(None, [Entry(2)])
+        log.reset(3, erase=True)
+        log.save_snap(SnapshotMarker(5))  # no hard state commits it
+        log.save(None, [Entry(6)])
+    assert wal.valid_snapshots(path) == []
+    with pytest.raises(wal.SnapshotNotFoundError, match=r"read_wal\(path, wal\.SnapshotMarker\(5\), "):
+        read(path)
+    assert read(path, SnapshotMarker(5)) == [Entry(6)]
+
+
+@every_read
 def test_a_released_storage_is_refused_and_opens_as_a_storage(path, read):
     with wal.open_storage(path, retention=wal.Retention(snapshots=1))[0] as storage:
         fill(storage)
