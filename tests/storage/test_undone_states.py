@@ -235,7 +235,8 @@ def test_asyncio_tells_a_waiting_save_from_before_the_block_from_a_later_one(loc
             loop.call_soon(may_continue.set)
             with pytest.raises(wal.IndexOrderError, match=UNDONE) if has_later_vote else nullcontext():
                 async with storage.write_snapshot(900, state=Ballot(6, 0, 900)):
-                    await asyncio.gather(*calls)
+                    pass
+            await asyncio.gather(*calls)
 
     asyncio.run(main())
     assert recover(location).state == (Ballot(7, 3, 1) if has_later_vote else Ballot(6, 0, 900))
