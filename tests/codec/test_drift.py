@@ -5,9 +5,11 @@ import itertools
 import json
 import random
 import re
+import time
 import warnings
 from contextlib import suppress
 from dataclasses import dataclass, field, make_dataclass
+from datetime import UTC, date, datetime
 from typing import Annotated, Any, Generic, Literal, TypeVar
 from uuid import UUID, uuid4
 
@@ -313,6 +315,21 @@ def test_a_default_that_varies_is_refused_after_a_constant_one_and_an_upgrade_fi
         codec.decode(data)
     assert "Set it in the upgrade" in refusal(wal.stored_as("Order.2", upgrades={"Order": dict})(order()), data)
     assert read(wal.stored_as("Order.2", upgrades={"Order": lambda old: {"id": 0, **old}})(order()), data).id == 0
+
+
+@in_each_library
+@pytest.mark.parametrize("ending", [b"}", b" }"])
+@pytest.mark.parametrize("now", [datetime.now, lambda: datetime.now(UTC), date.today, time.time])
+def test_a_default_that_is_the_time_of_the_import_warns_once_and_the_advice_works(walks, define, ending, now):
+    at, data = now(), b'{"Order":{}' + ending
+    cls = define("Order", at=(type(at), at))
+    assert read(cls, stored(cls())) == cls()
+    with pytest.warns(RuntimeWarning, match=r'without at, .* time of the import.*stored_as\("Order\.2"') as caught:
+        assert read(cls, data).at == at
+    assert len(caught) == len(walks) == 1
+    upgrades = {"Order": lambda old: {"at": None, **old}}
+    assert read(wal.stored_as("Order.2", upgrades=upgrades)(define("Order", at=(type(at) | None, at))), data).at is None
+    assert read(define("Order", at=(date, date(2020, 1, 1))), data).at == date(2020, 1, 1)
 
 
 def test_the_error_for_a_nested_default_that_varies_advises_an_upgrade_of_the_record():
