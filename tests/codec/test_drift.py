@@ -208,6 +208,68 @@ def test_a_model_reads_the_keys_that_its_own_serializer_writes():
     assert read(model("Move", at=at, gained=(int, 0)), data).at == point(x=1)
 
 
+def rename_zip(old):
+    return {"postcode" if key == "zip" else key: value for key, value in old.items()}
+
+
+def order_with_validator(style, convert=rename_zip):
+    address = model("Address", postcode=(str, ""))
+    if style == "decorator":
+
+        class Order(pydantic.BaseModel):
+            to: list[address]
+
+            @pydantic.field_validator("to", mode="before")
+            @classmethod
+            def read_old_addresses(cls, to):
+                return [convert(each) for each in to]
+
+        return Order
+    validator = {
+        "before": pydantic.BeforeValidator(convert),
+        "wrap": pydantic.WrapValidator(lambda old, handler: handler(convert(old))),
+        "instance": pydantic.BeforeValidator(lambda old: address(**old)),
+    }[style]
+    return model("Order", to=(list[Annotated[address, validator]], ...))
+
+
+@pytest.mark.parametrize("ending", [b"}", b" }"])
+@pytest.mark.parametrize("style", ["decorator", "before", "wrap"])
+def test_the_validator_of_a_field_may_rename_the_keys_of_its_object(style, ending):
+    data = b'{"Order":{"to":[{"zip":"53111"}]}' + ending
+    assert read(order_with_validator(style), data).to[0].postcode == "53111"
+
+
+@pytest.mark.parametrize("style", ["decorator", "before", "wrap", "instance"])
+def test_the_validator_of_a_field_excuses_no_other_key(style):
+    data = b'{"Order":{"to":[{"postcode":"53111","floor":2}]} }'
+    assert "has floor, which is no field of Address" in refusal(order_with_validator(style), data)
+
+
+def test_the_validator_of_a_field_runs_once_if_no_key_is_unknown():
+    seen = []
+    cls = order_with_validator("before", lambda old: seen.append(old) or old)
+    wal.JSON(cls).decode(b'{"Order":{"to":[{}]} }')
+    assert seen == [{}]
+
+
+def test_a_validator_that_the_decoder_does_not_use_excuses_nothing():
+    @pydantic.dataclasses.dataclass
+    class Address:
+        postcode: str = ""
+
+        @pydantic.model_validator(mode="before")
+        @classmethod
+        def read_old_keys(cls, old):
+            return rename_zip(old) if isinstance(old, dict) else old
+
+    assert "has zip, " in refusal(Address, b'{"Address":{"zip":"53111"} }')
+    data = b'{"Order":{"to":{"zip":"53111"}} }'
+    assert read(model("Order", to=(Address, ...)), data).to.postcode == "53111"
+    annotated = Annotated[plain("Address", postcode=(str, "")), pydantic.BeforeValidator(rename_zip)]
+    assert "has zip, " in refusal(plain("Order", to=(annotated, ...)), data)
+
+
 def objects_in(parsed):
     parts = parsed.values() if isinstance(parsed, dict) else parsed if isinstance(parsed, list) else ()
     return [parsed] * isinstance(parsed, dict) + [each for part in parts for each in objects_in(part)]
