@@ -166,6 +166,15 @@ def test_a_record_with_many_fields_is_checked_like_one_with_few(define):
         wal.JSON(cls).decode_many([whole, whole, changed])
 
 
+def test_a_class_that_is_stored_as_text_is_checked():
+    def order(*names):
+        return model("Order", line=(pydantic.Json[texts(model, "Line", *names)] | None, ...))
+
+    data = stored(order("item", "note")(line='{"item":"tea","note":"a"}'))
+    assert read(order("item", "note", "size"), data).line.note == "a"
+    assert "has note, which is no field of Line" in refusal(order("item"), data)
+
+
 def test_a_recursive_class_is_checked_at_every_level():
     class Node(pydantic.BaseModel):
         children: list["Node"]

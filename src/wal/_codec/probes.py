@@ -52,6 +52,8 @@ class Expected:
         msgspec, made = import_msgspec(), self._made
         if (shape, tag) in made or not (tag or self.is_checked(shape)):
             return made.get((shape, tag), msgspec.Raw)
+        if shape.is_json_text:
+            return None
         if not shape.args:
             return None if self._is_opaque(shape) else self._struct(shape, tag)
         made[shape, tag] = None  # an alias that contains itself fails the probe
