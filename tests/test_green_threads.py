@@ -51,7 +51,7 @@ class Slow(SimulatedDisk):
     def fdatasync(self, fd):
         time.sleep(0.001)
 
-wal._core.engine.commit.MAX_SLEEP_S = 1000
+wal._segments.directory.commit.MAX_SLEEP_S = 1000
 disk = Slow()
 with wal.WAL.create(disk.top / "wal", fs=disk) as log:
     assert len(list(Pool().imap(log.save_state, map(wal.CommitState, range(1, 9))))) == 8

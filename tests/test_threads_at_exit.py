@@ -28,7 +28,7 @@ sys.last_value = Service()  # cleared early in the exit, while the log's files a
 """
 
 LOCKED = """
-from wal._core.engine import locks
+from wal._segments.directory import locks
 from wal._disk.files import OperatingSystem
 
 class Disk(OperatingSystem):

@@ -16,7 +16,7 @@ from support.archives import extract
 from support.commands import run
 from support.faulty_samples import ONE, REGISTRY, Position, Total
 from support.pages import ROOT, printed
-from wal._core.engine import observer
+from wal._segments.directory import observer
 from wal._values import log as log_module
 from wal.testing import SimulatedDisk
 

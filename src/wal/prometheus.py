@@ -22,8 +22,8 @@ try:
 except ModuleNotFoundError as _missing:
     raise ModuleNotFoundError(f"{_missing}. Run: pip install prometheus-client", name=_missing.name) from _missing
 
-from ._core.engine.observer import Commit, Observer, Rotation, SnapshotSave
-from ._core.engine.repair import RepairReport
+from ._segments.directory.observer import Commit, Observer, Rotation, SnapshotSave
+from ._segments.directory.repair import RepairReport
 
 __all__ = ["PrometheusObserver"]
 

@@ -13,9 +13,9 @@ from support.replicas import Deferred, open_log, replicator
 from support.waiting import wait_until
 from wal._backup.replication import replicator as module
 from wal._backup.replication.expiry import Expiry
-from wal._core.engine.replicas import file_of_copy
 from wal._disk.files import OPERATING_SYSTEM
 from wal._disk.probe import is_held
+from wal._segments.directory.replicas import file_of_copy
 
 
 class WatchedLock:

@@ -14,8 +14,8 @@ from support.batchers import REGISTRY, Put, Threads, batcher_threads, in_thread,
 from support.faults import FaultyFileSystem
 from support.logs import HANG
 from support.waiting import wait_until
-from wal._core.engine.high_water import FAILED, read_live
 from wal._disk.files import OPERATING_SYSTEM
+from wal._segments.directory.high_water import FAILED, read_live
 
 
 class State:

@@ -16,9 +16,9 @@ from support.commands import run
 from support.logs import SMALL, segments
 from wal._backup import copy
 from wal._cli.exits import Exit
-from wal._core.engine.save_reader import SaveReader
-from wal._core.segment.decoder import Position
 from wal._disk.system import is_root
+from wal._segments.directory.save_reader import SaveReader
+from wal._segments.format.decoder import Position
 from wal._values.log import Log
 
 COPIES = 5

@@ -11,8 +11,8 @@ from support.commands import run
 from support.damage import overwrite
 from support.logs import SMALL, segments
 from wal._cli.monitoring.monitor import Monitor
-from wal._core.engine.high_water import LIVE, LiveFileWriter, read_high_water_mark
 from wal._disk.files import OPERATING_SYSTEM, READ_WRITE, File
+from wal._segments.directory.high_water import LIVE, LiveFileWriter, read_high_water_mark
 
 pytestmark = pytest.mark.linux("the boot id shows that the file is from this boot")
 

@@ -19,7 +19,7 @@ def calls_of(function, *arguments):
 
     def profile(frame, event, _):
         module = frame.f_globals.get("__name__", "")
-        is_ours = module.startswith("wal.") and not module.startswith(("wal._disk", "wal._core.segment.checksum"))
+        is_ours = module.startswith("wal.") and not module.startswith(("wal._disk", "wal._segments.format.checksum"))
         if event == "call" and (is_ours or module == __name__):
             names.append(frame.f_code.co_qualname)
 

@@ -20,9 +20,9 @@ from support.replicas import replicator
 from support.unsynced import UNSYNCED
 from support.waiting import wait_until
 from wal import NEXT, CommitState, Entry, SnapshotMarker
-from wal._core.engine import removal
-from wal._core.engine.high_water import read_live
 from wal._disk.files import READ_WRITE, File
+from wal._segments.directory import removal
+from wal._segments.directory.high_water import read_live
 from wal.stores import MemoryStore
 from wal.testing import SimulatedDisk
 
@@ -352,7 +352,7 @@ def test_a_timeout_from_a_signal_handler_is_not_taken_for_an_error_of_the_disk(p
 
 
 def test_a_failure_after_the_new_segment_is_in_place_stops_the_log(path, monkeypatch):
-    monkeypatch.setattr("wal._core.engine.directory.NEWEST_LOCKED", 1)
+    monkeypatch.setattr("wal._segments.directory.directory.NEWEST_LOCKED", 1)
     with create(path, disk := Disk()) as log:
         fill(log, 12)
         disk.fail("unlock")

@@ -8,7 +8,7 @@ import pytest
 import wal
 from support.formats import BOTH_FORMATS
 from wal import Entry
-from wal._core.engine.high_water import read_live
+from wal._segments.directory.high_water import read_live
 from wal.testing import SimulatedDisk
 
 pytestmark = BOTH_FORMATS

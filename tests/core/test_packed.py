@@ -7,7 +7,7 @@ from support.damage import remove_footer
 from support.frames import BATCH, CRC, ENTRY, METADATA, SNAPSHOT, STATE, frames, types
 from support.logs import SMALL, read, segments, tree
 from wal import CommitState, Entry
-from wal._core.segment import decoder, layout
+from wal._segments.format import decoder, layout
 
 
 def test_the_entries_of_a_save_are_one_frame(path):

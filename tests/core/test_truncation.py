@@ -14,8 +14,8 @@ from support.machines import REGISTRY, Checkpoint
 from support.races import just_before
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, RecordType, SnapshotMarker, Truncation, WALReader
-from wal._core.engine.directory import list_segments
 from wal._core.recovery.head import read_truncation
+from wal._segments.directory.directory import list_segments
 from wal.testing import SimulatedDisk
 
 pytestmark = [BOTH_FORMATS, pytest.mark.wine(repeats=True)]

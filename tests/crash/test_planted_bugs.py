@@ -22,15 +22,15 @@ from crash.test_simulation import check_failed_sync
 from support.damage import flipped, noise, overwrite, remove_footer
 from support.frames import frames
 from wal import Entry
-from wal._core.engine import removal, repair
-from wal._core.engine.commit import PendingSave
-from wal._core.engine.directory import LogDirectory, first_needed, list_segments
 from wal._core.recovery import opening
-from wal._core.segment import decoder as reader
-from wal._core.segment import encoder as segment
-from wal._core.segment import ending
-from wal._core.segment.encoder import Encoder
 from wal._disk.files import CREATE, File, sync_directory
+from wal._segments.directory import removal, repair
+from wal._segments.directory.commit import PendingSave
+from wal._segments.directory.directory import LogDirectory, first_needed, list_segments
+from wal._segments.format import decoder as reader
+from wal._segments.format import encoder as segment
+from wal._segments.format import ending
+from wal._segments.format.encoder import Encoder
 from wal._storage import purge
 from wal.testing import SimulatedDisk
 

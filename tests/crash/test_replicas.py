@@ -10,8 +10,8 @@ from crash.workloads import state
 from support.failing_store import FailingStore
 from support.logs import SMALL
 from wal._backup.replication.replica_writer import ReplicaWriter
-from wal._core.engine.replicas import COPIED, file_of_copy
 from wal._disk.files import OPERATING_SYSTEM
+from wal._segments.directory.replicas import COPIED, file_of_copy
 from wal.stores import MemoryStore
 from wal.testing import SimulatedDisk
 

@@ -9,7 +9,7 @@ import pytest
 
 import wal
 from support.processes import Child, fork
-from wal._core.engine.locks import has_writer
+from wal._segments.directory.locks import has_writer
 
 
 def test_the_locker_that_an_application_gives_portalocker_is_not_used(tmp_path):

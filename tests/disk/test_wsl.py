@@ -11,9 +11,9 @@ import wal
 from support.commands import run
 from support.faults import FaultyFileSystem
 from support.replicas import values
-from wal._core.engine import directory
 from wal._disk.files import OPERATING_SYSTEM
 from wal._disk.probe import is_locked
+from wal._segments.directory import directory
 from wal._values.local import shared_writer
 
 pytestmark = pytest.mark.posix("WSL")

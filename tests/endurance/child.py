@@ -35,7 +35,7 @@ LISTING_INTERVALS = "wal._remote.values.cursor.LIST_S", "wal._remote.values.stor
 """A reader of a store can take this long to notice that its next save was deleted. A whole minute seems a hang."""
 
 WRITER_FALLBACKS = (
-    "wal._core.engine.commit.MAX_SLEEP_S",
+    "wal._segments.directory.commit.MAX_SLEEP_S",
     "wal._batching.writer.MAX_SLEEP_S",
     "wal._batching.writer.MAX_WAKING_S",
 )

@@ -27,8 +27,8 @@ from hypothesis import strategies as st
 import wal
 from support import frames
 from wal import CommitState, Entry, SnapshotMarker
-from wal._core.segment.entries import encode_batch
-from wal._core.segment.truncation import encode_truncation
+from wal._segments.format.entries import encode_batch
+from wal._segments.format.truncation import encode_truncation
 from wal.testing import SimulatedDisk
 
 pytestmark = pytest.mark.proof

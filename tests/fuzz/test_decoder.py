@@ -7,10 +7,10 @@ from google_crc32c import extend
 
 from support import frames
 from wal import Entry
-from wal._core.segment.crc_digits import encode_crc, encode_crcs
-from wal._core.segment.decoder import Decoder, parse_frame
-from wal._core.segment.encoder import encode
-from wal._core.segment.entries import (
+from wal._segments.format.crc_digits import encode_crc, encode_crcs
+from wal._segments.format.decoder import Decoder, parse_frame
+from wal._segments.format.encoder import encode
+from wal._segments.format.entries import (
     batch_range,
     batch_records,
     decode_batch,
@@ -19,7 +19,7 @@ from wal._core.segment.entries import (
     encode_one_plain,
     encode_plain,
 )
-from wal._core.segment.format import flatten
+from wal._segments.format.format import flatten
 
 pytestmark = pytest.mark.proof
 

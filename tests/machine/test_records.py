@@ -29,7 +29,7 @@ from support.machines import (
     payment,
     replacing_any_entry,
 )
-from wal._core.engine import locks
+from wal._segments.directory import locks
 
 
 def open_books(path, **options):

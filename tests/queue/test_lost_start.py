@@ -1,4 +1,4 @@
-"""A queue tells the loss of its oldest segments from compaction. ``core/engine/test_verdict.py`` has who reports it."""
+"""A queue tells the loss of its oldest segments from compaction. ``segments/directory/test_verdict.py`` has who reports it."""
 
 import json
 import logging
@@ -15,8 +15,8 @@ from support.damage import flip_bit
 from support.logs import segments
 from support.queues import take
 from wal._cli.exits import Exit
-from wal._core.engine.high_water import NEEDED, HighWaterWriter
 from wal._disk import processes
+from wal._segments.directory.high_water import NEEDED, HighWaterWriter
 from wal._values.local.shared_writer import SharedWriter
 from wal.stores import MemoryStore
 from wal.testing import SimulatedDisk

@@ -16,8 +16,8 @@ from support.locks import holder_pattern
 from support.logs import comes_to_its_end
 from support.processes import Child, fork
 from support.queues import take
-from wal._core.engine.directory import CHECK_S
 from wal._disk.files import OPERATING_SYSTEM
+from wal._segments.directory.directory import CHECK_S
 
 
 @pytest.mark.posix("fork")

@@ -10,8 +10,8 @@ import pytest
 
 import wal
 from wal._backup.replication.points import Points
-from wal._core.segment.checksum import extend
 from wal._remote.requests import RepeatedRequests
+from wal._segments.format.checksum import extend
 from wal.stores import ObjectStore
 
 obstore = pytest.importorskip("obstore")

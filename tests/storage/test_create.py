@@ -12,7 +12,7 @@ import pytest
 import wal
 import wal.aio
 from support.logs import HANG, segments, tree
-from wal._core.engine import locks
+from wal._segments.directory import locks
 from wal.stores import DirectoryStore
 from wal.testing import SimulatedDisk
 

@@ -10,8 +10,8 @@ import pytest
 
 import wal
 from wal import CommitState, Entry, SnapshotData
-from wal._core.segment.truncation import Truncation, encode_truncation
 from wal._remote.objects import LogObject
+from wal._segments.format.truncation import Truncation, encode_truncation
 from wal.stores import DirectoryStore, MemoryStore
 
 

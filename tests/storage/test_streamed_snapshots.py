@@ -28,9 +28,9 @@ from support.processes import in_child, refused_in_child
 from support.storages import entries, snapshot_file
 from support.unsynced import UNSYNCED
 from wal import CommitState, SnapshotData, SnapshotMarker
-from wal._core.segment.checksum import extend
-from wal._core.segment.protobuf import data_field, varint
 from wal._core.snapshot_streams import PartReader
+from wal._segments.format.checksum import extend
+from wal._segments.format.protobuf import data_field, varint
 from wal.stores import DirectoryStore
 
 PART = 1000

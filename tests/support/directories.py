@@ -43,5 +43,5 @@ def take_away(path: Path, how: str) -> None:
 @pytest.fixture(autouse=True)
 def saves_do_not_notice(monkeypatch):
     """A save looks at its path only now and then. The other calls must not rely on that."""
-    for module in "wal._core.engine.directory", "wal._values.local.shared_writer":
+    for module in "wal._segments.directory.directory", "wal._values.local.shared_writer":
         monkeypatch.setattr(f"{module}.CHECK_S", 1e9)

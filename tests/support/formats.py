@@ -23,9 +23,9 @@ def packed(request, monkeypatch):
 def write_in_pieces_above(size, monkeypatch):
     """Make a ``WAL`` treat any save above this size as a large one."""
     for name in (
-        "_core.segment.encoder.PIECE_BYTES",
+        "_segments.format.encoder.PIECE_BYTES",
         "_core.segment_writer.PIECE_BYTES",
-        "_core.segment.entries.BATCH_BYTES",
+        "_segments.format.entries.BATCH_BYTES",
     ):
         monkeypatch.setattr(f"wal.{name}", size)
 

@@ -13,7 +13,7 @@ import pytest
 import wal
 from support.logs import HANG
 from support.waiting import wait_until
-from wal._core.engine.kinds import value_before
+from wal._segments.directory.kinds import value_before
 from wal._values.capacity import Capacity
 from wal._values.local.backend import LocalValueBackend
 

@@ -8,7 +8,7 @@ import pytest
 import wal
 from support.damage import overwrite
 from support.unsynced import UNSYNCED, Unsynced
-from wal._core.segment.value_batch import LOG, pack, unpack_run
+from wal._segments.format.value_batch import LOG, pack, unpack_run
 from wal._values.local.cursor import LocalValues
 from wal._values.local.shared_writer import SharedWriter
 

@@ -9,10 +9,10 @@ import pytest
 import wal
 from support.races import just_before
 from support.turns import Turns
-from wal._core.engine.commit import GroupCommit
-from wal._core.engine.high_water import FULL, read_high_water_mark
 from wal._disk.watch import Watch
 from wal._remote.stores.memory import MemorySeries
+from wal._segments.directory.commit import GroupCommit
+from wal._segments.directory.high_water import FULL, read_high_water_mark
 from wal._values.capacity import Capacity
 from wal._values.log import Log
 from wal.stores import MemoryStore

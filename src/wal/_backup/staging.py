@@ -18,10 +18,6 @@ from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
-from .._core.engine.directory import CONSUMERS
-from .._core.engine.high_water import LIVE, TAIL, add_backup_mark
-from .._core.engine.replicas import COPIED
-from .._core.segment.advice import GUARD as _GUARD
 from .._disk.files import (
     CREATE,
     OPERATING_SYSTEM,
@@ -36,6 +32,10 @@ from .._disk.files import (
 )
 from .._disk.system import share_owner
 from .._errors import WALExistsError, WALLockedError
+from .._segments.directory.directory import CONSUMERS
+from .._segments.directory.high_water import LIVE, TAIL, add_backup_mark
+from .._segments.directory.replicas import COPIED
+from .._segments.format.advice import GUARD as _GUARD
 
 _FS = OPERATING_SYSTEM
 

@@ -11,9 +11,9 @@ from typing import Any
 
 import wal
 
-from .._core.segment.truncation import decode_truncation
 from .._queue import jobs
 from .._queue.attempts import Recorded
+from .._segments.format.truncation import decode_truncation
 from .._times import format_time
 from .decoding import decoded_fields
 from .output import line_width, say, say_json, text_or_hex, visible

@@ -22,7 +22,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from .engine.directory import SegmentName
+from .._segments.directory.directory import SegmentName
 
 
 def must_restart(snapshot: int, committed: int, *, has_state: bool) -> bool:

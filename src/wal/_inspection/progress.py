@@ -6,8 +6,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
-from .._core.engine.directory import SegmentName, segment_size
 from .._disk.files import OPERATING_SYSTEM, FileSystem
+from .._segments.directory.directory import SegmentName, segment_size
 
 Progress = Callable[[int, int], None]
 """``progress(bytes_done, bytes_total)``"""

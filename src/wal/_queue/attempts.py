@@ -18,10 +18,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
 
-from .._core.engine.directory import CHECK_S, check_file_at_path
 from .._disk.clock import monotonic
 from .._disk.files import CREATE, OPERATING_SYSTEM, READ, File, FileSystem
 from .._errors import WALFailedError
+from .._segments.directory.directory import CHECK_S, check_file_at_path
 from .._values.log import Log, Pending
 from .._values.owned_file import OwnedFile
 from .jobs import TRIED, pack

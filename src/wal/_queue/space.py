@@ -13,10 +13,10 @@ import os
 from collections.abc import Sized
 from pathlib import Path
 
-from .._core.engine.sizing import fit_segment_bytes
 from .._disk.files import FileSystem
 from .._disk.system import disk_space
 from .._errors import LogFullError
+from .._segments.directory.sizing import fit_segment_bytes
 
 RESERVE_BYTES = 50_000_000
 RESERVE_FRACTION = 0.25

@@ -7,9 +7,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from .._core.engine.directory import exists
 from .._core.snapshots import Snapshotter
 from .._disk.files import OPERATING_SYSTEM, FileSystem
+from .._segments.directory.directory import exists
 
 
 class StorageDirectories(NamedTuple):

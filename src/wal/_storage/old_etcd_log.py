@@ -28,9 +28,6 @@ from typing import Any
 from .._codec.messages import explain_error
 from .._core.options import Settings
 from .._core.records import RecordRegistry, resolve_registry
-from .._core.segment.checksum import extend
-from .._core.segment.format import RecordType
-from .._core.segment.protobuf import decode_message
 from .._core.snapshots import SnapshotData
 from .._errors import (
     CorruptionError,
@@ -44,6 +41,9 @@ from .._remote.requests import RepeatedRequests
 from .._remote.store import Store, SubStore
 from .._remote.stores.etcd import EtcdStore, message, parse
 from .._remote.urls import open_store
+from .._segments.format.checksum import extend
+from .._segments.format.format import RecordType
+from .._segments.format.protobuf import decode_message
 from .imported_history import History
 from .remote.storage import open_remote_storage
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from .._core.engine.directory import locking_process
-from .._core.engine.observer import reporting_close_error
 from .._disk.files import READ_WRITE, File, FileSystem
 from .._disk.probe import acquire
 from .._errors import WALLockedError
+from .._segments.directory.directory import locking_process
+from .._segments.directory.observer import reporting_close_error
 
 
 class OwnedFile(File):

@@ -59,7 +59,7 @@ ERRORS = [
 # Callers receive these as instances of public classes.
 PRIVATE_ERRORS = [
     *(
-        f"wal._core.engine.findings.{name}Error(Path('a'), 8, 'why')"
+        f"wal._segments.directory.findings.{name}Error(Path('a'), 8, 'why')"
         for name in ["LostSaves", "LostJobs", "CutRecord", "LostSnapshot", "DamagedSnapshot"]
     ),
     "wal._backup.copy.NeedsReplicaError(Path('a'), 'why')",

@@ -24,8 +24,8 @@ from support.processes import Child
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry, SnapshotMarker, WALReader
 from wal._core.recovery.unindexed import RANGE_BYTES
-from wal._core.segment.index import CHECKPOINT_BYTES
 from wal._disk.files import OperatingSystem
+from wal._segments.format.index import CHECKPOINT_BYTES
 
 pytestmark = BOTH_FORMATS
 

@@ -39,7 +39,7 @@ def test_pieces_add_up_to_the_same_bytes(tmp_path, monkeypatch, state, sizes):
             log.save(state, [Entry(index, b"x" * size) for index, size in enumerate(sizes, 1)])
         return segments(log.path)[0].read_bytes().rstrip(b"\0")
 
-    monkeypatch.setattr("wal._core.segment.entries.BATCH_BYTES", 1000)
+    monkeypatch.setattr("wal._segments.format.entries.BATCH_BYTES", 1000)
     whole = written("whole")
     write_in_pieces_above(1000, monkeypatch)
     assert written("pieces") == whole

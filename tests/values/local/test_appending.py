@@ -19,9 +19,9 @@ from support.frames import frames
 from support.logs import comes_to_its_end, files_in, segments
 from support.value_logs import small, values
 from support.waiting import wait_until
-from wal._core.engine import locks, observer
-from wal._core.engine.high_water import published
 from wal._disk.files import OPERATING_SYSTEM, OperatingSystem, open_directory
+from wal._segments.directory import locks, observer
+from wal._segments.directory.high_water import published
 from wal._values import log as log_module
 from wal._values.local import shared_writer
 

@@ -16,10 +16,10 @@ from random import Random
 import pytest
 
 import wal
-from wal._core.engine.directory import list_segments
-from wal._core.engine.findings import find_closed_end
-from wal._core.engine.high_water import read_high_water_mark
 from wal._disk import processes
+from wal._segments.directory.directory import list_segments
+from wal._segments.directory.findings import find_closed_end
+from wal._segments.directory.high_water import read_high_water_mark
 from wal._values.expiry import stored_cutoff
 from wal._values.local.position import slowest_consumer
 from wal._values.log import Log

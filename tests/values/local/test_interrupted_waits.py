@@ -15,9 +15,9 @@ from support.interrupts import Interrupt
 from support.logs import HANG
 from support.value_logs import values
 from support.waiting import wait_until
-from wal._core.engine import commit
-from wal._core.engine.locks import has_writer
 from wal._disk.files import OPERATING_SYSTEM, open_directory
+from wal._segments.directory import commit
+from wal._segments.directory.locks import has_writer
 from wal._values.local import backend, shared_writer
 
 

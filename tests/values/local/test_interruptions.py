@@ -15,9 +15,9 @@ import wal
 from support.faults import FaultyFileSystem
 from support.logs import comes_to_its_end, logged
 from support.value_logs import small, values
-from wal._core.engine.high_water import published
 from wal._disk import processes
 from wal._disk.files import OperatingSystem
+from wal._segments.directory.high_water import published
 from wal._values.local.tail_file import TailFile
 from wal._values.log import Log
 

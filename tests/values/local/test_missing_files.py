@@ -12,9 +12,9 @@ import pytest
 
 import wal
 from support.value_logs import small, values
-from wal._core.engine.high_water import NOTHING, published
 from wal._disk import processes
 from wal._disk.files import OperatingSystem
+from wal._segments.directory.high_water import NOTHING, published
 from wal._values.local import shared_writer
 
 

@@ -17,8 +17,8 @@ from support.locks import holder_pattern
 from support.logs import files_in
 from support.processes import fork
 from support.value_logs import fill, indexes
-from wal._core.engine import directory
 from wal._disk.files import File
+from wal._segments.directory import directory
 from wal._values.local.position import slowest_consumer
 
 
@@ -117,7 +117,7 @@ def test_a_consumer_can_start_while_a_segment_is_purged(path: Path, monkeypatch:
     def list_purged(*arguments: Any) -> Any:
         return [directory.SegmentName(0, 1 << 60), *list_segments(*arguments)]
 
-    monkeypatch.setattr("wal._core.engine.kinds.list_segments", list_purged)
+    monkeypatch.setattr("wal._segments.directory.kinds.list_segments", list_purged)
     with wal.consumer(path, "shipper") as events:
         assert events.poll() == [(1, b"one")]
 

@@ -7,8 +7,8 @@ import pytest
 
 import wal
 from support.turns import Turns
-from wal._core.segment.value_batch import QUEUE
 from wal._disk import processes
+from wal._segments.format.value_batch import QUEUE
 from wal._values.log import Log
 from wal.testing import SimulatedDisk
 

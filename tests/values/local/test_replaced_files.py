@@ -8,7 +8,7 @@ import pytest
 import wal
 from support.processes import in_child
 from support.races import just_before
-from wal._core.engine.locks import has_writer
+from wal._segments.directory.locks import has_writer
 from wal._values.local import shared_writer
 from wal._values.local.cursor import Cursor
 from wal.testing import SimulatedDisk

@@ -31,10 +31,10 @@ from support.processes import in_child
 from support.tasks import run
 from support.value_logs import values
 from support.waiting import wait_until
-from wal._core.engine import locks
-from wal._core.engine.directory import SegmentName
-from wal._core.engine.high_water import FAILED, UNSYNCED, read_high_water_mark
 from wal._disk.files import READ_WRITE, File, open_directory
+from wal._segments.directory import locks
+from wal._segments.directory.directory import SegmentName
+from wal._segments.directory.high_water import FAILED, UNSYNCED, read_high_water_mark
 from wal._values.local import shared_writer
 
 PATH = FailingDisk.top / "log"

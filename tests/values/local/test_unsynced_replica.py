@@ -10,9 +10,9 @@ from support.failing_disk import FAILED_SYNC, FULL_DISK, FailingDisk, Fault, fai
 from support.interrupts import time_out_with_errno
 from support.value_logs import values
 from wal._backup.replication.replica_writer import ReplicaWriter
-from wal._core.engine.high_water import read_high_water_mark
-from wal._core.engine.locks import has_writer
 from wal._remote.urls import open_store
+from wal._segments.directory.high_water import read_high_water_mark
+from wal._segments.directory.locks import has_writer
 from wal._values.local import outside_failure
 
 PATH = FailingDisk.top / "log"

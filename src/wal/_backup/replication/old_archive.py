@@ -16,8 +16,6 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Any
 
-from ..._core.engine.directory import SegmentName
-from ..._core.segment.format import RecordType
 from ..._core.snapshots import Snapshotter
 from ..._core.wal import WAL
 from ..._disk.files import OPERATING_SYSTEM, READ, File, list_if_present
@@ -39,6 +37,8 @@ from ..._remote.store import Store
 from ..._remote.stores.bucket import ObjectStore, bucket_request
 from ..._remote.stores.directory import DirectoryStore
 from ..._remote.urls import open_store
+from ..._segments.directory.directory import SegmentName
+from ..._segments.format.format import RecordType
 from ..._storage.imported_history import History
 from ..staging import clear_directory, new_directory, write_file
 from .cut import Limit

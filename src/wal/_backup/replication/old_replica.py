@@ -25,9 +25,6 @@ from itertools import chain, groupby
 from pathlib import Path
 from typing import NamedTuple
 
-from ..._core.engine.directory import SegmentName
-from ..._core.engine.kinds import Head
-from ..._core.segment.value_batch import QUEUE, STATE_MACHINE
 from ..._core.snapshots import SnapshotData, Snapshotter
 from ..._errors import CompactedError, WALNotFoundError
 from ..._inspection.log_start import LogStart
@@ -35,6 +32,9 @@ from ..._inspection.progress import ByteProgress, Progress
 from ..._remote.requests import RepeatedRequests
 from ..._remote.store import Store, SubStore
 from ..._remote.values import Extent, StoredCursor, StoredValues, ValueWriter
+from ..._segments.directory.directory import SegmentName
+from ..._segments.directory.kinds import Head
+from ..._segments.format.value_batch import QUEUE, STATE_MACHINE
 from ..._storage.remote.snapshots import PART_BITS, StoredSnapshots
 from ..._values.local.cursor import last_index
 from ..capture import End

@@ -19,11 +19,11 @@ from contextlib import ExitStack
 from itertools import islice
 from typing import Any, NamedTuple
 
-from ..._core.engine.directory import SegmentName
 from ..._disk.files import File
 from ..._inspection.log_start import LogStart
 from ..._inspection.progress import ByteProgress, Progress
 from ..._logger import attributes, log_warning, logger
+from ..._segments.directory.directory import SegmentName
 from ..capture import Capture, Image, fingerprint_of, read_chunks, snapshot_index
 from ..record_indexes import RecordIndexes
 from .points import UNFINISHED, Manifest, StoredFile

@@ -13,11 +13,11 @@ import json
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
-from ..._core.segment.checksum import extend
 from ..._errors import CorruptionError, StoreRefusedError, StoreUnavailableError
 from ..._remote.objects import WENT_BACK
 from ..._remote.requests import RepeatedRequests
 from ..._remote.store import Store
+from ..._segments.format.checksum import extend
 from .points import BLOB_BITS, Blob, Manifest, Points
 
 

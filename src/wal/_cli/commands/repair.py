@@ -11,9 +11,9 @@ import typer
 
 import wal
 
-from ..._core.engine.findings import LostJobsError
-from ..._core.engine.repair import NOTHING_TO_REPAIR
-from ..._core.segment.advice import salvage_advice
+from ..._segments.directory.findings import LostJobsError
+from ..._segments.directory.repair import NOTHING_TO_REPAIR
+from ..._segments.format.advice import salvage_advice
 from ..._storage.layout import find_layout
 from ..arguments import AsJson, argument, directory
 from ..exits import Exit, for_each

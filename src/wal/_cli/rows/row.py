@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from ..._backup.record_indexes import Guess, RecordIndexes
-from ..._core.segment.entries import batch_range, batch_records
-from ..._core.segment.format import RecordType
-from ..._core.segment.value_batch import Batch
+from ..._segments.format.entries import batch_range, batch_records
+from ..._segments.format.format import RecordType
+from ..._segments.format.value_batch import Batch
 
 
 class Row(NamedTuple):

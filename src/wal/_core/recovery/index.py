@@ -23,8 +23,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
 
-from ..segment.decoder import Position
-from ..segment.index import CHECKPOINT_BYTES, SegmentIndex
+from ..._segments.format.decoder import Position
+from ..._segments.format.index import CHECKPOINT_BYTES, SegmentIndex
 from .runs import EntryRun
 
 

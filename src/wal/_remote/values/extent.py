@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from ..._core.segment.value_batch import MAKERS
+from ..._segments.format.value_batch import MAKERS
 from ..objects import LogObject
 
 KINDS = {metadata: f"log of {maker}" for metadata, maker in MAKERS.items()}

@@ -5,7 +5,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from ..._core.engine.high_water import (
+from ..._disk.files import READ_WRITE, File, FileSystem, open_directory
+from ..._segments.directory.high_water import (
     FAILED,
     MARK_BYTES,
     OWNED,
@@ -16,8 +17,7 @@ from ..._core.engine.high_water import (
     publish_failure,
     read_high_water_mark,
 )
-from ..._core.engine.locks import wait_for_lock
-from ..._disk.files import READ_WRITE, File, FileSystem, open_directory
+from ..._segments.directory.locks import wait_for_lock
 
 
 def publish_failed_sync(fs: FileSystem, path: Path) -> None:

@@ -11,9 +11,9 @@ import pytest
 from support.damage import PAGE, SECTOR, flipped, noise
 from support.frames import CRC, ENTRY, FIRST_HEAD, METADATA, SNAPSHOT, STATE, Save, frame, frames, segment
 from wal import TornWriteError
-from wal._core.segment.decoder import CHUNK_BYTES, Decoder, Position, read_frame
-from wal._core.segment.decoder import FIRST_HEAD as FIRST_HEAD_TYPES
-from wal._core.segment.ending import classify, footer
+from wal._segments.format.decoder import CHUNK_BYTES, Decoder, Position, read_frame
+from wal._segments.format.decoder import FIRST_HEAD as FIRST_HEAD_TYPES
+from wal._segments.format.ending import classify, footer
 
 ONE: Save = [(ENTRY, b"one " * 20)]
 TWO: Save = [(ENTRY, b"two " * 20), (ENTRY, b"three " * 20), (STATE, b"four")]

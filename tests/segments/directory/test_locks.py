@@ -23,9 +23,9 @@ from support.processes import Child, fork, in_child
 from support.races import just_before
 from support.unsynced import UNSYNCED, Unsynced
 from wal import CommitState, Entry, SnapshotMarker
-from wal._core.engine.directory import LogDirectory, SegmentName
-from wal._core.engine.locks import retention_lock
 from wal._disk.files import OPERATING_SYSTEM, OperatingSystem, open_directory
+from wal._segments.directory.directory import LogDirectory, SegmentName
+from wal._segments.directory.locks import retention_lock
 
 pytestmark = BOTH_FORMATS
 

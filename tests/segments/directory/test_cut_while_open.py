@@ -10,9 +10,9 @@ import pytest
 
 import wal
 from support.logs import SMALL, segments
-from wal._core.engine import directory
-from wal._core.engine.high_water import FAILED, UNSYNCED, HighWaterWriter, decode_high_water_mark
 from wal._disk import processes
+from wal._segments.directory import directory
+from wal._segments.directory.high_water import FAILED, UNSYNCED, HighWaterWriter, decode_high_water_mark
 from wal._values.local import shared_writer
 
 pytestmark = pytest.mark.posix("changing a segment that is locked")

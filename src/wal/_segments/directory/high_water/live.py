@@ -18,9 +18,9 @@ from ...._disk.files import OPERATING_SYSTEM, READ, File, FileSystem, is_from_ha
 from ...._disk.probe import is_held
 from ...._disk.system import status
 from ...._interrupts import suppress_unless_interrupt
-from ...segment.decoder import Decoder, Position
-from ...segment.ending import was_closed
-from ...segment.format import ALIGNMENT
+from ...format.decoder import Decoder, Position
+from ...format.ending import was_closed
+from ...format.format import ALIGNMENT
 from ..directory import SegmentName, has_exclusive_writer, list_segments
 from .format import (
     LIVE,

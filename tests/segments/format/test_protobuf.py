@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from support import frames
-from wal._core.segment.protobuf import data_field, decode_message, read_varint, varint
+from wal._segments.format.protobuf import data_field, decode_message, read_varint, varint
 
 
 def test_every_power_of_two_and_its_neighbors_come_back() -> None:

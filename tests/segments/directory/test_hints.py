@@ -8,9 +8,9 @@ import pytest
 import wal
 from support.damage import overwrite
 from support.unsynced import UNSYNCED, Unsynced
-from wal._core.engine.high_water import published
-from wal._core.engine.locks import has_writer, is_in_use
 from wal._disk import processes
+from wal._segments.directory.high_water import published
+from wal._segments.directory.locks import has_writer, is_in_use
 from wal._values.expiry import ExpiryClock
 
 DAY = 86400

@@ -48,9 +48,9 @@ from ..._errors import (
     WALLockedError,
     WALNotFoundError,
 )
-from ..segment.advice import salvage_advice
-from ..segment.encoder import Encoder
-from ..segment.format import Payload
+from ..format.advice import salvage_advice
+from ..format.encoder import Encoder
+from ..format.format import Payload
 from .creation import create_temporary, install, seal, write_head
 
 CONSUMERS = "consumers"

@@ -13,8 +13,8 @@ import pytest
 from support.interrupts import Interrupt
 from support.logs import HANG
 from support.waiting import wait_until
-from wal._core.engine import commit
-from wal._core.engine.commit import GroupCommit
+from wal._segments.directory import commit
+from wal._segments.directory.commit import GroupCommit
 
 SAVE = (lambda state: ([1], 1, state + 1)), True
 

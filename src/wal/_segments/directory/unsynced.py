@@ -5,8 +5,8 @@ from __future__ import annotations
 
 from ..._disk.files import File
 from ..._errors import CorruptionError
-from ..segment.decoder import Decoder, Position
-from ..segment.ending import footer
+from ..format.decoder import Decoder, Position
+from ..format.ending import footer
 from .creation import sync_file
 
 

@@ -23,9 +23,9 @@ from typing import TypeVar
 
 from ..._disk.files import READ, File, FileSystem
 from ..._errors import CorruptionError, TornWriteError, WALNotFoundError
-from ..segment.checksum import extend
-from ..segment.decoder import FIRST_HEAD, FRAME_START_BYTES, HEAD, Block, Decoder, Frame, Position, read_into
-from ..segment.ending import classify
+from ..format.checksum import extend
+from ..format.decoder import FIRST_HEAD, FRAME_START_BYTES, HEAD, Block, Decoder, Frame, Position, read_into
+from ..format.ending import classify
 from .directory import SegmentName, list_segments
 from .findings import ReadPurpose, judge_end, raise_fatal, segments_after
 from .kinds import Head

@@ -16,8 +16,8 @@ from pathlib import Path
 
 from ..._disk.files import CREATE, File, FileSystem
 from ..._disk.probe import acquire
-from ..segment.encoder import LAST_BYTES, Encoder, encode
-from ..segment.format import Payload, RecordType
+from ..format.encoder import LAST_BYTES, Encoder, encode
+from ..format.format import Payload, RecordType
 
 _TEMPORARY = ".tmp"
 

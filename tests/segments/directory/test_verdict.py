@@ -15,9 +15,9 @@ from support.damage import flip_bit, overwrite, remove_footer, zero
 from support.logs import SMALL, segments, tree
 from wal._cli.commands import ls
 from wal._cli.exits import Exit
-from wal._core.engine.high_water import HighWaterWriter, read_high_water_mark
 from wal._disk import processes
 from wal._machine import machine
+from wal._segments.directory.high_water import HighWaterWriter, read_high_water_mark
 from wal._values.local.cursor import Cursor, first_index
 from wal.stores import MemoryStore
 

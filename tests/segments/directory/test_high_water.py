@@ -15,15 +15,15 @@ from support.damage import append, flipped, overwrite, zero
 from support.frames import frames
 from support.logs import SMALL, Disk, segments
 from support.races import just_before
-from wal._core.engine import findings, high_water
-from wal._core.engine.directory import list_segments
-from wal._core.engine.findings import CutRecordError, LostSavesError, judge_end
-from wal._core.engine.high_water import live
-from wal._core.engine.high_water.format import FAILED, NOTHING, OPEN, OWNED, UNSYNCED
-from wal._core.segment.decoder import Decoder
-from wal._core.segment.ending import footer
 from wal._disk import processes
 from wal._disk.files import CREATE, OPERATING_SYSTEM, READ, File
+from wal._segments.directory import findings, high_water
+from wal._segments.directory.directory import list_segments
+from wal._segments.directory.findings import CutRecordError, LostSavesError, judge_end
+from wal._segments.directory.high_water import live
+from wal._segments.directory.high_water.format import FAILED, NOTHING, OPEN, OWNED, UNSYNCED
+from wal._segments.format.decoder import Decoder
+from wal._segments.format.ending import footer
 
 BOOT, EARLIER_BOOT = 77, 76
 

@@ -11,9 +11,9 @@ import pytest
 from support import frames
 from support.archives import extract
 from support.frames import CRC, ENTRY, METADATA, SNAPSHOT, STATE, Save
-from wal._core.segment.decoder import CHUNK_BYTES, START, Decoder, Position, parse_frame
-from wal._core.segment.encoder import encode
-from wal._core.segment.format import RecordType
+from wal._segments.format.decoder import CHUNK_BYTES, START, Decoder, Position, parse_frame
+from wal._segments.format.encoder import encode
+from wal._segments.format.format import RecordType
 
 DATA = Path(__file__).parents[2] / "data"
 

@@ -15,11 +15,11 @@ from typing import NamedTuple
 
 from ..._disk.files import OPERATING_SYSTEM, READ, File, FileSystem
 from ..._errors import CorruptionError, WALExistsError
-from ..segment.advice import GUARD, salvage_advice, unfinished_error
-from ..segment.decoder import HEAD, Block, Frame, Position, Read, read_into
-from ..segment.format import UNMARKED, RecordType
-from ..segment.protobuf import read_varint
-from ..segment.value_batch import LOG, MAKERS, QUEUE, STATE_MACHINE
+from ..format.advice import GUARD, salvage_advice, unfinished_error
+from ..format.decoder import HEAD, Block, Frame, Position, Read, read_into
+from ..format.format import UNMARKED, RecordType
+from ..format.protobuf import read_varint
+from ..format.value_batch import LOG, MAKERS, QUEUE, STATE_MACHINE
 from .directory import SegmentName, list_segments
 
 REGISTRY_ADVICE = "To open it as a StateMachine, pass the classes of its entries as registry=, and no codec="

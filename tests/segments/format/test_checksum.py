@@ -14,7 +14,7 @@ import sys, warnings
 warnings.simplefilter("error")
 for module in sys.argv[1:]:
     sys.modules[module] = None  # importing it raises ImportError
-from wal._core.segment.checksum import extend
+from wal._segments.format.checksum import extend
 assert extend(0, b"") == 0
 assert extend(0, b"123456789") == 0xE3069283
 assert extend(0, bytes(32)) == 0x8A9136AA  # from RFC 3720
@@ -30,8 +30,8 @@ print(extend.__module__, "crcmod" in sys.modules)
     ("missing", "used"),
     [
         ([], "google_crc32c._crc32c False"),
-        (["google_crc32c.cext"], "wal._core.segment.checksum True"),
-        (["google_crc32c.cext", "crcmod._crcfunext"], "wal._core.segment.checksum True"),
+        (["google_crc32c.cext"], "wal._segments.format.checksum True"),
+        (["google_crc32c.cext", "crcmod._crcfunext"], "wal._segments.format.checksum True"),
     ],
 )
 def test_checksums_are_right_and_only_pure_python_warns(missing: list[str], used: str) -> None:

@@ -7,8 +7,8 @@ from enum import Enum, auto
 from pathlib import Path
 from typing import NamedTuple
 
-from ...segment.decoder import Decoder
-from ...segment.format import ALIGNMENT
+from ...format.decoder import Decoder
+from ...format.format import ALIGNMENT
 from .format import FAILED, HighWaterMark
 
 

@@ -17,7 +17,7 @@ from pathlib import Path
 
 from ...._disk import probe, processes
 from ...._disk.files import OPERATING_SYSTEM, READ, File, FileSystem
-from ...segment.decoder import Decoder, Position
+from ...format.decoder import Decoder, Position
 from ..directory import SegmentName, list_segments
 from .format import FAILED, TAIL, UNSYNCED, HighWaterMark, is_from_this_boot, read_high_water_mark
 from .verdict import Shortfall, Verdict

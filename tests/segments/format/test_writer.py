@@ -11,12 +11,12 @@ import wal
 from support.frames import ENTRY, FIRST_HEAD, STATE, Save, frames, segment, types
 from support.unsynced import Unsynced
 from wal import CommitState, CorruptionError, Entry
-from wal._core.engine.creation import seal
-from wal._core.engine.unsynced import rewrite_unsynced
-from wal._core.segment.decoder import Decoder
-from wal._core.segment.encoder import MAX_ZEROS_AHEAD, PIECE_BYTES, ZEROS_AHEAD, Encoder
 from wal._disk.files import CREATE, READ_WRITE, File, sync_directory
 from wal._disk.simulated import SimulatedDisk
+from wal._segments.directory.creation import seal
+from wal._segments.directory.unsynced import rewrite_unsynced
+from wal._segments.format.decoder import Decoder
+from wal._segments.format.encoder import MAX_ZEROS_AHEAD, PIECE_BYTES, ZEROS_AHEAD, Encoder
 
 
 class Writes(Unsynced):

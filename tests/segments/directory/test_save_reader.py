@@ -11,9 +11,9 @@ from support.damage import truncate
 from support.logs import SMALL, Disk, segments
 from support.unsynced import UNSYNCED
 from wal import CommitState, Entry
-from wal._core.engine.directory import list_segments
-from wal._core.engine.findings import segments_after
-from wal._core.engine.save_reader import SaveReader
+from wal._segments.directory.directory import list_segments
+from wal._segments.directory.findings import segments_after
+from wal._segments.directory.save_reader import SaveReader
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import wal
-from wal._core.segment.value_batch import MAX_BATCH_BYTES, pack, split, unpack
+from wal._segments.format.value_batch import MAX_BATCH_BYTES, pack, split, unpack
 
 
 def test_batches_have_the_documented_format(path: Path) -> None:

@@ -20,8 +20,8 @@ from support.logs import HANG, Disk, HeldDisk, read
 from support.processes import in_child
 from support.waiting import wait_until
 from wal import CommitState, Entry, SnapshotMarker
-from wal._core.engine import commit
-from wal._core.engine.commit import GroupCommit, PendingSave
+from wal._segments.directory import commit
+from wal._segments.directory.commit import GroupCommit, PendingSave
 from wal.testing import SimulatedDisk
 
 pytestmark = BOTH_FORMATS

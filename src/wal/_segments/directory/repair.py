@@ -16,8 +16,8 @@ from pathlib import Path
 from ..._disk.files import CREATE, READ, File, FileSystem, sync_directory
 from ..._errors import CorruptionError, TornWriteError, WALLockedError
 from ..._logger import log_warning
-from ..segment.advice import without_advice
-from ..segment.decoder import find_frames
+from ..format.advice import without_advice
+from ..format.decoder import find_frames
 from .creation import sync_file
 from .directory import LogDirectory, list_segments
 from .findings import ReadPurpose, judge_start, raise_fatal, segments_after

@@ -35,11 +35,11 @@ from pathlib import Path
 
 from ..._disk.files import READ, File, FileSystem
 from ..._errors import CorruptionError, SnapshotNotFoundError, TornWriteError, WALError, WALNotFoundError
-from ..segment.advice import GUARD, unfinished_error
-from ..segment.decoder import Decoder, Position
-from ..segment.ending import classify, ends_with_footer, was_closed
-from ..segment.format import ALIGNMENT
-from ..segment.value_batch import STATE_MACHINE
+from ..format.advice import GUARD, unfinished_error
+from ..format.decoder import Decoder, Position
+from ..format.ending import classify, ends_with_footer, was_closed
+from ..format.format import ALIGNMENT
+from ..format.value_batch import STATE_MACHINE
 from .directory import SegmentName, exists, first_needed, list_segments
 from .high_water import (
     FAILED,

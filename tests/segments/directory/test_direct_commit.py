@@ -14,8 +14,8 @@ import wal
 from support.interrupts import Interrupt
 from support.logs import HANG
 from support.races import just_before
-from wal._core.engine import commit
-from wal._core.engine.commit import GroupCommit
+from wal._segments.directory import commit
+from wal._segments.directory.commit import GroupCommit
 
 
 def counter(write):
