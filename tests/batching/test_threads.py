@@ -21,8 +21,8 @@ from support.logs import HANG
 from support.processes import in_child
 from support.races import just_before
 from support.waiting import wait_until
-from wal import _calls
 from wal._batching import writer
+from wal._runtime import calls
 
 sweep = pytest.mark.slow(everywhere=True)
 
@@ -157,7 +157,7 @@ def test_a_signal_handler_that_has_interrupted_a_client_library_releases_its_loc
             return index
 
     lock, threads.gate.hook = threading.RLock(), request
-    monkeypatch.setattr(_calls, "client_locks", [lock])
+    monkeypatch.setattr(calls, "client_locks", [lock])
     assert outcome(in_thread(handler)) == 1
 
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 import pytest
 
 import wal
-from wal import _interrupts
+from wal._runtime import interrupts
 
 COUNT = 200
 
@@ -87,8 +87,8 @@ each_way = pytest.mark.parametrize("read", [open_storage, read_wal, follow])
 
 @each_way
 def test_the_signal_handlers_are_not_listed_for_each_entry(log, read, monkeypatch):
-    listings, list_handlers = [], _interrupts._signal_handlers
-    monkeypatch.setattr(_interrupts, "_signal_handlers", lambda: listings.append(1) or list_handlers())
+    listings, list_handlers = [], interrupts._signal_handlers
+    monkeypatch.setattr(interrupts, "_signal_handlers", lambda: listings.append(1) or list_handlers())
     assert [entry.index for entry in read(log, registry(lambda index: {}[index]))] == [COUNT + 1]
     assert len(listings) < COUNT / 10
 
@@ -123,7 +123,7 @@ def test_a_handler_that_was_missed_after_its_removal_is_found_while_it_is_instal
                 signal.raise_signal(signal.SIGTERM)
             except TimeLimit as error:
                 signal.signal(signal.SIGTERM, afterwards)
-                found.append(_interrupts.find_interrupt(error) is error)
+                found.append(interrupts.find_interrupt(error) is error)
     finally:
         signal.signal(signal.SIGTERM, before)
     assert found[-1]

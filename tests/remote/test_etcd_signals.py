@@ -10,7 +10,7 @@ import pytest
 
 import wal
 from support.logs import HANG
-from wal._calls import client_locks
+from wal._runtime.calls import client_locks
 from wal.stores import EtcdStore
 
 WRITERS = {

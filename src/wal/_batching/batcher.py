@@ -13,8 +13,8 @@ from .._core.records import EntryT
 from .._core.save.numbering import NEXT
 from .._core.wal import WAL
 from .._disk.ownership import Closing, Uncopyable
-from .._interrupts import suppress_unless_interrupt
 from .._logger import logger
+from .._runtime.interrupts import suppress_unless_interrupt
 from .entries import check_entry
 from .errors import closed_error, nested_call_error
 from .on_saved import OnSaved

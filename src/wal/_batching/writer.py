@@ -28,12 +28,12 @@ from contextvars import Context
 from functools import partial
 from typing import Any
 
-from .._calls import without_client_locks
 from .._core.save.requests import SaveRequest
 from .._core.wal import WAL
 from .._disk.forks import call_in_child, current_process
 from .._disk.threads import SimpleQueue
 from .._logger import held
+from .._runtime.calls import without_client_locks
 from .._segments.directory.commit import PendingSave
 from .entries import complete_parts, submit_in_parts
 from .errors import closed_error

@@ -18,10 +18,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from copy import copy
 
-from .._calls import Calls
 from .._disk.threads import Lock
 from .._errors import StoreUnavailableError, WALError
-from .._interrupts import find_interrupt
+from .._runtime.calls import Calls
+from .._runtime.interrupts import find_interrupt
 from .requests import Backoff, impatient
 
 SLOW_CHECK_S = 0.5

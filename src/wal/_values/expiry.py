@@ -28,7 +28,7 @@ from typing import NamedTuple
 from .._disk import processes
 from .._disk.clock import monotonic_name, time_asleep
 from .._disk.files import CREATE, READ, READ_WRITE, File, FileSystem, sync_directory
-from .._interrupts import suppress_unless_interrupt
+from .._runtime.interrupts import suppress_unless_interrupt
 
 CLOCK = "clock"
 """The file in which the processes of a log share what they have observed."""

@@ -21,7 +21,6 @@ from pathlib import Path
 from threading import get_ident
 from typing import Any, Concatenate, Generic, ParamSpec, TypedDict, TypeVar, Unpack, overload
 
-from ..._calls import Calls
 from ..._codec.codec import Codec, Serializer, check_codec
 from ..._core.records import LogEntry, RecordRegistry, resolve_registry
 from ..._disk.files import OPERATING_SYSTEM, FileSystem
@@ -29,8 +28,9 @@ from ..._disk.forks import call_in_child, current_process
 from ..._disk.ownership import Closing, Uncopyable
 from ..._disk.threads import Lock
 from ..._errors import CompactedError, CorruptionError, SnapshotNotFoundError, WALClosedError
-from ..._interrupts import is_in_signal_handler, raise_interrupt
 from ..._logger import log_afterwards
+from ..._runtime.calls import Calls
+from ..._runtime.interrupts import is_in_signal_handler, raise_interrupt
 from ..._storage.location import Location, locate
 from ..core import check_function, check_peeked
 from ..machine import check_kind_of_events

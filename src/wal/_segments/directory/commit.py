@@ -36,10 +36,10 @@ from queue import Empty
 from threading import get_ident
 from typing import Any, Generic, TypeVar
 
-from ..._calls import Calls
 from ..._disk.threads import Lock, SimpleQueue
 from ..._errors import WALClosedError
 from ..._logger import log_afterwards
+from ..._runtime.calls import Calls
 
 S = TypeVar("S")
 """What a log must know about itself to place a save: ``LogState`` for a ``WAL``, and ``None`` for values."""

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any
 
 from ..._errors import FencedError
-from ..._interrupts import raise_interrupt
 from ..._logger import attributes, log_error, log_warning, logger
+from ..._runtime.interrupts import raise_interrupt
 from .repair import RepairReport
 
 SLOW_SYNC_S = 1.0

@@ -17,7 +17,7 @@ from itertools import accumulate, compress
 from operator import itemgetter
 from typing import Any, NamedTuple
 
-from ..._interrupts import raise_interrupt
+from ..._runtime.interrupts import raise_interrupt
 from .checksum import extend
 from .crc_digits import encode_crc, encode_crcs
 from .format import ALIGNMENT, FRAME_KINDS, UNMARKED, RecordType, SaveMark

@@ -16,7 +16,7 @@ from itertools import accumulate, repeat
 from struct import Struct
 
 from ..._disk.files import File
-from ..._interrupts import is_interrupt
+from ..._runtime.interrupts import is_interrupt
 from .checksum import extend
 from .crc_digits import DIGITS, encode_crcs
 from .ending import footer

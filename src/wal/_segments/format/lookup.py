@@ -12,7 +12,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from struct import Struct, error
 
-from ..._interrupts import suppress_unless_interrupt
+from ..._runtime.interrupts import suppress_unless_interrupt
 from .checksum import extend
 from .decoder import FRAME_START_BYTES, LONGEST_CHUNK, Position, Read, parse_frame
 from .entries import batch_record

@@ -14,7 +14,7 @@ from struct import Struct
 from typing import NamedTuple
 
 from ..._errors import CorruptionError
-from ..._interrupts import raise_interrupt
+from ..._runtime.interrupts import raise_interrupt
 
 _BOUNDS = Struct("<QQ")
 

@@ -18,7 +18,7 @@ from functools import lru_cache
 from operator import countOf
 from typing import NamedTuple
 
-from ..._interrupts import raise_interrupt
+from ..._runtime.interrupts import raise_interrupt
 from .protobuf import data_field, read_varint, varint
 from .values import LENGTH_BYTES, count_values, pack_lengths, split_values, unpack_value, unpack_values
 

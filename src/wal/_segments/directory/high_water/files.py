@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from ...._disk.files import CREATE, READ, File, FileSystem, sync_directory
-from ...._interrupts import suppress_unless_interrupt
+from ...._runtime.interrupts import suppress_unless_interrupt
 from ...format.value_batch import LOG, QUEUE, STATE_MACHINE
 from ..directory import ATTEMPTS, SegmentName, list_segments
 from ..kinds import is_value_log, read_metadata

@@ -17,7 +17,7 @@ from pathlib import Path
 from ...._disk.files import OPERATING_SYSTEM, READ, File, FileSystem, is_from_handler, open_or_create
 from ...._disk.probe import is_held
 from ...._disk.system import status
-from ...._interrupts import suppress_unless_interrupt
+from ...._runtime.interrupts import suppress_unless_interrupt
 from ...format.decoder import Decoder, Position
 from ...format.ending import was_closed
 from ...format.format import ALIGNMENT

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Executor
 from typing import Any, NoReturn, TypeVar
 
-from ._interrupts import raise_interrupt
+from .interrupts import raise_interrupt
 
 __all__ = ["ThreadPoolExecutor", "map_in"]
 

@@ -27,7 +27,7 @@ from traceback import walk_stack, walk_tb
 from types import CodeType, FrameType
 from typing import Any
 
-from ._disk.files import is_from_handler
+from .._disk.files import is_from_handler
 
 _ordinary_calls: dict[tuple[int, int, int], tuple[CodeType, CodeType]] = {}
 """

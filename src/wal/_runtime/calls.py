@@ -7,7 +7,7 @@ could wait for a lock that this thread holds, or see a state that is half change
 ``close`` is possible there: it happens when the interrupted call is done. The same goes for an observer, a logging
 handler, or another function that the object calls, and for a ``__del__``.
 
-A handler can also raise anywhere. ``_interrupts`` has the rules for code that catches exceptions.
+A handler can also raise anywhere. ``_runtime.interrupts`` has the rules for code that catches exceptions.
 
 Take locks from ``_disk.threads``, which an exception cannot leak, and log inside ``log_afterwards``, which delays the
 logging handlers until the locks are free.
@@ -25,9 +25,9 @@ from contextlib import suppress
 from threading import RLock, get_ident
 from typing import Any, TypeVar
 
-from ._disk import forks
-from ._errors import WALClosedError, WALError
-from ._logger import log_error
+from .._disk import forks
+from .._errors import WALClosedError, WALError
+from .._logger import log_error
 
 _T = TypeVar("_T")
 
