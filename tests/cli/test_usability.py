@@ -11,8 +11,8 @@ import pytest
 import wal
 from support.commands import Terminal, run
 from wal.__main__ import main
+from wal._arguments.times import format_time
 from wal._cli.exits import Exit
-from wal._times import format_time
 
 
 @pytest.fixture(autouse=True)

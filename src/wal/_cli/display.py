@@ -11,10 +11,10 @@ from typing import Any
 
 import wal
 
+from .._arguments.times import format_time
 from .._queue import jobs
 from .._queue.attempts import Recorded
 from .._segments.format.truncation import decode_truncation
-from .._times import format_time
 from .decoding import decoded_fields
 from .output import line_width, say, say_json, text_or_hex, visible
 from .rows.row import Row

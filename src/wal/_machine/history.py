@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import chain, islice
 
+from .._arguments.options import clamp_stop, integer
 from .._errors import CompactedError, UnavailableError, WALClosedError
-from .._options import clamp_stop, integer
 from .events import Events, Page
 
 

@@ -8,9 +8,9 @@ from collections import deque
 from collections.abc import Callable
 from heapq import heappop, heappush
 
+from .._arguments.options import integer
+from .._arguments.times import Duration, seconds
 from .._disk.clock import monotonic
-from .._options import integer
-from .._times import Duration, seconds
 from .attempts import Job
 from .backlog import Backlog
 

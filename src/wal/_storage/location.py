@@ -7,7 +7,7 @@ import os
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeAlias
 
-from .._locations import check_not_a_store, is_url, local_path
+from .._arguments.locations import check_not_a_store, is_url, local_path
 
 if TYPE_CHECKING:
     from .._remote.store import Store

@@ -16,6 +16,7 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Any
 
+from ..._arguments.locations import local_path
 from ..._core.snapshots import Snapshotter
 from ..._core.wal import WAL
 from ..._disk.files import OPERATING_SYSTEM, READ, File, list_if_present
@@ -30,7 +31,6 @@ from ..._errors import (
 from ..._inspection.diagnosis import verify
 from ..._inspection.inspection import LogReport
 from ..._inspection.progress import ByteProgress, Progress
-from ..._locations import local_path
 from ..._readers.reader import WALReader
 from ..._remote.requests import RepeatedRequests
 from ..._remote.store import Store

@@ -8,8 +8,8 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Annotated
 
+from ..._arguments.locations import check_not_a_store, is_url, local_path
 from ..._errors import CorruptionError
-from ..._locations import check_not_a_store, is_url, local_path
 from ..arguments import SEARCH_HELP, AsJson, argument, location
 from ..exits import Exit, for_each
 from ..monitoring.findings import findings

@@ -10,7 +10,7 @@ from typing import Annotated
 
 import wal
 
-from ..._times import DAY_S, parse_duration
+from ..._arguments.times import DAY_S, parse_duration
 from ..arguments import LogPath, ReplicaUrl, option
 from ..exits import Exit
 from ..progress import logged_to_stderr, progress_bar

@@ -15,10 +15,10 @@ from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import parse_qsl, quote, unquote
 
-from ._disk.files import OPERATING_SYSTEM, list_if_present
-from ._disk.system import status
-from ._errors import WALExistsError
-from ._runtime.interrupts import raise_interrupt, suppress_unless_interrupt
+from .._disk.files import OPERATING_SYSTEM, list_if_present
+from .._disk.system import status
+from .._errors import WALExistsError
+from .._runtime.interrupts import raise_interrupt, suppress_unless_interrupt
 
 SCHEMES = ("s3", "gs", "az", "etcd", "postgresql", "file")
 _ALIASES = {

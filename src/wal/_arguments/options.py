@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable
 from typing import Any, TypeVar
 
-from ._errors import CompactedError, UnavailableError
+from .._errors import CompactedError, UnavailableError
 
 _T = TypeVar("_T")
 

@@ -11,7 +11,7 @@ import pytest
 
 import wal
 from support.commands import run
-from wal._locations import local_path, parse_url
+from wal._arguments.locations import local_path, parse_url
 
 OPENERS = {
     "log": wal.open,

@@ -8,7 +8,7 @@ from itertools import product
 
 import pytest
 
-from wal._times import format_time, optional_seconds, parse_duration, seconds, timeout, timestamp
+from wal._arguments.times import format_time, optional_seconds, parse_duration, seconds, timeout, timestamp
 
 MIDNIGHT = datetime(2026, 12, 27).timestamp()
 NOON_UTC = datetime(2026, 12, 27, 12, tzinfo=UTC).timestamp()
