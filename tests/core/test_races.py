@@ -16,7 +16,7 @@ SNAPSHOT = SnapshotData(1, b"state")
 
 @pytest.fixture
 def turns(monkeypatch):
-    return Turns(monkeypatch, "wal._core")
+    return Turns(monkeypatch, ("wal._core", "wal._segments"))
 
 
 def durable_entries(disk):

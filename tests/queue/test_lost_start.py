@@ -1,4 +1,8 @@
-"""A queue tells the loss of its oldest segments from compaction. ``segments/directory/test_verdict.py`` has who reports it."""
+"""
+A queue tells the loss of its oldest segments from compaction.
+
+``segments/directory/test_verdict.py`` has who reports it.
+"""
 
 import json
 import logging

@@ -29,9 +29,9 @@ DISK_POINTS = "relock_directory", "pwrite", "fsync"
 
 
 class Turns:
-    """Replaces the locks of the objects that are created from now on. Those that ``package`` creates are points."""
+    """Replaces the locks of the objects that are created from now on. Those that ``packages`` create are points."""
 
-    def __init__(self, monkeypatch, package):
+    def __init__(self, monkeypatch, packages):
         self._monkeypatch = monkeypatch
         self._threads = []
         self._points = self._turns = 0
@@ -40,7 +40,7 @@ class Turns:
         waker = type("Waker", (_Waker,), {"turns": self})
         for name, module in sys.modules.copy().items():
             if name.startswith("wal.") and module is not threads:
-                lock = partial(_Lock, self, is_point=name.startswith(package))
+                lock = partial(_Lock, self, is_point=name.startswith(packages))
                 replacements = {"Lock": lock, "RLock": partial(lock, is_reentrant=True), "SimpleQueue": waker}
                 for factory in replacements.keys() & vars(module):
                     if getattr(module, factory) is getattr(threads, factory):

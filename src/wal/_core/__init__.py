@@ -1,8 +1,6 @@
 """
-The log itself: ``WAL``, ``read_wal``, the ``Storage`` protocol and snapshots. It imports no package above it.
+The log itself: ``WAL``, ``read_wal``, the ``Storage`` protocol and snapshots. It is built on ``_segments``.
 
-* ``segment`` has the bytes of one file, and ``engine`` a directory of them, with the group commit. Value logs use
-  these two layers as well. The rest is the ``WAL``.
 * ``records`` has the types that applications subclass, and their registry.
 * Writing starts in ``wal``. The folder ``save`` turns the caller's objects into records, and a ``backend`` writes them.
   For a directory, that is ``local`` with its ``segment_writer``. A ``truncation`` or a ``restart`` is a save, too.

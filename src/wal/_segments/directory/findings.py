@@ -6,7 +6,7 @@ A *finding* is something that is wrong with a log. It is a ``CorruptionError`` t
 because not every finding stops every caller: recovery truncates a torn write, for example. ``FATAL_FOR`` decides.
 
 The end
-    ``segment.ending`` tells a torn write from damage by the bytes of the segment. If there is no damage, ``judge_end``
+    ``format.ending`` tells a torn write from damage by the bytes of the segment. If there is no damage, ``judge_end``
     also compares the end with the high-water mark (see ``high_water``), which reveals saves that have vanished.
 
 The start
