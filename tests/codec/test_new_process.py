@@ -122,7 +122,7 @@ def test_a_name_that_is_not_ascii_is_found_in_json(name, place, how):
 def test_a_name_that_is_not_ascii_is_found_in_a_snapshot(name, place, how):
     annotation, content = place(name)
     codec, data = StateCodec(holder(list[annotation])([])), stored({"content": [content]}, msgspec.msgpack)
-    state, changes = codec.load(data) if how == "load" else (codec.convert(codec.decode_plain(data)), [])
+    state, changes = codec.load(data) if how == "load" else (codec.convert(codec.decode_without_class(data)), [])
     assert changes == []
     assert codec.encode(state) == data
 

@@ -69,7 +69,7 @@ class Site:
 
 
 def plain(state):
-    return StateCodec(0).decode_plain(StateCodec(state).encode(state))
+    return StateCodec(0).decode_without_class(StateCodec(state).encode(state))
 
 
 @pytest.mark.parametrize(

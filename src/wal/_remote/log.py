@@ -82,7 +82,7 @@ OLD_CLAIMS = 100
 """How many claims are kept. Busy owners look only for the next one, and must not miss it."""
 
 
-def open_log(store: Store, new: LogObject, check: Callable[[LogObject], object]) -> LogOwner:
+def own_log(store: Store, new: LogObject, check: Callable[[LogObject], object]) -> LogOwner:
     """
     Take over a log, or create it.
 
@@ -224,7 +224,7 @@ def _is_last_listed(objects: LogObjects, fence: LogObject) -> bool:
 
 class LogOwner:
     """
-    Writes to a log. ``open_log`` returns one.
+    Writes to a log. ``own_log`` returns one.
 
     If ``append`` raises, the log must be opened again. Only one thread may call it at a time.
     """

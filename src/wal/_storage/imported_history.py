@@ -11,7 +11,7 @@ _SAVE_BYTES = 256 << 10
 """Well below the request limit of every store."""
 
 
-class History:
+class ImportedHistory:
     """The entries and markers that remain after a replay, in memory."""
 
     def __init__(self) -> None:

@@ -44,7 +44,7 @@ from .._remote.urls import open_store
 from .._segments.format.checksum import extend
 from .._segments.format.format import RecordType
 from .._segments.format.protobuf import decode_message
-from .imported_history import History
+from .imported_history import ImportedHistory
 from .remote.storage import open_remote_storage
 
 _SEAL = b', "crc32c": "%08x"}'
@@ -116,7 +116,7 @@ class EtcdLog:
         metadata, settings = b64decode(header["metadata"]), Settings(replace=True)
         storage, _ = open_remote_storage(target, metadata, registry, None, settings, lazy=False)
         with storage:
-            classes, history = storage.registry, History()
+            classes, history = storage.registry, ImportedHistory()
             for kind, data in self._records(tail):
                 if kind == RecordType.ENTRY:
                     history.add_entry(self._unmarshal(classes.entry, data))

@@ -39,7 +39,7 @@ from ..._remote.stores.directory import DirectoryStore
 from ..._remote.urls import open_store
 from ..._segments.directory.directory import SegmentName
 from ..._segments.format.format import RecordType
-from ..._storage.imported_history import History
+from ..._storage.imported_history import ImportedHistory
 from ..staging import clear_directory, new_directory, write_file
 from .cut import Limit
 
@@ -90,9 +90,9 @@ def _rewrite_up_to(index: int, report: LogReport, download: Callable[[int], LogR
         history.write(log, log.save_snap)
 
 
-def _history_up_to(index: int, path: Path, registry: Any) -> History:
+def _history_up_to(index: int, path: Path, registry: Any) -> ImportedHistory:
     """Replay a log up to the last version of an entry, with the last state that does not commit beyond it."""
-    history, state, is_past = History(), None, False
+    history, state, is_past = ImportedHistory(), None, False
     for record in WALReader(path, registry=registry):
         value = record.value
         if record.type is RecordType.ENTRY:

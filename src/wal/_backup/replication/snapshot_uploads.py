@@ -24,7 +24,7 @@ from ..._inspection.log_start import LogStart
 from ..._inspection.progress import ByteProgress, Progress
 from ..._logger import attributes, log_warning, logger
 from ..._segments.directory.directory import SegmentName
-from ..capture import Capture, Image, fingerprint_of, read_chunks, snapshot_index
+from ..capture import Capture, Image, fingerprint_of, parse_snapshot_name, read_chunks
 from ..record_indexes import RecordIndexes
 from .points import UNFINISHED, Manifest, StoredFile
 from .uploads import Uploads
@@ -90,7 +90,7 @@ class SnapshotUploads:
         if not files and old.names(".snap") and self._log_start().index:
             # Or a storage that has lost its files would pass for a WAL that keeps its snapshots elsewhere.
             files = {name: old.files[name] for name in old.names(".snap")}
-        self._check_start(sorted(map(snapshot_index, files)), image)
+        self._check_start(sorted(map(parse_snapshot_name, files)), image)
         return files
 
     def _can_fall_back(self, image: Image, old: Manifest, stored: Files) -> bool:
@@ -98,7 +98,7 @@ class SnapshotUploads:
         known = {name: file.text for name, file in stored.items()}
         if not self.running and known.items() >= image.snapshots.items():
             return False  # there is no need
-        indexes = [snapshot_index(name) for name in stored] or [0]
+        indexes = [parse_snapshot_name(name) for name in stored] or [0]
         if image.floor > min(indexes) or (not self.running and self._log_start().first_entry - 1 > max(indexes)):
             return False
         for name, fingerprint in (known | (self.running.image.snapshots if self.running else {})).items():
@@ -149,7 +149,7 @@ class SnapshotUploads:
             start, path = self._log_start(), self._capture.path
             start.check(self._capture.snapshots, intact=indexes)
             # The log may have been truncated since the image was taken, up to a snapshot that is not in it.
-            newer = set(self._capture.snapshots.indexes()) - set(map(snapshot_index, image.snapshots))
+            newer = set(self._capture.snapshots.indexes()) - set(map(parse_snapshot_name, image.snapshots))
             self._checked, self.is_in_doubt = inputs, bool(indexes) and start.is_in_doubt([*indexes, *newer])
             if self.is_in_doubt:
                 message = "a restore opens only if snapshot %d is the newest. Check with wal verify --registry"
@@ -166,4 +166,4 @@ def _lacking(image: Image, stored: Files) -> list[str]:
 
 def _may_have_marker(image: Image, name: str) -> bool:
     """Return whether one of the new markers may be that of a snapshot."""
-    return any(RecordIndexes().marker(data) in (None, snapshot_index(name)) for data in image.markers)
+    return any(RecordIndexes().marker(data) in (None, parse_snapshot_name(name)) for data in image.markers)
