@@ -182,7 +182,6 @@ def link_to_pages(_app: Any, _page: str, source: list[str]) -> None:
     """The pages link to the files that work in the repository. The site has pages that include those files."""
     source[0] = source[0].replace("](../tests/README.md#benchmarks)", "](benchmarks.md)")
     source[0] = source[0].replace("](../CHANGELOG.md)", "](changelog.md)")
-    source[0] = re.sub(r"\]\((\.\./)?UPGRADING\.md", "](upgrading.md", source[0])
 
 
 def setup(app: Any) -> None:

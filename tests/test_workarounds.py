@@ -8,6 +8,7 @@ import shutil
 from dataclasses import make_dataclass
 from pathlib import Path
 
+import attrs
 import pydantic
 import pytest
 
@@ -280,13 +281,13 @@ def test_the_step_for_a_wrong_marker_keeps_the_entries(samples, wrong_index):
         wal.open_storage(path, registry=REGISTRY)
 
     names = {"wal": wal, "path": path, "registry": REGISTRY, "YourMarker": Total}
-    log, _, _, entries = eval(printed("UPGRADING.md", "wal.read_wal("), names)
+    log, _, _, entries = eval(printed("docs/compatibility.md", "wal.read_wal("), names)
     with log:
         assert [entry.index for entry in entries] == [3, 4, 5, 6]
         names |= {"log": log, "data": b"4"}
-        exec(printed("UPGRADING.md", "index = "), names)
+        exec(printed("docs/compatibility.md", "index = "), names)
         log.save(Position(committed=names["index"]), [])
-        exec(printed("UPGRADING.md", "YourMarker").replace("...", "4"), names)
+        exec(printed("docs/compatibility.md", "YourMarker").replace("...", "4"), names)
 
     with wal.open_storage(path, registry=REGISTRY)[0] as storage:
         storage.save(None, [ONE])
@@ -298,15 +299,39 @@ def test_the_step_for_a_wrong_marker_keeps_the_entries(samples, wrong_index):
 def test_the_step_for_a_snapshot_at_next_keeps_the_only_copy_of_the_state(samples):
     path = samples / "snapshot-at-next"
     names = {"wal": wal, "path": path, "index": 6}
-    exec(printed("UPGRADING.md", "old = "), names)
+    exec(printed("docs/compatibility.md", "old = "), names)
     (path / "ffffffffffffffff.snap").rename(samples / "kept.snap")
     with wal.read_wal(path)[0] as log:
-        exec(printed("UPGRADING.md", "old.data"), names | {"log": log})
+        exec(printed("docs/compatibility.md", "old.data"), names | {"log": log})
 
     storage, recovered = wal.open_storage(path)
     storage.close()
     assert recovered.snapshot == wal.Snapshotter(path).load() == wal.SnapshotData(6, b"6", b"version 1")
     assert recovered.entries == [wal.Entry(7, b"1")]
+
+
+def test_the_step_for_entries_without_their_fields_keeps_the_whole_ones(tmp_path):
+    class Stored(wal.LogEntry):
+        def __init__(self, index, data):
+            self.index, self.data = index, data
+
+        def marshal(self):
+            return self.data
+
+        @classmethod
+        def unmarshal(cls, data):
+            return cls(1 if b"cents" in data else 2, data)
+
+    with wal.WAL.create(tmp_path, registry=wal.RecordRegistry(entry=Stored)) as log:
+        log.save(None, [Stored(1, b'{"Debit":{"cents":5,"index":1}}'), Stored(2, b'{"Debit":2}')])
+
+    Lost = attrs.make_class("Lost", {"index": attrs.field(type=int)}, bases=ENTRY)
+    Debit = attrs.make_class("Debit", {"cents": attrs.field(type=int), "index": attrs.field(type=int)}, bases=ENTRY)
+    decorator = printed("docs/compatibility.md", "@wal.stored_as").removeprefix("@")
+    Debit = eval(decorator, {"wal": wal, "Lost": Lost})(Debit)
+    log, _, _, entries = wal.read_wal(tmp_path, registry=wal.RecordRegistry(entry=Debit | Lost))
+    log.close()
+    assert entries == [Debit(5, 1), Lost(2)]
 
 
 # ---------------------------------------------------------------------------------- consumers of an unsynced log
