@@ -2,7 +2,7 @@
 """
 Reading one entry or value without decoding the frames around it.
 
-The frames that start between ``start`` and ``end`` must hold consecutive indexes, from ``first`` on. Only the frame
+The frames that start between ``start`` and ``end`` must hold consecutive indexes, from a given one on. Only the frame
 with the wanted index is verified, using the CRC stored in the frame before it. The result is ``None`` if the index is
 not there or something is wrong. The caller then uses the decoder, which can report the cause.
 """
@@ -10,6 +10,7 @@ not there or something is wrong. The caller then uses the decoder, which can rep
 from __future__ import annotations
 
 from bisect import bisect_right
+from collections.abc import Sequence
 from struct import Struct, error
 
 from ..._runtime.interrupts import suppress_unless_interrupt
@@ -24,15 +25,30 @@ _HEADER_BYTES = FRAME_START_BYTES + MAX_HEADER_BYTES
 _size_and_type = Struct("<I5xB").unpack_from
 
 
-def read_entry(read: Read, start: Position, end: int, first: int, index: int) -> bytes | None:
-    """Return a marshalled entry of a ``WAL``. The caller must check its index."""
+def read_entry(read: Read, start: Position, end: int, indexes: range, index: int, offsets: list[int]) -> bytes | None:
+    """
+    Return a marshalled entry of a ``WAL``. The caller must check its index.
+
+    Unless the log is packed, this adds to ``offsets`` the pair that ``read_located`` needs for each of the ``indexes``.
+    """
     chunk = read(start.offset, end - start.offset + _HEADER_BYTES)
     with suppress_unless_interrupt(error, IndexError, ValueError):
         if chunk[9] != _BATCH:
-            return _verify(read, start, chunk, *_find_entry(chunk, index - first))
-        offsets = _find_batch(chunk, end - start.offset, _BATCH, first, index)
-        return batch_record(_verify(read, start, chunk, *offsets), index)
+            offsets += _find_entries(chunk, end - start.offset, len(indexes))
+            at = 2 * (index - indexes.start)
+            return _verify(read, start, chunk, offsets[at], offsets[at + 1])
+        batch = _find_batch(chunk, end - start.offset, _BATCH, indexes.start, index)
+        return batch_record(_verify(read, start, chunk, *batch), index)
     return None
+
+
+def read_located(read: Read, start: Position, offsets: Sequence[int], pair: int) -> bytes | None:
+    """Return the entry whose offsets are at ``offsets[pair]``, reading little else. This may raise if it is damaged."""
+    previous, at = offsets[pair], offsets[pair + 1]
+    stop = offsets[pair + 3] if pair + 3 < len(offsets) else at + _HEADER_BYTES  # the last one takes a second read
+    start, at = Position(start.offset + previous, start.crc), at - previous  # only the first entry needs that CRC
+    chunk = read(start.offset, stop - previous)
+    return _verify(read, start, chunk, 0, at) if chunk[at + 9] == _ENTRY else None
 
 
 def read_value(read: Read, start: Position, end: int, first: int, index: int) -> bytes | None:
@@ -55,19 +71,23 @@ def _verify(read: Read, start: Position, chunk: bytes, previous: int, at: int) -
     return frame.data
 
 
-def _find_entry(chunk: bytes, skipped: int) -> tuple[int, int]:
-    """Skip ``skipped`` entries. Return the offset of the frame before the next entry, and that of the entry itself."""
+def _find_entries(chunk: bytes, end: int, count: int) -> list[int]:
+    """For each of the first ``count`` entries, return the offset of the frame before it, and that of its own."""
+    offsets: list[int] = []
     previous = at = 0
-    while (skipped := skipped - (chunk[at + 9] == _ENTRY)) >= 0:
+    while count and at < end:
+        if chunk[at + 9] == _ENTRY:
+            offsets += previous, at
+            count -= 1
         previous = at
         # Add the 8 bytes before the record, and round up to a multiple of 8. Two bytes of the size suffice, because a
         # frame that ends within a span of the index is shorter than 64 KiB.
         at += chunk[at] + (chunk[at + 1] << 8) + 15 & -8
-    return previous, at
+    return offsets
 
 
 def _find_batch(chunk: bytes, end: int, type: int, first: int, index: int) -> tuple[int, int]:
-    """Like ``_find_entry``, for the batch that holds an index. Batches are in the records of this ``type``."""
+    """Return the same two offsets for the batch that holds an index. Batches are in the records of this ``type``."""
 
     def first_index(offsets: tuple[int, int]) -> int:
         frame = parse_frame(chunk[offsets[1] : offsets[1] + _HEADER_BYTES], 0)
