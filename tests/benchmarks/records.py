@@ -39,6 +39,12 @@ class Model(wal.JSONRecord, wal.LogEntry, pydantic.BaseModel):
     value: str
 
 
+class Login(wal.JSONRecord, wal.LogEntry, pydantic.BaseModel):
+    key: str
+    value: str
+    index: int = wal.NEXT
+
+
 @dataclass
 class Line:
     sku: str
@@ -142,6 +148,21 @@ class Blob(wal.LogEntry):
         return cls(int.from_bytes(data[:8]), data[8:])
 
 
+class Plain(wal.LogEntry):
+    """An entry with its own format, and without ``==``."""
+
+    def __init__(self, index, key, value):
+        self.index, self.key, self.value = index, key, value
+
+    def marshal(self):
+        return f"{self.index} {self.key} {self.value}".encode()
+
+    @classmethod
+    def unmarshal(cls, data):
+        index, key, value = data.decode().split()
+        return cls(int(index), key, value)
+
+
 def key(number):
     return f"user:{number % 1_000_000:06}"
 
@@ -157,6 +178,10 @@ def put_or_delete(index, number):
 
 def model(index, number):
     return Model(**vars(put(index, number)))
+
+
+def login(index, number):
+    return Login(**{name: value for name, value in vars(put(index, number)).items() if value is not wal.NEXT})
 
 
 def order(index, number):
@@ -182,6 +207,8 @@ BUILDERS = {
     Put: put,
     Put | Delete: put_or_delete,
     Model: model,
+    Login: login,
+    Plain: lambda index, number: Plain(**vars(put(index, number))),
     Order: order,
     Event: event,
     Customer: customer,
@@ -208,11 +235,20 @@ def blob_batches(size, length, count, index=None):
 
 def encoder(cls):
     """Return how the peers serialize a record: as fast as its library can, and without any check."""
-    if cls is Blob:
-        return Blob.marshal
-    return cls.__pydantic_serializer__.to_json if issubclass(cls, pydantic.BaseModel) else msgspec.json.Encoder().encode
+    if _has_own_format(cls):
+        return cls.marshal
+    return cls.__pydantic_serializer__.to_json if _is_model(cls) else msgspec.json.Encoder().encode
 
 
 def decoder(cls):
-    is_model = issubclass(cls, pydantic.BaseModel)
-    return cls.__pydantic_validator__.validate_json if is_model else msgspec.json.Decoder(cls).decode
+    if _has_own_format(cls):
+        return cls.unmarshal
+    return cls.__pydantic_validator__.validate_json if _is_model(cls) else msgspec.json.Decoder(cls).decode
+
+
+def _has_own_format(cls):
+    return isinstance(cls, type) and "marshal" in vars(cls)
+
+
+def _is_model(cls):
+    return isinstance(cls, type) and issubclass(cls, pydantic.BaseModel)

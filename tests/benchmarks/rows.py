@@ -41,12 +41,14 @@ RECORDS = [
 ]
 _STYLES = {
     "Model": "`Put` as a pydantic model",
+    "Login": "the same model, with `index` unset",
     "Event": "model with a discriminated union of three",
     "Customer": "model with nested models and unset defaults",
     "Upload": "attrs class with three converters",
     "Kit": "attrs class with three nested instances that convert",
     "Stock": "pydantic dataclass with a constraint",
     "Signup": "pydantic dataclass with a validator",
+    "Plain": "plain class with its own `marshal` and no `==`",
 }
 CLASS_ROWS = {
     style: (
