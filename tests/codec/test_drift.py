@@ -10,6 +10,7 @@ import warnings
 from contextlib import suppress
 from dataclasses import dataclass, field, make_dataclass
 from datetime import UTC, date, datetime
+from decimal import Decimal
 from typing import Annotated, Any, Generic, Literal, TypeVar
 from uuid import UUID, uuid4
 
@@ -253,6 +254,14 @@ def test_the_validator_of_a_field_may_rename_the_keys_of_its_object(style, endin
 def test_the_validator_of_a_field_excuses_no_other_key(style):
     data = b'{"Order":{"to":[{"postcode":"53111","floor":2}]} }'
     assert "has floor, which is no field of Address" in refusal(order_with_validator(style), data)
+
+
+@pytest.mark.parametrize("convert", [date.fromordinal, Decimal, lambda number: UUID(int=number), bytes])
+def test_the_validator_of_a_field_may_also_convert_the_renamed_value(convert):
+    validator = pydantic.BeforeValidator(lambda old: {"new": convert(old.pop("old")), **old})
+    cls = model("Order", part=(Annotated[model("Part", new=(type(convert(7)), ...)), validator], ...))
+    assert read(cls, b'{"Order":{"part":{"old":7}} }').part.new == convert(7)
+    assert "has floor, " in refusal(cls, b'{"Order":{"part":{"old":7,"floor":2}} }')
 
 
 def test_the_validator_of_a_field_runs_once_if_no_key_is_unknown():
