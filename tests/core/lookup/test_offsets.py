@@ -3,7 +3,7 @@
 import random
 import threading
 import tracemalloc
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
 
@@ -196,20 +196,26 @@ def test_a_late_lookup_leaves_no_file_open(log, fs, end, monkeypatch):
 
 
 @each_ending
-def test_a_file_is_not_closed_during_a_read(log, fs, end, monkeypatch):
-    directory, is_closing = log._backend._directory, threading.Event()
-    close_file = directory._close_lookup_file
-    monkeypatch.setattr(directory, "_close_lookup_file", lambda: (is_closing.set(), close_file()))
-
+def test_a_slow_read_holds_up_nothing_and_closes_its_own_file(log, fs, end):
     def end_meanwhile():
         fs.before_read = lambda: None
-        ending.append(pool.submit(end, log))
-        assert is_closing.wait(HANG)
+        is_done.append(bool(wait([ending := pool.submit(end, log)], HANG).done) and ending.exception() is None)
 
     with ThreadPoolExecutor(1) as pool:
-        fs.before_read, ending = end_meanwhile, []
+        fs.before_read, is_done = end_meanwhile, []
         assert log.entry(12) == entry(12)
-        ending[0].result(HANG)
+    assert (is_done, fs.reading) == ([True], {})
+
+
+def test_overlapping_reads_leave_at_most_one_file_open(log, fs):
+    def look_up_meanwhile():
+        fs.before_read = lambda: None
+        found.append(pool.submit(log.entry, 13).result(HANG))
+
+    with ThreadPoolExecutor(1) as pool:
+        fs.before_read, found = look_up_meanwhile, []
+        assert [log.entry(12), *found] == [entry(12), entry(13)]
+    assert len(fs.reading) <= 1
 
 
 def test_lookups_beside_rotation_truncation_and_close_return_the_right_entries(log):

@@ -41,7 +41,6 @@ from ..._disk.clock import monotonic
 from ..._disk.files import OPERATING_SYSTEM, READ, READ_WRITE, File, FileSystem, is_from_handler, open_directory
 from ..._disk.probe import acquire, is_locked
 from ..._disk.processes import locking_pid, process_name
-from ..._disk.threads import RLock
 from ..._errors import (
     CorruptionError,
     WALExistsError,
@@ -177,8 +176,7 @@ class LogDirectory:
         self.path = path
         self.segments: list[tuple[SegmentName, File]] = []
         self._check_at = 0.0
-        self._lookup_file: File | None = None
-        self._lookup_lock = RLock()
+        self._idle_files: list[File] = []  # see ``read``
         try:
             self._directory = open_directory(fs, path)
         except FileNotFoundError:
@@ -315,28 +313,34 @@ class LogDirectory:
             self.segments.insert(1, (oldest, self._open_locked(oldest)))
         while self.segments[0][0] < oldest:
             _unlock_and_close(self.segments.pop(0)[1], self.fs.unlock)
-        self._close_lookup_file()
+        self._close_idle_files()
 
     def read(self, sequence: int, path: Path, offset: int, length: int) -> bytes:
         """
-        Read from a segment for a lookup, in any thread. The result may be too short, or empty if it can be purged.
+        Read from a segment for a lookup, in any thread. The result may be too short.
 
-        The file stays open for the next call. It is read and closed only under a lock, unlike those in ``segments``,
-        whose descriptors could be closed and reused during a read.
+        One file stays open for the next call, unless its segment can be purged. A call takes that file out of
+        ``_idle_files``, so that nobody else closes it, as could happen to those in ``segments``. With a lock instead,
+        a release would wait for a slow read, and all saves would wait for that release.
         """
-        with self._lookup_lock:
-            if (file := self._lookup_file) is None or file.path is not path:
-                self._close_lookup_file()
-                if not self.is_open or sequence < self.segments[0][0].sequence:  # nothing would close it again
-                    return b""
-                file = self._lookup_file = File(self.fs, path, READ)
+        try:
+            file = self._idle_files.pop()
+        except IndexError:
+            file = File(self.fs, path, READ)
+        if file.path is not path:
+            file.close()
+            file = File(self.fs, path, READ)
+        try:
             return self.fs.pread(file.fd, length, offset)
+        finally:
+            self._idle_files.append(file)  # before the checks, so that a concurrent release or close cannot miss it
+            if not self.is_open or sequence < self.segments[0][0].sequence or len(self._idle_files) > 1:
+                self._close_idle_files()
 
-    def _close_lookup_file(self) -> None:
-        with self._lookup_lock:
-            file, self._lookup_file = self._lookup_file, None
-            if file is not None:
-                file.close()
+    def _close_idle_files(self) -> None:
+        with suppress(IndexError):  # another thread has taken the last one
+            while self._idle_files:
+                self._idle_files.pop().close()
 
     # ----------------------------------------------------------------------------------------- the directory
 
@@ -358,8 +362,7 @@ class LogDirectory:
         """Unlock and close everything. A forked child closes without unlocking. A second call does nothing."""
         unlocks = [(self._directory, self.fs.unlock_directory), *((file, self.fs.unlock) for _, file in self.segments)]
         with ExitStack() as stack:
-            if unlock:  # a forked child has closed that file already, and may have inherited its lock held
-                stack.callback(self._close_lookup_file)
+            stack.callback(self._close_idle_files)
             for file, unlock_file in unlocks:
                 stack.callback(file.close)
                 if unlock and file.fd >= 0:
