@@ -1,5 +1,6 @@
 """Lookups at cached offsets, which read through a file that stays open."""
 
+import os
 import random
 import threading
 import tracemalloc
@@ -268,3 +269,11 @@ def test_offsets_stay_within_the_budget_of_the_cache(path, monkeypatch, never_ca
         finally:
             tracemalloc.stop()
     assert 10_000 < sum(trace.size for trace in ours.traces) < 50_000
+
+
+def test_an_entry_before_a_cut_in_its_span_is_still_found(log, path):
+    cut = next(each for each in WALReader(path) if each.value == entry(LAST // 2 + 5))
+    log.entries(1, LAST + 1)
+    os.truncate(cut.path, cut.offset)
+    assert [log.entry(LAST // 2 + 3), log.entry(LAST // 2 + 4)] == [entry(LAST // 2 + 3), entry(LAST // 2 + 4)]
+    assert outcome(log.entry, LAST // 2 + 5) is wal.CorruptionError

@@ -75,6 +75,7 @@ def _find_entries(chunk: bytes, end: int, count: int) -> list[int]:
     """For each of the first ``count`` entries, return the offset of the frame before it, and that of its own."""
     offsets: list[int] = []
     previous = at = 0
+    end = min(end, len(chunk) - 9)  # the file may have been cut
     while count and at < end:
         if chunk[at + 9] == _ENTRY:
             offsets += previous, at
