@@ -426,7 +426,7 @@ def test_the_cache_stays_within_its_budget(path, monkeypatch):
         try:
             for index in range(1, 2000):
                 log.entry(index)
-            ours = [tracemalloc.Filter(True, "*wal?_core*")]  # not the platform's
+            ours = [tracemalloc.Filter(True, "*wal?_[cs]*")]  # not the platform's
             assert (
                 100_000 < sum(trace.size for trace in tracemalloc.take_snapshot().filter_traces(ours).traces) < 300_000
             )
