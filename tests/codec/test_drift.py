@@ -264,6 +264,14 @@ def test_the_validator_of_a_field_may_also_convert_the_renamed_value(convert):
     assert "has floor, " in refusal(cls, b'{"Order":{"part":{"old":7,"floor":2}} }')
 
 
+@pytest.mark.parametrize("kind", [set, frozenset])
+def test_the_validator_of_a_field_may_make_a_set_of_the_renamed_value(kind):
+    validator = pydantic.BeforeValidator(lambda old: {"new": kind(old.pop("old")), **old})
+    cls = model("Order", part=(Annotated[model("Part", new=(kind[int], ...)), validator], ...))
+    assert read(cls, b'{"Order":{"part":{"old":[7]}} }').part.new == {7}
+    assert "has floor, " in refusal(cls, b'{"Order":{"part":{"old":[7],"floor":2}} }')
+
+
 def test_the_validator_of_a_field_runs_once_if_no_key_is_unknown():
     seen = []
     cls = order_with_validator("before", lambda old: seen.append(old) or old)
