@@ -415,6 +415,7 @@ def test_an_asyncio_queue_waits_for_a_future_unless_it_is_cancelled(backend, new
             running = asyncio.create_task(queue.run(lambda job: handled.append(job) or future))
             await until(lambda: handled)
             closing = asyncio.create_task(queue.close())
+            await until(lambda: queue._is_closing)
             assert await asyncio.to_thread(len, queue) == 2 and not closing.done()
             if how == "close":
                 future.set_result(None)
