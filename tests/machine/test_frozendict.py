@@ -58,7 +58,7 @@ def test_a_state_that_shares_an_object_through_it_is_replayed_instead(path):
     initial = holding(tuple[dict[int, Account], frozendict[str, Account]], ({}, frozendict()))
     with wal.StateMachine(path, apply, initial, codec=wal.JSON(int)) as machine:
         machine.update(100)
-        with pytest.raises(wal.RecordTypeError, match=r"referenced twice.*content\[1\]\['ada'\]"):
+        with pytest.raises(wal.RecordTypeError, match=r"referenced twice.*content\[\.\.\.\]\[\.\.\.\]"):
             machine.snapshot()
     with wal.StateMachine(path, apply, initial, codec=wal.JSON(int)) as machine:
         machine.update(50)
@@ -118,10 +118,14 @@ def test_a_field_that_was_dropped_from_a_class_in_it_is_reported():
 
 
 def test_verify_names_a_difference_in_it():
-    assert describe_difference([frozendict(a=Member())], [frozendict(a=Member())], None) is None
-    assert "['a']" in describe_difference([frozendict(a=Counter("a"))], [frozendict(a={"a": 1})], None)
-    assert "another order" in describe_difference([frozendict(a=1, b=2)], [frozendict(b=2, a=1)], None)
-    assert "lack the key 'a'" in describe_difference([frozendict(a=1)], [frozendict(b=1)], None)
+    assert describe_difference([frozendict(a=Member())], [frozendict(a=Member())], None, shows_contents=True) is None
+    assert "['a']" in describe_difference(
+        [frozendict(a=Counter("a"))], [frozendict(a={"a": 1})], None, shows_contents=True
+    )
+    assert "another order" in describe_difference(
+        [frozendict(a=1, b=2)], [frozendict(b=2, a=1)], None, shows_contents=True
+    )
+    assert "lack the key 'a'" in describe_difference([frozendict(a=1)], [frozendict(b=1)], None, shows_contents=True)
 
 
 def test_pickle_keeps_what_it_shares_and_refuses_a_subclass_that_converts_twice():
