@@ -3,6 +3,7 @@
 import asyncio
 import inspect
 from contextlib import AbstractAsyncContextManager, ExitStack, contextmanager
+from contextvars import copy_context
 
 import pytest
 
@@ -28,7 +29,8 @@ class _Blocking:
             result = found(*arguments, **options)
             return self._block(result) if isinstance(result, AbstractAsyncContextManager) else await result
 
-        return lambda *arguments, **options: self._runner.run(call(arguments, options))
+        # On free-threaded Python, ``pytest.warns`` sees only the warnings of its own context.
+        return lambda *arguments, **options: self._runner.run(call(arguments, options), context=copy_context())
 
     @contextmanager
     def _block(self, manager):
