@@ -444,8 +444,10 @@ class Renamed:
 @pytest.mark.parametrize("keep_events", [True, False])
 def test_a_snapshot_with_an_unknown_field_is_refused_until_the_advice_is_followed(shops, keep_events):
     with shops(keep_events=keep_events, snapshot_every=2) as old:
-        for _ in range(7):
+        for count in range(1, 8):
             old.update(order())
+            if count % 2 == 0:
+                old.snapshot()  # in asyncio, the automatic one may still be in progress
         if shops.is_local:
             old.close()
         for open_it, advice in (shops, "Pass a new version=, with upgrades="), (shops.reader, "Pass the same classes"):

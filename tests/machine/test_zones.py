@@ -107,7 +107,9 @@ def test_each_machine_refuses_it_in_any_season_and_both_remedies_work(shops, mon
 
 def test_an_automatic_snapshot_logs_the_refusal_and_keeps_the_events(shops, caplog):
     with shops(postpone, Plan(), snapshot_every=1, keep_events=False) as machine:
-        for _ in range(4):
+        machine.update(order())
+        machine.snapshot()  # in asyncio, no automatic snapshot starts while the previous one is being saved
+        for _ in range(3):
             machine.update(order())
     assert {record.wal_event for record in caplog.records} == {"snapshot_failed"}
     assert shops.stored(postpone, Plan()).due.tzinfo is winter().tzinfo
