@@ -2,6 +2,7 @@
 
 import os
 import random
+import sys
 import threading
 import tracemalloc
 from concurrent.futures import ThreadPoolExecutor, wait
@@ -200,12 +201,19 @@ def test_a_late_lookup_leaves_no_file_open(log, fs, end, monkeypatch):
 def test_a_slow_read_holds_up_nothing_and_closes_its_own_file(log, fs, end):
     def end_meanwhile():
         fs.before_read = lambda: None
-        is_done.append(bool(wait([ending := pool.submit(end, log)], HANG).done) and ending.exception() is None)
+        finished.extend(wait([pool.submit(end, log)], HANG).done)
 
     with ThreadPoolExecutor(1) as pool:
-        fs.before_read, is_done = end_meanwhile, []
+        fs.before_read, finished = end_meanwhile, []
         assert log.entry(12) == entry(12)
-    assert (is_done, fs.reading) == ([True], {})
+    [ending] = finished
+    assert fs.reading == {}
+    if sys.platform == "win32" and end is ENDINGS["erase"]:  # there, a deleted file stays until it is closed
+        with pytest.raises(wal.WALLockedError, match="still has it open"):
+            ending.result()
+        end(log)
+    else:
+        ending.result()
 
 
 def test_overlapping_reads_leave_at_most_one_file_open(log, fs):
