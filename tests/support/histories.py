@@ -43,9 +43,16 @@ def random_history(storage, seed, steps):
     Change a new storage, and yield what ``recover`` should return after each step.
 
     Unless the storage was opened with ``replace=True``, a truncation first drops the entries that a call would replace.
+    That is a step of its own, since the storage durably has this state.
     """
     chance, entries, may_replace = random.Random(seed), [], storage._marshaller.settings.replace
     snapshot = committed = 0
+
+    def expected():
+        kept = range(max(snapshot + 1, storage.first_index), storage.last_index + 1)
+        entries[:] = [entry for entry in entries if entry.index in kept]
+        return snapshot, [*entries], storage.last_index
+
     for step in range(steps):
         luck, last = chance.random(), storage.last_index
         floor = max(committed, storage.first_index - 1)
@@ -55,6 +62,7 @@ def random_history(storage, seed, steps):
             committed = max(floor, first - 3)
             if first <= last and not may_replace:
                 storage.truncate_after(first - 1)
+                yield expected()
             storage.save(wal.CommitState(committed), new)
             entries = [entry for entry in entries if entry.index < first] + new
         elif luck < 0.88 and snapshot < committed == floor:
@@ -68,10 +76,9 @@ def random_history(storage, seed, steps):
         elif luck < 0.985:
             storage.reset(last + chance.randint(1, 50))
         else:
-            snapshot = committed = last + 20
             if not may_replace:
                 storage.reset(last + 1)
+                yield expected()
+            snapshot = committed = last + 20
             storage.save_snap(wal.SnapshotData(snapshot, b"state"), wal.CommitState(snapshot))
-        kept = range(max(snapshot + 1, storage.first_index), storage.last_index + 1)
-        entries = [entry for entry in entries if entry.index in kept]
-        yield snapshot, entries, storage.last_index
+        yield expected()
