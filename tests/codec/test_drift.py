@@ -7,6 +7,7 @@ import random
 import re
 import time
 import warnings
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, make_dataclass
 from datetime import UTC, date, datetime
@@ -294,6 +295,49 @@ def test_a_validator_that_the_decoder_does_not_use_excuses_nothing():
     assert read(model("Order", to=(Address, ...)), data).to.postcode == "53111"
     annotated = Annotated[plain("Address", postcode=(str, "")), pydantic.BeforeValidator(rename_zip)]
     assert "has zip, " in refusal(plain("Order", to=(annotated, ...)), data)
+
+
+class Item(pydantic.BaseModel, frozen=True):
+    name: str
+
+
+class Size(pydantic.BaseModel, frozen=True):
+    width: int
+
+
+@pytest.mark.parametrize("is_reversed", [False, True])
+@pytest.mark.parametrize(
+    ("other", "holder", "around"),
+    [
+        (list[str], list[Item], b"[%b]"),
+        (list[str], list[list[Item]], b"[[%b]]"),
+        (list[Size], list[list[Item]], b"[[%b]]"),
+        (list[dict[str, int]], list[Item], b"[%b]"),
+        (Sequence[str], Sequence[Item], b"[%b]"),
+        (list[int | None], list[Item | None], b"[null,%b]"),
+        (set[Size], set[Item], b"[%b]"),
+        (tuple[int, int], tuple[Any, Item], b"[1,%b]"),
+        (dict[str, str], dict[str, Item], b'{"a":%b}'),
+        (Mapping[str, str], Mapping[str, Item], b'{"a":%b}'),
+    ],
+)
+def test_an_unknown_key_is_found_in_a_union_of_similar_containers(other, holder, around, is_reversed):
+    cls = model("Order", items=(holder | other if is_reversed else other | holder, ...))
+    data = b'{"Order":{"items":%b} }' % around
+    assert stored(read(cls, data % b'{"name":"lamp"}')) == data % b'{"name":"lamp"}'
+    assert "has note, which is no field of Item" in refusal(cls, data % b'{"name":"lamp","note":1}')
+
+
+def test_a_dict_in_such_a_union_is_not_taken_for_the_class():
+    lower = pydantic.AfterValidator(lambda items: [{key.lower(): each[key] for key in each} for each in items])
+    cls = model("Order", items=(Annotated[list[dict[str, int]] | list[Item], lower], ...))
+    assert read(cls, b'{"Order":{"items":[{"NOTE":1}]} }').items == [{"note": 1}]
+
+
+def test_an_unknown_key_is_found_within_a_dataclass_that_inherits_from_an_attrs_class():
+    cls = plain("Order", bases=(attrs_class("Base"),), items=(list[Item], ...))
+    assert read(cls, stored(value := cls(items=[Item(name="lamp")]))) == value
+    assert "has note, " in refusal(cls, b'{"Order":{"items":[{"name":"lamp","note":1}]} }')
 
 
 def objects_in(parsed):
