@@ -19,7 +19,7 @@ import attrs
 import msgspec
 import pydantic
 import pytest
-from typing_extensions import TypeAliasType
+from typing_extensions import TypeAliasType, TypedDict
 
 import wal
 from support.random_classes import KINDS, RandomClasses
@@ -326,6 +326,14 @@ def test_an_unknown_key_is_found_in_a_union_of_similar_containers(other, holder,
     data = b'{"Order":{"items":%b} }' % around
     assert stored(read(cls, data % b'{"name":"lamp"}')) == data % b'{"name":"lamp"}'
     assert "has note, which is no field of Item" in refusal(cls, data % b'{"name":"lamp","note":1}')
+
+
+@pytest.mark.parametrize(
+    ("item", "around"), [(Item | list[Item], b"[[%b]]"), (str | TypedDict("Item", {"name": str}), b"[%b]")]
+)
+def test_an_unknown_key_is_found_in_a_union_inside_a_container(item, around):
+    data = b'{"Order":{"items":%b} }' % around % b'{"name":"lamp","note":1}'
+    assert "has note, which is no field of Item" in refusal(model("Order", items=(list[item], ...)), data)
 
 
 def test_a_dict_in_such_a_union_is_not_taken_for_the_class():
