@@ -81,8 +81,8 @@ def refusal(cls, data):
 @pytest.fixture
 def walks(monkeypatch):
     """The values that were walked in Python."""
-    found, walk = [], drift._objects
-    monkeypatch.setattr(drift, "_objects", lambda *args: found.append(args[1]) or walk(*args))
+    found, walk = [], drift.stored_objects
+    monkeypatch.setattr(drift, "stored_objects", lambda *args: found.append(args[1]) or walk(*args))
     return found
 
 
