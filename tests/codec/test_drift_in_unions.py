@@ -6,8 +6,10 @@ import warnings
 from collections import deque
 from collections.abc import Mapping, Sequence
 from dataclasses import make_dataclass
-from typing import Annotated, Any, Generic, TypeVar, Union
+from datetime import date
+from typing import Annotated, Any, Generic, NotRequired, TypeVar, Union
 
+import msgspec
 import pydantic
 import pytest
 from typing_extensions import TypeAliasType, TypedDict
@@ -22,6 +24,19 @@ Item = model("Item", name=(str, ...))
 
 class Typed(TypedDict):
     name: str
+
+
+class WithDefault(TypedDict):
+    name: str
+    size: NotRequired[Annotated[int, pydantic.Field(default=0)]]
+
+
+class Frozen(pydantic.BaseModel, frozen=True):
+    name: str
+
+
+class Noted(Frozen, frozen=True):
+    note: int
 
 
 class RandomUnions:
@@ -117,6 +132,10 @@ def order(kind, items):
         (Box[int], Box[list[Typed]], b'{"content":[%b]}'),
         (dict[str, Typed], TypedDict("Line", {"a": Typed, "b": int}), b'{"b":1,"a":%b}'),
         (list[int], Annotated[list[Typed], pydantic.AfterValidator(tuple)], b"[%b]"),
+        (Annotated[list[int], pydantic.BeforeValidator(lambda items: [None] * len(items))], list[Item], b"[%b]"),
+        (list[dict[str, int]], list[WithDefault], b"[%b]"),
+        (frozenset[tuple[int, Noted, int]], frozenset[tuple[int, Frozen]], b"[[1,%b]]"),
+        (None, Annotated[list[Item], pydantic.BeforeValidator(lambda item: [item])], b"%b"),
     ],
 )
 def test_an_unknown_key_is_found_whichever_member_comes_first(other, holder, around, is_reversed):
@@ -138,6 +157,16 @@ def test_a_validator_of_one_member_may_rename_a_key():
     rename = pydantic.BeforeValidator(lambda items: [{"name": each["title"]} for each in items])
     kind = list[int] | Annotated[list[Item], rename]
     assert read(*order(kind, b'[{"title":"lamp"}]')).items == [Item(name="lamp")]
+
+
+def test_a_dict_whose_validator_removes_keys_is_not_taken_for_a_typed_dict():
+    nonzero = pydantic.AfterValidator(lambda counts: {key: count for key, count in counts.items() if count})
+    assert read(*order(Annotated[dict[str, int], nonzero] | Typed, b'{"alice":0}')).items == {}
+
+
+def test_a_save_does_not_warn_of_a_default_that_it_omits():
+    cls = msgspec.defstruct("Job", [("day", date, date.today())], omit_defaults=True)
+    assert wal.JSON(cls).encode_many([cls()] * 3) == [stored(cls())] * 3
 
 
 def test_a_dataclass_that_inherits_from_an_attrs_class_has_its_own_fields_checked():

@@ -10,7 +10,7 @@ that choice is not made: each item is taken for ``A | B``.
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from copy import deepcopy
 from datetime import date, time, timedelta
@@ -20,7 +20,7 @@ from functools import lru_cache
 from inspect import signature
 from itertools import chain, count, repeat
 from pathlib import PurePath
-from typing import Any, Union
+from typing import Any, NotRequired, Union, get_origin
 from uuid import UUID
 
 from .classes import field_names, is_model
@@ -53,7 +53,7 @@ def stored_objects(root: Shape, body: bytes, decoded: Any, converts: bool) -> It
             continue
         is_union = declared.origin is Union and len(declared.args) > 1
         members = _members(declared, stored, value) if is_union else [declared]
-        if converts and in_model:
+        if in_model and (converts or _became_array(stored, value)):
             metadata = chain(*map(_leaves(declared).__getitem__, members)) if is_union else declared.metadata
             validators = {id(m): m.func for m in metadata if type(m).__name__ in _EARLY_VALIDATORS}
             if type(stored := _as_converted([*validators.values()], stored)) not in (dict, list):
@@ -78,11 +78,16 @@ def stored_objects(root: Shape, body: bytes, decoded: Any, converts: bool) -> It
             yield shape, stored
             for each in shape.fields:
                 if (key := each.key_in(stored)) == each.key or (key is not None and key in each.choices):  # no path
-                    part = stored[key]
-                    if converts and in_model:
+                    part, decoded_part = stored[key], _field_of(value, each.name)
+                    if in_model and (converts or _became_array(part, decoded_part)):
                         part = _as_converted(_field_validators(shape.origin, each.name), part)
                     kind = _either(each.shape, *(_part(one, 0, each.key) for one in others)) if others else each.shape
-                    pending.append((kind, part, _field_of(value, each.name), in_model))
+                    pending.append((kind, part, decoded_part, in_model))
+
+
+def _became_array(stored: Any, value: Any) -> bool:
+    """Return whether a validator has made a collection of an object, as when ``Item`` has become ``list[Item]``."""
+    return type(stored) is dict and type(value) in (list, tuple, set, frozenset)
 
 
 def _items(members: list[Shape], stored: Any, value: Any) -> Iterable[tuple[Shape, Any, Any]]:
@@ -134,12 +139,15 @@ def _members(union: Shape, stored: Any, value: Any) -> list[Shape]:
         best, *rest = sorted(found or leaves, key=lambda each: each.misfit(stored))
         tied = [each for each in rest if not each.is_class and each.misfit(stored) == best.misfit(stored)]
         return [best] if best.is_class or best.is_choice else [best, *tied]
-    typed = sorted((each for each in found if each.is_typed_dict), key=lambda each: each.misfit(stored))
-    if not typed or type(stored) is not dict:
+    if len(found) > 1 and (classes := _classes_within(stored, value)):
+        found = [each for each in found if classes <= _origins(each)] or found
+    if type(stored) is not dict or not any(each.is_typed_dict for each in found):
         return found
-    others = [each for each in found if not each.is_typed_dict]
-    fitting = [each for each in typed if _gives_keys(each, stored.keys(), value.keys())]
-    return (others + fitting if stored.keys() <= value.keys() else fitting) or others or typed
+    others, lost = [each for each in found if not each.is_typed_dict], stored.keys() - value.keys()
+    typed = [each for each in found if each.is_typed_dict]
+    typed.sort(key=lambda each: (any(field.key in lost for field in each.fields), each.misfit(stored)))
+    fitting = [each for each in typed if _may_have_keys(each, {*value})]
+    return (fitting if lost else others + fitting) or others or typed
 
 
 def _holds(member: Shape, kind: type) -> bool:
@@ -151,8 +159,25 @@ def _holds(member: Shape, kind: type) -> bool:
     return kind is (dict if member.is_typed_dict else member.origin)
 
 
-def _gives_keys(typed_dict: Shape, stored: Collection[str], decoded: Collection[Any]) -> bool:
-    return {each.key for each in typed_dict.fields if each.key in stored} == {*decoded}
+def _classes_within(stored: Any, value: Any) -> set[type]:
+    """Return the classes of the instances in nested containers. The stored JSON bounds the search."""
+    pairs = [(stored, value)]
+    for pair in pairs:
+        if type(pair[0]) in (dict, list) and isinstance(pair[1], (dict, list, tuple, set, frozenset)):
+            pairs += zip(*(each.values() if isinstance(each, dict) else each for each in pair), strict=False)
+    classes: set[type] = {type(part) for _, part in pairs[1:]}
+    return {cls for cls in classes if field_names(cls) is not None}
+
+
+@lru_cache(maxsize=1024)
+def _origins(shape: Shape) -> set[Any]:
+    return {each.origin for each in shape.walk()}
+
+
+def _may_have_keys(typed_dict: Shape, keys: set[Any]) -> bool:
+    """With postponed annotations, ``__required_keys__`` also lists the keys that are ``NotRequired``."""
+    optional = {each.key for each in typed_dict.fields if get_origin(each.shape.annotation) is NotRequired}
+    return bool(typed_dict.origin.__required_keys__ - optional <= keys <= {each.key for each in typed_dict.fields})
 
 
 def _field_of(value: Any, name: str) -> Any:
