@@ -135,6 +135,7 @@ def order(kind, items):
         (Annotated[list[int], pydantic.BeforeValidator(lambda items: [None] * len(items))], list[Item], b"[%b]"),
         (list[dict[str, int]], list[WithDefault], b"[%b]"),
         (frozenset[tuple[int, Noted, int]], frozenset[tuple[int, Frozen]], b"[[1,%b]]"),
+        (int, TypeAliasType("Many", T | list[T], type_params=(T,))[Typed], b"[%b]"),
         (None, Annotated[list[Item], pydantic.BeforeValidator(lambda item: [item])], b"%b"),
     ],
 )
@@ -162,6 +163,13 @@ def test_a_validator_of_one_member_may_rename_a_key():
 def test_a_dict_whose_validator_removes_keys_is_not_taken_for_a_typed_dict():
     nonzero = pydantic.AfterValidator(lambda counts: {key: count for key, count in counts.items() if count})
     assert read(*order(Annotated[dict[str, int], nonzero] | Typed, b'{"alice":0}')).items == {}
+
+
+@pytest.mark.parametrize("kind", [Item | model("Size", size=(int, ...)), Typed | TypedDict("Size", {"size": int})])
+@pytest.mark.parametrize("change", [lambda items: items[::-1], lambda items: items[1:]])
+def test_a_validator_may_reorder_or_remove_the_items_of_a_union(kind, change):
+    cls, data = order(Annotated[list[kind], pydantic.AfterValidator(change)], b'[{"size":1},{"name":"lamp"}]')
+    assert dict(read(cls, data).items[0]) == {"name": "lamp"}
 
 
 def test_a_save_does_not_warn_of_a_default_that_it_omits():

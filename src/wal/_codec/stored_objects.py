@@ -26,14 +26,14 @@ from uuid import UUID
 from .classes import field_names, is_model
 from .marks import DROPPABLE
 from .messages import LOST
-from .shapes import ANY, Shape, shape_of_class, with_dataclass_fields
+from .shapes import ANY, Shape, shape_of_class, with_dataclass_fields, without_generic_alias
 from .unset import KEY
 
 _EARLY_VALIDATORS = "BeforeValidator", "WrapValidator", "PlainValidator"
 
 
 class _OneOf(frozenset[type]):
-    """Stands for an item that has no known position in its decoded container, as in a set: the classes of all items."""
+    """Stands for a decoded item of a set, which has no position. It has the classes of all items."""
 
 
 def stored_objects(root: Shape, body: bytes, decoded: Any, converts: bool) -> Iterator[tuple[Shape, dict[Any, Any]]]:
@@ -45,7 +45,8 @@ def stored_objects(root: Shape, body: bytes, decoded: Any, converts: bool) -> It
     pending = []
     with suppress(ValueError, RecursionError):  # Python's parser has lower limits than the decoder
         pending.append((root, json.loads(body), decoded, False))
-    for declared, stored, value, in_model in pending:
+    for shape, stored, value, in_model in pending:
+        declared = without_generic_alias(shape)
         if type(stored) is str and declared.is_json_text:
             with suppress(ValueError, RecursionError):
                 stored = json.loads(stored)
@@ -95,15 +96,26 @@ def _items(members: list[Shape], stored: Any, value: Any) -> Iterable[tuple[Shap
     items, parts = (each.values() if isinstance(each, Mapping) else each for each in (stored, value))
     if type(stored) is dict and isinstance(value, dict) and stored.keys() <= value.keys():
         parts = [value[key] for key in stored]  # a ``TypedDict`` has the order of its fields
-    elif type(value) is _OneOf or not isinstance(value, (Mapping, Sequence, set, frozenset)):
-        parts = repeat(LOST)
-    elif isinstance(value, (set, frozenset)) or len(parts) != len(items):
+    elif type(value) in (set, frozenset) and len(parts) == len(items):
         parts = repeat(_OneOf(map(type, parts)))
+    elif not isinstance(value, (Mapping, Sequence)) or len(parts) != len(items):
+        parts = repeat(LOST)
+    elif type(value) is list and _is_reordered([*map(_keys, items)], [*map(_keys, parts)]):  # by a validator
+        items, parts = sorted(items, key=_keys), sorted(parts, key=_keys)
     if all(each.is_variadic and not each.fields for each in members):
         return zip(repeat(_either(*(_part(each, 0, None) for each in members))), items, parts, strict=False)
-    keys = enumerate(stored if type(stored) is dict else repeat(None))
-    shapes = (_either(*(_part(each, number, key) for each in members)) for number, key in keys)
+    places = enumerate(stored if type(stored) is dict else repeat(None))
+    shapes = (_either(*(_part(each, number, key) for each in members)) for number, key in places)
     return zip(shapes, items, parts, strict=False)
+
+
+def _is_reordered(stored: list[list[str]], decoded: list[list[str]]) -> bool:
+    return stored != decoded and sorted(stored) == sorted(decoded)
+
+
+def _keys(item: Any) -> list[str]:
+    """Return the keys of a stored object or of a decoded dict, or the fields of an instance."""
+    return sorted(map(str, item) if type(item) is dict else field_names(item.__class__) or ())
 
 
 def _part(shape: Shape, number: int, key: str | None) -> Shape | None:
@@ -124,7 +136,7 @@ def _either(*shapes: Shape | None) -> Shape:
 @lru_cache(maxsize=1024)
 def _leaves(shape: Shape) -> dict[Shape, tuple[Any, ...]]:
     """Return the members of nested unions and aliases, each with what ``Annotated`` adds to it, innermost first."""
-    if shape.origin is not Union:
+    if (shape := without_generic_alias(shape)).origin is not Union:
         return {shape: ()}
     return {leaf: (*inner, *shape.metadata) for each in shape.args for leaf, inner in _leaves(each).items()}
 
