@@ -19,6 +19,7 @@ from codec.test_drift import attrs_class, model, objects_in, plain, read, refusa
 
 T = TypeVar("T")
 Box = make_dataclass("Box", [("content", T)], bases=(Generic[T],))
+Many = TypeAliasType("Many", T | list[T], type_params=(T,))
 Item = model("Item", name=(str, ...))
 
 
@@ -135,7 +136,7 @@ def order(kind, items):
         (Annotated[list[int], pydantic.BeforeValidator(lambda items: [None] * len(items))], list[Item], b"[%b]"),
         (list[dict[str, int]], list[WithDefault], b"[%b]"),
         (frozenset[tuple[int, Noted, int]], frozenset[tuple[int, Frozen]], b"[[1,%b]]"),
-        (int, TypeAliasType("Many", T | list[T], type_params=(T,))[Typed], b"[%b]"),
+        (int, Many[Typed], b"[%b]"),
         (None, Annotated[list[Item], pydantic.BeforeValidator(lambda item: [item])], b"%b"),
     ],
 )
@@ -165,11 +166,25 @@ def test_a_dict_whose_validator_removes_keys_is_not_taken_for_a_typed_dict():
     assert read(*order(Annotated[dict[str, int], nonzero] | Typed, b'{"alice":0}')).items == {}
 
 
-@pytest.mark.parametrize("kind", [Item | model("Size", size=(int, ...)), Typed | TypedDict("Size", {"size": int})])
+@pytest.mark.parametrize(
+    "kind", [Item | model("Size", size=(int, ...), unit=(str, "cm")), Typed | TypedDict("Size", {"size": int})]
+)
 @pytest.mark.parametrize("change", [lambda items: items[::-1], lambda items: items[1:]])
 def test_a_validator_may_reorder_or_remove_the_items_of_a_union(kind, change):
     cls, data = order(Annotated[list[kind], pydantic.AfterValidator(change)], b'[{"size":1},{"name":"lamp"}]')
     assert dict(read(cls, data).items[0]) == {"name": "lamp"}
+
+
+def test_a_removed_field_is_found_if_it_makes_the_items_of_a_set_equal():
+    other = model("Other", name=(int, ...), note=(int, ...))
+    cls, data = order(set[Frozen | other], b'[{"name":"lamp","note":1},{"name":"lamp","note":2}]')
+    assert "has note, which is no field of Frozen" in refusal(cls, data)
+
+
+def test_a_writer_lists_a_droppable_field_behind_a_generic_alias():
+    later = model("Order", items=(Many[TypedDict("Typed", {"name": str, "note": int})], ...))
+    data = stored(wal.stored_as("Order", droppable=["note"])(later)(items=[{"name": "lamp", "note": 1}]))
+    assert read(model("Order", items=(Many[Typed], ...)), data).items == [{"name": "lamp"}]
 
 
 def test_a_save_does_not_warn_of_a_default_that_it_omits():

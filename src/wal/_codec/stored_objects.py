@@ -33,7 +33,7 @@ _EARLY_VALIDATORS = "BeforeValidator", "WrapValidator", "PlainValidator"
 
 
 class _OneOf(frozenset[type]):
-    """Stands for a decoded item of a set, which has no position. It has the classes of all items."""
+    """Stands for an item that has no known position in its decoded container, as in a set: the classes of all items."""
 
 
 def stored_objects(root: Shape, body: bytes, decoded: Any, converts: bool) -> Iterator[tuple[Shape, dict[Any, Any]]]:
@@ -46,12 +46,12 @@ def stored_objects(root: Shape, body: bytes, decoded: Any, converts: bool) -> It
     with suppress(ValueError, RecursionError):  # Python's parser has lower limits than the decoder
         pending.append((root, json.loads(body), decoded, False))
     for shape, stored, value, in_model in pending:
-        declared = without_generic_alias(shape)
-        if type(stored) is str and declared.is_json_text:
+        if type(stored) is str and without_generic_alias(shape).is_json_text:
             with suppress(ValueError, RecursionError):
                 stored = json.loads(stored)
         if type(stored) not in (dict, list):
             continue
+        declared = without_generic_alias(shape)
         is_union = declared.origin is Union and len(declared.args) > 1
         members = _members(declared, stored, value) if is_union else [declared]
         if in_model and (converts or _became_array(stored, value)):
@@ -59,6 +59,9 @@ def stored_objects(root: Shape, body: bytes, decoded: Any, converts: bool) -> It
             validators = {id(m): m.func for m in metadata if type(m).__name__ in _EARLY_VALIDATORS}
             if type(stored := _as_converted([*validators.values()], stored)) not in (dict, list):
                 continue
+        is_misplaced = is_union and type(stored) is dict and _lacks_required(members[0], stored)
+        if is_misplaced and (other := _replacement(declared, stored, value)):
+            members, value = [other], LOST
         shape = members[0]
         is_instance = field_names(shape.origin) is not None or shape.origin is object
         if is_instance and type(value) is not shape.origin and field_names(value.__class__) is not None:
@@ -96,26 +99,15 @@ def _items(members: list[Shape], stored: Any, value: Any) -> Iterable[tuple[Shap
     items, parts = (each.values() if isinstance(each, Mapping) else each for each in (stored, value))
     if type(stored) is dict and isinstance(value, dict) and stored.keys() <= value.keys():
         parts = [value[key] for key in stored]  # a ``TypedDict`` has the order of its fields
-    elif type(value) in (set, frozenset) and len(parts) == len(items):
-        parts = repeat(_OneOf(map(type, parts)))
-    elif not isinstance(value, (Mapping, Sequence)) or len(parts) != len(items):
+    elif type(value) is _OneOf or not isinstance(value, (Mapping, Sequence, set, frozenset)):
         parts = repeat(LOST)
-    elif type(value) is list and _is_reordered([*map(_keys, items)], [*map(_keys, parts)]):  # by a validator
-        items, parts = sorted(items, key=_keys), sorted(parts, key=_keys)
+    elif isinstance(value, (set, frozenset)) or len(parts) != len(items):
+        parts = repeat(_OneOf(map(type, parts)))
     if all(each.is_variadic and not each.fields for each in members):
         return zip(repeat(_either(*(_part(each, 0, None) for each in members))), items, parts, strict=False)
     places = enumerate(stored if type(stored) is dict else repeat(None))
     shapes = (_either(*(_part(each, number, key) for each in members)) for number, key in places)
     return zip(shapes, items, parts, strict=False)
-
-
-def _is_reordered(stored: list[list[str]], decoded: list[list[str]]) -> bool:
-    return stored != decoded and sorted(stored) == sorted(decoded)
-
-
-def _keys(item: Any) -> list[str]:
-    """Return the keys of a stored object or of a decoded dict, or the fields of an instance."""
-    return sorted(map(str, item) if type(item) is dict else field_names(item.__class__) or ())
 
 
 def _part(shape: Shape, number: int, key: str | None) -> Shape | None:
@@ -158,7 +150,7 @@ def _members(union: Shape, stored: Any, value: Any) -> list[Shape]:
     others, lost = [each for each in found if not each.is_typed_dict], stored.keys() - value.keys()
     typed = [each for each in found if each.is_typed_dict]
     typed.sort(key=lambda each: (any(field.key in lost for field in each.fields), each.misfit(stored)))
-    fitting = [each for each in typed if _may_have_keys(each, {*value})]
+    fitting = [each for each in typed if _may_have_keys(each, value)]
     return (fitting if lost else others + fitting) or others or typed
 
 
@@ -186,10 +178,28 @@ def _origins(shape: Shape) -> set[Any]:
     return {each.origin for each in shape.walk()}
 
 
-def _may_have_keys(typed_dict: Shape, keys: set[Any]) -> bool:
-    """With postponed annotations, ``__required_keys__`` also lists the keys that are ``NotRequired``."""
-    optional = {each.key for each in typed_dict.fields if get_origin(each.shape.annotation) is NotRequired}
-    return bool(typed_dict.origin.__required_keys__ - optional <= keys <= {each.key for each in typed_dict.fields})
+def _may_have_keys(typed_dict: Shape, decoded: dict[Any, Any]) -> bool:
+    return not _lacks_required(typed_dict, decoded) and decoded.keys() <= {each.key for each in typed_dict.fields}
+
+
+def _lacks_required(shape: Shape, stored: dict[Any, Any]) -> bool:
+    missing = [each for each in shape.fields if each.key_in(stored) is None]
+    if not shape.is_typed_dict:
+        return any(each.default is None and each.is_argument for each in missing)
+    required = shape.origin.__required_keys__  # with postponed annotations, it also has those that are ``NotRequired``
+    return any(each.key in required and get_origin(each.shape.annotation) is not NotRequired for each in missing)
+
+
+def _replacement(union: Shape, stored: dict[Any, Any], value: Any) -> Shape | None:
+    """
+    Return the member for an object that cannot be its decoded ``value``, because a validator has moved or removed it.
+
+    A validator may also have filled the missing field, so an object with a known position must fit the member whole.
+    """
+    able = [each for each in _leaves(union) if not _lacks_required(each, stored) and each.misfit(stored) < 1e3]
+    if type(value) is not _OneOf:
+        able = [each for each in able if each.fields and stored.keys() <= {field.key for field in each.fields}]
+    return min(able, key=lambda each: each.misfit(stored), default=None)
 
 
 def _field_of(value: Any, name: str) -> Any:
