@@ -175,6 +175,24 @@ def test_a_validator_may_reorder_or_remove_the_items_of_a_union(kind, change):
     assert dict(read(cls, data).items[0]) == {"name": "lamp"}
 
 
+@pytest.mark.parametrize("change", [lambda items: items[::-1], lambda items: items[1:]])
+@pytest.mark.parametrize("size", [(int, ...), (int, 0)])
+def test_a_field_validator_may_move_an_item_that_has_more_fields_than_the_other(change, size):
+    class Order(pydantic.BaseModel):
+        items: list[Item | model("Sized", name=(str, ...), size=size)]
+        _change = pydantic.field_validator("items")(change)
+
+    assert read(Order, b'{"Order":{"items":[{"name":"a","size":1},{"name":"b"}]} }').items[0] == Item(name="b")
+
+
+def test_an_item_of_a_set_may_rename_a_required_field():
+    class Renamed(Frozen, frozen=True):
+        _rename = pydantic.model_validator(mode="before")(lambda old: {"name": old.get("title") or old["name"]})
+
+    kind = frozenset[Renamed | model("Text", text=(str, ""))]
+    assert read(*order(kind, b'[{"title":"lamp"}]')).items == {Renamed(name="lamp")}
+
+
 def test_a_removed_field_is_found_if_it_makes_the_items_of_a_set_equal():
     other = model("Other", name=(int, ...), note=(int, ...))
     cls, data = order(set[Frozen | other], b'[{"name":"lamp","note":1},{"name":"lamp","note":2}]')

@@ -30,6 +30,7 @@ from .shapes import ANY, Shape, shape_of_class, with_dataclass_fields, without_g
 from .unset import KEY
 
 _EARLY_VALIDATORS = "BeforeValidator", "WrapValidator", "PlainValidator"
+_LATE_VALIDATORS = "AfterValidator", "WrapValidator", "PlainValidator"
 
 
 class _OneOf(frozenset[type]):
@@ -44,8 +45,8 @@ def stored_objects(root: Shape, body: bytes, decoded: Any, converts: bool) -> It
     """
     pending = []
     with suppress(ValueError, RecursionError):  # Python's parser has lower limits than the decoder
-        pending.append((root, json.loads(body), decoded, False))
-    for shape, stored, value, in_model in pending:
+        pending.append((root, json.loads(body), decoded, False, False))
+    for shape, stored, value, in_model, may_move in pending:
         if type(stored) is str and without_generic_alias(shape).is_json_text:
             with suppress(ValueError, RecursionError):
                 stored = json.loads(stored)
@@ -54,13 +55,14 @@ def stored_objects(root: Shape, body: bytes, decoded: Any, converts: bool) -> It
         declared = without_generic_alias(shape)
         is_union = declared.origin is Union and len(declared.args) > 1
         members = _members(declared, stored, value) if is_union else [declared]
+        metadata = [m for each in members for m in _leaves(declared)[each]] if is_union else declared.metadata
         if in_model and (converts or _became_array(stored, value)):
-            metadata = chain(*map(_leaves(declared).__getitem__, members)) if is_union else declared.metadata
             validators = {id(m): m.func for m in metadata if type(m).__name__ in _EARLY_VALIDATORS}
             if type(stored := _as_converted([*validators.values()], stored)) not in (dict, list):
                 continue
-        is_misplaced = is_union and type(stored) is dict and _lacks_required(members[0], stored)
-        if is_misplaced and (other := _replacement(declared, stored, value)):
+        may_move = may_move or any(type(each).__name__ in _LATE_VALIDATORS for each in metadata)
+        is_uncertain = is_union and type(stored) is dict and (may_move or type(value) is _OneOf)
+        if is_uncertain and (other := _replacement(declared, members[0], stored, may_move)):
             members, value = [other], LOST
         shape = members[0]
         is_instance = field_names(shape.origin) is not None or shape.origin is object
@@ -69,10 +71,10 @@ def stored_objects(root: Shape, body: bytes, decoded: Any, converts: bool) -> It
         in_model = in_model or is_model(shape.origin)
         if shape.is_choice:
             value = getattr(value, "root", LOST) if is_model(shape.origin) else value
-            pending.append((shape.args[0], stored, value, in_model))
+            pending.append((shape.args[0], stored, value, in_model, may_move))
         elif not shape.is_class:
             if any(each.args or each.fields or each.origin is object for each in members):
-                pending += ((*item, in_model) for item in _items(members, stored, value))
+                pending += ((*item, in_model, may_move) for item in _items(members, stored, value))
         elif type(stored) is dict or shape.is_positional:
             shape, *others = map(with_dataclass_fields, members)
             if type(stored) is list:
@@ -86,7 +88,9 @@ def stored_objects(root: Shape, body: bytes, decoded: Any, converts: bool) -> It
                     if in_model and (converts or _became_array(part, decoded_part)):
                         part = _as_converted(_field_validators(shape.origin, each.name), part)
                     kind = _either(each.shape, *(_part(one, 0, each.key) for one in others)) if others else each.shape
-                    pending.append((kind, part, decoded_part, in_model))
+                    pending.append(
+                        (kind, part, decoded_part, in_model, may_move or _has_late_validator(shape.origin, each.name))
+                    )
 
 
 def _became_array(stored: Any, value: Any) -> bool:
@@ -179,7 +183,7 @@ def _origins(shape: Shape) -> set[Any]:
 
 
 def _may_have_keys(typed_dict: Shape, decoded: dict[Any, Any]) -> bool:
-    return not _lacks_required(typed_dict, decoded) and decoded.keys() <= {each.key for each in typed_dict.fields}
+    return not _lacks_required(typed_dict, decoded) and not _surplus(typed_dict, decoded)
 
 
 def _lacks_required(shape: Shape, stored: dict[Any, Any]) -> bool:
@@ -190,16 +194,21 @@ def _lacks_required(shape: Shape, stored: dict[Any, Any]) -> bool:
     return any(each.key in required and get_origin(each.shape.annotation) is not NotRequired for each in missing)
 
 
-def _replacement(union: Shape, stored: dict[Any, Any], value: Any) -> Shape | None:
-    """
-    Return the member for an object that cannot be its decoded ``value``, because a validator has moved or removed it.
+def _replacement(union: Shape, member: Shape, stored: dict[Any, Any], may_move: bool) -> Shape | None:
+    """Return a better member for an object whose decoded value is uncertain: in a set, or if a validator can sort."""
+    others = [each for each in _leaves(union) if not _rules_out(each, stored) and each.misfit(stored) < 1e3]
+    if not (_rules_out(member, stored) and _rules_out(member, _as_validated(member, stored))):
+        unknown = _surplus(member, stored) if may_move and member.is_class else set()
+        others = [each for each in others if each.is_class and _surplus(each, stored) < unknown]
+    return min(others, key=lambda each: each.misfit(stored), default=None)
 
-    A validator may also have filled the missing field, so an object with a known position must fit the member whole.
-    """
-    able = [each for each in _leaves(union) if not _lacks_required(each, stored) and each.misfit(stored) < 1e3]
-    if type(value) is not _OneOf:
-        able = [each for each in able if each.fields and stored.keys() <= {field.key for field in each.fields}]
-    return min(able, key=lambda each: each.misfit(stored), default=None)
+
+def _rules_out(shape: Shape, stored: dict[Any, Any]) -> bool:
+    return _lacks_required(shape, stored) or any(k in stored and stored[k] not in v for k, v in shape.tags.items())
+
+
+def _surplus(shape: Shape, stored: dict[Any, Any]) -> set[Any]:
+    return stored.keys() - {key for each in shape.fields for key in (each.key, *each.aliases)}
 
 
 def _field_of(value: Any, name: str) -> Any:
@@ -230,6 +239,15 @@ def _field_validators(cls: type, name: str) -> list[Callable[..., Any]]:
     decorators = getattr(cls, "__pydantic_decorators__", None)
     found = [*decorators.validators.values(), *decorators.field_validators.values()] if decorators else []
     return [each.func for each in found if each.info.mode != "after" and {name, "*"} & {*each.info.fields}]
+
+
+@lru_cache(maxsize=1024)
+def _has_late_validator(cls: type, name: str) -> bool:
+    """Return whether a pydantic class runs a function that sees a field after it is decoded, and could sort it."""
+    if not (decorators := getattr(cls, "__pydantic_decorators__", None)):
+        return False
+    found = chain(*(getattr(decorators, f"{kind}validators").values() for kind in ("", "field_", "model_", "root_")))
+    return any(each.info.mode != "before" and {name, "*"} & {*getattr(each.info, "fields", "*")} for each in found)
 
 
 def _as_converted(validators: list[Callable[..., Any]], stored: Any) -> Any:
