@@ -185,6 +185,13 @@ def test_a_field_validator_may_move_an_item_that_has_more_fields_than_the_other(
     assert read(Order, b'{"Order":{"items":[{"name":"a","size":1},{"name":"b"}]} }').items[0] == Item(name="b")
 
 
+def test_a_validator_that_only_checks_does_not_hide_a_field_that_a_similar_class_still_has():
+    kind = list[Item | model("Numbered", name=(int, ...), note=(int, ...))]
+    checked = Annotated[kind, pydantic.AfterValidator(lambda items: items)]
+    cls, data = order(checked, b'[{"name":"lamp","note":1},{"name":1,"note":1}]')
+    assert "has note, which is no field of Item" in refusal(cls, data)
+
+
 def test_an_item_of_a_set_may_rename_a_required_field():
     class Renamed(Frozen, frozen=True):
         _rename = pydantic.model_validator(mode="before")(lambda old: {"name": old.get("title") or old["name"]})

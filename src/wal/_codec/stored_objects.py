@@ -61,8 +61,9 @@ def stored_objects(root: Shape, body: bytes, decoded: Any, converts: bool) -> It
             if type(stored := _as_converted([*validators.values()], stored)) not in (dict, list):
                 continue
         may_move = may_move or any(type(each).__name__ in _LATE_VALIDATORS for each in metadata)
-        is_uncertain = is_union and type(stored) is dict and (may_move or type(value) is _OneOf)
-        if is_uncertain and (other := _replacement(declared, members[0], stored, may_move)):
+        has_no_place = type(value) is _OneOf
+        is_uncertain = is_union and type(stored) is dict and (may_move or has_no_place)
+        if is_uncertain and (other := _replacement(declared, members[0], stored, may_move and has_no_place)):
             members, value = [other], LOST
         shape = members[0]
         is_instance = field_names(shape.origin) is not None or shape.origin is object
@@ -74,7 +75,7 @@ def stored_objects(root: Shape, body: bytes, decoded: Any, converts: bool) -> It
             pending.append((shape.args[0], stored, value, in_model, may_move))
         elif not shape.is_class:
             if any(each.args or each.fields or each.origin is object for each in members):
-                pending += ((*item, in_model, may_move) for item in _items(members, stored, value))
+                pending += ((*item, in_model, may_move) for item in _items(members, stored, value, may_move))
         elif type(stored) is dict or shape.is_positional:
             shape, *others = map(with_dataclass_fields, members)
             if type(stored) is list:
@@ -98,7 +99,7 @@ def _became_array(stored: Any, value: Any) -> bool:
     return type(stored) is dict and type(value) in (list, tuple, set, frozenset)
 
 
-def _items(members: list[Shape], stored: Any, value: Any) -> Iterable[tuple[Shape, Any, Any]]:
+def _items(members: list[Shape], stored: Any, value: Any, may_move: bool) -> Iterable[tuple[Shape, Any, Any]]:
     """Return the items of a stored container, each with its types in all of ``members``, and its decoded value."""
     items, parts = (each.values() if isinstance(each, Mapping) else each for each in (stored, value))
     if type(stored) is dict and isinstance(value, dict) and stored.keys() <= value.keys():
@@ -107,11 +108,22 @@ def _items(members: list[Shape], stored: Any, value: Any) -> Iterable[tuple[Shap
         parts = repeat(LOST)
     elif isinstance(value, (set, frozenset)) or len(parts) != len(items):
         parts = repeat(_OneOf(map(type, parts)))
+    elif may_move and type(value) is list and _is_reordered([*map(_keys, items)], [*map(_keys, parts)]):
+        items, parts = sorted(items, key=_keys), sorted(parts, key=_keys)
     if all(each.is_variadic and not each.fields for each in members):
         return zip(repeat(_either(*(_part(each, 0, None) for each in members))), items, parts, strict=False)
     places = enumerate(stored if type(stored) is dict else repeat(None))
     shapes = (_either(*(_part(each, number, key) for each in members)) for number, key in places)
     return zip(shapes, items, parts, strict=False)
+
+
+def _is_reordered(stored: list[list[str]], decoded: list[list[str]]) -> bool:
+    return stored != decoded and sorted(stored) == sorted(decoded)
+
+
+def _keys(item: Any) -> list[str]:
+    """Return the keys of a stored object or of a decoded dict, or the fields of an instance."""
+    return sorted(map(str, item) if type(item) is dict else field_names(item.__class__) or ())
 
 
 def _part(shape: Shape, number: int, key: str | None) -> Shape | None:
@@ -194,17 +206,23 @@ def _lacks_required(shape: Shape, stored: dict[Any, Any]) -> bool:
     return any(each.key in required and get_origin(each.shape.annotation) is not NotRequired for each in missing)
 
 
-def _replacement(union: Shape, member: Shape, stored: dict[Any, Any], may_move: bool) -> Shape | None:
-    """Return a better member for an object whose decoded value is uncertain: in a set, or if a validator can sort."""
+def _replacement(union: Shape, member: Shape, stored: dict[Any, Any], may_be_gone: bool) -> Shape | None:
+    """
+    Return another member for an object that cannot be a ``member``, as after a validator has moved the items.
+
+    If a validator may have removed the object, it is enough that another member knows more of its keys. Otherwise that
+    would hide a lost field, which a similar class still has.
+    """
     others = [each for each in _leaves(union) if not _rules_out(each, stored) and each.misfit(stored) < 1e3]
     if not (_rules_out(member, stored) and _rules_out(member, _as_validated(member, stored))):
-        unknown = _surplus(member, stored) if may_move and member.is_class else set()
+        unknown = _surplus(member, stored) if may_be_gone and member.is_class else set()
         others = [each for each in others if each.is_class and _surplus(each, stored) < unknown]
     return min(others, key=lambda each: each.misfit(stored), default=None)
 
 
 def _rules_out(shape: Shape, stored: dict[Any, Any]) -> bool:
-    return _lacks_required(shape, stored) or any(k in stored and stored[k] not in v for k, v in shape.tags.items())
+    tags = {key: [getattr(each, "value", each) for each in values] for key, values in shape.tags.items()}  # of an enum
+    return _lacks_required(shape, stored) or any(stored[key] not in tags[key] for key in tags.keys() & stored.keys())
 
 
 def _surplus(shape: Shape, stored: dict[Any, Any]) -> set[Any]:
