@@ -1,22 +1,28 @@
 """The API reference agrees with the library. These tests need no Sphinx."""
 
+import ast
 import builtins
 import inspect
 import re
-import runpy
 import subprocess
 import sys
+from annotationlib import Format
 from pathlib import Path
 from pkgutil import resolve_name
 from textwrap import dedent
+
+import pytest
 
 import wal
 import wal.aio
 from wal._machine.machine import MachineOptions
 
 ROOT = Path(__file__).parents[1]
-CONSTRUCTORS = runpy.run_path(ROOT / "docs/_ext/constructors.py")
-has_public_constructor = CONSTRUCTORS["has_public_constructor"]
+
+with pytest.MonkeyPatch.context() as patch:
+    patch.syspath_prepend(ROOT / "docs/_ext")
+    from constructors import FORWARDS_TO, has_public_constructor
+    from signatures import show_types
 
 
 def test_every_class_that_the_manual_instantiates_has_a_signature():
@@ -29,8 +35,45 @@ def test_every_class_that_the_manual_instantiates_has_a_signature():
     assert [cls for cls in classes if not has_public_constructor(cls)] == []
 
 
+def public_callables():
+    for module in wal, wal.aio, wal.prometheus, wal.stores, wal.testing:
+        for value in (getattr(module, name) for name in module.__all__):
+            if inspect.isclass(value):
+                yield from [value] if has_public_constructor(value) else []
+                yield from (each for name, each in inspect.getmembers(value, inspect.isfunction) if name[0] != "_")
+            elif inspect.isfunction(value):
+                yield value
+
+
+def shown_signature(value):
+    """Pass the signature as autodoc does, without its types."""
+    names = ", ".join(inspect.signature(value, annotation_format=Format.STRING).parameters)
+    return show_types(None, "class" if inspect.isclass(value) else "function", "", value, None, f"({names})", None)
+
+
+def test_every_signature_shows_the_types_of_its_source():
+    checked = 0
+    for value in public_callables():
+        parameters, returns = shown_signature(value)
+        nodes = ast.walk(ast.parse(f"def function{parameters or '()'}: ..."))
+        shown = {node.arg for node in nodes if isinstance(node, ast.arg) and node.annotation}
+        source = inspect.signature(FORWARDS_TO.get(value, value), annotation_format=Format.STRING)
+        typed = {name for name, each in source.parameters.items() if each.annotation not in (each.empty, "Any")}
+        assert typed <= shown, value
+        if not inspect.isclass(value) and source.return_annotation not in (source.empty, "Any"):
+            assert returns, value
+        checked += bool(typed)
+    assert checked > 200
+
+
+def test_a_signature_shows_no_type_variable_and_no_private_alias():
+    assert shown_signature(wal.Log.append)[0].startswith("(self, value: Value")
+    assert "Location" not in shown_signature(wal.open)[0]
+    assert "metadata: bytes | None" in shown_signature(wal.LogReport)[0]
+
+
 def test_the_asyncio_machine_takes_the_arguments_that_the_reference_shows():
-    shown = inspect.signature(CONSTRUCTORS["FORWARDS_TO"][wal.aio.StateMachine]).parameters
+    shown = inspect.signature(FORWARDS_TO[wal.aio.StateMachine]).parameters
     *named, _options = inspect.signature(wal.aio.StateMachine).parameters
     assert [*shown] == [*named, *MachineOptions.__annotations__]
 

@@ -9,8 +9,6 @@ In a docstring, the first mention of a name is linked. It is looked up in the cl
 its module. The names of parameters are not linked.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Iterable, Iterator

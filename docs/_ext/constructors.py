@@ -1,7 +1,5 @@
 """Which classes the reference shows with a signature, and with whose. The tests import this without Sphinx."""
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import Protocol, is_typeddict
 

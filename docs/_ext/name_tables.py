@@ -4,8 +4,6 @@ The directive ``name-tables``: for each page in this page's table of contents, a
 Each row has the first paragraph of the description, so the tables cannot fall behind the reference.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 
