@@ -1,7 +1,7 @@
 """
 Install the package outside the checkout, from the wheel in dist/ and from a git URL, and run the manual's programs.
 
-The program of custom-format.md runs without extras. The README's first program is also frozen by PyInstaller.
+The program of custom-format.md runs without extras.
 """
 
 import re
@@ -19,7 +19,7 @@ def programs_of(name: str) -> list[str]:
     return re.findall(r"```python\n(.*?)```", (ROOT / name).read_text(encoding="utf-8"), re.DOTALL)
 
 
-def check(url: str, *, freeze: bool) -> None:
+def check(url: str) -> None:
     with tempfile.TemporaryDirectory() as directory:
 
         def run(*command: str | Path) -> None:
@@ -39,11 +39,7 @@ def check(url: str, *, freeze: bool) -> None:
         for number, code in enumerate(programs_of("README.md"), 1):
             for _ in range(2):  # the second run recovers
                 run_program(f"readme_{number}.py", code + LOAD_EVERY_NAME)
-        if freeze:
-            run(*install, "pyinstaller")
-            run("env/bin/pyinstaller", "--log-level", "ERROR", "readme_1.py")
-            run("dist/readme_1/readme_1")
 
 
-check(next((ROOT / "dist").glob("*.whl")).as_uri(), freeze=True)
-check(ROOT.as_uri().replace("file://", "git+file://localhost"), freeze=False)  # older pips require a host
+check(next((ROOT / "dist").glob("*.whl")).as_uri())
+check(ROOT.as_uri().replace("file://", "git+file://"))

@@ -8,7 +8,7 @@ import pytest
 import wal
 from support.logs import HANG
 
-pytestmark = [pytest.mark.slow, pytest.mark.newest_python, pytest.mark.parametrize("kind", ["storage", "store"])]
+pytestmark = [pytest.mark.slow, pytest.mark.parametrize("kind", ["storage", "store"])]
 
 START = """
 import asyncio, atexit, itertools, os, signal, sys, threading

@@ -63,7 +63,6 @@ def output_of(start, directory):
 
 
 @pytest.mark.slow
-@pytest.mark.newest_python
 @pytest.mark.parametrize(
     "start",
     [
