@@ -1,4 +1,4 @@
-"""A ``__del__`` makes a call that wants a thread while the interpreter exits. Python 3.11 would wait for it forever."""
+"""A ``__del__`` makes a call that wants a thread while the interpreter exits."""
 
 import subprocess
 import sys
@@ -8,7 +8,7 @@ import pytest
 import wal
 from support.logs import HANG
 
-pytestmark = [pytest.mark.slow, pytest.mark.newest_python]
+pytestmark = pytest.mark.slow
 
 PROGRAM = """
 import os, sys, wal
@@ -74,6 +74,16 @@ def at_exit():
     wal.Replicator("log", store).close()
 """
 
+LAST_UPLOAD = """
+import pathlib
+with wal.open("log") as log:
+    replicator = wal.Replicator("log", pathlib.Path("replica").absolute().as_uri(), interval_s=600)
+    log.append(b"first")
+    replicator.sync()
+    log.append(b"last")
+at_exit = replicator.close
+"""
+
 ASYNCIO = """
 import asyncio, wal.aio
 
@@ -103,6 +113,13 @@ def test_a_long_wait_for_the_lock_ends_once_it_is_free(memory):
 def test_a_background_snapshot_is_saved_by_the_caller(memory):
     assert run(memory, LARGE_SNAPSHOT) == "done"
     assert 2 in wal.Snapshotter(memory / "log").indexes()
+
+
+def test_a_replicator_that_is_closed_at_exit_uploads_the_rest(memory):
+    assert run(memory, LAST_UPLOAD) == "done"
+    wal.restore((memory / "replica").as_uri(), memory / "restored")
+    with wal.open(memory / "restored") as log:
+        assert [value for _, value in log.read()] == [b"first", b"last"]
 
 
 @pytest.mark.parametrize("code", [QUEUE, REPLICATOR, ASYNCIO], ids=["queue", "replicator", "asyncio"])
