@@ -240,7 +240,7 @@ def test_a_save_with_a_cycle_writes_nothing(path):
         with refused():
             log.save_snap(Marker(1, loop()))
         with wal.Batcher(log) as batcher, refused():
-            batcher.save([Event(loop())])
+            batcher.save(Event(loop()))
     assert wal.WALReader(path, registry=registry).entries() == [Event("fine", 1)]
 
 
