@@ -336,6 +336,7 @@ def adopt(order):
 
 @dataclass
 class Line:
+    text: str = ""
     order: Any = None
 
 
@@ -383,7 +384,7 @@ class ModelWithHook(pydantic.BaseModel):
 @pytest.mark.parametrize("cls", [WithHook, WithConverter, Recursive, ModelWithHook])
 @capped
 def test_old_data_opens_after_its_class_has_gained_a_back_reference(cls):
-    plain = {"text": TEXT, "lines": [{} for _ in range(2)]}
+    plain = {"text": TEXT, "lines": [{"text": TEXT}] * 2}
     stored = b'{"%b":%b }' % (cls.__name__.encode(), msgspec.json.encode(plain))
     codec = wal.JSON(cls)
     state, _ = StateCodec(cls(text="", lines=[])).load(msgspec.msgpack.encode(plain))
