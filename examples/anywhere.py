@@ -51,8 +51,9 @@ def run(location: str) -> None:
         while stock.state["lamp"]:
             print("sold order", stock.transact(sell, "lamp"), flush=True)
         while orders.lag:
-            parcels.put(*(Parcel(order.key, order.item) for _, order in orders.poll(max_values=10)))
-            orders.commit()
+            batch = orders.poll(max_values=10, timeout_s=None)
+            parcels.put(*(Parcel(order.key, order.item) for _, order in batch))
+            orders.commit(batch[-1][0])
         for _ in range(len(parcels)):
             with parcels.take() as parcel:
                 shipped.append(parcel)

@@ -44,10 +44,10 @@ if __name__ == "__main__":
     deliver = send if sys.argv[1] == "warehouse" else save
     with wal.consumer("orders", sys.argv[1], codec=wal.JSON(Order)) as orders:
         while True:
-            for _, order in orders.poll(max_values=1, timeout_s=None):
+            for index, order in orders.poll(max_values=1, timeout_s=None):
                 try:
                     deliver(order)
                 except httpx.HTTPError as error:
                     sys.exit(f"Order {order.key} failed: {error}\nCheck the service at that URL, and run this again.")
-                orders.commit()
+                orders.commit(index)
                 print("delivered order", order.key, flush=True)

@@ -25,7 +25,7 @@ with wal.consumer("events", "shipper") as events:
         batch = events.poll(max_values=500, timeout_s=None)
         try:
             httpx.post(sys.argv[1], json=[value.decode() for _, value in batch]).raise_for_status()
-            events.commit()
+            events.commit(batch[-1][0])
         except httpx.HTTPError as error:  # poll returns these values again, and the service may already have them
             print("retrying:", error)
             time.sleep(1)

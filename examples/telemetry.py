@@ -39,9 +39,10 @@ if __name__ == "__main__":
     with wal.consumer("spans", "collector") as spans:
         while True:
             try:
-                batch = b"".join(data for _, data in spans.poll(timeout_s=None))  # concatenated protobufs merge
-                httpx.post(sys.argv[1], content=batch, headers=headers).raise_for_status()
-                spans.commit()
+                batch = spans.poll(timeout_s=None)
+                content = b"".join(data for _, data in batch)  # concatenated protobufs merge
+                httpx.post(sys.argv[1], content=content, headers=headers).raise_for_status()
+                spans.commit(batch[-1][0])
             except wal.CompactedError:  # retention dropped spans during an outage
                 spans.seek("oldest")
             except httpx.HTTPError:

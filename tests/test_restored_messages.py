@@ -63,7 +63,7 @@ def test_the_database_gets_each_order_once(run_example):
 def test_an_order_is_not_stored_twice_after_a_crash_between_its_delivery_and_the_commit(run_example, monkeypatch):
     run_example("produce.py")
     with monkeypatch.context() as crash:
-        crash.setattr(wal.Consumer, "commit", lambda consumer: sys.exit())
+        crash.setattr(wal.Consumer, "commit", lambda consumer, index: sys.exit())
         run_example("deliver.py database")
     assert [item for _, item, _ in saved_orders()] == ["lamp"]
     with wal.consumer("orders", "database") as orders:

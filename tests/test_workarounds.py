@@ -178,8 +178,8 @@ def test_the_rollback_of_a_move_to_a_store_keeps_values_and_positions(tmp_path, 
     Path("orders").rename("orders.old")
     with wal.open(url) as log, wal.consumer(url, "billing") as billing:
         log.extend([b"lamp", b"vase"])
-        billing.poll(max_values=committed)
-        billing.commit()
+        billing.poll()
+        billing.commit(committed)
 
     copy("wal copy s3:")
     with wal.consumer("orders", "billing") as billing:
@@ -350,7 +350,7 @@ def consume_unsynced_values(how, before_moving=lambda log: None):
             consumer.poll(timeout_s=0)
             if how != "start":
                 before_moving(log)
-                consumer.seek(4) if how == "seek" else consumer.commit()
+                consumer.seek(4) if how == "seek" else consumer.commit(3)
         return SimulatedDisk(disk.synced_files())
 
 

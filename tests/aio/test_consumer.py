@@ -46,7 +46,7 @@ def test_a_consumer_continues_after_its_last_commit(any_backend) -> None:
             await log.extend([b"1", b"2", b"3"])
             async with wal.aio.consumer(any_backend(), "shipper") as events:
                 assert await events.poll(2) == [(1, b"1"), (2, b"2")]
-                await events.commit()
+                await events.commit(2)
                 assert await events.poll() == [(3, b"3")]
             async with wal.aio.consumer(any_backend(), "shipper") as events:
                 assert (events.position, await asyncio.to_thread(lambda: events.lag)) == (2, 1)
@@ -64,7 +64,7 @@ def test_poll_waits_for_a_value_and_returns_nothing_after_the_timeout(backend) -
             async with wal.aio.open(backend()) as log:
                 await log.append(b"1")
                 assert await polling == [(1, b"1")]
-                await events.commit()
+                await events.commit(1)
                 assert await events.poll(timeout_s=0.01) == []
 
     run(main)
@@ -83,43 +83,24 @@ def test_a_commit_after_a_cancelled_poll_skips_nothing(backend) -> None:
                 await asyncio.wait([polling])
                 if not polling.cancelled():
                     found += [index for index, _ in polling.result()]
-                await events.commit()
+                await events.commit(len(found))
                 assert events.position == len(found)
                 found += [index for index, _ in await events.poll(1)]
-                await events.commit()
+                await events.commit(found[-1])
             assert found == list(range(1, 101))
 
     run(main)
 
 
-@pytest.mark.parametrize("error", [None, ConnectionError, Abort])
-def test_a_commit_after_an_empty_or_failed_poll_skips_nothing(backend, error) -> None:
-    async def main() -> None:
-        codec = FlakyCodec()
-        async with wal.aio.open(backend()) as log, wal.aio.consumer(backend(), "shipper", codec=codec) as events:
-            await log.extend([b"1", b"2"])
-            batch = await events.poll()
-            if error is None:
-                assert await events.poll(max_values=0, timeout_s=0) == []
-            else:
-                codec.error = error
-                with pytest.raises(error):
-                    await events.poll()
-                codec.error = None
-            await events.commit()
-            assert events.position == 0
-            assert await events.poll() == batch == [(1, b"1"), (2, b"2")]
-
-    run(main)
-
-
-def test_a_commit_after_a_cancelled_poll_takes_the_batch_that_was_last_returned(backend) -> None:
+def test_what_only_a_cancelled_poll_has_read_cannot_be_committed(backend) -> None:
     async def main() -> None:
         async with wal.aio.open(backend()) as log, wal.aio.consumer(backend(), "shipper") as events:
             await log.extend([b"1", b"2", b"3"])
             await events.poll(2)
             await cancel_after_its_start(events.poll())
-            await events.commit()
+            with pytest.raises(ValueError, match="only reached 2"):
+                await events.commit(3)
+            await events.commit(2)
             assert events.position == 2
 
     run(main)
@@ -131,12 +112,12 @@ def test_a_poll_does_not_undo_a_cancelled_commit_that_is_still_to_run(backend) -
             await log.append(b"1")
             await events.poll()
             events._worker.submit((may_run := threading.Event()).wait, HANG)
-            await cancel_after_its_start(events.commit())
+            await cancel_after_its_start(events.commit(1))
             polling = asyncio.create_task(events.poll(timeout_s=0))
             await asyncio.sleep(0)
             may_run.set()
             assert await polling == []
-            await events.commit()
+            await events.commit(1)
             assert events.position == 1
 
     run(main)
@@ -151,7 +132,7 @@ def test_both_consumers_give_the_same_results_for_random_calls(path, is_local, s
         return random.choice(
             [
                 *[("poll", random.choice([0, 1, 2, 1000]), 0)] * 4,
-                *[("commit",)] * 3,
+                *[("commit", random.randint(max(last_index - 5, 0), last_index + 1))] * 3,
                 ("poll", *random.choice([(-1, 0), (1, "soon")])),
                 ("seek", random.choice(["oldest", "newest", "nowhere", random.randint(0, last_index + 3)])),
             ]
@@ -186,7 +167,7 @@ def test_one_task_uses_a_consumer_and_any_can_close_it(backend) -> None:
         polling = asyncio.create_task(events.poll(timeout_s=HANG))
         await asyncio.sleep(0)
         with pytest.raises(RuntimeError, match="another task"):
-            await events.commit()
+            await events.commit(0)
         await events.close()
         with pytest.raises(wal.WALClosedError):
             await polling

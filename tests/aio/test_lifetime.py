@@ -71,7 +71,7 @@ def test_another_event_loop_is_rejected_but_can_close(path: Path) -> None:
         await anext(follower)
 
     async def main() -> None:
-        for call in log.append(b"2"), log.trim(1), consumer.poll(), consumer.commit(), queue.put(b""), take():
+        for call in log.append(b"2"), log.trim(1), consumer.poll(), consumer.commit(0), queue.put(b""), take():
             with pytest.raises(RuntimeError, match="another event loop"):
                 await call
         await asyncio.gather(log.close(), consumer.close(), queue.close())

@@ -308,8 +308,7 @@ def test_tasks_can_append_more_at_once_than_a_log_has_room_for(backend) -> None:
         async with wal.aio.open(backend(), keep=FULL) as log, wal.aio.consumer(backend(), "name") as events:
             appends = asyncio.gather(*[log.append(bytes(100_000)) for _ in range(10)])
             while events.position < 10:
-                await events.poll()
-                await events.commit()
+                await events.commit((await events.poll())[-1][0])
             assert await appends == list(range(1, 11))
 
     run(main)

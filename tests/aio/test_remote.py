@@ -119,7 +119,7 @@ def test_cancelled_calls_lose_nothing() -> None:
                 expected = (number, b"%d" % number)
                 assert (await anext(follower) if step.cancelled() else step.result()) == expected
                 assert await events.poll(1, timeout_s=HANG) == [expected]
-                await events.commit()
+                await events.commit(expected[0])
 
     run(main)
 

@@ -116,7 +116,7 @@ def test_consumer(path):
         async with wal.aio.open(path) as log, wal.aio.consumer(path, "name") as consumer:
             polling = asyncio.create_task(consumer.poll(timeout_s=HANG))
             await asyncio.sleep(0)
-            for call in consumer.poll, consumer.commit:
+            for call in consumer.poll, lambda: consumer.commit(0):
                 with pytest.raises(RuntimeError, match=ADVICE):
                     await in_thread(lambda call=call: asyncio.run(call()))
             await log.append(b"one")

@@ -26,8 +26,7 @@ def test_a_log_with_its_consumers(tmp_path, any_backend, monkeypatch):
     with wal.open(path) as log, wal.consumer(path, "mail") as mail:
         log.extend([b"%d" % index for index in range(1, 101)])
         log.append(bytes(1000))
-        mail.poll(30)
-        mail.commit()
+        mail.commit(mail.poll(30)[-1][0])
         assert copy_to_store(path, open_store()) == "wal.open"
         expected = list(log)
     with wal.open(open_store()) as copied, wal.consumer(open_store(), "mail") as mail:
@@ -36,7 +35,7 @@ def test_a_log_with_its_consumers(tmp_path, any_backend, monkeypatch):
         assert copied.append(b"more") == 102
         assert mail.position == 30
         assert mail.poll(1) == [(31, b"31")]
-        mail.commit()
+        mail.commit(31)
         assert copied.trim(40) > 30
 
 
@@ -44,8 +43,7 @@ def test_a_consumer_may_wait_for_the_copy(tmp_path: Path) -> None:
     store, path = MemoryStore(), tmp_path / "log"
     with wal.open(path) as log, wal.consumer(path, "mail") as mail:
         log.extend([b"1", b"2"])
-        mail.poll()
-        mail.commit()
+        mail.commit(mail.poll()[-1][0])
     with wal.consumer(store, "search", missing_ok=True) as search:
         copy_to_store(path, store)
         with wal.open(store, keep=wal.Keep(consumed=True)) as log:
@@ -130,8 +128,7 @@ def test_an_interrupted_copy_cannot_be_opened_and_starts_again(tmp_path: Path, m
         for _ in range(150):
             bank.update(b"1")
     with wal.consumer(path, "mail") as mail:
-        mail.poll(10)
-        mail.commit()
+        mail.commit(mail.poll(10)[-1][0])
     store, requests = FailingStore(), 0
 
     def interrupt(request: str, number: int) -> None:

@@ -57,8 +57,7 @@ class Source:
         self._machine.update(b"1")
         if with_snapshot:
             self._machine.snapshot()
-        self._consumer.poll()
-        self._consumer.commit()
+        self._consumer.commit(self._consumer.poll()[-1][0])
 
     def __enter__(self):
         return self

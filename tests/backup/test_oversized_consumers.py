@@ -36,8 +36,7 @@ BACKUPS = pytest.mark.parametrize(
 def events(memory):
     with wal.open(path := memory / "events") as log, wal.consumer(path, "billing") as consumer:
         log.extend([b"billed", b"new"])
-        consumer.poll(max_values=1)
-        consumer.commit()
+        consumer.commit(consumer.poll(max_values=1)[-1][0])
     return path
 
 

@@ -60,8 +60,7 @@ def test_an_ordinary_interval_costs_one_write_and_an_idle_one_none(memory):
         counts.clear()
         for _ in range(20):
             log.append(b"value")
-            consumer.poll()
-            consumer.commit()
+            consumer.commit(consumer.poll()[-1][0])
             writer.copy()
             writer.copy()
     assert counts[True] == 20
@@ -126,8 +125,7 @@ def test_retention_cannot_pass_a_consumer_after_a_restore(memory):
         for _ in range(5):
             log.append(bytes(SMALL))
         with wal.consumer(log.path, "fast") as fast:
-            fast.poll()
-            fast.commit()
+            fast.commit(fast.poll()[-1][0])
         replicator(log.path, store).close()
     for name, limit, position in ("latest", {}, 5), ("earlier", {"to_index": 3}, 0):
         wal.restore(store, memory / name, **limit)
@@ -136,7 +134,7 @@ def test_retention_cannot_pass_a_consumer_after_a_restore(memory):
             for consumer, first in ("fast", position + 1), ("slow", 1):
                 with wal.consumer(log.path, consumer) as opened:
                     assert opened.poll()[0][0] == first
-                    opened.commit()
+                    opened.commit(opened.poll()[-1][0])
 
 
 def test_the_snapshots_that_the_user_has_deleted_stay_deleted(memory):

@@ -185,8 +185,7 @@ def test_a_full_log_names_the_replica(memory):
         with pytest.raises(wal.LogFullError, match="offsite"):
             for _ in range(100):
                 log.append(bytes(50_000))
-                consumer.poll()
-                consumer.commit()
+                consumer.commit(consumer.poll()[-1][0])
         assert "out of space" in status(log.path)[2]
 
 

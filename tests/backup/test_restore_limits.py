@@ -133,8 +133,7 @@ def test_a_damaged_position_does_not_replace_the_replicated_one(memory):
     with wal.open(memory / "log") as log, replicator(log.path, store := MemoryStore()) as copier:
         log.extend([b"value"] * 3)
         with wal.consumer(log.path, "reader") as consumer:
-            consumer.poll()
-            consumer.commit()
+            consumer.commit(consumer.poll()[-1][0])
         copier.sync()
         (log.path / "consumers" / "reader").write_bytes(b"damaged")
     wal.restore(store, memory / "new")

@@ -198,8 +198,8 @@ def append_in_threads(path):
     def consume():
         with suppress(wal.WALClosedError):
             while True:
-                consumer.poll()
-                consumer.commit()
+                if batch := consumer.poll():
+                    consumer.commit(batch[-1][0])
 
     with wal.open(path, keep=KEEP) as log, ThreadPoolExecutor(1) as thread, wal.consumer(path, "mailer") as consumer:
         thread.submit(consume)
@@ -211,8 +211,8 @@ async def append_in_tasks(path):
     async def consume():
         with suppress(wal.WALClosedError):
             while True:
-                await consumer.poll()
-                await consumer.commit()
+                if batch := await consumer.poll():
+                    await consumer.commit(batch[-1][0])
 
     async with wal.aio.open(path, keep=KEEP) as log:
         async with asyncio.TaskGroup() as tasks, wal.aio.consumer(path, "mailer") as consumer:

@@ -48,8 +48,7 @@ def test_a_log_of_values_with_its_consumers(tmp_path: Path) -> None:
 
         def work() -> None:
             log.extend([b"%d" % (log.last_index + number) for number in range(1, 10)])
-            mail.poll()
-            mail.commit()
+            mail.commit(mail.poll()[-1][0])
 
         with repeated(work):
             for number in range(COPIES):

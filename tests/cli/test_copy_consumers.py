@@ -22,8 +22,7 @@ def test_consumers_come_back_from_a_store(memory):
     wal.remove_consumer(url, "removed")
     with wal.consumer(url, "billing") as running:
         assert run("copy", url, memory / "copy")[0] == Exit.OK
-        running.poll()
-        running.commit()  # it was not fenced
+        running.commit(running.poll()[-1][0])  # it was not fenced
     assert committed_positions(memory / "copy") == positions
     for name, position in positions.items():
         with wal.consumer(memory / "copy", name, start="newest") as consumer:
@@ -42,7 +41,6 @@ def test_a_repeated_copy_drops_a_removed_consumer_and_keeps_a_waiting_one(memory
             assert run("copy", path, url)[0] == 130
         wal.remove_consumer(path, "removed")
         assert run("copy", path, url)[0] == Exit.OK
-        waiting.poll(1)
-        waiting.commit()
+        waiting.commit(waiting.poll(1)[-1][0])
     assert run("copy", url, memory / "back")[0] == Exit.OK
     assert committed_positions(memory / "back") == {"kept": 2, "waiting": 1}

@@ -194,8 +194,7 @@ def test_a_full_log_is_reported_until_it_has_room(tmp_path: Path) -> None:
         assert "It retains everything until it has a consumer" in ls(tmp_path)
         with wal.consumer(path, "billing") as billing:
             assert "when consumer billing commits" in " ".join(ls(tmp_path).split())
-            billing.poll()
-            billing.commit()
+            billing.commit(billing.poll()[-1][0])
             billing.poll(timeout_s=0)
             assert "!!" not in ls(tmp_path)
             fill_up()
@@ -213,8 +212,7 @@ def test_a_consumer_that_has_stopped_is_reported(tmp_path: Path) -> None:
     path = tmp_path / "log"
     with wal.open(path) as log, wal.consumer(path, "billing") as billing, wal.consumer(path, "mail") as mail:
         log.extend([b"value"] * 1234)
-        mail.poll(2000)
-        mail.commit()
+        mail.commit(mail.poll(2000)[-1][0])
         file = path / "consumers" / billing.name
         assert "!!" not in ls(tmp_path)
         yesterday = file.stat().st_mtime - DAY_S
@@ -234,7 +232,7 @@ def test_a_consumer_that_has_met_damage_is_not_to_be_started_again(tmp_path: Pat
     overwrite(segment, segment.read_bytes().index(b"value 50"), b"V")
     with wal.consumer(path, "billing") as billing:
         assert len(billing.poll()) == 50
-        billing.commit()
+        billing.commit(billing.position + 50)
     yesterday = time.time() - DAY_S
     os.utime(path / "consumers" / "billing", (yesterday, yesterday))
     output = " ".join(ls(tmp_path).split())

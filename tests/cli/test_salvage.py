@@ -117,8 +117,7 @@ def test_readers_skip_what_is_lost(tmp_path: Path) -> None:
         for number in range(1, 10):
             log.append(b"value %d" % number)
         with wal.consumer(path, "shipper") as consumer:
-            consumer.poll(4)
-            consumer.commit()
+            consumer.commit(consumer.poll(4)[-1][0])
     new, output = salvage(path, b"value 5")
     assert "saved  1 to 4\nlost   5\nsaved  6 to 9\n" in output
     left = [(number, b"value %d" % number) for number in (1, 2, 3, 4, 6, 7, 8, 9)]
@@ -234,8 +233,7 @@ def test_a_consumer_gets_past_a_value_that_is_lost_at_the_end(tmp_path: Path, po
     with wal.open(path) as log, wal.consumer(path, "shipper") as consumer:
         for number in range(1, 4):
             log.append(b"value %d" % number)
-        consumer.poll(position)
-        consumer.commit()
+        consumer.commit(consumer.poll(position)[-1][0])
     salvage(path, b"value 3")
     if is_stored:
         place = f"{tmp_path.as_uri()}/store"
@@ -243,7 +241,7 @@ def test_a_consumer_gets_past_a_value_that_is_lost_at_the_end(tmp_path: Path, po
     with wal.consumer(place, "shipper") as consumer:
         assert consumer.poll(timeout_s=0) == []
         assert (consumer.position, consumer.lag) == (3, 0)
-        consumer.commit()
+        consumer.commit(3)
         with wal.open(place) as log:
             log.append(b"value 4")
         assert consumer.poll() == [(4, b"value 4")]

@@ -25,8 +25,7 @@ def log(tmp_path: Path) -> Iterator[wal.Log[bytes]]:
         log.extend([b"one", b"two"])
         log.append(b"three")
         with wal.consumer(url, "mail") as mail:
-            mail.poll(1)
-            mail.commit()
+            mail.commit(mail.poll(1)[-1][0])
         before = tree(tmp_path / "orders")
         yield log
         assert tree(tmp_path / "orders") == before

@@ -10,10 +10,12 @@ from compat.released import api, breaks, signature_breaks
 from wal.__main__ import main
 
 API = api("api.json")
+ANNOUNCED = {"wal.Consumer.commit requires index", "wal.aio.Consumer.commit requires index"}
+"""The breaks since that release, each of which has its upgrade step in the changelog."""
 
 
 def test_every_name_parameter_and_flag_remains():
-    assert [problem for name, parameters in API.items() for problem in breaks(name, parameters)] == []
+    assert {problem for name, parameters in API.items() for problem in breaks(name, parameters)} <= ANNOUNCED
 
 
 def test_star_import_provides_every_name():

@@ -88,7 +88,7 @@ def consume(name: str, consumer: str, first: int, last: int) -> None:
     with wal.consumer(url(name), consumer) as opened:
         for value in values(first, last):
             assert opened.poll(max_values=1) == [value]
-            opened.commit()
+            opened.commit(value[0])
 
 
 def test_consumers_resume() -> None:

@@ -48,7 +48,7 @@ def test_after_any_crash_a_consumer_resumes_at_its_last_commit():
             for index in 1, 2:
                 events.poll(1)
                 watch.report("begun", index)
-                events.commit()
+                events.commit(index)
                 acknowledge(watch, index)
                 watch.look()
     assert not watch.failure

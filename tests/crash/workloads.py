@@ -79,7 +79,7 @@ class StoredLog(Workload):
                 promise(note, "value", index, log.append, value(index))
                 if index > 1:
                     consumer.poll(index - 1 - consumer.position)
-                    promise(note, "position", index - 1, consumer.commit)
+                    promise(note, "position", index - 1, consumer.commit, index - 1)
                     promise(note, "trimmed", index - 1, log.trim, index)
 
     def check(self, path: Path) -> None:
@@ -231,8 +231,7 @@ class Backups(Workload):
         with Log(self.log, None, segment_bytes=SMALL) as log, wal.consumer(self.log, "reader") as consumer:
             for index in range(1, self.LAST + 1):
                 log.append(value(index))
-            consumer.poll(2)
-            consumer.commit()
+            consumer.commit(consumer.poll(2)[-1][0])
         wal.Replicator(self.log, self.replica).close()
 
     def make(self, number: int, target: Path) -> None:

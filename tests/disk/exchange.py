@@ -38,7 +38,7 @@ for location in directory / "log", (directory / "store").as_uri():
         for name in "ship", "Ship", "nul":
             with wal.consumer(location, name) as consumer:
                 assert consumer.poll() == [(number, new)]
-                consumer.commit()
+                consumer.commit(number)
 
 with wal.Queue(directory / "queue") as queue:
     queue.put(new)

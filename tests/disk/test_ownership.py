@@ -121,7 +121,7 @@ async def consumer(location):
         for index in count(1):
             writer.append(value(index))
             assert opened.poll(timeout_s=10) == [(index, value(index))]
-            opened.commit()
+            opened.commit(index)
             if not isinstance(location, str):
                 with pytest.raises(wal.WALLockedError):
                     wal.consumer(location, "name")
@@ -236,7 +236,7 @@ async def async_consumer(path):
         for index in count(1):
             await writer.append(value(index))
             assert await opened.poll(timeout_s=10) == [(index, value(index))]
-            await opened.commit()
+            await opened.commit(index)
             yield opened
 
 

@@ -23,8 +23,7 @@ GROUP, ALICE, BOB = 54321, 54322, 54323
 def use_log(path):
     with wal.Log(path, None, segment_bytes=4096) as log, wal.consumer(path, "reader") as consumer:
         log.append(bytes(5000))
-        consumer.poll()
-        consumer.commit()
+        consumer.commit(consumer.poll()[-1][0])
         return consumer.position
 
 

@@ -86,5 +86,5 @@ def test_a_file_system_with_only_the_released_methods_works(tmp_path):
             with wal.Consumer(log.path, "reader", None, "oldest", fs=fs) as consumer:
                 log.append(bytes(5000))
                 assert consumer.poll() == [(index, bytes(5000))]
-                consumer.commit()
+                consumer.commit(index)
     assert wal.WALReader(tmp_path / "storage", fs=fs).last_index == 5

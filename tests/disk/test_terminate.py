@@ -68,7 +68,7 @@ def test_every_value_of_two_writers_reaches_the_consumer(path, kill_loop):
     with wal.open(path) as log, wal.consumer(path, "reader") as consumer:
         while values := consumer.poll(timeout_s=0):
             seen |= {f"{index} {value.decode().strip()}" for index, value in values}
-            consumer.commit()
+            consumer.commit(values[-1][0])
         assert sorted(int(line.split()[0]) for line in seen) == list(range(1, log.last_index + 1))
     assert set(reported["append"]) <= seen
 

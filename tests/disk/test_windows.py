@@ -141,7 +141,7 @@ def test_a_log_outlasts_a_passing_refusal_of_every_access(ntfs, code, caplog):
             for index in range(1, 21):
                 assert log.append(bytes(500)) == index
                 assert consumer.poll(timeout_s=0) == [(index, bytes(500))]
-                consumer.commit()
+                consumer.commit(index)
         assert log.first_index > 10
     assert not caplog.records
 
@@ -233,7 +233,7 @@ def test_two_writers_rotate_and_trim_while_others_read(fs, top):
                 value = b"%500d" % index
                 assert (first, second)[index % 2].append(value) == index
                 assert consumer.poll(timeout_s=0) == [(index, value)]
-                consumer.commit()
+                consumer.commit(index)
             assert first.first_index > 20
 
 
@@ -287,7 +287,7 @@ def test_a_shared_directory_can_have_a_long_path(tmp_path):
         with wal.open(url) as log, wal.consumer(url, "reader") as consumer:
             assert log.append(b"value") == log.trim(index) == index
             assert consumer.poll() == [(index, b"value")]
-            consumer.commit()
+            consumer.commit(index)
 
 
 @pytest.mark.windows("error codes")

@@ -97,8 +97,7 @@ def test_two_writers_take_turns_and_a_consumer_commits(path):
     with open_values(path) as first, open_values(path) as second, wal.consumer(path, "billing") as consumer:
         assert [add(log) for log in (first, first, second, first)] == [1, 2, 3, 4]
         while consumer.position < 4:
-            consumer.poll()
-            consumer.commit()
+            consumer.commit(consumer.poll()[-1][0])
     with wal.consumer(path, "billing") as consumer:
         assert consumer.position == 4
 

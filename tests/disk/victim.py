@@ -32,9 +32,10 @@ def append(path, name):
 def consume(path, name):
     consumer = wal.consumer(path, "reader")
     while True:
+        index = consumer.position
         for index, value in consumer.poll(5, timeout_s=0.01):
             report(f"{index} {value.decode().strip()}")
-        consumer.commit()
+        consumer.commit(index)
         report("")
 
 

@@ -160,7 +160,7 @@ def test_events_stay_until_every_consumer_has_them(backend, small_segments):
         for _ in range(105):
             counter.update(b"%01000d" % 1)
         assert [index for index, _ in events.poll()] == list(range(1, 106))
-        events.commit()
+        events.commit(105)
         for _ in range(15):
             counter.update(b"%01000d" % 1)
     assert wal.open(backend(), "r").first_index > 80

@@ -22,7 +22,7 @@ def deliver(path, name, delivered):
     with wal.consumer(path, name) as orders:
         while batch := orders.poll(timeout_s=0):
             delivered.update(index for index, _ in batch)
-            orders.commit()
+            orders.commit(batch[-1][0])
 
 
 def stops_that_lose_orders(place, created_first):

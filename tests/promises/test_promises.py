@@ -423,7 +423,7 @@ async def commit(trial):
     consumer = await open_consumer(trial)
     await done(consumer.poll(2))
     with trial.promises(2, read=position):
-        await done(consumer.commit())
+        await done(consumer.commit(2))
 
 
 @row(CONSUMED)

@@ -376,7 +376,7 @@ def test_a_save_a_commit_and_an_idle_poll_take_one_request_each(monkeypatch):
     with wal.open(store) as log, wal.consumer(store, "shipper") as consumer:
         log.append(b"value")
         assert consumer.poll(timeout_s=0)
-        for call in consumer.commit, lambda: consumer.poll(timeout_s=0), lambda: log.append(b"value"):
+        for call in lambda: consumer.commit(1), lambda: consumer.poll(timeout_s=0), lambda: log.append(b"value"):
             store.requests = 0
             call()
             assert store.requests == 1

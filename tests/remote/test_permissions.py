@@ -32,7 +32,7 @@ def test_a_writer_a_consumer_and_a_reader(store):
     with wal.open(store(WRITE)) as log, wal.consumer(store(WRITE), "shipper") as consumer:
         log.append(b"a book")
         assert consumer.poll(timeout_s=10) == [(1, b"a book")]
-        consumer.commit()
+        consumer.commit(1)
     wal.remove_consumer(store(WRITE), "shipper")
     with wal.open(store(READ), "r") as reader:
         assert list(reader) == [(1, b"a book")]

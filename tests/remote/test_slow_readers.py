@@ -70,7 +70,7 @@ def test_a_trim_that_overtakes_a_consumer_raises(store):
         fill(owner)
         with pytest.raises(wal.CompactedError):
             while consumer.poll(1, timeout_s=0):
-                consumer.commit()
+                consumer.commit(consumer.position + 1)
                 if consumer.position == 2:
                     owner.trim(owner.append(b"newer"))
 
@@ -122,7 +122,7 @@ def test_a_consumer_gets_what_was_appended_since_its_last_poll(store):
         fill(owner, 3)
         for index in range(1, 11):
             assert consumer.poll(1, timeout_s=0) == [(index, b"value")]
-            consumer.commit()
+            consumer.commit(index)
             fill(owner, 1)
 
 
@@ -130,7 +130,7 @@ def keep_up(owner, consumer, count):
     for _ in range(count):
         index = owner.append(b"value")
         assert consumer.poll(1, timeout_s=0) == [(index, b"value")]
-        consumer.commit()
+        consumer.commit(index)
 
 
 def test_a_consumer_that_keeps_up_lists_once_for_four_values():

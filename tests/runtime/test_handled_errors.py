@@ -172,7 +172,7 @@ def use_values(location):
     with wal.open(location, codec=pickle) as log, wal.consumer(location, "reader", codec=pickle) as consumer:
         index = log.append({"a": 1})
         found = consumer.poll(timeout_s=HANG)
-        consumer.commit()
+        consumer.commit(found[-1][0])
         with wal.open(location, "r", codec=pickle) as reader:
             return found, reader[index], list(reader.follow(timeout_s=0))
 

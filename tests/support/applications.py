@@ -278,5 +278,5 @@ class Events(Machine):
             self.values[self.log.append(value)] = value
         else:
             with wal.consumer(self.log.path, self.rng.choice(["fast", "fast", "slow"])) as consumer:
-                if consumer.poll(self.rng.randint(1, 6), timeout_s=0):
-                    consumer.commit()
+                if batch := consumer.poll(self.rng.randint(1, 6), timeout_s=0):
+                    consumer.commit(batch[-1][0])

@@ -28,7 +28,7 @@ def test_values_that_fill_the_log_are_saved_even_if_nobody_waits_for_them(backen
                 log.submit([bytes(100_000)])
                 submitted += 1
         assert len(shipper.poll(timeout_s=0)) == submitted > 5
-        shipper.commit()
+        shipper.commit(submitted)
         time.sleep(0.06)  # a store is not asked again at once
         assert log.submit([bytes(100_000)]).wait().start == submitted + 1
 
@@ -49,8 +49,7 @@ def test_a_full_log_can_wait_for_its_consumers(backend, caplog: pytest.LogCaptur
             while not caplog.messages:
                 time.sleep(0.001)
             while shipper.position < 500:
-                shipper.poll()
-                shipper.commit()
+                shipper.commit(shipper.poll(timeout_s=None)[-1][0])
 
         thread = threading.Thread(target=ship)
         thread.start()
@@ -94,8 +93,7 @@ def test_an_append_blocks_until_a_commit_or_a_close(backend) -> None:
         time.sleep(0.05)
         assert not appending.done()
         with wal.consumer(backend(), "slow") as events:
-            events.poll()
-            events.commit()
+            events.commit(events.poll()[-1][0])
         assert appending.result() == 2
         appending = pool.submit(log.append, bytes(600_000))
         time.sleep(0.05)

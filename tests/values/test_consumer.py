@@ -20,12 +20,12 @@ def test_a_consumer_continues_after_its_last_commit(any_backend) -> None:
     fill(any_backend(), 10)
     with wal.consumer(any_backend(), "shipper") as events:
         assert indexes(events.poll(4)) == [1, 2, 3, 4]
-        events.commit()
+        events.commit(4)
         assert indexes(events.poll(4)) == [5, 6, 7, 8]
         assert (events.position, events.lag) == (4, 6)
     with wal.consumer(any_backend(), "shipper", start="newest") as events:  # `start` is for new names
         assert indexes(events.poll()) == [5, 6, 7, 8, 9, 10]
-        events.commit()
+        events.commit(10)
         assert events.poll(timeout_s=0) == []
 
 
@@ -45,8 +45,7 @@ def test_a_consumer_may_be_started_before_the_writer(any_backend) -> None:
 def test_seek_is_durable(any_backend) -> None:
     fill(any_backend(), 10)
     with wal.consumer(any_backend(), "shipper") as events:
-        events.poll()
-        events.commit()
+        events.commit(events.poll()[-1][0])
         events.seek(3)
     with wal.consumer(any_backend(), "shipper") as events:
         assert indexes(events.poll()) == list(range(3, 11))
@@ -72,7 +71,7 @@ def test_values_that_were_not_committed_are_not_skipped(backend) -> None:
         for _ in range(2):  # the first attempt to process them has failed
             assert indexes(events.poll(4)) == [1, 2, 3, 4]
         assert indexes(events.poll(2)) == [1, 2]
-        events.commit()
+        events.commit(2)
         assert (events.position, indexes(events.poll(2))) == (2, [3, 4])
 
 
@@ -87,8 +86,7 @@ def test_where_a_new_consumer_starts(backend, start: Any, first: int) -> None:
 def test_a_consumer_that_was_overtaken_says_so_until_it_seeks(backend) -> None:
     fill(backend(), 10)
     with wal.consumer(backend(), "shipper") as events:
-        events.poll(3)
-        events.commit()
+        events.commit(events.poll(3)[-1][0])
     with wal.open(backend()) as log:
         log.trim(11)
     with wal.consumer(backend(), "shipper") as events:
@@ -118,12 +116,12 @@ def test_a_value_that_cannot_be_decoded_is_not_skipped(backend) -> None:
         log.extend([b"1", b"2", b"three", b"4"])
     with wal.consumer(backend(), "shipper", codec=Numbers()) as numbers:
         assert numbers.poll() == [(1, 1), (2, 2)]
-        numbers.commit()
+        numbers.commit(2)
         for _ in range(2):
             with pytest.raises(ValueError, match="three") as error:
                 numbers.poll()
             assert error.value.__notes__ == [f"This is value 3 of {log.path}. To skip it, call seek(4)"]
-        numbers.commit()
+        numbers.commit(2)
         assert numbers.position == 2
         numbers.seek(4)
         assert numbers.poll() == [(4, 4)]

@@ -64,7 +64,7 @@ def measure(location, size):
         "follow": reading(lambda log: list(log.follow(size, timeout_s=0))),
         "append": cold(lambda: wal.open(location), lambda log: log.append(b"x")),
         "trim": cold(lambda: wal.open(location), lambda log: log.trim(1)),
-        "poll": consuming(lambda events: (events.lag, events.poll(), events.commit())),
+        "poll": consuming(lambda events: (events.lag, events.commit(events.poll()[-1][0]))),
         "seek": consuming(lambda events: (events.seek(size // 2), events.poll(10))),
         "update": cold(lambda: wal.StateMachine(location, max, b""), lambda machine: machine.update(b"x")),
         "remove": count_calls(lambda: wal.remove_consumer(location, "current")),

@@ -99,7 +99,7 @@ def consume(name: str) -> Actor:
                     assert [index for index, _ in found] == list(range(first, first + len(found)))
                     report(f"read {name} {first} {' '.join(value.decode().strip() for _, value in found)}")
                 if rng.random() < 0.7:
-                    events.commit()
+                    events.commit(events.position + len(found))
                     report(f"committed {name} {events.position}")
 
     return consume
@@ -121,7 +121,7 @@ def test_no_kill_makes_a_consumer_skip_a_value(
             reports.append(["started", name, str(events.position)])
             while found := events.poll(timeout_s=0):
                 reports.append(["read", name, str(found[0][0]), *(value.decode().strip() for _, value in found)])
-                events.commit()
+                events.commit(found[-1][0])
 
     saved: set[tuple[int, str]] = set()  # not keyed by index, which a lost value would share with the next
     read: dict[str, dict[int, str]] = {name: {} for name in names}

@@ -3,6 +3,7 @@
 import asyncio
 import shutil
 import threading
+from contextlib import nullcontext
 
 import pytest
 
@@ -10,6 +11,7 @@ import wal
 from support.either_api import done, entered
 from support.logs import HANG
 from support.tasks import run
+from wal._remote.stores.memory import MemorySeries, MemoryStore
 
 VALUES = [b"a", b"b", b"c", b"d"]
 PAIRS = list(enumerate(VALUES, 1))
@@ -44,16 +46,80 @@ def test_the_values_after_the_index_are_delivered_again(backend, api):
 
 
 @BOTH_APIS
-def test_a_commit_without_an_index_takes_the_rest_of_the_batch(backend, api):
+def test_a_commit_without_an_index_is_refused(backend, api):
     async def main():
         async with entered(api.consumer(backend(), "shipper")) as events:
+            await done(events.poll())
+            for arguments in (), (None,):
+                with pytest.raises(TypeError, match="index"):
+                    await done(events.commit(*arguments))
+
+    fill(backend())
+    run(main)
+    assert left(backend()) == PAIRS
+
+
+@BOTH_APIS
+@pytest.mark.parametrize("later", ["empty", "shorter", "failed"])
+def test_a_processed_value_can_be_committed_after_a_later_poll(backend, api, later):
+    class Codec:
+        encode = decode = bytes
+
+    async def main():
+        async with entered(api.consumer(backend(), "shipper", codec=Codec())) as events:
             await done(events.poll(3))
-            await done(events.commit(1))
-            await done(events.commit())
+            if later == "failed":
+                Codec.decode = int
+                with pytest.raises(ValueError, match="invalid literal"):
+                    await done(events.poll())
+            else:
+                count = 1 if later == "shorter" else 0
+                assert await done(events.poll(count, timeout_s=0)) == PAIRS[:count]
+            with pytest.raises(ValueError, match="only reached 3"):
+                await done(events.commit(4))
+            await done(events.commit(3))
 
     fill(backend())
     run(main)
     assert left(backend()) == PAIRS[3:]
+
+
+@BOTH_APIS
+def test_a_commit_from_before_a_seek_does_not_undo_it(backend, api):
+    async def main():
+        async with entered(api.consumer(backend(), "shipper", start=3)) as events:
+            await done(events.poll())
+            await done(events.seek(1))
+            await done(events.poll(1))
+            with pytest.raises(ValueError, match="only reached 1"):
+                await done(events.commit(4))
+
+    fill(backend())
+    run(main)
+    assert left(backend()) == PAIRS
+
+
+@BOTH_APIS
+@pytest.mark.parametrize("call", ["commit", "seek"])
+def test_of_two_unanswered_calls_only_a_seek_takes_back_what_was_delivered(api, call, monkeypatch):
+    def lose_answer(*arguments, create=MemorySeries.create):
+        create(*arguments)
+        raise wal.StoreUnavailableError("no answer")
+
+    async def main():
+        async with entered(api.consumer(store, "shipper", start=2)) as events:
+            await done(events.poll())
+            with monkeypatch.context() as outage, pytest.raises(wal.StoreUnavailableError):
+                outage.setattr(MemorySeries, "create", lose_answer)
+                await done(events.commit(2) if call == "commit" else events.seek(1))
+            await done(events.poll(1))
+            with nullcontext() if call == "commit" else pytest.raises(ValueError, match="only reached 1"):
+                await done(events.commit(4))
+
+    fill(store := MemoryStore())
+    store.timeout_s = 0
+    run(main)
+    assert left(store) == ([] if call == "commit" else PAIRS)
 
 
 @BOTH_APIS
@@ -89,6 +155,19 @@ def test_a_replaced_log_is_noticed_whatever_happens_to_the_batch(memory, api, ch
     async def main():
         async with entered(api.consumer(memory / "log", "shipper")) as events:
             change(await done(events.poll()))
+            await done(events.commit(2))
+
+    fill(memory / "log")
+    run(main)
+    check_that_a_replaced_log_is_noticed(memory / "log")
+
+
+@BOTH_APIS
+def test_a_replaced_log_is_noticed_after_a_poll_for_a_shorter_batch(memory, api):
+    async def main():
+        async with entered(api.consumer(memory / "log", "shipper")) as events:
+            await done(events.poll())
+            await done(events.poll(1))
             await done(events.commit(2))
 
     fill(memory / "log")

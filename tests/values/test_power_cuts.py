@@ -57,8 +57,8 @@ def test_no_crash_loses_a_commit_or_what_comes_after_it(
             with open_consumer(watch.disk) as events, open_log(watch.disk) as log:
                 for number in range(effort(quick=5, full=25, deep=25)):
                     log.extend([bytes(500)] * (1 + number % 4))
-                    watch.report("begun", events.poll(3 + seed % 2)[-1][0])
-                    events.commit()
+                    watch.report("begun", index := events.poll(3 + seed % 2)[-1][0])
+                    events.commit(index)
                     watch.report("done", events.position)
                     watch.report("synced", events.position)
                 assert log.first_index > 1, "nothing was removed"
@@ -77,7 +77,7 @@ def test_commits_that_were_killed_cost_nothing_after_a_power_cut() -> None:
                     assert len(events.poll(10, timeout_s=0)) == 10
                     with pytest.MonkeyPatch.context() as patch, pytest.raises(KeyboardInterrupt):
                         patch.setattr(disk, "fdatasync", interrupt)
-                        events.commit()
+                        events.commit(events.position + 10)
         assert log.first_index > 1, "nothing was removed"
     check_consumer(SimulatedDisk(disk.synced_files()), 40, 40)
 

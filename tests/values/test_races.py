@@ -128,7 +128,7 @@ def test_the_length_of_a_log_is_not_negative_during_a_trim(turns, place):
 def test_a_consumer_that_is_closed_during_a_commit_finishes_it_and_frees_its_name(turns, place):
     def commit():
         with suppress(wal.WALClosedError):
-            consumer.commit()
+            consumer.commit(1)
             return 1
         return 0
 
@@ -154,7 +154,7 @@ def test_a_call_of_a_consumer_is_refused_during_another(turns, place):
             place.log(1)
             consumer = place.consumer("shipper")
             consumer.poll(timeout_s=0)
-            accepted.append(turns.run(consumer.commit, seek)[1])
+            accepted.append(turns.run(partial(consumer.commit, 1), seek)[1])
     assert accepted[0] and not any(accepted[1:-1]) and accepted[-1], "only before it and after it"
 
 
@@ -173,10 +173,11 @@ def test_a_seek_that_fails_does_not_change_what_a_commit_commits(place):
         consumer.poll(1)
         with pytest.raises(wal.UnavailableError):
             consumer.seek(9)
-        consumer.commit()
+        consumer.commit(1)
         assert consumer.position == 1
         consumer.seek(1)
-        consumer.commit()
+        with pytest.raises(ValueError, match="only reached 0"):
+            consumer.commit(1)
         assert consumer.position == 0
 
 

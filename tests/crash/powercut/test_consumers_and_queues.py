@@ -105,7 +105,7 @@ class Consumers(Work):
                     if found:
                         self.check_values(found, consumer.position)
                         note("begun", name, found[-1][0])
-                        consumer.commit()
+                        consumer.commit(found[-1][0])
                         note("done", name, found[-1][0])
 
     def check_values(self, found: list[tuple[int, bytes]], position: int) -> None:
@@ -128,7 +128,7 @@ class Consumers(Work):
         for name in self.NAMES:
             with wal.consumer(path, name) as consumer:
                 assert consumer.poll(1 << 30)[-1] == (index, b"next")
-                consumer.commit()
+                consumer.commit(index)
         wal.verify(path)
 
 

@@ -367,13 +367,13 @@ def test_a_consumer_that_starts_before_the_writer_survives_a_power_cut(found):
 def test_no_crash_during_a_commit_loses_the_position(disk):
     with open_consumer(disk) as consumer:
         consumer.poll(2)
-        check_position(moments_of(disk, consumer.commit), 0, 2)
+        check_position(moments_of(disk, lambda: consumer.commit(2)), 0, 2)
 
 
 def test_a_commit_that_was_killed_is_durable_once_the_consumer_resumes_there(disk):
     with open_consumer(disk) as consumer:
         consumer.poll(2)
-        moments = moments_of(disk, consumer.commit)
+        moments = moments_of(disk, lambda: consumer.commit(2))
     for killed in moments:
         with open_consumer(killed) as resumed, open_consumer(after_power_cut(killed)) as later:
             assert later.position == resumed.position
@@ -384,10 +384,10 @@ def test_a_commit_whose_sync_fails_can_be_repeated(disk):
         consumer.poll(2)
         disk.fail_syncs = True
         with pytest.raises(OSError):
-            consumer.commit()
+            consumer.commit(2)
         disk.fail_syncs = False
         assert consumer.position == 0
-        consumer.commit()
+        consumer.commit(2)
         check_position([disk], 2, 2)
 
 

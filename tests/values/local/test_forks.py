@@ -69,7 +69,7 @@ def test_a_fork_that_python_does_not_know_of_mixes_nothing(path: Path) -> None:
                         log.append(b"child")
                         queue.put(b"child")
                     with suppress(wal.WALClosedError):
-                        reader.commit()
+                        reader.commit(0)
                         os._exit(2)
                     code = 0
                 os._exit(code)
@@ -109,8 +109,7 @@ def test_what_a_child_opens_after_such_a_fork_stays_open(path: Path) -> None:
             code = 1
             with suppress(BaseException), wal.consumer(path, "child") as reader:
                 log.append(b"child")
-                reader.poll()
-                reader.commit()
+                reader.commit(reader.poll()[-1][0])
                 code = 0
             os._exit(code)
         assert os.waitpid(child, 0)[1] == 0

@@ -37,7 +37,7 @@ def test_what_is_before_damage_is_returned(path: Path) -> None:
     with wal.consumer(path, "shipper") as events:
         for _ in range(2):
             assert indexes(events.poll()) == [1, 2, 3, 4, 5, 6]
-        events.commit()
+        events.commit(6)
         for _ in range(2):
             with pytest.raises(wal.CorruptionError, match="run: wal salvage "):
                 events.poll()
@@ -90,8 +90,7 @@ def test_damage_to_any_byte_of_a_position_changes_nothing(path: Path) -> None:
     fill(path, 30)
     with wal.consumer(path, "shipper") as events:
         for _ in range(2):
-            events.poll(10)
-            events.commit()
+            events.commit(events.poll(10)[-1][0])
     file = path / "consumers" / "shipper"
     content = file.read_bytes()
     found = set()
@@ -167,8 +166,7 @@ def test_a_forked_child_does_not_keep_the_lock_of_its_parent(path: Path) -> None
 def test_a_consumer_does_not_skip_the_start_of_another_log(path: Path) -> None:
     fill(path, 10)
     with wal.consumer(path, "shipper") as events:
-        events.poll()
-        events.commit()
+        events.commit(events.poll()[-1][0])
     for file in path.iterdir():
         if file.is_file():
             file.unlink()
@@ -191,8 +189,7 @@ def test_a_consumer_notices_that_its_log_was_replaced_while_it_is_open(path: Pat
     """There may be no log now, or one with fewer values, as many, or more."""
     fill(path, 10)
     with wal.consumer(path, "shipper") as events:
-        events.poll()
-        events.commit()
+        events.commit(events.poll()[-1][0])
         path.rename(path.with_name("old"))
         if new:
             fill(path, new)
@@ -205,8 +202,7 @@ def test_a_consumer_notices_that_its_log_was_deleted_while_it_has_more_to_read(p
     fill(path, 10)
     with wal.consumer(path, "shipper") as events:
         for _ in range(2):
-            events.poll(1)
-            events.commit()
+            events.commit(events.poll(1)[-1][0])
         path.rename(path.with_name("old"))
         with pytest.raises(wal.WALFailedError, match="was moved, replaced, or deleted"):
             events.poll(1)
@@ -236,8 +232,7 @@ def test_a_full_log_has_room_as_soon_as_everything_is_committed(path: Path) -> N
         with pytest.raises(wal.LogFullError):
             for _ in range(100):
                 log.append(bytes(50_000))
-        events.poll()
-        events.commit()
+        events.commit(events.poll()[-1][0])
         log.append(bytes(50_000))
 
 

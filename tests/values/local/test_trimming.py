@@ -76,8 +76,7 @@ def test_keep_bounds_the_log(path: Path) -> None:
     def consume(directory: Path) -> None:
         with wal.open(directory) as log, wal.consumer(directory, "slow") as consumer:
             log.extend([b"x"] * 10)
-            consumer.poll()
-            consumer.commit()
+            consumer.commit(consumer.poll()[-1][0])
 
     assert fill("consumer", wal.Keep(consumed=True), consume) <= 11
     assert removed
@@ -186,7 +185,7 @@ def test_a_full_log_refuses_values_until_consumers_have_committed(path: Path) ->
             assert limit * 0.7 < size(path) <= limit
             while values := shipper.poll(10_000, timeout_s=0):  # so there may be one commit for all of them
                 shipped += [index for index, _ in values]
-                shipper.commit()
+                shipper.commit(values[-1][0])
         assert log.append(b"more") == len(shipped) + 1
         assert shipped == list(range(1, len(shipped) + 1))
 
@@ -195,8 +194,7 @@ def test_consumed_values_are_removed_before_a_segment_is_full(path: Path, monkey
     with small(path, keep=wal.Keep(consumed=True)) as log, wal.consumer(path, "shipper") as shipper:
         log.extend([bytes(1000)] * 10)
         log.append(b"in another segment")
-        shipper.poll()
-        shipper.commit()
+        shipper.commit(shipper.poll()[-1][0])
         monkeypatch.setattr(time, "monotonic", lambda now=time.monotonic: now() + 2)
         log.append(b"next")
         assert log.first_index > 10

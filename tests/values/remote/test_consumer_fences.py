@@ -38,7 +38,7 @@ def delay_next(monkeypatch):
 def consume(consumer, count):
     for _ in range(count):
         assert consumer.poll(1, timeout_s=0)
-        consumer.commit()
+        consumer.commit(consumer.position + 1)
 
 
 def take_turns(store, steps):
@@ -113,13 +113,13 @@ def test_a_commit_after_a_lost_reply_is_fenced(store, monkeypatch, steps, polls_
 
     store.timeout_s = 0
     with wal.consumer(store, "shipper") as replaced:
-        replaced.poll(1)
+        batch = replaced.poll(1)
         with monkeypatch.context() as patch, pytest.raises(wal.StoreUnavailableError):
             patch.setattr(obstore, "put", lose_reply)
-            replaced.commit()
+            replaced.commit(batch[-1][0])
         take_turns(store, steps)
         if polls_again:
-            replaced.poll(5)
+            batch = replaced.poll(5)
         for _ in range(2):
             with pytest.raises(wal.FencedError):
-                replaced.commit()
+                replaced.commit(batch[-1][0])

@@ -190,7 +190,7 @@ def test_a_damaged_or_missing_object_is_an_error() -> None:
             reader[3]
         with wal.consumer(store, "shipper") as events:
             assert events.poll() == [(1, b"1"), (2, b"2")]
-            events.commit()
+            events.commit(2)
             with pytest.raises(wal.CorruptionError):
                 events.poll()
 

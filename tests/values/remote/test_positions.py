@@ -19,7 +19,7 @@ def test_a_second_process_takes_over_the_name_but_not_the_log(open_store):
         assert first.poll(timeout_s=HANG) == [(1, b"a")]
         with wal.consumer(open_store(), "shipper") as second:
             with pytest.raises(wal.FencedError, match="shipper"):
-                first.commit()
+                first.commit(1)
             log.append(b"b")
             assert second.poll() == [(1, b"a"), (2, b"b")]
 
@@ -30,8 +30,7 @@ def test_a_consumer_does_not_skip_the_start_of_another_log() -> None:
         with wal.open(where) as log:
             log.append(value)
     with wal.consumer(store, "reader") as events:
-        events.poll()
-        events.commit()
+        events.commit(events.poll()[-1][0])
     for name in "registry", "consumers/reader":
         for number, data in store.series(name).objects(1):
             other.series(name).create(number, data)
@@ -56,10 +55,10 @@ def test_a_commit_without_an_answer_may_have_been_carried_out(monkeypatch: pytes
         with monkeypatch.context() as outage:
             outage.setattr(MemorySeries, "create", answer_nothing)
             with pytest.raises(wal.StoreUnavailableError):
-                events.commit()
+                events.commit(2)
         log.trim(3)
         assert events.poll() == [(3, b"3"), (4, b"4")]
-        events.commit()
+        events.commit(4)
         assert events.position == 4
 
 
@@ -68,8 +67,7 @@ def test_old_positions_are_deleted() -> None:
     with wal.open(store) as log, wal.consumer(store, "reader") as events:
         for number in range(1000):
             log.append(b"%d" % number)
-            events.poll()
-            events.commit()
+            events.commit(events.poll()[-1][0])
     assert len(list(store.series("consumers/reader").numbers())) < 250
     with wal.consumer(store, "reader") as events:
         assert events.position == 1000
@@ -82,10 +80,9 @@ def test_a_replaced_consumer_notices_it_after_many_commits() -> None:
     with wal.consumer(store, "reader") as first, wal.consumer(store, "reader") as second:
         first.poll(1)
         for _ in range(300):
-            second.poll(1)
-            second.commit()
+            second.commit(second.poll(1)[-1][0])
         with pytest.raises(wal.FencedError):
-            first.commit()
+            first.commit(1)
 
 
 def test_a_commit_without_an_answer_is_repeated() -> None:
@@ -98,6 +95,6 @@ def test_a_commit_without_an_answer_is_repeated() -> None:
         with wal.consumer(store, "reader") as events:
             for _ in range(10):
                 found = events.poll(5)
-                events.commit()
+                events.commit(found[-1][0])
                 seen += found
     assert seen == [(number + 1, b"%d" % number) for number in range(300)]

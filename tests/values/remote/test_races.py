@@ -30,7 +30,7 @@ def test_a_consumer_that_is_being_removed_is_fenced_or_keeps_its_values(turns):
     def trim_and_commit():
         log._trim_consumed(4)
         with suppress(wal.FencedError):
-            consumer.commit()
+            consumer.commit(1)
             assert log.first_index == 1
 
     for _ in turns:
@@ -83,12 +83,11 @@ def test_a_failed_commit_deletes_no_position(monkeypatch):
     with wal.open(store := FailingStore()) as log, wal.consumer(store, "shipper") as consumer:
         fill(log, 3)
         for _ in range(2):
-            consumer.poll(1)
-            consumer.commit()
+            consumer.commit(consumer.poll(1)[-1][0])
         consumer.poll(1)
         requests, store.before = [], refuse
         with pytest.raises(wal.StoreUnavailableError):
-            consumer.commit()
+            consumer.commit(consumer.position + 1)
         del store.before
         assert consumer.position == 2 and "delete" not in requests
 
@@ -103,8 +102,7 @@ def test_a_consumer_that_is_opened_during_its_removal_is_fenced_or_keeps_its_val
                 partial(wal.remove_consumer, store, "shipper"), partial(wal.consumer, store, "shipper")
             )
             with consumer, suppress(wal.FencedError):
-                consumer.poll(1)
-                consumer.commit()
+                consumer.commit(consumer.poll(1)[-1][0])
                 log._trim_consumed(3)
                 assert log.first_index == 2
 

@@ -105,7 +105,7 @@ def consumers() -> None:
     for name, count in ("shipper", 10), ("audit-2", 100):
         with wal.consumer("consumers", name) as values:
             values.poll(max_values=count)
-            values.commit()
+            values.commit(count)
     with wal.consumer("consumers", "new") as values:
         values.poll(max_values=5)
 
@@ -173,7 +173,7 @@ def remote() -> None:
         log.append(b"last")
     with wal.consumer(f"{place}/log", "shipper") as found:
         found.poll(max_values=2)
-        found.commit()
+        found.commit(2)
     with wal.Queue(f"{place}/queue") as jobs:
         jobs.put(b"a", b"b", b"c")
         with jobs.take():

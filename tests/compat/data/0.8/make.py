@@ -99,7 +99,7 @@ def consume(name: str, consumer: str, first: int, last: int) -> None:
     with wal.consumer(url(name), consumer) as opened:
         for value in values(first, last):
             assert opened.poll(max_values=1) == [value]
-            opened.commit()
+            opened.commit(value[0])
 
 
 def make_consumers() -> None:
@@ -119,7 +119,7 @@ def make_copied() -> None:
     with wal.open("original") as log, wal.consumer("original", "shipper") as shipper:
         append(log, 1, 10)
         shipper.poll(max_values=4)
-        shipper.commit()
+        shipper.commit(4)
     subprocess.run([sys.executable, "-m", "wal", "copy", "original", url("copied")], check=True, capture_output=True)
     shutil.rmtree("original")
 
