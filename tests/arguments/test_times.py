@@ -33,7 +33,7 @@ def test_only_a_timeout_may_be_negative():
 def test_durations_on_the_command_line_have_units():
     texts = "2", "500ms", "1h30m", "7 days", "5 min"
     assert [parse_duration("--keep", text, 10) for text in texts] == [20, 0.5, 5400, 604_800, 300]
-    for wrong in "", "-1", "nan", "1M", "1h30", "soon":
+    for wrong in "", "-1", "nan", "1M", "1h30", "soon", "1,500", "1,500s":
         with pytest.raises(ValueError, match="--keep must be a duration"):
             parse_duration("--keep", wrong)
 
@@ -43,6 +43,8 @@ PERIODS = {
     "30": 30 * DAY,
     "0.5": DAY / 2,
     "inf": math.inf,
+    "1,000": 1000 * DAY,
+    "1,000 days 12 hours": 1000.5 * DAY,
     "30D": 30 * DAY,
     "30 Days": 30 * DAY,
     "2W": 14 * DAY,
@@ -166,6 +168,55 @@ def test_a_time_of_day_is_not_misread(day, rests, advice):
             timestamp("at", day + rest)
 
 
+@pytest.mark.parametrize(
+    "text",
+    [
+        "Sun 2026-12-27 12:00:00 UTC",
+        "Sun 2026-12-27 12:00:00.000000 UTC",
+        "Sun 2026-12-27 09:00:00 -03",
+        "Sun 2026-12-27 17:45:00 +0545",
+        "Sun 2026-12-27 12:00:00 UTC; 1h 5min ago",
+        "Sun 2026-12-27 12:00:00 GMT; 2 days left",
+        "Sat 2026-12-26 24:00-12:00",
+        "2026-12-27 12:00:00 +0000 UTC",
+        "2026-12-27 12:00:00 +0000 +0000",
+        "2026-12-27 13:00:00.000000000 +0100 CET m=+0.000012345",
+        "2026-12-27 06:00:00 -0600 CST",
+        "2026-12-27 20:00:00 +0800 CST",
+        "2026-12-27 22:00:00 +1000 ChST",
+        "2026-12-27 09:00:00 -0300 -03",
+        "2026-12-27 17:45:00 +0545 +0545",
+        "Sun Dec 27 12:00:00 UTC 2026",
+        "Sun Dec 27 07:00:00 -0500 2026",
+        "Sun, 27 Dec 2026 12:00:00 GMT",
+        "Sunday, 27 December 2026 13:00 +0100",
+    ],
+)
+def test_a_time_from_systemd_or_go_is_read(text):
+    assert timestamp("at", text) == NOON_UTC
+
+
+@pytest.mark.parametrize(
+    ("text", "cause"),
+    [
+        ("Sun 2026-12-27 13:00:00 CET", "several meanings; write its UTC offset"),
+        ("Sun 2026-12-27 06:00:00.25 CST; 3s ago", "several meanings"),
+        ("Sun Dec 27 07:00:00 AM EST 2026", "several meanings"),
+        ("Sun, 27 Dec 2026 15:00:00 MSK", "several meanings"),
+        ("Mon 2026-12-27 12:00:00 UTC", "day of the week does not match"),
+        ("2026-12-27 13:00:00 +0100 UTC", "disagree"),
+        ("2026-12-27 13:00:00 +0100 +02", "disagree"),
+        ("Dec 27 12:00:00", "lacks the year"),
+        ("Dec  7 12:00:00.000", "lacks the year"),
+        ("27 Dec 26 12:00 UTC", "four digits"),
+        ("Sunday, 27-Dec-26 12:00:00 UTC", "four digits"),
+    ],
+)
+def test_a_time_from_systemd_or_go_is_refused_with_its_cause(text, cause):
+    with pytest.raises(ValueError, match=cause):
+        timestamp("at", text)
+
+
 def test_a_range_after_a_date_in_words_is_not_an_offset():
     with pytest.raises(ValueError, match="may be a range"):
         timestamp("at", "4 Mar 2026 09:00-10:00")
@@ -179,7 +230,7 @@ def test_what_python_prints_is_read_back_in_every_zone():
         assert {text: timestamp("at", text) for text in texts} == dict.fromkeys(texts, moment.timestamp())
 
 
-@pytest.mark.parametrize("text", ["2026/3/4 9:30 cet", "4 Mar 2026 18h15", "2026-w60-1"])
+@pytest.mark.parametrize("text", ["2026/3/4 9:30 here", "4 Mar 2026 18h15", "2026-w60-1"])
 def test_an_error_quotes_only_what_was_typed(text):
     with pytest.raises(ValueError, match="malformed") as caught:
         timestamp("at", text)
