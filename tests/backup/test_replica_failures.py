@@ -170,7 +170,7 @@ def test_the_copy_of_a_backlog_that_was_interrupted_can_be_continued(tmp_path: P
                 break
             new = tmp_path / str(requests)
             store.requests = sys.maxsize
-            wal.restore(store, new)
+            wal.restore(store, new, take_over=True)
             assert values(new) == {1: b"a"}
             ReplicaWriter(OPERATING_SYSTEM, new, store, None)
     assert requests > 5

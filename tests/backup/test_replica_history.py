@@ -99,7 +99,7 @@ def test_a_failover_does_not_move_a_point_in_time(memory, monkeypatch, failovers
             patch.setattr("time.time_ns", lambda: now + 7200 * 10**9)
             log.append(b"bad")
     for number in range(1, failovers + 1):
-        wal.restore(store, memory / str(number))
+        wal.restore(store, memory / str(number), take_over=True)
         with wal.open(memory / str(number)) as log, wal.Replicator(log.path, store), monkeypatch.context() as patch:
             patch.setattr("time.time_ns", lambda: now + 9000 * 10**9)
             log.extend(later if number == failovers else [])

@@ -70,7 +70,7 @@ def test_a_restored_log_knows_its_replica_and_how_far_that_goes(memory, kind):
 
     add(memory / "log", 5)
     replicator(memory / "log", store := MemoryStore("offsite")).close()
-    wal.restore(store, new := memory / "new")
+    wal.restore(store, new := memory / "new", take_over=True)
     age(new)
     for count, expected in (0, Exit.OK), (2, Exit.FOUND):
         add(new, count)

@@ -23,8 +23,8 @@ def test_two_histories_do_not_mix(tmp_path: Path) -> None:
     with open_log(path) as log, replicator(path, store) as copier:
         log.extend([b"a", b"b", b"c"])
         copier.sync()
-        wal.restore(store, tmp_path / "all")
-        wal.restore(store, tmp_path / "part", to_index=2, split_save=True)
+        wal.restore(store, tmp_path / "all", take_over=True)
+        wal.restore(store, tmp_path / "part", to_index=2, split_save=True, take_over=True)
         for other in ("part", "other"):
             with wal.open(tmp_path / other) as changed:
                 changed.extend([b"x"] * 100)
@@ -47,7 +47,7 @@ def test_a_restored_log_continues_its_copy(tmp_path: Path) -> None:
         first = replicator(old, store)
         log.extend([b"a", b"b"])
         first.sync()
-        wal.restore(store, new)
+        wal.restore(store, new, take_over=True)
         with wal.open(new) as restored, replicator(new, store):
             restored.append(b"c")
         log.append(b"lost")
@@ -66,7 +66,7 @@ def test_a_log_with_another_history_does_not_disturb_its_copy(tmp_path: Path) ->
     with open_log(old) as log, suppress(wal.FencedError), replicator(old, store) as copier:
         log.extend([b"a", b"b"])
         copier.sync()
-        wal.restore(store, new)
+        wal.restore(store, new, take_over=True)
         with open_log(new) as restored, replicator(new, store) as right:
             restored.append(bytes(SMALL))
             restored.append(b"in a new segment")

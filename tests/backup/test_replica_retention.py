@@ -204,7 +204,7 @@ def test_a_restored_log_waits_for_its_copy(tmp_path: Path) -> None:
     store, path, new = MemoryStore(), tmp_path / "events", tmp_path / "new"
     with open_log(path) as log, replicator(path, store):
         log.extend([b"a", b"b"])
-    wal.restore(store, new)
+    wal.restore(store, new, take_over=True)
     with open_log(new) as log:
         for _ in range(5):
             log.append(bytes(SMALL))

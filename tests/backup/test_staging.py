@@ -57,6 +57,7 @@ def test_an_interrupted_restore_cannot_be_opened_and_can_be_repeated(log, memory
         assert "has not finished" in run("verify", crashed)[1]
         assert run("restore", url, crashed, "--if-not-exists")[0] == 0
         assert values(crashed) == values(log)
+        assert not (crashed / "is-a-copy").exists()  # the interrupted restore was no failover, but this one is
 
 
 def test_a_failure_leaves_the_target_as_it_was(memory):

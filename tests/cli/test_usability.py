@@ -40,7 +40,8 @@ def test_printed_times_and_indexes_can_be_passed_back(replica):
     inside = ["--to-index", "1,500", "--split-save"]
     for name, limit, index in ("a", ["--to-time", printed], "2,000"), ("b", inside, "1,500"):
         output = f"Restored {name} up to index {index}\nIts last value was appended at {format_time(1_700_000_001)}\n"
-        assert run("restore", replica, name, *limit) == (Exit.OK, output)
+        code, said = run("restore", replica, name, *limit)
+        assert code == Exit.OK and said.startswith(output)
     appended = json.loads(run("ls", "log", "--json")[1])["appended_s"]
     assert "3,000" in run("restore", replica, "c", "--to-time", appended)[1]
     assert "3,000" in run("restore", replica, "d", "--to-time", "20231227")[1]

@@ -18,6 +18,7 @@ from crash.powercut.cuts import Note, Work
 from support.commands import run
 from support.logs import SMALL
 from support.queues import take
+from wal._backup.originals import replicas_of_original
 from wal._backup.replication.replica_writer import ReplicaWriter
 from wal._backup.staging import _GUARD
 from wal._disk.files import OPERATING_SYSTEM
@@ -258,3 +259,5 @@ class Backups(Workload):
             elif self.done[target.name] or any(target.glob("*")):
                 with wal.open(target, "r") as log, wal.consumer(target, "reader") as consumer:
                     assert ([*log], consumer.position) == (values(1, self.LAST), 2)
+                if self.COMMANDS[number % len(self.COMMANDS)] != "salvage":
+                    assert replicas_of_original(OPERATING_SYSTEM, target) == [str(self.log.with_name("replica"))]
