@@ -68,7 +68,7 @@ def test_a_restored_log_keeps_its_segments_for_its_replica_after_any_crash(tmp_p
     wal.WAL.create(tmp_path / "source").close()
     wal.Replicator(tmp_path / "source", store).close()
     with shadowed(top, disk, lambda: moments.append([crash.files for crash in plain_crashes(disk)])):
-        wal.restore(store, top / "log")
+        wal.restore(store, top / "log", take_over=True)
         moments.clear()
         ReplicaWriter(OPERATING_SYSTEM, top / "log", store, None)
     assert all(any(COPIED in name for name in files) for crashes in moments for files in crashes)
