@@ -93,7 +93,8 @@ def test_a_killed_replicator_loses_no_completed_sync(request, memory, kind, pace
             said += child.stdout.read().split()
             synced = max(map(int, filter(bytes.isdigit, said)))
             child.wait(HANG)
-        wal.restore(store := connect(*location), restored)
+        is_failover = chance.random() < 0.3
+        wal.restore(store := connect(*location), restored, take_over=is_failover)
         assert Replica(store).verify()
         store.close()
         storage, found = wal.open_storage(restored)
@@ -102,7 +103,6 @@ def test_a_killed_replicator_loses_no_completed_sync(request, memory, kind, pace
             states.append(fold(states[-1], [entry_at(len(states))]))
         assert storage.last_index >= synced
         assert fold(found.snapshot.data, found.entries) == states[storage.last_index]
-        is_failover = chance.random() < 0.3
         shutil.rmtree(path if is_failover else restored)
         if is_failover:
             restored.rename(path)
