@@ -120,7 +120,7 @@ def test_replica_restores(kind):
 @pytest.mark.slow(everywhere=True)
 @both_formats
 def test_replication_continues(kind):
-    wal.restore(url(f"{kind}-replica"), "standby")
+    wal.restore(url(f"{kind}-replica"), "standby", take_over=True)
     check_storage("standby", 250, 300)
     with wal.Replicator("standby", url(f"{kind}-replica")) as replicator:
         replicator.sync()

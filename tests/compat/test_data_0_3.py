@@ -255,7 +255,7 @@ def test_replica_of_storage(kind):
     check_storage(restore(name, to_index=10), 5, 9, 10)
     check_storage(restore(name, to_index=20), 15, 9, 20)
     check_storage(restore(name), 25, size, 40)
-    with wal.open_storage(path := restore(name), registry=REGISTRY)[0] as storage:  # another failover
+    with wal.open_storage(path := restore(name, take_over=True), registry=REGISTRY)[0] as storage:  # another failover
         with wal.Replicator(path, url(f"replicas/{name}")):
             fill(storage, 41, 50)
     check_storage(restore(name), 25, size, 50)

@@ -117,7 +117,7 @@ def check_restore(kind: str) -> None:
 
 
 def check_replication_continues(kind: str) -> None:
-    wal.restore(url(f"{kind}-replica"), f"{kind}-standby")
+    wal.restore(url(f"{kind}-replica"), f"{kind}-standby", take_over=True)
     check_storage(f"{kind}-standby", 250, 300)
     with wal.Replicator(f"{kind}-standby", url(f"{kind}-replica")) as replicator:
         replicator.sync()

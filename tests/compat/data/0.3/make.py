@@ -238,7 +238,7 @@ def make_replica_of_storage(kind: str) -> None:
             storage.release(Marker(index))
             copier.sync()
     shutil.rmtree(f"sources/{name}")  # a failover
-    wal.restore(url(f"replicas/{name}"), f"sources/{name}")
+    wal.restore(url(f"replicas/{name}"), f"sources/{name}", take_over=True)
     with wal.open_storage(f"sources/{name}", registry=REGISTRY)[0] as storage, replicator(name):
         fill(storage, 31, 40)
 

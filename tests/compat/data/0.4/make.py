@@ -221,7 +221,7 @@ def make_lag() -> None:
         with wal.Replicator("lagging", url("lagging-replica")):
             log.extend([b"copied"] * 7)
         log.extend([b"not copied"] * 5)
-    wal.restore(url("lagging-replica"), "restored")
+    wal.restore(url("lagging-replica"), "restored", take_over=True)
 
 
 def make_unfinished() -> None:
