@@ -94,11 +94,25 @@ class Restoring(Tagged):
         self.__init__(*state)
 
 
+class Replacing(Tagged):
+    def __setstate__(self, state):
+        self.__dict__ = state
+
+
+class Creating(Tagged):
+    def __new__(cls, *_):
+        (codec := super().__new__(cls)).key = "secret"
+        return codec
+
+    def __getstate__(self):
+        return {name: value for name, value in vars(self).items() if name != "key"}
+
+
 COPIES = [copy.copy, copy.deepcopy, lambda value: pickle.loads(pickle.dumps(value))]
 
 
 @pytest.mark.parametrize("duplicate", COPIES)
-@pytest.mark.parametrize("cls", [wal.JSON, Tagged, Slotted, Resetting, Restoring])
+@pytest.mark.parametrize("cls", [wal.JSON, Tagged, Slotted, Resetting, Restoring, Replacing, Creating])
 def test_a_codec_that_has_been_used_can_be_pickled_and_copied(cls, duplicate):
     codec, jobs = cls(Job if cls is wal.JSON else "secret"), [Job(number, 1) for number in range(5)]
     assert codec.decode_many(datas := codec.encode_many(jobs)) == jobs
