@@ -499,8 +499,11 @@ type Json = int | list[Json]
     ("annotation", "expected"),
     [
         *((each, True) for each in (Any, object, dict, list, tuple, Sequence, dict[str, Any], list[Json])),
-        *((each, True) for each in (Slotted, Undeclared, Key, Pair)),
-        *((each, False) for each in (int, Sequence[int], dict[str, Row], tuple[Unit, Unit], Mistyped | None)),
+        *((each, True) for each in (Slotted, Pair)),
+        *(
+            (each, False)
+            for each in (int, Undeclared, Sequence[int], dict[str, Row], tuple[Unit, Unit], Mistyped | None)
+        ),
     ],
     ids=str,
 )
@@ -559,3 +562,26 @@ def test_a_large_state_is_refused_if_its_newest_item_has_a_parent_in_place_of_a_
     team.members[-1] = Member(team, [])
     with refused():
         codec.encode(team, 1_000_000)
+
+
+@capped
+def test_one_long_item_does_not_make_a_state_large():
+    team = Team({number: Member("red", []) for number in range(300)})
+    team.members[100].team = team
+    team.members[299].notes.append("note " * 1000)
+    with refused():
+        StateCodec(Team({})).encode(team, 1_000_000)
+
+
+@dataclass
+class Shelf:
+    books: list[Undeclared]
+
+
+@capped
+def test_a_large_state_is_refused_if_its_newest_item_has_a_parent_in_an_attribute_that_is_no_field():
+    codec = StateCodec(shelf := Shelf([Undeclared("text " * 200) for _ in range(2000)]))
+    codec.encode(shelf, 1_000_000)
+    shelf.books[-1].shelf = shelf
+    with refused():
+        codec.encode(shelf, 1_000_000)
