@@ -10,13 +10,13 @@ from typing import Any
 
 from .classes import field_names
 from .marks import DROPPABLE
-from .shapes import shape_of_class
+from .shapes import Shape, shape_of_class
 from .unset import KEY
 
 _COLLECTIONS = dict, list, tuple, set, frozenset
 
 
-def call_validator(schema: dict[str, Any], stored: Any, *arguments: Any) -> tuple[Any, list[tuple[Any, type]]]:
+def call_validator(schema: dict[str, Any], stored: Any, *arguments: Any) -> tuple[Any, list[tuple[Any, Shape]]]:
     """Call the function of a schema. Return its result, and each stored object that it has built, with the class."""
     function, given = schema["function"]["function"], _copy(stored)
     handled = []
@@ -49,10 +49,10 @@ def _converts_fields(schema: dict[str, Any], stored: Any) -> bool:
     return bool(stored.keys() - {KEY, DROPPABLE} != {*names})
 
 
-def _pairs(stored: Any, built: Any) -> Iterator[tuple[Any, type]]:
+def _pairs(stored: Any, built: Any) -> Iterator[tuple[Any, Shape]]:
     if _is_instance(built):
         if type(stored) in (dict, list):
-            yield stored, type(built)
+            yield stored, shape_of_class(built.__class__)
     elif type(stored) is dict and isinstance(built, dict) and (keys := [key for key in stored if key in built]):
         for key in keys:
             yield from _pairs(stored[key], built[key])
@@ -60,7 +60,7 @@ def _pairs(stored: Any, built: Any) -> Iterator[tuple[Any, type]]:
         yield from _pair_items(_items(stored), _items(built), is_ordered=not isinstance(built, (set, frozenset)))
 
 
-def _pair_items(stored: list[Any], built: list[Any], is_ordered: bool) -> Iterator[tuple[Any, type]]:
+def _pair_items(stored: list[Any], built: list[Any], is_ordered: bool) -> Iterator[tuple[Any, Shape]]:
     """The validator may have sorted or filtered the items. Then only their keys tell which class each has become."""
     if sorted(map(_keys, stored)) == sorted(map(_keys, built)):
         stored, built = sorted(stored, key=_keys), sorted(built, key=_keys)
@@ -68,7 +68,7 @@ def _pair_items(stored: list[Any], built: list[Any], is_ordered: bool) -> Iterat
         if built and all(map(_is_instance, built)):
             shapes = [shape_of_class(cls) for cls in dict.fromkeys(each.__class__ for each in built)]
             for item in (each for each in stored if type(each) is dict):
-                yield item, min(shapes, key=lambda shape: shape.misfit(item)).origin
+                yield item, min(shapes, key=lambda shape: shape.misfit(item))
         return
     for pair in zip(stored, built, strict=True):
         yield from _pairs(*pair)
