@@ -395,3 +395,12 @@ def test_the_snapshot_of_a_plain_log_does_not_undo_a_vote_that_is_saved_while_it
     with pytest.raises(wal.IndexOrderError, match="would undo one"):
         log.save_snap(SnapshotData(9, b"leader"), Ballot(4, "a", 9))
     assert (log.state, log.last_index) == (Ballot(5, "b"), 0)
+
+
+def test_a_restart_before_an_uncommitted_marker_drops_no_entries(path):
+    with wal.WAL.create(path) as log:
+        log.save(wal.CommitState(1), [wal.Entry(index) for index in range(1, 9)])
+        log.save_snap(wal.SnapshotMarker(8))
+        with pytest.raises(wal.IndexOrderError):
+            log.save_snap(wal.SnapshotMarker(5), wal.CommitState(5))
+        assert log.last_index == 8

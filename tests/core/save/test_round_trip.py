@@ -137,6 +137,45 @@ def test_a_rounded_float_is_saved_with_one_warning_whatever_its_size(place, step
     assert (len(caught), log.entry(2)) == (1, cls(2, Point(back)))
 
 
+def test_a_truncated_float_is_refused_with_advice_that_works(tmp_path):
+    def price_class(to_cents):
+        @dataclass
+        class Price(wal.LogEntry):
+            index: int
+            dollars: float
+
+            def marshal(self):
+                return struct.pack("<Qi", self.index, to_cents(self.dollars * 100))
+
+            @classmethod
+            def unmarshal(cls, data):
+                index, cents = struct.unpack("<Qi", data)
+                return cls(index, cents / 100)
+
+        return Price
+
+    with pytest.raises(wal.RecordTypeError, match=r"as 0\.57, not as 0\.58\. .* use round\(x \* 100\)"):
+        save_one(tmp_path / "truncated", price_class(int)(NEXT, 0.58))
+    assert save_one(tmp_path / "rounded", price_class(round)(NEXT, 0.58)).dollars == 0.58
+
+
+def test_a_lost_index_is_refused_although_eq_ignores_it(path):
+    @dataclass
+    class Put(wal.LogEntry):
+        key: str
+        index: int = field(default=0, compare=False)
+
+        def marshal(self):
+            return self.key.encode()
+
+        @classmethod
+        def unmarshal(cls, data):
+            return cls(data.decode())
+
+    with pytest.raises(wal.RecordTypeError, match=r"Put\.index"):
+        save_one(path, Put("a", 1))
+
+
 def test_a_rounded_float_does_not_excuse_an_omitted_one(path):
     with pytest.raises(wal.RecordTypeError, match=r"Reading\.offset"):
         save_one(path, reading_class(0.5)(NEXT, Point(21.3), 0.25))
