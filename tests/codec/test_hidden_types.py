@@ -1,5 +1,6 @@
 """A refusal names the member that hides a type, and says what to write in place of a sentinel."""
 
+import gc
 import sys
 import types
 from dataclasses import dataclass
@@ -35,7 +36,10 @@ def define(monkeypatch):
         exec(IMPORTS + source, vars(module))
         return module.value
 
-    return define
+    # ``slots=True`` replaces a dataclass. Once the original is collected, its members no longer hide anything.
+    gc.disable()
+    yield define
+    gc.enable()
 
 
 def refusals(value, path):
