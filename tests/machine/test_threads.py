@@ -148,10 +148,27 @@ def test_asyncio_transactions_wait_for_a_replay_as_chosen_and_never_for_the_savi
 
 @pytest.mark.parametrize(("state_codec", "continues"), [(wal.JSON(int), True), (pickle, False)])
 def test_a_state_codec_of_the_users_turns_background_work_off_in_asyncio(memory, state_codec, continues):
-    async def main():
-        async with wal.aio.StateMachine(memory, nothing, 0, state_codec=state_codec) as machine:
-            assert machine._driver._in_background == continues
+    @dataclass
+    class Visit:
+        def __post_init__(self):
+            if threading.current_thread() is not threading.main_thread():
+                decoding.enter()
 
+    async def main():
+        async with wal.aio.StateMachine(memory, nothing, 0, codec=wal.JSON(Visit), state_codec=state_codec) as machine:
+            await machine.update(Visit())
+            decoding.shut()
+            history = asyncio.ensure_future(anext(events := machine.events()))
+            assert await asyncio.to_thread(decoding.is_reached.wait, HANG)
+            seen = []
+            reading = machine.transact(lambda tx: seen.append(tx.state))
+            has_run = bool(seen)
+            decoding.is_open.set()
+            await asyncio.gather(reading, history)
+            await events.aclose()
+            assert (has_run, seen) == (continues, [0])
+
+    decoding = Gate()
     asyncio.run(main())
 
 
