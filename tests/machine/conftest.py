@@ -18,8 +18,9 @@ def small_segments(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def unwatched(monkeypatch):
-    """Turn off the watch for changes outside ``apply``, as in a service that has run for a while."""
+    """Turn off the watch for changes outside ``apply``, as in a service whose lines have all run for a while."""
     monkeypatch.setattr("wal._machine.watch.BUDGET_BYTES", 0)
+    monkeypatch.setattr("wal._machine.watch.LINE_BUDGET_BYTES", 0)
 
 
 @pytest.fixture(autouse=True)
