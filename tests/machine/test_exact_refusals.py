@@ -220,6 +220,13 @@ def test_only_the_default_codec_takes_the_copy_as_the_state(shops, caplog, codec
     assert [record.wal_event for record in caplog.records] == ["state_reloaded"] * 2
 
 
+def test_a_refused_cycle_in_a_large_state_is_undone():
+    initial = Shop(0, dict.fromkeys((f"{number:01000}" for number in range(1200)), 0))
+    with machine_of(initial) as machine:
+        refuse(machine, "state.balances[f'{600:01000}'] = state")
+        assert machine.state == initial
+
+
 FREE = Cart()
 
 
