@@ -19,6 +19,7 @@ import socket
 import subprocess
 import sys
 import time
+import urllib.error
 import urllib.parse
 import urllib.request
 from collections.abc import Sequence
@@ -328,8 +329,12 @@ class MinIO(Server):
             f"AWS4-HMAC-SHA256 Credential={self._user}/{scope}, SignedHeaders={names}, Signature={key.hex()}"
         )
         request = urllib.request.Request(f"http://{self._host}{path}", body, headers, method=method)
-        with urllib.request.urlopen(request) as response:
-            return response.read().decode()
+        try:
+            with urllib.request.urlopen(request) as response:
+                return response.read().decode()
+        except urllib.error.HTTPError as error:
+            error.close()  # it holds the response, and so the socket
+            raise
 
     def store(self, name, actions):
         """Return a store whose role has only these actions, on the bucket and on the objects of this log."""
