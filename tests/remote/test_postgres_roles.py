@@ -1,4 +1,4 @@
-"""Two roles with their own schemas do not get two logs at one URL, directly or behind a pooler."""
+"""A role sees the one log at a URL or is refused, directly or behind a pooler. It never gets a second, empty one."""
 
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -122,3 +122,38 @@ def test_a_temporary_table_does_not_count(admin, postgres):
     admin.execute("CREATE TEMPORARY TABLE wal_objects ()")
     with closing(wal.stores.PostgresStore(direct_url(postgres, "blue"), "orders")) as store:
         assert append(store, b"first") == [b"first"]
+
+
+def check_refused(url, target, advice):
+    for call in wal.exists, wal.open, lambda url: wal.open(url, "r").last_index:
+        with pytest.raises(wal.StoreRefusedError, match=advice):
+            call(url)
+    assert run("restore", url, target, "--if-replica-exists")[0] == Exit.SYSTEM
+
+
+@pytest.mark.parametrize("path", ["", "blue", "Blue,public", "public,%22blue%22"])
+def test_a_table_that_the_role_cannot_find_is_not_taken_for_no_log(admin, postgres, tmp_path, path):
+    append(f"{direct_url(postgres, 'blue')}&log=orders", b"blue")
+    url = f"{direct_url(postgres, 'green')}&log=orders{path and f'&options=-csearch_path%3D{path}'}"
+    check_refused(url, tmp_path / "log", r"in blue\.wal_objects, which role green does not see.*grant it access")
+
+
+def test_a_table_that_the_role_cannot_read_is_not_taken_for_no_log(admin, url_of, tmp_path):
+    admin.execute("DROP SCHEMA blue, green; GRANT CREATE ON SCHEMA public TO blue")
+    append(url_of("blue"), b"blue")
+    check_refused(url_of("green"), tmp_path / "log", "permission denied for table wal_objects")
+    admin.execute("GRANT ALL ON wal_objects TO green; ALTER TABLE wal_objects ENABLE ROW LEVEL SECURITY")
+    admin.execute("CREATE POLICY others ON wal_objects TO blue USING (true)")
+    check_refused(url_of("green"), tmp_path / "log", "row security hides.*Give the role a policy")
+    admin.execute("CREATE POLICY own ON wal_objects FOR SELECT TO green USING (starts_with(series, 'orders/'))")
+    assert wal.exists(url_of("green")) and not wal.exists(f"{url_of('green')}2")
+
+
+def test_a_name_that_the_encoding_lacks_is_refused(postgres):
+    with psycopg.connect(postgres.url, autocommit=True) as server:
+        server.execute("CREATE DATABASE latin ENCODING 'LATIN1' LOCALE 'C' TEMPLATE template0")
+    url = f"{postgres.url.rpartition('/')[0]}/latin?log="
+    assert append(f"{url}büro", b"first") == [b"first"]
+    for call in wal.open, wal.exists:
+        with pytest.raises(wal.StoreRefusedError, match=r"cannot represent '€'.*another name"):
+            call(f"{url}5€")
