@@ -1,7 +1,6 @@
 """A follower raises if its log was replaced or has lost saves, and never if the log is healthy."""
 
 import asyncio
-import shutil
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
@@ -10,12 +9,12 @@ from random import Random
 import pytest
 
 import wal
+from support.backups import back_up
 from support.logs import HANG
 from wal._storage.remote.backend import MAX_OLD_STATES
 
 pytestmark = pytest.mark.posix("deleting an open file")
 
-SERIES = "log", "claims", "floor", "trimmed", "snapshots"
 MARKS_AND_ENTRIES = wal.RecordType.SNAPSHOT, wal.RecordType.ENTRY
 
 
@@ -60,32 +59,6 @@ def write(backend, letters):
 
 def text(records):
     return "".join(record.value.text[0] for record in records if record.type is wal.RecordType.ENTRY)
-
-
-def back_up(backend, tmp_path):
-    """Return a function that puts the log back as it is now. A log that does not exist yet is then deleted."""
-    if backend.is_local:
-        path, backup = backend(), tmp_path / "backup"
-        if path.exists():
-            shutil.copytree(path, backup)
-
-        def restore():
-            shutil.rmtree(path)
-            if backup.exists():
-                shutil.copytree(backup, path)
-
-        return restore
-
-    store = backend()
-    kept = {series: {n: series.read(n) for n in series.numbers()} for series in map(store.series, SERIES)}
-
-    def restore():
-        for series, objects in kept.items():
-            series.delete(list(series.numbers()))
-            for number, data in objects.items():
-                series.create(number, data)
-
-    return restore
 
 
 def replace_later(backend, tmp_path, kept, lost):
