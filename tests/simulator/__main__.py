@@ -51,8 +51,11 @@ def main():
     parser.add_argument(
         "--refuse", choices=REFUSALS, default="harmless", help="which requests for floors may be refused"
     )
+    parser.add_argument(
+        "--empty-floors", action="store_true", help="let error pages hide the floors of an unordered bucket too"
+    )
     options = parser.parse_args()
-    choices = {name: getattr(options, name) for name in ("workload", "store", "without", "refuse")}
+    choices = {name: getattr(options, name) for name in ("workload", "store", "without", "refuse", "empty_floors")}
     if options.seed is not None:
         return replay(options.seed, choices)
     return explore(range(options.first, options.first + options.runs), choices)

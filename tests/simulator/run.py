@@ -53,18 +53,19 @@ class Outcome(NamedTuple):
         return f"{result}\n  replay: --seed {self.seed} --workload {self.workload} --store {self.store}"
 
 
-def simulate(seed, workload=None, store=None, *, without=None, refuse="harmless", is_traced=False):
+def simulate(seed, workload=None, store=None, *, without=None, refuse="harmless", empty_floors=False, is_traced=False):
     """
     Play one seed, and return its ``Outcome``. The seed also picks the workload and the store, unless they are given.
 
-    ``without`` names one of the ``SAFEGUARDS`` to take out, and ``refuse`` one of the ``REFUSALS``.
+    ``without`` names one of the ``SAFEGUARDS`` to take out, and ``refuse`` one of the ``REFUSALS``. For
+    ``empty_floors``, see ``Server``.
     """
     random = Random(seed)
     picked_workload, picked_store = random.choices([*SHARES], SHARES.values())[0], random.choice([*STORES])
     workload, store = workload or picked_workload, store or picked_store
     aim = AIMS[random.choice(WORKLOADS[workload].aims)]
     scheduler = Scheduler(random, aim, is_traced=is_traced)
-    server = Server(scheduler, STORES[store], WORKLOADS[workload].contested)
+    server = Server(scheduler, STORES[store], WORKLOADS[workload].contested, empties_floors=empty_floors)
     with ExitStack() as cleanup:
 
         def patch(owner, name, value):

@@ -4,6 +4,7 @@ from dataclasses import replace
 
 from wal._machine.reading.remote_feeds import _RemoteFeed
 from wal._remote.floors import Floors
+from wal._remote.requests import RepeatedRequests
 from wal._remote.trimming import Trimming
 from wal._remote.values import StoredCursor
 from wal._values.remote.position import RemotePosition
@@ -38,6 +39,7 @@ SAFEGUARDS = {
     "consumer-fences": (Positions, "next_fences", lambda _, number, data: (0,)),
     "consumer-listing": (RemotePosition, "_is_fence_effective", lambda _: True),
     "registry-listing": (Versions, "may_be_deleted", lambda *_: False),
+    "confirmed-listings": (RepeatedRequests, "confirmed_numbers", RepeatedRequests.numbers),
     "witness-owner": (_RemoteFeed, "_continues", continue_with_any_owner),
     "witness-of-fence": (_RemoteFeed, "_continues", continue_with_any_fence),
 }
