@@ -111,7 +111,7 @@ def test_an_opener_leaves_no_gap_if_the_store_loses_the_object_that_it_has_read(
 def test_a_log_continues_after_an_object_although_a_trim_hides_its_end_from_the_listing(monkeypatch):
     def numbers(start):
         write_and_trim(writer)
-        return []
+        return [1] if start == 1 else []
 
     writer = ValueWriter(store := MemoryStore())
     writer.commit([b"value"])
