@@ -1,7 +1,9 @@
 """A value log's ``follow`` raises if the log was replaced, and never if it is healthy."""
 
+import asyncio
 import subprocess
 import sys
+import threading
 from collections import Counter
 from contextlib import ExitStack
 from random import Random
@@ -13,6 +15,7 @@ from support.backups import back_up
 from support.failing_store import FailingStore
 from support.logs import HANG
 from support.tasks import run as run_in_loop
+from wal._remote.values import StoredCursor
 
 pytestmark = pytest.mark.posix("deleting an open file")
 
@@ -90,6 +93,32 @@ def test_a_follow_that_started_at_the_end_notices_a_replacement(any_backend, tmp
     restore = back_up(any_backend, tmp_path)
     write(any_backend, "ab")
     run_in_loop(follow)
+
+
+def test_a_step_that_is_cancelled_during_the_last_check_does_not_start_it_again(monkeypatch):
+    def check_history(cursor):
+        checks.append(cursor)
+        started.set()
+        assert resume.wait(HANG)
+        raise wal.CorruptionError(cursor.path, 0, "replaced")
+
+    async def follow():
+        async with wal.aio.open(store, "r") as reader, reader.follow(timeout_s=0) as follower:
+            await anext(follower)
+            monkeypatch.setattr(StoredCursor, "check_history", check_history)
+            step = asyncio.ensure_future(anext(follower))
+            assert await asyncio.to_thread(started.wait, HANG)
+            step.cancel()
+            await asyncio.wait([step])
+            resume.set()
+            with pytest.raises(wal.CorruptionError, match="replaced"):
+                await anext(follower)
+
+    started, resume, checks = threading.Event(), threading.Event(), []
+    with wal.open(store := FailingStore()) as log:
+        log.append(b"value")
+    run_in_loop(follow)
+    assert len(checks) == 1
 
 
 def test_a_waiting_follow_notices_a_shorter_log(backend, tmp_path, monkeypatch):
