@@ -155,3 +155,49 @@ def test_the_volume_may_go_after_any_request_of_an_upload(memory, monkeypatch):
             ReplicaWriter(OPERATING_SYSTEM, log.path, volume.store, 0, writer.owner).copy()
         assert volume.backed_up() == [b"first", b"second"]
     assert requests > 10
+
+
+@pytest.mark.parametrize("how", ["restore", "copy"])
+def test_a_drill_that_starts_without_the_volume_is_not_admitted_when_it_returns(memory, log, volume, how):
+    replicator(log.path, volume.store).close()
+    source = (volume.path / "replica").as_uri() if how == "restore" else log.path
+    assert run(how, source, drill := memory / "drill")[0] == Exit.OK
+    with wal.open(drill) as service:
+        service.append(b"smoke test")
+    volume.unmount()
+    with pytest.raises(wal.StoreRefusedError, match=r"volume is mounted\. In a drill, replicate to another location"):
+        replicator(drill, volume.store)
+    replicator(drill, (memory / "another").as_uri()).close()
+    with pytest.raises(wal.StoreRefusedError, match="volume is mounted"):
+        replicator(drill, volume.store)
+    volume.mount()
+    with pytest.raises(wal.WALExistsError, match="this log is a copy"):
+        replicator(drill, volume.store)
+    assert volume.backed_up() == [b"first"]
+
+
+@pytest.mark.parametrize("way_out", ["mount", "create"])
+@pytest.mark.parametrize("is_late", [False, True])
+def test_a_failover_does_not_start_a_second_backup_in_the_mount_point(memory, log, volume, is_late, way_out):
+    replicator(log.path, volume.store).close()
+    wal.restore(volume.store, new := memory / "new", take_over=not is_late)
+    if is_late:
+        (new / "is-a-copy").unlink()
+    with wal.open(new) as service:
+        service.append(b"second")
+    volume.unmount()
+    with pytest.raises(wal.StoreRefusedError, match=r"volume is mounted\. For a new replica, create the directory"):
+        replicator(new, volume.store)
+    if way_out == "mount":
+        volume.mount()
+    else:
+        (volume.path / "replica").mkdir()
+    replicator(new, volume.store).close()
+    assert volume.backed_up() == [b"first", b"second"]
+
+
+def test_a_restored_log_creates_the_directory_of_another_replica(memory, log, volume):
+    replicator(log.path, volume.store).close()
+    wal.restore(volume.store, new := memory / "new", take_over=True)
+    replicator(new, (memory / "another").as_uri()).close()
+    assert (memory / "another").is_dir()
