@@ -8,9 +8,7 @@ from .._segments.directory.replicas import IS_COPY
 from .output import say
 
 
-def explain_copy(path: Path, *, may_be_behind: bool) -> None:
-    """Say how to take over, if the log is marked as a copy. One that is behind the replica cannot continue it."""
+def explain_copy(path: Path) -> None:
+    """Say how to take over, if the log is marked as a copy."""
     if (path / IS_COPY).exists():
         say(f"This log is a copy, so it will not take over the backup of its original. {how_to_take_over(path)}")
-        if may_be_behind:
-            say("If the backup has saves that this log lacks, replicate the log to a new URL instead")
