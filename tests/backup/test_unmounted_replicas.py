@@ -161,7 +161,8 @@ def test_the_volume_may_go_after_any_request_of_an_upload(memory, monkeypatch):
 def test_a_drill_that_starts_without_the_volume_is_not_admitted_when_it_returns(memory, log, volume, how):
     replicator(log.path, volume.store).close()
     source = (volume.path / "replica").as_uri() if how == "restore" else log.path
-    assert run(how, source, drill := memory / "drill")[0] == Exit.OK
+    drill = memory / "drill"
+    assert run(how, source, drill)[0] == Exit.OK
     with wal.open(drill) as service:
         service.append(b"smoke test")
     volume.unmount()
