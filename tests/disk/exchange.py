@@ -5,6 +5,7 @@ From round to round, ``.ci/windows`` alternates between two systems, and ``.ci/f
 """
 
 import sys
+import sysconfig
 from pathlib import Path
 
 import wal
@@ -46,4 +47,4 @@ with wal.Queue(directory / "queue") as queue:
         with queue.take(10) as job:
             assert job == earlier[-1][1]
 
-print(f"round {number} passed on {sys.platform}, {sys.byteorder}-endian, {sys.maxsize.bit_length() + 1} bits")
+print(f"round {number} passed on {sysconfig.get_platform()}")
