@@ -6,6 +6,7 @@ from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from random import Random
 
+import httpx
 import pytest
 
 import wal
@@ -265,8 +266,6 @@ def test_a_follower_goes_on_if_a_release_compacts_the_hard_states(any_backend):
 
 @pytest.mark.parametrize("any_backend", ["etcd"], indirect=True)
 def test_a_follower_goes_on_if_etcd_compacts_its_history(any_backend, etcd):
-    import httpx  # .ci/foreign runs the other tests without it
-
     def post(method, **fields):
         response = httpx.post(f"http://{etcd.endpoints[0]}/v3/kv/{method}", json=fields, trust_env=False)
         return response.raise_for_status().json()
