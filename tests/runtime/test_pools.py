@@ -100,19 +100,27 @@ class Replacing(Tagged):
 
 
 class Creating(Tagged):
-    def __new__(cls, *_):
-        (codec := super().__new__(cls)).key = "secret"
+    def __new__(cls, key):
+        (codec := super().__new__(cls)).key = key
         return codec
+
+    def __getnewargs__(self):
+        return (self.key,)
 
     def __getstate__(self):
         return {name: value for name, value in vars(self).items() if name != "key"}
+
+
+class Reducing(Tagged):
+    def __reduce__(self):
+        return Reducing, (self.key,)
 
 
 COPIES = [copy.copy, copy.deepcopy, lambda value: pickle.loads(pickle.dumps(value))]
 
 
 @pytest.mark.parametrize("duplicate", COPIES)
-@pytest.mark.parametrize("cls", [wal.JSON, Tagged, Slotted, Resetting, Restoring, Replacing, Creating])
+@pytest.mark.parametrize("cls", [wal.JSON, Tagged, Slotted, Resetting, Restoring, Replacing, Creating, Reducing])
 def test_a_codec_that_has_been_used_can_be_pickled_and_copied(cls, duplicate):
     codec, jobs = cls(Job if cls is wal.JSON else "secret"), [Job(number, 1) for number in range(5)]
     assert codec.decode_many(datas := codec.encode_many(jobs)) == jobs
