@@ -15,10 +15,11 @@ from datetime import UTC, datetime
 from decimal import Decimal
 from fractions import Fraction
 from functools import cached_property, partial
-from pathlib import PurePath
+from pathlib import Path, PurePath
 from random import Random
 from types import SimpleNamespace
-from uuid import UUID
+from urllib.parse import urlparse
+from uuid import UUID, SafeUUID
 from zoneinfo import ZoneInfo
 
 import attrs
@@ -136,6 +137,7 @@ CHANGES = {
     "places of a decimal": (lambda: Decimal("1.0"), "state[0] = Decimal('1.00')"),
     "int for a float": (lambda: 1.0, "state[0] = 1"),
     "zone": (lambda: WINTER, "state[0] = WINTER.astimezone(ZoneInfo('Europe/London'))"),
+    "fold": (lambda: WINTER, "state[0] = WINTER.replace(fold=1)"),
     "type of an array": (lambda: array("i", [1]), "state[0] = array('d', [1])"),
     "function": (lambda: one, "state[0] = other"),
     "built-in function": (lambda: math.log2, "state[0] = math.log10"),
@@ -255,6 +257,7 @@ READS = {
     "cached property": (Cart, lambda cart: cart.memo.update(key=1)),
     "cached property in __reduce__": (OwnReduce, lambda account: account.memo),
     "lock": (Guarded, lambda guarded: guarded.lock.locked()),
+    "URL": (lambda: urlparse("http://shop.example/cart"), repr),
     "constant": (lambda: FREE, repr),
     "set": (lambda: {*range(0, 800, 8), *(Cents(number) for number in range(1, 9))} - {*range(40, 700)}, sorted),
     "values": (lambda: [UUID(int=1), Fraction(1, 3), re.compile("a"), math.nan, Decimal("NaN"), range(3)], repr),
@@ -298,6 +301,71 @@ def test_what_a_codec_converts_is_no_change(shops, caplog, codec):
         machine.snapshot()
         refuse(machine, order(-1))
         assert machine.state is state and not caplog.records
+
+
+class Visitors:
+    def __init__(self):
+        self.seen = set(range(0, 8000, 8))
+        self.seen.difference_update(number for number in range(8000) if number % 56)
+
+    def __eq__(self, other):
+        return self.seen == other.seen
+
+    def __getstate__(self):
+        return list(self.seen)
+
+    def __setstate__(self, seen):
+        self.seen = set(seen)
+
+
+class ReducedVisitors(Visitors):
+    def __reduce__(self):
+        return ReducedVisitors, (), list(self.seen)
+
+
+class Seat(pydantic.BaseModel, frozen=True):
+    row: int = 1
+    number: int = 1
+
+
+class Session(pydantic.BaseModel):
+    memo: dict = pydantic.Field({}, exclude=True)
+
+
+CONVERTED = {
+    "path": (Path, lambda: Path("uploads") / "a", None),
+    "path in JSON": (Path, lambda: Path("uploads") / "a", wal.JSON),
+    "excluded field": (Session, lambda: Session(memo={}), None),
+    "frozen models": (frozenset[Seat], lambda: frozenset([Seat(row=2), Seat(number=3)]), None),
+    "UUID": (UUID, lambda: UUID(int=1, is_safe=SafeUUID.safe), None),
+    "set in __getstate__": (Visitors, Visitors, wal.Pickle),
+    "set in __reduce__": (ReducedVisitors, ReducedVisitors, wal.Pickle),
+}
+
+
+@pytest.mark.filterwarnings("ignore:.*will not remember whether these fields were set")
+@pytest.mark.parametrize(("cls", "make", "codec"), CONVERTED.values(), ids=CONVERTED)
+def test_what_a_snapshot_changes_is_no_change_by_apply(caplog, cls, make, codec):
+    def apply(state, event):
+        if event != "add":
+            run(state, event)
+        state.items.append(make())
+
+    if codec is wal.Pickle:
+        initial, codec = SimpleNamespace(items=[], profile=Profile()), codec()
+    else:
+        model = pydantic.create_model("State", items=(list[cls], []), profile=(Profile, Profile()))
+        initial, codec = model(items=[]), codec and codec(model)
+    with machine_of(initial, apply, state_codec=codec) as machine:
+        state = machine.state
+        machine.update("add")
+        machine.snapshot()
+        machine.update("add")
+        refuse(machine)
+        assert machine.state is state and not caplog.records
+        if not isinstance(codec, wal.JSON):  # which stores no unset fields
+            refuse(machine, "state.profile.theme = 'light'")
+            assert machine.state.profile.model_fields_set == set()
 
 
 def test_a_harmless_refusal_leaves_an_lru_cache_in_its_order():
