@@ -12,6 +12,7 @@ from support.shops import order
 PICKLE = {"state_codec": wal.Pickle()}
 
 SETS = "def __init__(self): self.limit = 3"
+SETS_PRIVATE = "def __init__(self): self.__limit = 3"
 DECLARES = f"limit: int\n {SETS}"
 SLOT = f"__slots__ = 'n', 'limit'\n {SETS}"
 DROPS = "def __setstate__(self, fields): pass"
@@ -20,8 +21,8 @@ PROPERTY = f"limit = property(lambda self: 0, lambda self, value: None)\n {SETS}
 
 @pytest.fixture
 def define(monkeypatch):
-    def define(body):
-        exec(f"class Usage:\n n: int\n {body}", namespace := {"__name__": __name__})
+    def define(body, first="n: int"):
+        exec(f"class Usage:\n {first}\n {body}", namespace := {"__name__": __name__})
         monkeypatch.setitem(globals(), "Usage", namespace["Usage"])
         return namespace["Usage"]()
 
@@ -37,6 +38,7 @@ def define(monkeypatch):
         (DECLARES, SETS, {"limit": 3}),
         (DECLARES, "limit = 0", {"limit": 3}),
         (SLOT, SETS, {"limit": 3}),
+        (f"__limit: int\n {SETS_PRIVATE}", SETS_PRIVATE, {"_Usage__limit": 3}),
     ],
 )
 def test_a_pickled_class_may_lose_an_annotation(define, recwarn, before, after, attributes):
@@ -52,6 +54,16 @@ def test_a_pickled_class_may_not_lose_a_value(define, before, after):
     data = wal.Pickle().encode([define(before)])
     define(after)
     with pytest.warns(RuntimeWarning, match="Usage.limit is gone"):
+        wal.Pickle().decode(data)
+
+
+@pytest.mark.parametrize("after", ["pass", PROPERTY])
+def test_a_pickled_class_may_lose_its_last_annotation_but_not_the_value(define, after):
+    data = wal.Pickle().encode(define(DECLARES))
+    define(SETS, first="pass")
+    assert wal.Pickle().decode(data).limit == 3
+    define(after, first="pass")
+    with pytest.warns(RuntimeWarning, match="other fields: Usage.limit is gone$"):
         wal.Pickle().decode(data)
 
 
