@@ -96,6 +96,30 @@ def test_a_change_of_what_a_late_transaction_has_returned_fails_the_next_call(sh
     assert shops.stored() == Shop(10, {"ada": 10})
 
 
+@pytest.mark.parametrize("events", [0, 1])
+def test_a_rare_line_may_read_the_state_during_a_trial_that_is_undone(shops, small_budgets, caplog, events):
+    def try_out(tx, is_rare):
+        balances = tx.state.balances
+        balances["eve"] = 5
+        total = None
+        if is_rare:
+            total = sum(tx.state.balances.values())
+        del balances["eve"]
+        for _ in range(events):
+            tx.update(order())
+        return total
+
+    with shops(careful) as shop:
+        state = shop.state
+        for _ in range(20):
+            shop.transact(try_out, False)
+        assert shop.transact(try_out, True) == 20 * events + 5
+        applied = shops.applied
+        shop.transact(try_out, True)
+        assert shop.state is state and shops.applied == applied + events and not caplog.records
+    assert shops.stored().orders == 22 * events
+
+
 def test_other_calls_do_not_spend_the_budget_of_a_line(shops, small_budgets):
     def freeze(tx, name):
         balances = tx.state.balances
@@ -140,10 +164,11 @@ def test_a_long_transaction_stops_paying(encoded):
     assert 0 < len(encoded) <= 2 * watch.LINE_BUDGET_BYTES / watch.MIN_CHARGE_BYTES + watch.STEPS
 
 
-def test_a_line_gets_one_whole_transaction_even_with_the_largest_state():
+def test_a_line_gets_five_events_even_with_the_largest_state():
     def mistake(tx):
         state = tx.state
-        tx.update(b"")
+        for _ in range(5):
+            tx.update(b"")
         state.orders = 1
 
     with wal.StateMachine(MemoryStore(), nothing, Shop(0, {"x" * (watch.MAX_STATE_BYTES - 100): 0})) as machine:
