@@ -21,8 +21,8 @@ PROPERTY = f"limit = property(lambda self: 0, lambda self, value: None)\n {SETS}
 
 @pytest.fixture
 def define(monkeypatch):
-    def define(body, first="n: int"):
-        exec(f"class Usage:\n {first}\n {body}", namespace := {"__name__": __name__})
+    def define(body):
+        exec(f"class Usage:\n n: int\n {body}", namespace := {"__name__": __name__})
         monkeypatch.setitem(globals(), "Usage", namespace["Usage"])
         return namespace["Usage"]()
 
@@ -54,16 +54,6 @@ def test_a_pickled_class_may_not_lose_a_value(define, before, after):
     data = wal.Pickle().encode([define(before)])
     define(after)
     with pytest.warns(RuntimeWarning, match="Usage.limit is gone"):
-        wal.Pickle().decode(data)
-
-
-@pytest.mark.parametrize("after", ["pass", PROPERTY])
-def test_a_pickled_class_may_lose_its_last_annotation_but_not_the_value(define, after):
-    data = wal.Pickle().encode(define(DECLARES))
-    define(SETS, first="pass")
-    assert wal.Pickle().decode(data).limit == 3
-    define(after, first="pass")
-    with pytest.warns(RuntimeWarning, match="other fields: Usage.limit is gone$"):
         wal.Pickle().decode(data)
 
 

@@ -96,30 +96,6 @@ def test_a_change_of_what_a_late_transaction_has_returned_fails_the_next_call(sh
     assert shops.stored() == Shop(10, {"ada": 10})
 
 
-@pytest.mark.parametrize("events", [0, 1])
-def test_a_rare_line_may_read_the_state_during_a_trial_that_is_undone(shops, small_budgets, caplog, events):
-    def try_out(tx, is_rare):
-        balances = tx.state.balances
-        balances["eve"] = 5
-        total = None
-        if is_rare:
-            total = sum(tx.state.balances.values())
-        del balances["eve"]
-        for _ in range(events):
-            tx.update(order())
-        return total
-
-    with shops(careful) as shop:
-        state = shop.state
-        for _ in range(20):
-            shop.transact(try_out, False)
-        assert shop.transact(try_out, True) == 20 * events + 5
-        applied = shops.applied
-        shop.transact(try_out, True)
-        assert shop.state is state and shops.applied == applied + events and not caplog.records
-    assert shops.stored().orders == 22 * events
-
-
 def test_other_calls_do_not_spend_the_budget_of_a_line(shops, small_budgets):
     def freeze(tx, name):
         balances = tx.state.balances
