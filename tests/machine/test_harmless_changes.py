@@ -12,6 +12,7 @@ from support.shops import order
 PICKLE = {"state_codec": wal.Pickle()}
 
 SETS = "def __init__(self): self.limit = 3"
+SETS_PRIVATE = "def __init__(self): self.__limit = 3"
 DECLARES = f"limit: int\n {SETS}"
 SLOT = f"__slots__ = 'n', 'limit'\n {SETS}"
 DROPS = "def __setstate__(self, fields): pass"
@@ -37,6 +38,7 @@ def define(monkeypatch):
         (DECLARES, SETS, {"limit": 3}),
         (DECLARES, "limit = 0", {"limit": 3}),
         (SLOT, SETS, {"limit": 3}),
+        (f"__limit: int\n {SETS_PRIVATE}", SETS_PRIVATE, {"_Usage__limit": 3}),
     ],
 )
 def test_a_pickled_class_may_lose_an_annotation(define, recwarn, before, after, attributes):

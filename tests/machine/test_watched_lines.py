@@ -140,10 +140,11 @@ def test_a_long_transaction_stops_paying(encoded):
     assert 0 < len(encoded) <= 2 * watch.LINE_BUDGET_BYTES / watch.MIN_CHARGE_BYTES + watch.STEPS
 
 
-def test_a_line_gets_one_whole_transaction_even_with_the_largest_state():
+def test_a_line_gets_five_events_even_with_the_largest_state():
     def mistake(tx):
         state = tx.state
-        tx.update(b"")
+        for _ in range(5):
+            tx.update(b"")
         state.orders = 1
 
     with wal.StateMachine(MemoryStore(), nothing, Shop(0, {"x" * (watch.MAX_STATE_BYTES - 100): 0})) as machine:
