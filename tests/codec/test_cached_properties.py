@@ -11,6 +11,7 @@ import pytest
 
 import wal
 from codec.test_drift import attrs_class, plain, read, refusal, stored
+from wal._codec.serializers import omit_caches
 from wal._machine.state.default_codec import StateCodec
 
 pytestmark = pytest.mark.parametrize("slots", [True, False])
@@ -88,3 +89,39 @@ def test_a_dataclass_that_inherits_from_an_attrs_class_keeps_its_own_fields(slot
     base = attrs_class("Base", count=(int, 0)) if slots else attrs.make_class("Base", {"count": attrs.field(default=0)})
     cls = plain("Order", bases=(base,), count=(int, 0), note=(str, ""))
     assert read(cls, stored(cls(count=1, note="a"))).note == "a"
+
+
+class Count:
+    def __get__(self, instance, owner):
+        return 0 if instance is None else instance._count
+
+    def __set__(self, instance, value):
+        instance._count = value
+
+
+@dataclass
+class Stock:
+    count: int = Count()
+
+
+def test_a_descriptor_field_is_stored_beside_a_cached_property(backend, slots):
+    order, place = order_class(slots), backend()
+    shop = plain("Shop", order=(order, ...), stock=(Stock, ...))
+    assert read(shop, stored(value := shop(order=order(), stock=Stock(3)))) == value
+    for count in 1, 2:
+        state = shop(order=order(), stock=Stock(0))
+        with wal.StateMachine(place, lambda shop, event: add_one(shop.stock, event), state) as machine:
+            machine.update(b"")
+            machine.snapshot()
+            assert machine.state.stock.count == count
+
+
+def test_a_dataclass_that_hooks_its_lookup_is_encoded_as_by_msgspec(slots):
+    @dataclass(slots=slots)
+    class Hooked:
+        count: int = field(init=False)
+
+        def __getattr__(self, name):
+            return 3
+
+    assert omit_caches(Hooked()) == msgspec.to_builtins(Hooked()) == {"count": 3}
