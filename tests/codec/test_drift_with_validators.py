@@ -5,7 +5,7 @@ import json
 import random
 import threading
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields, is_dataclass
 from datetime import date
 from typing import Annotated, Any, TypedDict, TypeVar, Union
 from uuid import UUID, uuid4
@@ -59,6 +59,8 @@ class ValidatedUnions(RandomUnions):
 
 
 def with_extras(value):
+    if is_dataclass(value):  # its extra attributes are not stored again
+        return {each.name: getattr(value, each.name) for each in fields(value)}
     is_model = isinstance(value, BaseModel) and not isinstance(value, pydantic.RootModel)
     return vars(value) | (value.__pydantic_extra__ or {}) if is_model else as_plain(value)
 
@@ -339,7 +341,7 @@ def test_a_save_is_refused_if_a_serializer_omits_a_default_that_varies(how):
     cls = order_that_omits(today, how)
     codec, value = wal.JSON(cls), cls(line={})
     for encode, given in (codec.encode, value), (codec.encode_many, [value] * 3):
-        with pytest.raises(wal.RecordTypeError, match=r"lacks Line\.day, .* Serialize that field"):
+        with pytest.raises(wal.RecordTypeError, match=r"lacks Line\.day, .* Serialize that field$"):
             encode(given)
 
 
