@@ -122,7 +122,8 @@ def test_a_loss_is_noticed_in_any_collection_that_a_validator_builds(validator):
 
 
 def test_a_validator_may_return_an_iterator_without_an_end():
-    cls = order(Annotated[list[Card], pydantic.PlainValidator(lambda cards: cycle(map(build, cards)))])
+    repeat = pydantic.PlainValidator(lambda cards: cycle(map(build, cards)))
+    cls = order(Annotated[list[Card], repeat, pydantic.PlainSerializer(lambda cards: [])])
     assert next(wal.JSON(cls).decode(record(b"[%b]" % WHOLE)).item) == Card(number=1)
     with pytest.raises(wal.RecordTypeError, match="has gone, "):
         wal.JSON(cls).decode(record(b"[%b]" % LOSSY))
