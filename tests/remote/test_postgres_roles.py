@@ -138,6 +138,28 @@ def test_a_table_that_the_role_cannot_find_is_not_taken_for_no_log(admin, postgr
     check_refused(url, tmp_path / "log", r"in blue\.wal_objects, which role green does not see.*grant it access")
 
 
+@pytest.mark.parametrize("path", ["$user,public", "%22$user%22,public"])
+def test_a_table_in_the_own_schema_without_usage_is_not_taken_for_no_log(admin, postgres, tmp_path, path):
+    url = f"{direct_url(postgres, 'blue')}&log=orders&options=-csearch_path%3D{path}"
+    append(url, b"blue")
+    admin.execute("REVOKE USAGE ON SCHEMA blue FROM blue")
+    check_refused(url, tmp_path / "log", r"in blue\.wal_objects, which role blue does not see")
+
+
+@pytest.mark.parametrize("has_policy", [False, True])
+def test_a_role_that_sees_the_table_needs_no_catalog(admin, url_of, has_policy):
+    append(url := url_of("blue"), b"first")
+    if has_policy:
+        admin.execute("ALTER TABLE blue.wal_objects ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY")
+        admin.execute("CREATE POLICY own ON blue.wal_objects USING (starts_with(series, 'orders'))")
+    for number, catalogs in enumerate(["pg_settings, pg_class, pg_namespace", "pg_policy"]):
+        admin.execute(f"REVOKE SELECT ON {catalogs} FROM PUBLIC")
+        assert not wal.exists(f"{url}{number}")
+        assert append(f"{url}{number}", b"new") == [b"new"]
+        with wal.consumer(url, f"reader{number}") as consumer:
+            assert consumer.poll() == [(1, b"first")]
+
+
 def test_a_table_that_the_role_cannot_read_is_not_taken_for_no_log(admin, url_of, tmp_path):
     admin.execute("DROP SCHEMA blue, green; GRANT CREATE ON SCHEMA public TO blue")
     append(url_of("blue"), b"blue")
