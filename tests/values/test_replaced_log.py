@@ -15,6 +15,7 @@ from support.backups import back_up
 from support.failing_store import FailingStore
 from support.logs import HANG
 from support.tasks import run as run_in_loop
+from wal._disk.files import File
 from wal._remote.values import StoredCursor
 
 pytestmark = pytest.mark.posix("deleting an open file")
@@ -93,6 +94,45 @@ def test_a_follow_that_started_at_the_end_notices_a_replacement(any_backend, tmp
     restore = back_up(any_backend, tmp_path)
     write(any_backend, "ab")
     run_in_loop(follow)
+
+
+@pytest.mark.parametrize("any_backend", ["local"], indirect=True)
+@pytest.mark.parametrize(("kept", "lost", "new"), REPLACEMENTS.values(), ids=REPLACEMENTS)
+def test_a_follow_from_the_end_of_a_directory_notices_each_replacement(any_backend, tmp_path, kept, lost, new):
+    async def follow():
+        async with wal.aio.open(any_backend(), "r") as reader, reader.follow(end, timeout_s=0) as follower:
+            assert not [pair async for pair in follower]
+            restore()
+            if new:
+                write(any_backend, new)
+            with pytest.raises(wal.CorruptionError, match=REPLACED):
+                await anext(follower)
+
+    if kept:
+        write(any_backend, kept)
+    restore, end = back_up(any_backend, tmp_path), len(kept + lost) + 1
+    write(any_backend, lost)
+    run_in_loop(follow)
+
+
+def test_a_follow_that_starts_at_the_end_does_not_read_the_last_value(memory, monkeypatch):
+    def read(file, offset, length):
+        sizes.append(len(data := real_read(file, offset, length)))
+        return data
+
+    async def follow():
+        async with wal.aio.open(memory, "r") as reader, reader.follow(2, timeout_s=0) as follower:
+            assert not [pair async for pair in follower]
+            log.append(b"next")
+            assert await anext(follower) == (2, b"next")
+
+    real_read, sizes = File.read, []
+    with wal.open(memory) as log:
+        log.append(bytes(LARGE))
+        monkeypatch.setattr(File, "read", read)
+        assert not [*log.follow(2, timeout_s=0)]
+        run_in_loop(follow)
+    assert 0 < sum(sizes) < LARGE / 2
 
 
 def test_a_step_that_is_cancelled_during_the_last_check_does_not_start_it_again(monkeypatch):
