@@ -6,7 +6,10 @@ from contextlib import suppress
 import pytest
 
 import wal
+from support.failing_store import FailingStore
+from support.logs import HANG
 from support.tasks import run as run_in_loop
+from wal._backup.copy import copy_from_store
 from wal._values.remote import backend, versions
 from wal.stores import MemoryStore, Series
 
@@ -146,6 +149,53 @@ def test_retention_keeps_unread_values(consumed_log, length):
         with wal.open(store, keep=wal.Keep(consumed=True)) as log:
             log.append(b"more")
             assert log.first_index == 7
+
+
+def test_a_copy_has_each_consumer_at_its_position(consumed_log, memory):
+    for number, (_, view) in enumerate(each_silence(consumed_log, 1)):
+        view.timeout_s = HANG
+        copy_from_store(view, target := memory / str(number))
+        with wal.consumer(target, "slow", start="newest") as consumer:
+            assert consumer.position == 6
+
+
+def test_a_copy_is_refused_if_a_position_is_never_listed(consumed_log, memory):
+    store = consumed_log()
+    positions = store.series("consumers/slow")
+    positions.delete([*positions.numbers()])
+    with pytest.raises(wal.StoreUnavailableError, match=r"no position of consumer 'slow'.*remove that consumer"):
+        copy_from_store(Silent(store, ()), memory / "copy")
+    wal.remove_consumer(store, "slow")
+    copy_from_store(store, memory / "copy")
+    with wal.consumer(memory / "copy", "fast") as consumer:
+        assert consumer.position == 12
+
+
+def test_a_consumer_can_be_removed(consumed_log):
+    for store, view in each_silence(consumed_log, 1):
+        wal.remove_consumer(view, "slow")
+        with wal.consumer(store, "slow", start="newest") as consumer:
+            assert consumer.position == 12
+
+
+@lengths
+def test_a_consumer_that_waits_for_the_log_misses_nothing(length):
+    for store, view in each_silence(MemoryStore, length):
+        with suppress(wal.StoreUnavailableError), wal.consumer(view, "early", missing_ok=True) as consumer:
+            assert consumer.poll(timeout_s=0) == []
+            with wal.open(store) as log:
+                log.append(b"first")
+            assert consumer.poll(timeout_s=0) in ([], [(1, b"first")])
+            view.emptied = ()
+            assert consumer.poll(timeout_s=HANG) == [(1, b"first")]
+
+
+def test_a_poll_does_not_pay_for_confirming_that_there_is_no_log():
+    with wal.consumer(store := FailingStore(), "early", missing_ok=True) as consumer:
+        requests = []
+        store.before = lambda request, number: requests.append(request)
+        assert consumer.poll(timeout_s=0) == []
+        assert requests and "read" not in requests
 
 
 def test_removing_a_consumer_keeps_its_first_position():
