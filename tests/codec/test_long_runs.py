@@ -38,7 +38,7 @@ def outcome(decode):
 @pytest.mark.parametrize("replacement", [b',"count":7', b"", b',"count":7,"gone":1', b',"count":"x"', b',"count":'])
 @pytest.mark.parametrize("sequence", [list, deque])
 def test_a_changed_value_is_noticed_in_any_part(cls, replacement, sequence, monkeypatch):
-    monkeypatch.setattr("wal._codec.bulk.RUN_BYTES", 100)
+    monkeypatch.setattr("wal._codec.bulk.JOINED_BYTES", 100)
     codec = wal.JSON(cls)
     for changed in range(8):
         datas = [codec.encode(cls(text="x" * number, count=7)) for number in range(8)]
