@@ -62,6 +62,18 @@ class Document(wal.JSONRecord, wal.LogEntry):
     index: int = wal.NEXT
 
 
+@dataclass
+class Item:
+    key: str
+    value: str
+
+
+@dataclass
+class Nested(wal.JSONRecord, wal.LogEntry):
+    item: Item
+    index: int = wal.NEXT
+
+
 @attrs.frozen
 class FrozenAttrs(wal.JSONRecord, wal.LogEntry):
     key: str
@@ -73,6 +85,19 @@ class FrozenModel(wal.JSONRecord, wal.LogEntry, pydantic.BaseModel, frozen=True)
     key: str
     value: str
     index: int = wal.NEXT
+
+
+class Validated(wal.JSONRecord, wal.LogEntry, pydantic.BaseModel):
+    key: str
+    value: str
+    index: int = wal.NEXT
+
+    @pydantic.field_validator("key")
+    @classmethod
+    def check_key(cls, key):
+        if not key:
+            raise ValueError("the key is empty")
+        return key
 
 
 @wal.LogEntry.register
@@ -155,8 +180,10 @@ STYLES = {
     "frozen dataclass": flat(Frozen),
     "`__post_init__`": flat(Checked),
     "`dict[str, Any]`": (Document, lambda number, value, **index: Document({"id": number, "tags": [value]}, **index)),
+    "nested dataclass": (Nested, lambda number, value, **index: Nested(Item(key(number), value), **index)),
     "frozen attrs class": flat(FrozenAttrs),
     "frozen model": flat(FrozenModel),
+    "model with a validator": flat(Validated),
     "union of Structs": (
         Insert | Update,
         lambda number, value, **index: (Insert if number % 2 else Update)(key(number), value, **index),
