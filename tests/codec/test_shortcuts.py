@@ -10,6 +10,7 @@ from contextlib import suppress
 from datetime import datetime
 from decimal import Decimal
 from enum import StrEnum
+from itertools import product
 from typing import Any, Union
 
 import attrs
@@ -256,6 +257,35 @@ def test_a_batch_with_post_init_is_written_as_alone(is_nested):
         for hook in HOOKS:  # noqa: B007
             accepted.update(assert_written_as_alone(codec, [each] * 3) for each in records)
     assert min(accepted[True], accepted[False]) > 200
+
+
+@pytest.mark.parametrize("mode", ["before", "after", "wrap", "plain", "model", "serializer"])
+def test_a_batch_of_models_with_a_validator_is_written_as_alone(mode):
+    accepted, hook = Counter(), None
+
+    def check_model(self):
+        self.field = hook(self.field)
+        return self
+
+    def check_field(value):
+        return hook(value)
+
+    if mode == "model":
+        members = {"check": pydantic.model_validator(mode="after")(check_model)}
+    elif mode == "wrap":
+        members = {"check": pydantic.field_validator("field", mode=mode)(lambda value, inner: hook(inner(value)))}
+    elif mode == "serializer":  # it gives different values the same bytes
+        members = {"check": pydantic.field_validator("field")(check_field)}
+        members["write"] = pydantic.field_serializer("field")(lambda self, value: type(value)())
+    else:
+        members = {"check": pydantic.field_validator("field", mode=mode)(check_field)}
+    for annotation in str, int, float, bool, Any, list, dict, bytes, Decimal:
+        body = {"__annotations__": {"field": annotation, "note": str}, "note": "", "__module__": __name__, **members}
+        codec = wal.JSON(cls := type("Record", (pydantic.BaseModel,), body))
+        for hook, value in product(HOOKS, [*VALID[annotation], (1,), float("nan")]):  # noqa: B007
+            unset, given = cls.model_construct(field=value), cls.model_construct(field=value, note="")
+            accepted.update(assert_written_as_alone(codec, run) for run in ([unset] * 3, [unset, given, given]))
+    assert min(accepted[True], accepted[False]) > 30
 
 
 def test_a_batch_is_refused_for_an_attribute_that_post_init_does_not_rebuild():
