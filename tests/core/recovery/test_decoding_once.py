@@ -155,3 +155,16 @@ def test_entries_that_a_snapshot_covers_are_not_all_decoded(path):
     Own.decoded.clear()
     wal.read_wal(path, marker, registry=registry).wal.close()
     assert {*Own.decoded} == {1, *range(91, 101)}
+
+
+def test_replacements_that_the_snapshot_covers_are_not_decoded(path):
+    registry = wal.RecordRegistry(entry=Own)
+    with wal.read_wal(path, registry=registry, create=True, replace=True).wal as log:
+        log.save(None, [Own("k", "old")] * 100)
+        log.save(wal.CommitState(90), [Own("k", "new", index) for index in range(11, 96)])
+        log.save_snap(marker := wal.SnapshotMarker(90))
+    Own.decoded.clear()
+    log, _, _, entries = wal.read_wal(path, marker, registry=registry)
+    log.close()
+    assert entries == [Own("k", "new", index) for index in range(91, 96)]
+    assert not {*range(12, 91)} & {*Own.decoded}
