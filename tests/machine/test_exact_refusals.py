@@ -207,6 +207,37 @@ def test_a_change_to_an_equal_value_is_undone_with_the_default_codec(statement):
         assert till.today is not till.yesterday
 
 
+@dataclass
+class Typed:
+    """The type check vouches for it, which allows a shortcut."""
+
+    rate: float = 1.0
+    count: int = 1
+    names: dict[str, int] = field(default_factory=lambda: {"a": 1, "b": 1})
+    today: list[int] = field(default_factory=list)
+    yesterday: list[int] = field(default_factory=list)
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "state.count = True",
+        "state.count = 1.0",
+        "state.names['a'] = state.names.pop('a')",
+        "state.today = state.yesterday",
+        "state.stray = 1",
+    ],
+)
+def test_a_change_to_an_equal_value_is_undone_in_a_typed_state(statement):
+    with machine_of(Typed()) as machine:
+        state = machine.state
+        refuse(machine)
+        assert machine.state is state
+        refuse(machine, statement)
+        assert repr(vars(machine.state)) == repr(vars(Typed()))
+        assert machine.state.today is not machine.state.yesterday
+
+
 @pytest.mark.parametrize(("codec", "replays"), [(None, 1), (wal.JSON(Shop), 2), (wal.Pickle(), 2)])
 def test_only_the_default_codec_takes_the_copy_as_the_state(shops, caplog, codec, replays):
     with shops(state_codec=codec) as shop:
