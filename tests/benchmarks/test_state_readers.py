@@ -15,6 +15,7 @@ def test_each_subject_reads_what_its_owner_has_paid(memory, name):
 
 
 @pytest.mark.slow
+@pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning")  # the threads are those of pytest
 @pytest.mark.linux("pins processes to cores")
 def test_every_row_is_measured(memory, monkeypatch):
     few = {"ACCOUNTS": ACCOUNTS[:5], "REPLAYED": 5, "DEFAULT_EVENTS": 20, "WINDOW_S": 0.001, "DELAY_S": 0}

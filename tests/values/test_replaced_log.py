@@ -215,7 +215,8 @@ while True:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["synced", "unsynced", "store"])
-def test_killed_writers_raise_no_alarm(memory, kind):
+def test_killed_writers_raise_no_alarm(memory, monkeypatch, kind):
+    monkeypatch.setattr("wal._remote.values.cursor.LIST_S", 0)  # only a listing shows that a trim has overtaken it
     location = (memory / "log").as_uri() if kind == "store" else str(memory / "log")
     wal.open(location).close()
     with wal.open(location, "r") as reader:
