@@ -238,6 +238,19 @@ def test_a_change_to_an_equal_value_is_undone_in_a_typed_state(statement):
         assert machine.state.today is not machine.state.yesterday
 
 
+@pytest.mark.parametrize("statement", ["state.count = 2**70", "state.names['caf\\udce9'] = 1"])
+def test_a_harmless_refusal_keeps_a_typed_state_that_cannot_be_encoded(statement):
+    def apply(state, event):
+        exec(event.decode(), {"state": state})
+
+    with wal.StateMachine(MemoryStore(), apply, Typed()) as machine:
+        machine.update(statement.encode())
+        state = machine.state
+        with pytest.raises(ZeroDivisionError):
+            machine.update(b"1 / 0")
+        assert machine.state is state
+
+
 @pytest.mark.parametrize(("codec", "replays"), [(None, 1), (wal.JSON(Shop), 2), (wal.Pickle(), 2)])
 def test_only_the_default_codec_takes_the_copy_as_the_state(shops, caplog, codec, replays):
     with shops(state_codec=codec) as shop:
