@@ -15,7 +15,7 @@ ANNOUNCED = {"wal.Consumer.commit requires index", "wal.aio.Consumer.commit requ
 
 
 def test_every_name_parameter_and_flag_remains():
-    assert {problem for name, parameters in API.items() for problem in breaks(name, parameters)} <= ANNOUNCED
+    assert {problem for name, parameters in API.items() for problem in breaks(name, parameters)} == ANNOUNCED
 
 
 def test_star_import_provides_every_name():
