@@ -14,6 +14,7 @@ import tempfile
 import time
 from contextlib import ExitStack
 from dataclasses import dataclass, field
+from itertools import cycle, islice
 from pathlib import Path
 from statistics import median
 
@@ -26,6 +27,9 @@ WATCHED_CALLS = 600
 """After this many updates, the budget is spent."""
 
 SIZES = {"100 B": 4, "2 KB": 100, "20 KB": 850, "100,000 objects": 100_000}
+
+SERVICE_ITEMS, SERVICE_NAME_LENGTH = 2000, 39
+"""A state of 120 KB. Its names are long, because a state with over 3,000 objects is not watched."""
 
 
 @dataclass
@@ -68,12 +72,12 @@ class ShopModel(pydantic.BaseModel):
 CLASSES = {"dataclasses": (Shop, Item), "attrs": (SlottedShop, SlottedItem), "pydantic": (ShopModel, ItemModel)}
 
 
-def open_shop(path, classes):
+def open_shop(path, classes, name_length=0):
     shop_class, item_class = CLASSES[classes]
 
     def apply(shop, event):
         for number in range(event.new_items):
-            shop.items[f"k{number}"] = item_class(name=f"n{number}", count=0)
+            shop.items[f"k{number}"] = item_class(name=f"n{number}".ljust(name_length), count=0)
         shop.items["k0"].count += 1
 
     return wal.StateMachine(path, apply, shop_class(), registry=wal.RecordRegistry(entry=Stocked))
@@ -89,23 +93,47 @@ def transact(machine, count):
         machine.transact(lambda tx: tx.update(Stocked(0)))
 
 
+def create_shop(path, classes, items, name_length=0):
+    with open_shop(path, classes, name_length) as machine:
+        machine.update(Stocked(items))
+        update(machine, 1000)  # past the early checks
+        machine.snapshot()
+
+
+def distinct_transactions():
+    """Return 30 transactions that each take ``tx.state`` on two lines of their own, since each line has a budget."""
+    source = """
+def transaction(tx):
+    if tx.state.items:
+        tx.update(Stocked(0))
+    return tx.state.items["k0"].count
+"""
+    spaces = [{"Stocked": Stocked} for _ in range(30)]
+    for number, space in enumerate(spaces):
+        exec(compile(source, f"<transaction {number}>", "exec"), space)
+    return [space["transaction"] for space in spaces]
+
+
 def serve(directory):
     """Answer each line of input with the seconds that its work has taken."""
     with tempfile.TemporaryDirectory(dir=directory) as root, open_shop(f"{root}/running", "dataclasses") as running:
         running.update(Stocked(SIZES["100 B"]))
         update(running, WATCHED_CALLS)
+        create_shop(f"{root}/service", "dataclasses", SERVICE_ITEMS, SERVICE_NAME_LENGTH)
+        transactions = distinct_transactions()
         for line in sys.stdin:
             work, *arguments = line.strip().split(";")
             path = Path(root, "-".join(arguments))
             if work == "open" and not path.exists():
-                with open_shop(path, arguments[0]) as machine:
-                    machine.update(Stocked(SIZES[arguments[1]]))
-                    update(machine, 1000)  # past the early checks
-                    machine.snapshot()
+                create_shop(path, arguments[0], SIZES[arguments[1]])
             started = time.process_time()
             if work == "open":
                 with open_shop(path, arguments[0]) as machine:
                     update(machine, WATCHED_CALLS)
+            elif work == "service":
+                with open_shop(f"{root}/service", "dataclasses") as machine:
+                    for transaction in islice(cycle(transactions), WATCHED_CALLS):
+                        machine.transact(transaction)
             else:
                 {"update": update, "transact": transact}[work](running, 500)
             print(time.process_time() - started, flush=True)
@@ -121,6 +149,11 @@ def take_turns(processes, work, turns):
             seconds[process] = float(process.stdout.readline())
         pairs.append([seconds[process] for process in processes])
     return pairs[1:]
+
+
+def extra_time(pairs):
+    extra, usual = median(own - other for own, other in pairs), median(other for _, other in pairs)
+    return f"{usual * 1e3:.0f} {extra * 1e3:+.0f} ms"
 
 
 def main():
@@ -148,8 +181,9 @@ def main():
         for classes in CLASSES:
             for size in SIZES:
                 pairs = take_turns(processes, f"open;{classes};{size}", 9)
-                extra, usual = median(own - other for own, other in pairs), median(other for _, other in pairs)
-                print(f"open, {WATCHED_CALLS} updates, {classes}, {size}: {usual * 1e3:.0f} {extra * 1e3:+.0f} ms")
+                print(f"open, {WATCHED_CALLS} updates, {classes}, {size}: {extra_time(pairs)}")
+        pairs = take_turns(processes, "service", 9)
+        print(f"open, {WATCHED_CALLS} calls of 30 transactions, dataclasses, 120 KB: {extra_time(pairs)}")
 
 
 if __name__ == "__main__":
