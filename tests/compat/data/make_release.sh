@@ -4,11 +4,12 @@
 set -euo pipefail
 release=$1 commit=$2
 data=$(cd "$(dirname "$0")" && pwd)
-python=$data/../../../.venv/bin/python
+root=$(cd "$data/../../.." && pwd)
+python=$root/.venv/bin/python
 
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
-git -C "$data/../../.." archive "$commit" src | tar -xC "$scratch"
+git -C "$root" archive "$commit" src | tar -xC "$scratch"
 export PYTHONPATH=$scratch/src
 version=$("$python" -c 'import wal; print(wal.__version__)')
 if [[ $version. != "$release".* ]]; then
