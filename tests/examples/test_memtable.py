@@ -51,6 +51,18 @@ def test_a_flush_that_ends_before_its_manifest_loses_nothing(memory, monkeypatch
         assert (store.memtable, contents(store)) == ({}, {"color": "blue"})
 
 
+def test_a_flush_does_not_cover_an_entry_that_was_saved_but_not_applied(memory):
+    store = memtable.Store(memory)
+    with store.log:
+        store.put("color", "blue")
+        with interrupted_after(store.log, "save"):
+            store.put("size", "large")
+        store.flush()
+    store = memtable.Store(memory)
+    with store.log:
+        assert contents(store) == {"color": "blue", "size": "large"}
+
+
 @pytest.mark.posix("syncs a directory")
 def test_a_table_and_its_name_are_durable_before_the_manifest(memory, monkeypatch):
     store, steps = memtable.Store(memory), []

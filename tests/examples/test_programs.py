@@ -16,6 +16,7 @@ import kvstore
 import pytest
 
 import wal
+from support.interrupts import interrupted_after
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
 
@@ -52,6 +53,19 @@ def test_the_key_value_store_recovers_from_a_snapshot_after_purging(path):
         assert recovered.recovered_from == "snapshot  1500 and 200 later entries"
     assert wal.Snapshotter(path).indexes() == [1500, 1000]
     assert not list(path.glob("0000000000000000-*.wal"))
+
+
+def test_a_snapshot_of_the_key_value_store_does_not_cover_an_entry_that_was_saved_but_not_applied(path, monkeypatch):
+    monkeypatch.setattr(kvstore, "SNAPSHOT_EVERY", 2)
+    with closing(kvstore.Store(path)) as store:
+        store.update({"color": "blue"})
+    with closing(kvstore.Store(path)) as store:
+        with interrupted_after(store.storage, "save"):
+            store.update({"size": "large"})
+        store.update({})
+    assert wal.Snapshotter(path).indexes() == [1]
+    with closing(kvstore.Store(path)) as store:
+        assert store.values == {"color": "blue", "size": "large"}
 
 
 @pytest.fixture
