@@ -1,4 +1,4 @@
-"""A service can take a snapshot at every shutdown, whether or not it has saved anything since the last one."""
+"""A service that has saved nothing since its last snapshot can repeat that snapshot, if its bytes are the same."""
 
 import asyncio
 from dataclasses import replace
