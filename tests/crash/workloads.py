@@ -209,15 +209,7 @@ class ReplicatedStorage(Workload):
         restored = self.restored_index(path)
         with self.open(path)[0] as storage:
             assert self.done["replicated"] <= restored <= storage.last_index
-            try:
-                replicator = self.replicator(path)
-            except wal.StoreRefusedError as error:
-                # A crash at the very first start can tear the file that says that nothing was uploaded. The missing
-                # directory then looks like an unmounted volume.
-                assert not self.begun["replicated"] and "create the directory" in str(error)
-                path.with_name("replica").mkdir()
-                replicator = self.replicator(path)
-            replicator.copy()
+            self.replicator(path).copy()
 
 
 # ------------------------------------------------------------------------------------------------ new directories
