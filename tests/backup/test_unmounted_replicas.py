@@ -15,7 +15,7 @@ from support.replicas import replicator, values
 from wal._backup.replication import mounted_store
 from wal._backup.replication.replica_writer import ReplicaWriter
 from wal._cli.exits import Exit
-from wal._disk.files import OPERATING_SYSTEM
+from wal._disk.files import OPERATING_SYSTEM, File
 from wal._remote.stores.directory import DirectorySeries
 from wal.stores import DirectoryStore
 
@@ -65,6 +65,28 @@ def test_a_replicator_does_not_start_until_the_volume_is_mounted(log, volume):
     volume.mount()
     replicator(log.path, volume.store).close()
     assert volume.backed_up() == [b"first", b"second"]
+
+
+def test_a_first_start_that_leaves_its_progress_file_empty_can_be_repeated(log, volume, monkeypatch):
+    def fill_disk(file, data, offset):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    with monkeypatch.context() as patch, pytest.raises(OSError, match="No space"):
+        patch.setattr(File, "write", fill_disk)
+        replicator(log.path, volume.store)
+    assert [file.stat().st_size for file in log.path.rglob("copied-*")] == [0]
+    replicator(log.path, volume.store).close()
+    assert volume.backed_up() == [b"first"]
+
+
+def test_an_empty_progress_file_does_not_hide_that_the_volume_is_gone(log, volume):
+    replicator(log.path, volume.store).close()
+    [file] = log.path.rglob("copied-*")
+    file.write_bytes(b"")
+    volume.unmount()
+    with pytest.raises(wal.StoreRefusedError, match="Check that its volume is mounted"):
+        replicator(log.path, volume.store)
+    volume.mount()
 
 
 def test_creating_the_directory_starts_a_new_replica(log, volume):

@@ -114,6 +114,11 @@ def test_no_crash_in_a_short_life_breaks_a_replica(tmp_path):
     cut_at_every_sync(tmp_path / "disk", ReplicatedStorage(3))
 
 
+def test_a_replicator_starts_again_after_a_power_cut_in_its_first_start(tmp_path):
+    """A torn ``copied-*`` file must not make a replica that was never created look like an unmounted one."""
+    cut_at_every_sync(tmp_path / "disk", ReplicatedStorage(0), subsets=3)
+
+
 def test_no_crash_in_a_short_life_leaves_a_partial_backup(tmp_path):
     cut_at_every_sync(tmp_path / "disk", Backups(2, tmp_path))
 

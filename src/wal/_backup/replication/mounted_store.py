@@ -13,7 +13,7 @@ from pathlib import Path
 from ..._disk.system import status
 from ..._errors import StoreUnavailableError
 from ..._remote.store import ProbedSeries, Series, Store
-from ..._remote.stores.directory import DirectorySeries, DirectoryStore
+from ..._remote.stores.directory import DirectorySeries, DirectoryStore, create_root
 from ..._runtime.interrupts import raise_interrupt
 
 GONE = "the replica's directory is gone. Check that its volume is mounted. For a new replica, create the directory"
@@ -44,6 +44,16 @@ class MountedStore(Store):
     def series(self, name: str) -> Series:
         series = self._store.series(name)
         return _MountedSeries(series, self._check) if isinstance(series, DirectorySeries) else series
+
+    def create_if_new(self) -> None:
+        """
+        Create the directory of a new replica. This must precede its ``copied-*`` file.
+
+        A crash can tear that file, which then counts as a sign of an upload. Without the directory, the next replicator
+        would refuse to start.
+        """
+        if not self._has_existed and is_missing(self._store):
+            create_root(Path(self.name))
 
     def _check(self) -> None:
         if not is_missing(self._store):
