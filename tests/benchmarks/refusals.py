@@ -66,6 +66,8 @@ def measure(path, objects, rounds):
     with wal.StateMachine(path, apply, Bank(), registry=wal.RecordRegistry(entry=Payment)) as bank:
         # This many events also end the watch for changes outside ``apply``.
         bank.transact(lambda tx: [tx.update(Payment(str(number % objects), 1)) for number in range(max(objects, 1000))])
+        for _ in range(500):  # the line in ``pay`` that takes ``tx.state`` has a budget of its own
+            bank.transact(pay, Payment("0", 1))
         in_transaction, in_apply, first = [], [], []
         for _ in range(rounds):
             bank.snapshot()
