@@ -10,7 +10,7 @@ from compat.released import api, breaks, signature_breaks
 from wal.__main__ import main
 
 API = api("api.json")
-ANNOUNCED = {"wal.Consumer.commit requires index", "wal.aio.Consumer.commit requires index"}
+ANNOUNCED = set()
 """The breaks since that release, each of which has its upgrade step in the changelog."""
 
 

@@ -25,6 +25,7 @@ for minor in {3..12}; do
     "$python" "$data/0.$minor/make.py" "format$((minor + 1))"
 done
 "$python" "$data/2.0/make.py" format14
+"$python" "$data/3.0/make.py" copies
 tar --create --xz --sort=name --owner=0 --group=0 --file "$data/$release/logs.tar.xz" -- *
 
 "$python" "$data/make_api.py" >"$data/api.json"
