@@ -282,6 +282,7 @@ def data_frame():
     return frame
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("statement", ["state[0].attrs['unit'] = 'kg'", "state[0].index.name = 'row'"])
 def test_a_change_beside_the_values_of_a_data_frame_is_undone(statement):
     with machine_of([data_frame()], state_codec=wal.Pickle()) as machine:
@@ -296,7 +297,7 @@ def read_frame(frame):
 READS = {
     "path": (lambda: PurePath("a", "b"), lambda path: (hash(path), path.parts)),
     "network": (lambda: ipaddress.ip_network("10.0.0.0/8"), lambda network: network.broadcast_address),
-    "data frame": (data_frame, read_frame),
+    "data frame": pytest.param(data_frame, read_frame, marks=pytest.mark.slow),
     "array": (lambda: pytest.importorskip("numpy").arange(12).reshape(3, 4).T[::2], repr),
     "cached property": (Cart, lambda cart: cart.memo.update(key=1)),
     "cached property in __reduce__": (OwnReduce, lambda account: account.memo),
