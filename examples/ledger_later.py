@@ -51,8 +51,7 @@ def upgrade_totals(old: dict[str, Any]) -> dict[str, Any]:
 @wal.stored_as("Audit", upgrades={"Totals": upgrade_totals})
 @dataclass(frozen=True)
 class Audit(wal.JSONRecord, wal.HardState):
-    committed: int = 0
-    credited: Decimal = Decimal(0)  # by the first version: a state machine only advances `committed`
+    credited: Decimal = Decimal(0)  # by the first version: a state machine saves no hard state
     currency: str = "EUR"
 
 

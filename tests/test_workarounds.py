@@ -1,6 +1,7 @@
 """The manual's remedies for lost data. Where a page prints a call, the test runs that text."""
 
 import base64
+import copy
 import logging.handlers
 import pickle
 import queue
@@ -290,7 +291,7 @@ def test_the_step_for_a_wrong_marker_keeps_the_entries(samples, wrong_index):
         exec(printed("docs/compatibility.md", "YourMarker").replace("...", "4"), names)
 
     with wal.open_storage(path, registry=REGISTRY)[0] as storage:
-        storage.save(None, [ONE])
+        storage.save(None, [copy.replace(ONE, index=wal.NEXT)])
     storage, recovered = wal.open_storage(path, registry=REGISTRY)
     storage.close()
     assert (recovered.snapshot.data, recovered.marker.total, len(recovered.entries)) == (b"4", 4, 1)

@@ -25,7 +25,7 @@ def test_the_second_version_continues_the_log_of_the_first(path, snapshot_every)
                 books.snapshot()
     storage, recovered = wal.open_storage(path, registry=ledger_later.REGISTRY)
     storage.close()
-    assert recovered.state == ledger_later.Audit(11, Decimal(40))
+    assert recovered.state == ledger_later.Audit(Decimal(40))
 
 
 @pytest.mark.parametrize(("amount", "reason"), [(0, "must be positive"), (6, "insufficient funds")])

@@ -49,7 +49,7 @@ def test_the_key_value_store_recovers_from_a_snapshot_after_purging(path):
         for number in range(1, 171):
             store.update(kvstore.transaction(number))
     with closing(kvstore.Store(path)) as recovered:
-        assert (recovered.values, recovered.transactions) == (store.values, 170)
+        assert (recovered.state, recovered.transactions) == (store.state, 170)
         assert recovered.recovered_from == "snapshot  1500 and 200 later entries"
     assert wal.Snapshotter(path).indexes() == [1500, 1000]
     assert not list(path.glob("0000000000000000-*.wal"))
@@ -65,7 +65,7 @@ def test_a_snapshot_of_the_key_value_store_does_not_cover_an_entry_that_was_save
         store.update({})
     assert wal.Snapshotter(path).indexes() == [1]
     with closing(kvstore.Store(path)) as store:
-        assert store.values == {"color": "blue", "size": "large"}
+        assert store.state.values == {"color": "blue", "size": "large"}
 
 
 @pytest.fixture

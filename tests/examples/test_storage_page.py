@@ -32,7 +32,7 @@ def programs():
 
 def run(program, directory, hash_seed):
     """Return the state at the end of a program. The seed decides the order of its sets."""
-    code = program + "print({key: sorted(value) for key, value in values.items()})"
+    code = program + "print({key: sorted(value) for key, value in state.values.items()})"
     environment = os.environ | {"PYTHONHASHSEED": str(hash_seed)}
     command = [sys.executable, "-W", "error", "-c", code]
     done = subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True)
@@ -52,7 +52,11 @@ def test_an_idle_restart_skips_the_snapshot(tmp_path):
 def test_a_restart_that_only_replays_takes_the_snapshot_that_a_crash_prevented(tmp_path):
     small, large, _ = programs()
     for index, program in enumerate([small, large], 1):
-        state = run(program.partition("if applied > covered:")[0] + "storage.close()\n", tmp_path, hash_seed=1)
+        state = run(
+            program.partition("if state.index > storage.snapshot_index:")[0] + "storage.close()\n",
+            tmp_path,
+            hash_seed=1,
+        )
         assert index not in wal.Snapshotter(tmp_path / "settings").indexes()
         assert run(program, tmp_path, hash_seed=2) == state
         assert wal.Snapshotter(tmp_path / "settings").indexes()[0] == index
