@@ -9,24 +9,27 @@ from wal.__main__ import main
 from wal._cli.exits import Exit
 
 REGISTRY = wal.RecordRegistry()
-EVENT = wal.Entry(wal.NEXT, b"an event")
+
+
+def event():
+    return wal.Entry(wal.NEXT, b"an event")
 
 
 def machine_with_snapshot(location):
     with wal.StateMachine(location, lambda count, _: count + 1, 0, registry=REGISTRY) as machine:
-        machine.update(EVENT)
+        machine.update(event())
         machine.snapshot()
-        machine.update(EVENT)
+        machine.update(event())
 
 
 def machine_without_snapshot(location):
     with wal.StateMachine(location, lambda count, _: count + 1, 0, registry=REGISTRY) as machine:
-        machine.update(EVENT)
+        machine.update(event())
 
 
 def storage_with_snapshot(location):
     with wal.open_storage(location, registry=REGISTRY)[0] as storage:
-        storage.save(None, [EVENT, EVENT])
+        storage.save(None, [event(), event()])
         storage.save_snap(wal.SnapshotData(1, b"state", b"version 1"))
 
 

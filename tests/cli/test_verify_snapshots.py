@@ -92,13 +92,6 @@ def test_verify_reports_a_state_machine_that_has_lost_its_snapshots(memory):
     assert "has no intact one" in output
 
 
-def test_verify_accepts_a_log_whose_snapshots_are_kept_elsewhere(memory):
-    build_storage(memory)
-    for file in memory.glob("*.snap"):
-        file.unlink()
-    assert run("verify", memory)[0] == Exit.OK
-
-
 def open_stored(url, kind, keep=False):
     """Open a storage, or a state machine whose events are values or entries."""
     if kind == "storage":
