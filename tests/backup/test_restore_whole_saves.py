@@ -39,14 +39,17 @@ def test_an_index_inside_an_extend_is_refused_with_both_ends(memory):
 
 @pytest.mark.parametrize("kind", ["values", "records"])
 def test_a_transaction_is_not_cut_in_two(memory, kind):
-    options, event = ({}, b"") if kind == "values" else ({"registry": wal.RecordRegistry()}, Entry(wal.NEXT))
+    options = {} if kind == "values" else {"registry": wal.RecordRegistry()}
+
+    def event():
+        return b"" if kind == "values" else Entry(wal.NEXT)
 
     def open_machine(name):
         return wal.StateMachine(memory / name, lambda count, _: count + 1, 0, **options)
 
     with open_machine("log") as machine, replicator(memory / "log", store := MemoryStore()):
         for _ in range(2):
-            machine.transact(lambda tx: (tx.update(event), tx.update(event)))
+            machine.transact(lambda tx: (tx.update(event()), tx.update(event())))
     assert advised(store, memory / "new", 3) == (2, 4)
     for index in 2, 4:
         wal.restore(store, memory / str(index), to_index=index)

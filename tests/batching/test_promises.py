@@ -43,9 +43,8 @@ def test_waiting_entries_share_a_save_and_each_caller_gets_its_index(callers):
     entries = [*map(Put, "abc")]
     with callers.one_batch(entries) as futures:
         assert not any(future.done() for future in futures)
-    assert [*map(outcome, futures)] == [2, 3, 4]
+    assert [*map(outcome, futures)] == [entry.index for entry in entries] == [2, 3, 4]
     assert (callers.gate.sizes, callers.keys()) == ([1, 3], ["first", "a", "b", "c"])
-    assert all(entry.index is wal.NEXT for entry in entries)
     assert callers.blocking.state == wal.CommitState()
 
 

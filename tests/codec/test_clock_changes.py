@@ -1,5 +1,6 @@
 """The usual kinds of timestamp, in the hours around both changes of the clocks."""
 
+import copy
 import os
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, time, timedelta, timezone
@@ -80,7 +81,7 @@ def save_and_recover(path, entries):
     registry = wal.RecordRegistry(entry=type(entries[0]))
     with wal.WAL.create(path, registry=registry) as log:
         for entry in entries:
-            log.save(None, [entry])
+            log.save(None, [copy.copy(entry)])
         log.save(None, entries)
     log, _, _, recovered = wal.read_wal(path, registry=registry)
     log.close()

@@ -11,7 +11,10 @@ from support.storages import snapshot
 from wal import CommitState, Entry, SnapshotMarker
 
 PAST, ORPHANED = "snapshot 3 is past the last entry, 2", "the log that belongs to them is missing"
-TWO = [Entry(wal.NEXT)] * 2
+
+
+def two_entries():
+    return [Entry(wal.NEXT), Entry(wal.NEXT)]
 
 
 def stream_snapshot(storage):
@@ -31,7 +34,7 @@ SNAPSHOTS = {
 @pytest.mark.parametrize("first", [1, 2])
 def test_a_snapshot_past_the_entries_needs_replace(location, save, first):
     with location()[0] as storage:
-        storage.save(None, TWO)
+        storage.save(None, two_entries())
         storage.truncate_before(first)
     with location()[0] as storage:
         before = location.stored()
@@ -50,7 +53,7 @@ def test_a_snapshot_past_the_entries_needs_replace(location, save, first):
 @pytest.mark.parametrize("reopens", [False, True])
 def test_a_snapshot_may_skip_entries_that_are_covered_or_dropped(location, method, argument, save, reopens):
     storage, _ = location()
-    storage.save(None, TWO)
+    storage.save(None, two_entries())
     getattr(storage, method)(argument)
     if reopens:
         storage.close()
@@ -64,7 +67,7 @@ def test_asyncio_refuses_a_snapshot_past_the_entries_of_a_batcher(location):
     async def main():
         storage, _ = await wal.aio.open_storage(location.path)
         async with storage, wal.aio.Batcher(storage) as batcher:
-            await asyncio.gather(*map(batcher.save, TWO))
+            await asyncio.gather(*map(batcher.save, two_entries()))
             with pytest.raises(wal.IndexOrderError, match=PAST):
                 await storage.save_snap(snapshot(3))
 

@@ -59,14 +59,14 @@ def recover(open_storage):
     return recovered
 
 
-@pytest.mark.parametrize("entries", [[], [Entry(wal.NEXT, b"a line")]], ids=["alone", "with an entry"])
-def test_a_new_log_stores_its_hard_states(path, registry, entries):
+@pytest.mark.parametrize("lines", [[], [b"a line"]], ids=["alone", "with an entry"])
+def test_a_new_log_stores_its_hard_states(path, registry, lines):
     with wal.read_wal(path, registry=registry, create=True)[0] as log:
         for offset in 10, 20, 30:
-            log.save(registry.state(wal.NEXT, offset), entries)
+            log.save(registry.state(wal.NEXT, offset), [Entry(wal.NEXT, line) for line in lines])
     log, _, state, _ = wal.read_wal(path, registry=registry)
     log.close()
-    assert state == registry.state(3 * len(entries), 30)
+    assert state == registry.state(3 * len(lines), 30)
 
 
 def test_a_storage_stores_its_first_hard_state_after_reopening(open_storage, registry):

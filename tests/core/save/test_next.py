@@ -1,7 +1,6 @@
 """The log assigns indexes, and refuses the append that would replace a concurrent one."""
 
 import copy
-import json
 import pickle
 import struct
 import sys
@@ -10,68 +9,14 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, field
 
-import attrs
-import msgspec
 import pydantic
 import pytest
 
 import wal
+from support.entry_classes import Plain, Wrapper
 from support.logs import HANG
 from support.unsynced import UNSYNCED
 from wal import NEXT, CommitState, Entry
-
-
-def json_classes():
-    for frozen in False, True:
-        for slots in False, True:
-
-            @dataclass(frozen=frozen, slots=slots)
-            class Data(wal.JSONRecord, wal.LogEntry):
-                index: int
-                data: bytes
-
-            @attrs.define(frozen=frozen, slots=slots)
-            class Attrs(wal.JSONRecord, wal.LogEntry):
-                index: int
-                data: bytes
-
-            yield from (Data, Attrs)
-
-        @wal.LogEntry.register
-        class Struct(msgspec.Struct, wal.JSONRecord, frozen=frozen):
-            index: int
-            data: bytes
-
-        class Model(pydantic.BaseModel, wal.JSONRecord, wal.LogEntry, frozen=frozen):
-            index: int
-            data: bytes
-
-        yield from (Struct, Model)
-
-
-class Plain(wal.LogEntry):
-    def __init__(self, index, data):
-        self.index, self.data = index, data
-
-    def marshal(self):
-        return json.dumps([self.index, self.data.decode()]).encode()
-
-    @classmethod
-    def unmarshal(cls, data):
-        index, text = json.loads(data)
-        return cls(index, text.encode())
-
-    def __eq__(self, other):
-        return (self.index, self.data) == (other.index, other.data)
-
-
-class Wrapper(Plain):
-    """Keeps its index in another object, as the wrapper of a protobuf message does."""
-
-    def __init__(self, index, data):
-        self.message, self.data = {"index": index}, data
-
-    index = property(lambda self: self.message["index"], lambda self, index: self.message.update(index=index))
 
 
 class ReadOnly(Wrapper):
@@ -92,19 +37,6 @@ class Vote(wal.JSONRecord, wal.HardState):
 
 def open_storage(backend, **options):
     return wal.open_storage(backend(), **options | ({"fs": UNSYNCED} if backend.is_local else {}))
-
-
-@pytest.mark.parametrize("cls", [Entry, wal.etcd.Entry, Plain, Wrapper, *json_classes()])
-def test_copies_are_numbered_and_the_callers_objects_are_not(backend, cls):
-    registry, entry = wal.RecordRegistry(entry=cls), cls(index=NEXT, data=b"same")
-    with open_storage(backend, registry=registry)[0] as log:
-        assert log.save(None, [entry, entry]) == range(1, 3)
-        assert log.save_entry(iter([entry])) == range(3, 4)
-        assert log.submit(None, (entry,) * 40).indexes == range(4, 44)
-        assert entry.index == NEXT
-    log, recovered = open_storage(backend, registry=registry)
-    log.close()
-    assert recovered.entries == [cls(index=index, data=b"same") for index in range(1, 44)]
 
 
 def test_next_is_an_int_that_prints_as_its_name():
@@ -221,20 +153,20 @@ class SignedMarker(TextMarker):
         (SignedMarker, struct.error),
     ],
 )
-def test_a_snapshot_at_next_is_told_that_save_returns_the_index(path, in_store, cls, error):
+def test_a_snapshot_at_the_index_of_an_unsaved_entry_is_told_to_save_it_first(path, in_store, cls, error):
     storage, _ = wal.open_storage(path.as_uri() if in_store else path, registry=wal.RecordRegistry(snapshot=cls))
     with storage:
         entry = Entry(NEXT)
-        [index] = storage.save(None, [entry])
         for snapshot in cls(index=entry.index), wal.SnapshotData(entry.index, b"state"):
-            with pytest.raises(error, match="what save returns"):
+            with pytest.raises(error, match="Save the entry first"):
                 storage.save_snap(snapshot)
-        with pytest.raises(error, match="what save returns"), storage.write_snapshot(entry.index):
+        with pytest.raises(error, match="Save the entry first"), storage.write_snapshot(entry.index):
             pass
         with pytest.raises((ValueError, wal.IndexOrderError), match="-1") as negative:
             storage.save_snap(cls(index=-1))
         assert "NEXT" not in str(negative.value)
-        storage.save_snap(cls(index=index))
+        storage.save(None, [entry])
+        storage.save_snap(cls(index=entry.index))
 
 
 @pytest.mark.parametrize(

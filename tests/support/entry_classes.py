@@ -1,0 +1,63 @@
+"""Entry classes of every kind. Each has the fields ``index`` and ``data``."""
+
+import json
+from dataclasses import dataclass
+
+import attrs
+import msgspec
+import pydantic
+
+import wal
+
+
+def json_classes():
+    for frozen in False, True:
+        for slots in False, True:
+
+            @dataclass(frozen=frozen, slots=slots)
+            class Data(wal.JSONRecord, wal.LogEntry):
+                index: int
+                data: bytes
+
+            @attrs.define(frozen=frozen, slots=slots)
+            class Attrs(wal.JSONRecord, wal.LogEntry):
+                index: int
+                data: bytes
+
+            yield from (Data, Attrs)
+
+        @wal.LogEntry.register
+        class Struct(msgspec.Struct, wal.JSONRecord, frozen=frozen):
+            index: int
+            data: bytes
+
+        class Model(pydantic.BaseModel, wal.JSONRecord, wal.LogEntry, frozen=frozen):
+            index: int
+            data: bytes
+
+        yield from (Struct, Model)
+
+
+class Plain(wal.LogEntry):
+    def __init__(self, index, data):
+        self.index, self.data = index, data
+
+    def marshal(self):
+        return json.dumps([self.index, self.data.decode()]).encode()
+
+    @classmethod
+    def unmarshal(cls, data):
+        index, text = json.loads(data)
+        return cls(index, text.encode())
+
+    def __eq__(self, other):
+        return (self.index, self.data) == (other.index, other.data)
+
+
+class Wrapper(Plain):
+    """Keeps its index in another object, as the wrapper of a protobuf message does."""
+
+    def __init__(self, index, data):
+        self.message, self.data = {"index": index}, data
+
+    index = property(lambda self: self.message["index"], lambda self, index: self.message.update(index=index))
