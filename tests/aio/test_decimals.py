@@ -158,7 +158,7 @@ def test_jobs_are_decoded_with_the_callers_settings(path):
 def test_events_are_decoded_with_the_callers_settings(path, in_background):
     def open():
         options = {"codec": Settings(), "state_codec": None, "background_snapshots": in_background}
-        return wal.aio.StateMachine(path, lambda state, event: list(event), [], **options)
+        return wal.aio.StateMachine(path, lambda state, event: wal.NewState(list(event)), [], **options)
 
     async def main():
         async with open() as machine:

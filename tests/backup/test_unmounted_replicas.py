@@ -67,6 +67,42 @@ def test_a_replicator_does_not_start_until_the_volume_is_mounted(log, volume):
     assert volume.backed_up() == [b"first", b"second"]
 
 
+@pytest.mark.parametrize("limit", [{}, {"to_index": 1}], ids=["latest", "to an index"])
+@pytest.mark.parametrize("history", ["drill", "take_over", "late takeover", "replicated elsewhere"])
+def test_a_restored_log_does_not_create_the_replica_that_it_came_from(memory, log, volume, history, limit):
+    replicator(log.path, volume.store).close()
+    wal.restore(volume.store, new := memory / "new", take_over=history not in ("drill", "late takeover"), **limit)
+    if history == "late takeover":
+        (new / "is-a-copy").unlink()
+    elif history == "replicated elsewhere":
+        replicator(new, (memory / "other" / "replica").as_uri()).close()
+    volume.unmount()
+    with pytest.raises(wal.StoreRefusedError, match="Check that its volume is mounted"):
+        replicator(new, volume.store)
+    volume.mount()
+    if history == "drill":
+        with pytest.raises(wal.WALExistsError, match="this log is a copy"):
+            replicator(new, volume.store)
+    else:
+        with wal.open(new) as restored, replicator(new, volume.store):
+            restored.append(b"second")
+        assert volume.backed_up() == [b"first", b"second"]
+
+
+@pytest.mark.parametrize("take_over", [False, True])
+def test_a_restored_log_starts_a_new_replica_at_its_source_once_the_directory_is_created(
+    memory, log, volume, take_over
+):
+    replicator(log.path, volume.store).close()
+    wal.restore(volume.store, new := memory / "new", take_over=take_over)
+    (volume.path / "replica").rename(memory / "archive")
+    with pytest.raises(wal.StoreRefusedError, match="For a new replica, create the directory"):
+        replicator(new, volume.store)
+    (volume.path / "replica").mkdir()
+    replicator(new, volume.store).close()
+    assert volume.backed_up() == [b"first"]
+
+
 def test_a_first_start_that_leaves_its_progress_file_empty_can_be_repeated(log, volume, monkeypatch):
     def fill_disk(file, data, offset):
         raise OSError(errno.ENOSPC, "No space left on device")

@@ -12,6 +12,7 @@ import pytest
 
 import wal
 from support.backups import back_up
+from support.either_api import done, entered
 from support.failing_store import FailingStore
 from support.logs import HANG
 from support.tasks import run as run_in_loop
@@ -48,6 +49,7 @@ REPLACEMENTS = {
     "restored and longer": ("a", "bc", "XYZ"),
     "restored and trimmed into what was read": ("a", "bcd", "+XYZ3"),
     "restored and trimmed up to the next value": ("a", "bc", "X+Z4"),
+    "restored and trimmed up to the next value, two segments on": ("a", "bc", "++Z4"),
 }
 
 
@@ -251,3 +253,23 @@ def test_an_empty_follow_asks_the_store_for_the_last_object_only_once(in_asyncio
         else:
             assert not [*reader.follow(2, timeout_s=0)]
         assert requests["read", 2] == 1
+
+
+@pytest.mark.parametrize("empty_segments", [1, 3])
+@pytest.mark.parametrize("in_asyncio", [False, True])
+def test_a_follow_goes_on_past_empty_segments_that_were_trimmed(path, empty_segments, in_asyncio):
+    async def follow():
+        async with entered((wal.aio if in_asyncio else wal).open(path, "r")) as reader:
+            follower, step = reader.follow(200, timeout_s=0), anext if in_asyncio else next
+            await done(step(follower))
+            for _ in range(empty_segments):
+                (path / "tail").unlink()  # the next writer then starts a segment
+                wal.open(path).close()
+            with wal.open(path) as log:
+                log.append(b"second")
+                assert log.trim(before=201) == 201
+            assert await done(step(follower)) == (201, b"second")
+
+    with wal.open(path) as log:
+        log.extend([b"first"] * 200)
+    run_in_loop(follow)
