@@ -2,6 +2,7 @@
 
 import json
 from dataclasses import dataclass
+from typing import Annotated
 
 import attrs
 import msgspec
@@ -61,3 +62,49 @@ class Wrapper(Plain):
         self.message, self.data = {"index": index}, data
 
     index = property(lambda self: self.message["index"], lambda self, index: self.message.update(index=index))
+
+
+class Proxy(Plain):
+    """Passes all attributes on to a message."""
+
+    def __init__(self, index, data):
+        vars(self)["message"] = {"index": index, "data": data}
+
+    def __getattr__(self, name):
+        if name not in ("index", "data"):
+            raise AttributeError(name)
+        return self.message[name]
+
+    def __setattr__(self, name, value):
+        self.message[name] = value
+
+
+@dataclass(frozen=True)
+class FrozenWithMarshal(wal.LogEntry):
+    data: bytes
+    index: int = wal.NEXT
+
+    marshal = Plain.marshal
+
+    @classmethod
+    def unmarshal(cls, data):
+        return cls(**vars(Plain.unmarshal(data)))
+
+
+class Validated(pydantic.BaseModel, wal.JSONRecord, wal.LogEntry, validate_assignment=True):
+    """Its validator turns ``NEXT`` into a plain ``int``."""
+
+    data: bytes
+    index: Annotated[int, pydantic.AfterValidator(lambda index: int(index))] = wal.NEXT
+
+
+@pydantic.dataclasses.dataclass(frozen=True)
+class ValidatedData(wal.JSONRecord, wal.LogEntry):
+    data: bytes
+    index: int = wal.NEXT
+
+
+ENTRY_CLASSES = [
+    *(wal.Entry, wal.etcd.Entry, *json_classes(), Validated, ValidatedData),
+    *(Plain, Wrapper, Proxy, FrozenWithMarshal),
+]
