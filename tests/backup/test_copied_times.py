@@ -1,5 +1,6 @@
 """A copy in a store keeps the time of each value, although one object holds many."""
 
+import json
 import time
 from datetime import UTC, datetime
 from unittest import mock
@@ -7,6 +8,7 @@ from unittest import mock
 import pytest
 
 import wal
+from support import commands
 from support.either_api import done, entered
 from support.tasks import run
 from wal._backup.copy import copy_from_store
@@ -62,6 +64,16 @@ def test_retention_removes_the_values_that_had_expired_and_no_others(path, api):
     run(append)
     with wal.open(store, "r") as log:
         assert 71 - 30 // 8 - 1 <= log.first_index <= 71
+
+
+def test_dump_shows_the_time_of_each_value_from_the_middle_of_an_object_on(memory):
+    def rows(place):
+        lines = commands.run("dump", place, "--from", "4", "--json")[1].splitlines()
+        return [(row["index"], row["time"]) for row in map(json.loads, lines)]
+
+    fill(memory / "log", range(DAY + 5, DAY, -1), per_save=2)
+    assert commands.run("copy", memory / "log", url := (memory / "store").as_uri())[0] == 0
+    assert len(found := rows(url)) == 7 and found == rows(memory / "log")
 
 
 def test_many_saves_share_few_objects(path):
