@@ -11,6 +11,7 @@ import tempfile
 import threading
 from collections import defaultdict
 from contextlib import closing, contextmanager
+from functools import partial
 from pathlib import Path
 from statistics import mean, median
 
@@ -41,18 +42,18 @@ def busy_thread():
 
 
 def measure(subjects, rounds):
-    """Return the milliseconds per save, by interval and subject."""
+    """Return the milliseconds per save, by interval and subject. A subject makes a record, and returns its save."""
     warm_up, _ = SAVES[1]
-    for save in subjects.values():
+    for new_save in subjects.values():
         for _ in range(warm_up):
-            save()
+            new_save()()
     means = defaultdict(list)
     with busy_thread():
         for _ in range(rounds):
             for interval in INTERVALS_S:
                 sys.setswitchinterval(interval)
-                for name, save in subjects.items():
-                    means[interval, name].append(mean(seconds(save) for _ in range(SAVES_PER_ROUND)))
+                for name, new_save in subjects.items():
+                    means[interval, name].append(mean(seconds(new_save()) for _ in range(SAVES_PER_ROUND)))
     return {key: median(values) * 1e3 for key, values in means.items()}
 
 
@@ -61,14 +62,14 @@ def main():
     parser.add_argument("directory", nargs="?", default=".", help="where to write; must be on a real disk")
     parser.add_argument("--rounds", type=int, default=9)
     options = parser.parse_args()
-    entry, row, encode = put(wal.NEXT), put(1), encoder(Put)
+    encode = encoder(Put)
     with tempfile.TemporaryDirectory(prefix=".bench-", dir=options.directory) as directory:
         database = Sqlite(Path(directory, "database"))
         database.connect()
         with closing(database), wal.WAL.create(Path(directory, "log"), registry=wal.RecordRegistry(entry=Put)) as log:
             subjects = {
-                "WAL": lambda: log.save(None, [entry]),
-                "sqlite3": lambda: database.commit(None, [encode(row)], None),
+                "WAL": lambda: partial(log.save, None, [put(wal.NEXT)]),
+                "sqlite3": lambda: partial(lambda row: database.commit(None, [encode(row)], None), put(1)),
             }
             figures = measure(subjects, options.rounds)
     lines = [[str(interval), *(report.cell(figures[interval, name]) for name in subjects)] for interval in INTERVALS_S]
