@@ -127,3 +127,13 @@ except ModuleNotFoundError as error:
 def test_without_the_extra_the_error_says_what_to_install() -> None:
     done = subprocess.run([sys.executable, "-c", WITHOUT], capture_output=True, text=True, check=True)
     assert "pip install prometheus-client" in done.stdout
+
+
+def test_a_new_observer_exports_after_a_fixture_has_cleared_the_registry() -> None:
+    registry = CollectorRegistry()
+    for _ in range(2):
+        for observer in PrometheusObserver("a", registry=registry), PrometheusObserver("a", registry=registry):
+            observer.purged(["segment"])
+        assert values(registry, "a") == {"wal_purged_segments_total": 2}
+        for collector in list(registry._collector_to_names):
+            registry.unregister(collector)

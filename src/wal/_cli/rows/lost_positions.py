@@ -25,14 +25,13 @@ def damaged_in_store(registry: Registry, names: Iterable[str]) -> list[Corruptio
 
 def damaged_in_replica(replica: Replica) -> list[CorruptionError]:
     """Check the newest restore point. It has a damaged position only if no intact one was ever uploaded."""
-    points = replica.points
-    files = points.manifest(points.newest).files if points.newest.number else {}
+    files = replica.manifest.files if replica.points.newest.number else {}
     reason = (
         "this position was already damaged when it was replicated. In the original log, call wal.remove_consumer, and"
         " restart the consumer with start= set to the index where it should continue"
     )
     return [
-        DamagedPositionError(points.path / name, 0, reason)
+        DamagedPositionError(replica.points.path / name, 0, reason)
         for name in sorted(files)
         if name.startswith(f"{CONSUMERS}/") and is_damaged_position(unpack_text(files[name].text))
     ]
