@@ -21,6 +21,7 @@ from .classes import DICTS, field_names, import_msgspec
 from .marks import END
 from .serializers import FieldNames, encoder
 from .shapes import Shape
+from .stored_names import stored_names
 
 Convert = Callable[[list[Any]], list[Any]]
 Visit = Callable[[Shape, list[Any]], list[Any]]
@@ -29,26 +30,31 @@ Visit = Callable[[Shape, list[Any]], list[Any]]
 _Members = Callable[[Any, list[Any]], list[Any]]
 """Converts a column of members, with their codec."""
 
+_TypeOf = Callable[[Shape], Callable[[Any], Any] | None]
 _ARRAYS = list, tuple, set, frozenset
 
 
-def map_column(shape: Shape, values: list[Any], visit: Visit) -> list[Any]:
-    """Follow the containers that lead to a union, and let ``visit`` convert what they hold. Arrays become lists."""
+def map_column(shape: Shape, values: list[Any], visit: Visit, type_of: _TypeOf = lambda shape: None) -> list[Any]:
+    """
+    Follow the containers that lead to a union, and let ``visit`` convert what they hold.
+
+    They become lists and dicts, unless ``type_of`` returns another class for their shape.
+    """
     if not values:
         return values
     if not shape.holds_names or not shape.args:
         return visit(shape, values)
     if shape.origin is Union:  # each value fits at most one of its choices, and the others leave it alone
         for choice in shape.args:
-            values = map_column(choice, values, visit) if choice.holds_names else values
+            values = map_column(choice, values, visit, type_of) if choice.holds_names else values
         return values
+    converts = [partial(map_column, each, visit=visit, type_of=type_of) for each in shape.args]
     if not shape.is_variadic:
-        fits = [isinstance(each, (list, tuple)) and len(each) == len(shape.args) for each in values]
-        return _replace(values, fits, partial(_map_tuples, shape, visit))
-    convert = partial(map_column, shape.args[-1], visit=visit)
-    if len(shape.args) == 2:
-        return map_instances(values, DICTS, partial(_map_dicts, convert))
-    return map_instances(values, _ARRAYS, partial(_map_arrays, convert))
+        fits = [isinstance(each, (list, tuple)) and len(each) == len(converts) for each in values]
+        return _replace(values, fits, partial(_map_tuples, converts, type_of(shape) or list))
+    if len(converts) == 2:
+        return map_instances(values, DICTS, partial(_map_dicts, converts[1], type_of(shape) or dict))
+    return map_instances(values, _ARRAYS, partial(_map_arrays, converts[0], type_of(shape) or list))
 
 
 def map_instances(values: list[Any], classes: Any, convert: Convert) -> list[Any]:
@@ -63,19 +69,19 @@ def _replace(values: list[Any], chosen: list[bool], convert: Convert) -> list[An
     return [next(results) if is_chosen else each for each, is_chosen in zip(values, chosen, strict=True)]
 
 
-def _map_tuples(shape: Shape, visit: Visit, rows: list[Any]) -> list[Any]:
-    columns = [map_column(each, [*map(itemgetter(number), rows)], visit) for number, each in enumerate(shape.args)]
-    return [*map(list, zip(*columns, strict=True))]
+def _map_tuples(converts: list[Convert], make: Callable[[Any], Any], rows: list[Any]) -> list[Any]:
+    columns = [convert([*map(itemgetter(number), rows)]) for number, convert in enumerate(converts)]
+    return [make(row) for row in zip(*columns, strict=True)]
 
 
-def _map_dicts(convert: Convert, dicts: list[Any]) -> list[Any]:
+def _map_dicts(convert: Convert, make: Callable[[Any], Any], dicts: list[Any]) -> list[Any]:
     items = iter(convert([item for each in dicts for item in each.values()]))
-    return [dict(zip(each, items, strict=False)) for each in dicts]
+    return [make(zip(each, items, strict=False)) for each in dicts]
 
 
-def _map_arrays(convert: Convert, arrays: list[Any]) -> list[Any]:
+def _map_arrays(convert: Convert, make: Callable[[Any], Any], arrays: list[Any]) -> list[Any]:
     items = iter(convert([*chain.from_iterable(arrays)]))
-    return [[*islice(items, len(each))] for each in arrays]
+    return [make(islice(items, len(each))) for each in arrays]
 
 
 def map_key(objects: list[dict[str, Any]], key: str, convert: Convert) -> None:
@@ -85,7 +91,7 @@ def map_key(objects: list[dict[str, Any]], key: str, convert: Convert) -> None:
         each[key] = item
 
 
-def _map_groups(values: list[Any], keys: list[Any], convert: Callable[[Any, list[Any]], list[Any]]) -> list[Any]:
+def map_groups(values: list[Any], keys: list[Any], convert: Callable[[Any, list[Any]], list[Any]]) -> list[Any]:
     """Convert the values that have the same key together."""
     groups = defaultdict(list)
     for key, each in zip(keys, values, strict=True):
@@ -94,22 +100,23 @@ def _map_groups(values: list[Any], keys: list[Any], convert: Callable[[Any, list
     return [*map(next, map(results.__getitem__, keys))]
 
 
-def write_members(codec: Any, values: list[Any]) -> list[Any]:
+def write_members(codec: Any, values: list[Any], is_exact: bool = False) -> list[Any]:
     """Return the parsed JSON of a column of members. An upgrade may pass on some that are parsed JSON already."""
 
     def write(cls: type, group: list[Any]) -> list[Any]:
-        if cls not in codec._encoders:
-            if field_names(cls) is None:
-                return group
+        if cls in codec._encoders:
+            name = stored_names(cls)[0]
+            return [{name: each} for each in codec._encoders[cls][1].dump_parsed(group, is_exact)]
+        if field_names(cls) is not None:
             names = " | ".join(each.__name__ for each in codec._classes)
             raise TypeError(f"{cls.__name__} is not in the union {names}. Add it to that annotation")
-        start, plan = codec._encoders[cls]
-        parsed: list[Any] = import_msgspec().json.decode(
-            b"[%b%b}]" % (start, (b"}," + start).join(plan.dump_all(group)))
-        )
-        return parsed
+        return group
 
-    return _map_groups(values, [*map(type, values)], write)
+    return map_groups(values, [*map(type, values)], write)
+
+
+write_exact_members = partial(write_members, is_exact=True)
+"""For a value that the check of ``exactness`` has vouched for, and thus for its members."""
 
 
 def read_members(codec: Any, values: list[Any]) -> list[Any]:
@@ -130,7 +137,7 @@ def _read_objects(codec: Any, objects: list[dict[str, Any]]) -> list[Any]:
 
     if {*map(len, objects)} != {1}:
         raise TypeError(f"in the union of {', '.join(codec._plans)}, an object has no name. {_advise_wrapping(codec)}")
-    return _map_groups(objects, [*chain.from_iterable(objects)], read)
+    return map_groups(objects, [*chain.from_iterable(objects)], read)
 
 
 def _explain_name(codec: Any, name: str) -> str:
