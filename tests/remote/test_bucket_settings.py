@@ -183,7 +183,7 @@ def test_a_missing_bucket_has_no_log_but_refuses_a_restore(bucket, tmp_path):
 
 def test_azures_status_412_without_a_blob_is_a_refusal_only_if_it_recurs(bucket):
     """A trim may delete the object between the write and the read that follows it."""
-    statuses = [412, 200]
+    statuses = [412, 200] * 2  # for the end of the series, and for the object
     bucket.answer = lambda method, _: (statuses.pop(0), b"") if method == "PUT" else (404, b"")
     assert series("az").create(1, b"")
     bucket.answer = lambda method, _: (412, error("SomePolicy")) if method == "PUT" else (404, b"")

@@ -47,15 +47,13 @@ def main():
     parser.add_argument("--seed", type=int, help="replay this seed with a trace")
     parser.add_argument("--workload", choices=WORKLOADS, help="by default, each seed picks one")
     parser.add_argument("--store", choices=STORES, help="by default, each seed picks one")
+    parser.add_argument("--schedule", type=int, default=0, help="keep each seed's setup, but play it differently")
     parser.add_argument("--without", choices=SAFEGUARDS, help="take a safeguard out of the library")
     parser.add_argument(
         "--refuse", choices=REFUSALS, default="harmless", help="which requests for floors may be refused"
     )
-    parser.add_argument(
-        "--empty-floors", action="store_true", help="let error pages hide the floors of an unordered bucket too"
-    )
     options = parser.parse_args()
-    choices = {name: getattr(options, name) for name in ("workload", "store", "without", "refuse", "empty_floors")}
+    choices = {name: getattr(options, name) for name in ("workload", "store", "schedule", "without", "refuse")}
     if options.seed is not None:
         return replay(options.seed, choices)
     return explore(range(options.first, options.first + options.runs), choices)

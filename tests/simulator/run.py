@@ -44,28 +44,31 @@ class Outcome(NamedTuple):
     seed: int
     workload: str
     store: str
+    schedule: int
     steps: int
     violation: tuple[str, str] | None
     trace: list[str] | None
 
     def __str__(self):
         result = ": ".join(self.violation or ["no violation"])
-        return f"{result}\n  replay: --seed {self.seed} --workload {self.workload} --store {self.store}"
+        options = f"--seed {self.seed} --workload {self.workload} --store {self.store} --schedule {self.schedule}"
+        return f"{result}\n  replay: {options}"
 
 
-def simulate(seed, workload=None, store=None, *, without=None, refuse="harmless", empty_floors=False, is_traced=False):
+def simulate(seed, workload=None, store=None, *, schedule=0, without=None, refuse="harmless", is_traced=False):
     """
     Play one seed, and return its ``Outcome``. The seed also picks the workload and the store, unless they are given.
 
-    ``without`` names one of the ``SAFEGUARDS`` to take out, and ``refuse`` one of the ``REFUSALS``. For
-    ``empty_floors``, see ``Server``.
+    Another ``schedule`` keeps the seed's aim, actors and chances, and decides everything else anew.
+
+    ``without`` names one of the ``SAFEGUARDS`` to take out, and ``refuse`` one of the ``REFUSALS``.
     """
     random = Random(seed)
     picked_workload, picked_store = random.choices([*SHARES], SHARES.values())[0], random.choice([*STORES])
     workload, store = workload or picked_workload, store or picked_store
     aim = AIMS[random.choice(WORKLOADS[workload].aims)]
     scheduler = Scheduler(random, aim, is_traced=is_traced)
-    server = Server(scheduler, STORES[store], WORKLOADS[workload].contested, empties_floors=empty_floors)
+    server = Server(scheduler, STORES[store], WORKLOADS[workload].contested)
     with ExitStack() as cleanup:
 
         def patch(owner, name, value):
@@ -80,11 +83,14 @@ def simulate(seed, workload=None, store=None, *, without=None, refuse="harmless"
         open_store = with_refusals(connect(server, random, patch), scheduler, refuse)
         actors = WORKLOADS[workload](scheduler, server, aim, open_store, patch, cleanup)
         actors.spawn_actors()
+        if schedule:
+            random.seed(f"{seed}/{schedule}")
+            server.listing_luck.seed(random.getrandbits(32))
         scheduler.play()
         if not scheduler.violation:
             scheduler.spawn("check", "check", lambda: (server.calm_down(), actors.check()))
             scheduler.play()
-    return Outcome(seed, workload, store, scheduler.steps, scheduler.violation, scheduler.trace)
+    return Outcome(seed, workload, store, schedule, scheduler.steps, scheduler.violation, scheduler.trace)
 
 
 def simulate_time(scheduler, patch):

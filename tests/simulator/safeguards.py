@@ -5,6 +5,7 @@ from dataclasses import replace
 from wal._machine.reading.remote_feeds import _RemoteFeed
 from wal._remote.floors import Floors
 from wal._remote.requests import RepeatedRequests
+from wal._remote.stores.bucket import ObjectSeries
 from wal._remote.trimming import Trimming
 from wal._remote.values import StoredCursor
 from wal._values.remote.position import RemotePosition
@@ -40,6 +41,7 @@ SAFEGUARDS = {
     "consumer-listing": (RemotePosition, "_is_fence_effective", lambda _: True),
     "registry-listing": (Versions, "may_be_deleted", lambda *_: False),
     "confirmed-listings": (RepeatedRequests, "confirmed_numbers", RepeatedRequests.numbers),
+    "ends": (ObjectSeries, "create_end", lambda _: None),
     "witness-owner": (_RemoteFeed, "_continues", continue_with_any_owner),
     "witness-of-fence": (_RemoteFeed, "_continues", continue_with_any_fence),
 }

@@ -8,13 +8,17 @@ from simulator.workloads.base import Workload
 REFUSED = "refused"
 
 
+def text_of(event):
+    return (event.data if isinstance(event, wal.Entry) else event).decode()
+
+
 def apply(state, event):
-    return [*state, (event.data if isinstance(event, wal.Entry) else event).decode()]
+    return wal.NewState([*state, text_of(event)])
 
 
 def apply_carelessly(state, event):
     """Refuse an event only after adding it, so that the machine has to undo that."""
-    state[:] = apply(state, event)
+    state.append(text_of(event))
     if state[-1] == REFUSED:
         raise LookupError(REFUSED)
 
