@@ -103,6 +103,10 @@ def compare_rates(rounds):
     return median_cells([(hand, machine, machine / hand) for hand, machine in rounds])
 
 
+def new_entries(cls, number):
+    return [cls(index=wal.NEXT, account="ada", cents=1) for _ in range(number)]
+
+
 def with_threads(path, cls, seconds, number):
     registry = wal.RecordRegistry(entry=cls)
     with ExitStack() as stack:
@@ -110,7 +114,8 @@ def with_threads(path, cls, seconds, number):
         machine = stack.enter_context(wal.StateMachine(path / "machine", apply, {}, registry=registry))
 
         def rate(update):
-            return rate_of_threads(lambda: update(cls(index=wal.NEXT, account="ada", cents=1)), THREADS, number)
+            entries = new_entries(cls, number)
+            return rate_of_threads(lambda: update(entries.pop()), THREADS, number)
 
         results = [(rate(hand.update), rate(machine.update)) for _ in rounds_for(seconds)]
         assert hand.balances == machine.state
@@ -125,7 +130,8 @@ async def with_tasks(path, cls, seconds, number):
         machine = await stack.enter_async_context(wal.aio.StateMachine(path / "machine", apply, {}, registry=registry))
 
         def rate(update):
-            return rate_of_tasks(lambda: update(cls(index=wal.NEXT, account="ada", cents=1)), TASKS, number)
+            entries = new_entries(cls, number)
+            return rate_of_tasks(lambda: update(entries.pop()), TASKS, number)
 
         results = [(await rate(hand.update_async), await rate(machine.update)) for _ in rounds_for(seconds)]
         assert hand.balances == machine.state
