@@ -199,12 +199,15 @@ def test_a_short_read_returns_no_value_that_is_not_synced_yet(path):
 
 
 @pytest.mark.parametrize("length", [10, 5000, 300_000])
-def test_short_slices_of_any_length_of_values_in_asyncio(backend, length):
+def test_short_reads_in_asyncio_return_values_of_any_length(backend, length):
     async def main():
         async with wal.aio.open(backend(), codec=wal.JSON(str)) as log:
             for value in (values := [letter * length for letter in "abcdefgh"]):
                 await log.append(value)
             assert await log[:] == await log[-10:] == values
             assert await log[2:7] == values[1:6]
+            assert [each async for each in log.read(7, 12)] == [(7, values[6]), (8, values[7])]
+            with pytest.raises(wal.UnavailableError, match="Indexes start at 1"):
+                await anext(log.read(0, 3))
 
     run(main)
