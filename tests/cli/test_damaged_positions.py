@@ -155,8 +155,8 @@ def test_one_intact_copy_is_enough(log, url, offset):
 
 @pytest.mark.parametrize(
     ("name", "text"),
-    [("README", "Do not delete"), ("owners", "ada\n"), ("notes.txt", "\nGrüße\r\n" * 1000)],
-    ids=["words", "line", "long"],
+    [("README", ""), ("NOTES", "Do not delete"), ("owners", "ada\n"), ("notes.txt", "\nGrüße\r\n" * 1000)],
+    ids=["readme", "words", "line", "long"],
 )
 def test_a_note_among_the_consumers_is_no_damage(log, url, name, text):
     (log / "consumers" / name).write_bytes(text.encode())

@@ -2,6 +2,7 @@
 """Find the consumers whose positions are damaged, in a store or in a replica."""
 
 from collections.abc import Iterable
+from pathlib import Path
 
 from ..._backup.replication.points import unpack_text
 from ..._backup.replication.replica import Replica
@@ -33,5 +34,5 @@ def damaged_in_replica(replica: Replica) -> list[CorruptionError]:
     return [
         DamagedPositionError(replica.points.path / name, 0, reason)
         for name in sorted(files)
-        if name.startswith(f"{CONSUMERS}/") and is_damaged_position(unpack_text(files[name].text))
+        if name.startswith(f"{CONSUMERS}/") and is_damaged_position(Path(name), unpack_text(files[name].text))
     ]
