@@ -19,8 +19,8 @@ class WatchedValues(LocalValues):
 
     def appended_s(self, index: int) -> float | None:
         """Return when a value was appended, or ``None`` if it cannot be read."""
-        with suppress(WALError, FileNotFoundError), self.cursor(index) as cursor:
-            if cursor.read(1):
-                return cursor.time_ns / 1e9
+        with suppress(WALError, FileNotFoundError):
+            if (time_ns := self.time_of(index)) is not None:
+                return time_ns / 1e9
         self._locator = None  # what it has cached may be about an earlier log
         return None
