@@ -5,7 +5,8 @@ import random
 import warnings
 from collections import Counter
 from contextlib import suppress
-from itertools import chain
+from decimal import Decimal
+from itertools import chain, product
 from typing import Annotated
 
 import attrs
@@ -19,10 +20,13 @@ from support.random_classes import (
     CHANGES,
     MODEL_SCALARS,
     MODEL_VALUES,
+    ODD_OPTIONS,
+    PLAIN_OPTIONS,
     VALID,
     VALIDATING,
     RandomClasses,
     RandomModels,
+    Size,
     assert_same,
 )
 from wal._codec import schemas
@@ -66,12 +70,23 @@ def new_model(rng):
     return (source := RandomModels(rng)), source.model(depth=rng.choice([0, 1, 2]))
 
 
-def constrained_samples():
-    """Like ``samples``, with a model for each bound or other constraint of a scalar, and all values of its type."""
+def single_fields():
+    """Yield each scalar type, bare and with each constraint, hook and option, along with the type of its values."""
+    yield from ((kind, kind) for kind in MODEL_VALUES)
     for kind, options in *BOUNDS.items(), *VALIDATING.items():
         for option in options if kind in MODEL_SCALARS else ():
-            cls = pydantic.create_model("Model", field=option if isinstance(option, type) else Annotated[kind, option])
-            yield cls, wal.JSON(cls), [cls.model_construct(field=each) for each in MODEL_VALUES[kind]]
+            yield option if isinstance(option, type) else Annotated[kind, option], kind
+    for kind, change in product((int, float, Decimal, Size), CHANGES[2:]):
+        yield Annotated[kind, pydantic.AfterValidator(change)], kind
+    yield from ((Annotated[int, pydantic.Field(**each)], int) for each in PLAIN_OPTIONS + ODD_OPTIONS)
+
+
+def single_field_samples():
+    """Like ``samples``, but leave nothing to chance."""
+    for annotation, kind in single_fields():
+        with suppress(TypeError, pydantic.PydanticUserError):  # pydantic does not support the type
+            codec = wal.JSON(cls := pydantic.create_model("Model", field=annotation))
+            yield cls, codec, [cls.model_construct(field=each) for each in MODEL_VALUES[kind]]
 
 
 def new_class_with_members(rng):
@@ -101,8 +116,8 @@ def words_of(schema):
 
 
 def test_a_model_with_any_listed_type_or_option_comes_back(effort, count):
-    counts, tried, seeds = Counter(), set(), range(effort(quick=150, full=2000, deep=20_000))
-    for cls, codec, values in chain(constrained_samples(), samples(new_model, seeds)):
+    counts, tried, seeds = Counter(), set(), range(effort(quick=120, full=2000, deep=20_000))
+    for cls, codec, values in chain(single_field_samples(), samples(new_model, seeds)):
         found = Counter(check_record(cls, codec, each) for each in values)
         shape = schemas.shape_of_schema(schema := cls.__pydantic_core_schema__, plan_of(cls).shape, True)
         if (found["vouched"] or found["typed"]) and all(each.origin is not object for each in shape.walk()):
