@@ -54,7 +54,7 @@ class Counted:
 def test_a_default_machine_the_commands_and_the_backups_never_unpickle(kind, tmp_path):
     local_shops = Shops("blocking", kind, "directory", tmp_path / "log")
     path, replica = local_shops.location, (tmp_path / "replica").as_uri()
-    with local_shops(lambda *_: [Counted()], [], state_codec=wal.Pickle()) as machine:
+    with local_shops(lambda state, _: state.append(Counted()), [], state_codec=wal.Pickle()) as machine:
         machine.update(order())
         machine.snapshot()
     loads = Counted.loads

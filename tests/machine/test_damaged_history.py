@@ -137,7 +137,9 @@ def test_a_damaged_head_hides_no_later_segment(local_shops, small_segments, posi
         file.write(b"\xff" * 40)
     with local_shops() as shop:
         found = readable(shop, range(1, 15), wal.CorruptionError)
-        assert found.keys() >= set(range(4 * position + 5, 15)) and 4 * position + 1 not in found
+        assert found.keys() >= set(range(4 * position + 5, 15)) and all(found[index] == index for index in found)
+        # The record before a storage's marker lets a reader resume at the first event after the head.
+        assert (4 * position + 1 in found) == local_shops.has_records
 
 
 def test_a_missing_segment_of_records_hides_no_later_one(memory):

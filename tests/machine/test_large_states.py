@@ -18,8 +18,10 @@ from support.shops import Gate, Shop, SlowSnapshots, careful, careless, order, p
 from support.waiting import wait_until
 from wal._machine import snapshots
 
-LARGE = order(1, "a" * 1_100_000)
-"""Makes the state larger than 1 MB."""
+
+def large_order():
+    """Makes the state larger than 1 MB."""
+    return order(1, "a" * 1_100_000)
 
 
 class Saved(wal.Observer):
@@ -80,7 +82,7 @@ def test_transactions_continue_while_a_large_snapshot_is_stored(local_shops):
     disk, threads = SlowSnapshots(), threading.active_count()
     with logged() as messages, local_shops(fs=disk, snapshot_every=2, background_snapshots=True) as shop:
         disk.gate.shut()
-        shop.update(LARGE)
+        shop.update(large_order())
         shop.update(order())
         assert disk.gate.is_reached.wait(HANG)
         assert shop.transact(place, 1, 1, 1) == [3, 4, 5]
@@ -105,7 +107,7 @@ def test_a_rollback_does_not_wait_for_the_verification_of_a_large_snapshot(shops
     gate = Gate()
     gate.shut()
     with shops(apply, snapshot_every=2, background_snapshots=True) as shop:
-        shop.update(LARGE)
+        shop.update(large_order())
         shop.update(order(2))
         assert gate.is_reached.wait(HANG)
         with pytest.raises(ValueError):
@@ -126,7 +128,7 @@ def test_small_and_requested_snapshots_are_stored_by_the_caller(path):
         observer=(saved := Saved()),
     ) as shop:
         shop.transact(place, 1, 1)
-        shop.update(LARGE)
+        shop.update(large_order())
         shop.snapshot()
         assert saved.threads == [threading.current_thread()] * 2
 
@@ -137,7 +139,7 @@ def test_close_waits_for_the_snapshot_and_takes_the_one_that_was_postponed(path)
         path, careless, Shop(), registry=REGISTRY, snapshot_every=1, background_snapshots=True, fs=disk
     )
     disk.gate.shut()
-    shop.update(LARGE)
+    shop.update(large_order())
     shop.update(order())
     assert disk.gate.is_reached.wait(HANG)
     closing = threading.Thread(target=shop.close)
@@ -159,7 +161,7 @@ def test_an_observer_can_close_the_machine_in_the_snapshot_thread(path):
     shop = wal.StateMachine(
         path, careless, Shop(), registry=REGISTRY, snapshot_every=1, background_snapshots=True, observer=Closer()
     )
-    shop.update(LARGE)
+    shop.update(large_order())
     with wal.StateMachine(path, careless, Shop(), registry=REGISTRY, lock_timeout_s=HANG) as reopened:
         assert reopened.state.orders == 1
     shop.close()
@@ -170,7 +172,7 @@ def test_a_failing_disk_costs_the_snapshot_and_nothing_else(local_shops, caplog)
     disk = SlowSnapshots()
     with local_shops(fs=disk, snapshot_every=2, background_snapshots=True, keep_events=False) as shop:
         disk.gate.error = OSError(errno.ENOSPC, "the disk is full")
-        shop.update(LARGE)
+        shop.update(large_order())
         shop.update(order())
         wait_until(lambda: caplog.records)
         assert [record.wal_event for record in caplog.records] == ["snapshot_failed"]
@@ -190,13 +192,13 @@ def test_without_a_thread_the_update_stores_the_snapshot(path, monkeypatch):
     with wal.StateMachine(
         path, careless, Shop(), registry=REGISTRY, snapshot_every=1, background_snapshots=True
     ) as shop:
-        shop.update(LARGE)
+        shop.update(large_order())
         assert wal.Snapshotter(path).indexes() == [1]
 
 
 def test_a_large_snapshot_is_made_from_the_log_and_corrects_memory(shops, caplog):
     with shops(snapshot_every=2, background_snapshots=True) as shop:
-        shop.update(LARGE)
+        shop.update(large_order())
         shop.state.orders = 100
         shop.update(order())
         wait_until(lambda: caplog.records)
@@ -212,7 +214,7 @@ def test_replays_in_threads_round_decimals_as_the_caller_does(shops):
 
     with logged() as messages, localcontext(rounding=ROUND_HALF_UP):
         with shops(apply, snapshot_every=2, background_snapshots=True) as shop:
-            shop.update(LARGE)
+            shop.update(large_order())
             with pytest.raises(ValueError):
                 shop.update(order(-1))
             shop.transact(place, 1, 1)
@@ -227,7 +229,7 @@ def test_a_child_that_is_forked_during_a_snapshot_leaves_it_alone(path):
         path, careless, Shop(), registry=REGISTRY, snapshot_every=1, background_snapshots=True, fs=disk
     ) as shop:
         disk.gate.shut()
-        shop.update(LARGE)
+        shop.update(large_order())
         assert disk.gate.is_reached.wait(HANG)
         assert refused_in_child([shop.snapshot, shop.verify, lambda: shop.transact(place, 1)], shop.close)
         disk.gate.is_open.set()

@@ -122,8 +122,7 @@ REFUSED = [
     (lambda: holding(deque[int], deque()), r"State\.held\. Use a list"),
     (lambda: holding(deque[int], deque([1])), r"State\.held\. Use a list"),
     (lambda: holding(Plain, Plain()), r"State\.held\. Store it as a dataclass"),
-    (lambda: holding(list[Seat | Stock], []), r"State\.held has a union of classes. Keep each class in a field"),
-    (lambda: holding(list[Seat], [Box()]), r"State\.held\[\.\.\.\] .* Keep each class in a field"),
+    (lambda: holding(list[Seat], [Box()]), r"State\.held\[\.\.\.\] .* Annotate the field with a union"),
     (lambda: holding(str | datetime, ""), r"annotation of State\.held"),
     (lambda: holding(Enum("Size", {"A4": (210, 297)}), None), r"enum in State\.held only strings"),
     (lambda: holding(Stock, changed(Stock(), count=-1)), r"State\.held fails.* must accept the values"),
@@ -160,7 +159,7 @@ def test_every_form_warns_its_caller_also_for_a_large_state(shops):
 
 
 def test_a_state_that_its_own_codec_refuses_is_a_warning(memory):
-    with wal.StateMachine(memory, lambda state, _: [lambda: 1], [], state_codec=pickle) as machine:
+    with wal.StateMachine(memory, lambda state, _: state.append(lambda: 1), [], state_codec=pickle) as machine:
         machine.update(b"")
         with pytest.warns(RuntimeWarning, match="can have no snapshot"):
             machine.verify()

@@ -71,7 +71,7 @@ def test_a_refused_snapshot_shows_no_contents(caplog, cls, is_json, mistake):
 
 def store_with(state, **options):
     store = MemoryStore()
-    with wal.StateMachine(store, lambda *_: state, type(state)(), **options) as machine:
+    with wal.StateMachine(store, lambda *_: wal.NewState(state), type(state)(), **options) as machine:
         machine.update(b"")
         machine.snapshot()
     return store

@@ -7,6 +7,7 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from copy import copy
 from dataclasses import dataclass
 
 import pytest
@@ -127,7 +128,7 @@ def test_asyncio_transactions_wait_for_a_replay_as_chosen_and_never_for_the_savi
 
     async def main():
         async with wal.aio.StateMachine(memory, apply, 0, snapshot_every=2, fs=disk, **options) as machine:
-            await asyncio.gather(machine.update(event), machine.update(event))
+            await asyncio.gather(machine.update(copy(event)), machine.update(copy(event)))
             assert await asyncio.to_thread(replay.is_reached.wait, HANG)
             seen = []
             reading = machine.transact(lambda tx: seen.append(tx.state))
@@ -135,7 +136,7 @@ def test_asyncio_transactions_wait_for_a_replay_as_chosen_and_never_for_the_savi
             replay.is_open.set()
             assert await asyncio.to_thread(disk.gate.is_reached.wait, HANG)
             await reading
-            assert await machine.update(event) == 3
+            assert await machine.update(copy(event)) == 3
             disk.gate.is_open.set()
             assert (has_run, seen) == (continues, [2000])
 

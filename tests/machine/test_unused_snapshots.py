@@ -1,13 +1,12 @@
-"""A machine replaces a snapshot that was lost, and warns of one at index 0, which it ignores."""
+"""A machine replaces a snapshot that was lost."""
 
 import asyncio
-import json
 
 import pytest
 
 import wal
-from support.machines import REGISTRY, Checkpoint, count, nothing
-from support.shops import GatedDisk, InLoop, order, shop_after
+from support.machines import count, nothing
+from support.shops import GatedDisk, order, shop_after
 from wal._machine import snapshots
 
 LOSSES = {
@@ -65,37 +64,3 @@ def test_no_task_returns_before_the_lost_snapshot_is_replaced(memory):
             return await asyncio.gather(*(snapshot(machine) for _ in range(3)))
 
     assert asyncio.run(main()) == [[1]] * 3
-
-
-def seed(location, snapshot, later):
-    with wal.open_storage(location, registry=REGISTRY)[0] as storage:
-        storage.save_snap(snapshot, marker=Checkpoint(0) if isinstance(snapshot, wal.SnapshotData) else None)
-        if later != "nothing":
-            storage.save(None, [order()])
-        if later == "a snapshot":
-            storage.save_snap(wal.SnapshotData(1, b"{}"), marker=Checkpoint(1))
-
-
-@pytest.mark.parametrize("later", ["nothing", "an entry", "a snapshot"])
-@pytest.mark.parametrize(
-    ("new", "snapshot", "codec"),
-    [
-        (wal.StateMachine, wal.SnapshotData(0, b'{"ada": 5}'), json),
-        (InLoop, wal.SnapshotData(0, b'{"ada": 5}'), None),
-        (wal.StateMachine, Checkpoint(0, "imported"), None),
-    ],
-)
-def test_ignoring_a_snapshot_at_index_0_causes_one_warning(backend, later, new, snapshot, codec):
-    seed(backend(), snapshot, later)
-    with pytest.warns(RuntimeWarning, match="index 0 is ignored") as warned:
-        with new(backend(), nothing, {}, registry=REGISTRY, state_codec=codec) as machine:
-            machine.verify()
-            assert machine.state == {}
-    assert len(warned) == 1
-
-
-@pytest.mark.parametrize("data", [b'{"ada": 5, "bob": 1}', b'{"bob":1,"ada":5}'])
-def test_a_snapshot_at_index_0_that_equals_the_initial_state_causes_no_warning(backend, data, recwarn):
-    seed(backend(), wal.SnapshotData(0, data), "an entry")
-    wal.StateMachine(backend(), nothing, {"ada": 5, "bob": 1}, registry=REGISTRY, state_codec=json).close()
-    assert not recwarn

@@ -32,7 +32,7 @@ def test_apply_can_return_a_new_state(backend) -> None:
 @pytest.mark.parametrize("unit", [1, [1]], ids=repr)
 def test_a_new_state_that_is_zero_or_empty_is_not_ignored(shops, unit):
     def repeat(state, event):
-        return unit * event.cents
+        return wal.NewState(unit * event.cents) if unit == [1] else unit * event.cents
 
     with shops(repeat, unit) as machine:
         machine.update(order(0))

@@ -86,6 +86,24 @@ def test_a_late_change_is_refused_each_time(shops, small_budgets, mistake):
     assert shops.stored() == Shop(20, {"ada": 20})
 
 
+def test_a_refused_change_renews_the_budget_of_a_line_that_had_none_left(shops, small_budgets):
+    def count(tx, is_mistaken=False):
+        state = tx.state
+        if is_mistaken:
+            state.orders += 1
+
+    with shops(careful) as shop:
+        for _ in range(20):
+            shop.transact(count)
+        with refused():
+            shop.transact(assign)
+        for _ in range(2):  # the renewed budget of the opening would notice the change too
+            run_for_a_while(shop)
+        with refused():
+            shop.transact(count, is_mistaken=True)
+    assert shops.stored() == Shop(20, {"ada": 20})
+
+
 @pytest.mark.parametrize("call", [lambda shop: shop.update(order()), lambda shop: shop.snapshot(), lambda s: s.close()])
 def test_a_change_of_what_a_late_transaction_has_returned_fails_the_next_call(shops, small_budgets, call):
     with shops(careful) as shop:
@@ -155,7 +173,7 @@ def test_a_line_gets_five_events_even_with_the_largest_state():
 
 
 def test_watching_resumes_after_the_state_was_large_for_a_while():
-    with wal.StateMachine(MemoryStore(), lambda _, event: {"queue": event.decode()}, {}) as machine:
+    with wal.StateMachine(MemoryStore(), lambda state, event: state.update(queue=event.decode()), {}) as machine:
         machine.update(b"x" * 2 * watch.MAX_STATE_BYTES)
         machine.update(b"")
         with refused():
@@ -164,7 +182,7 @@ def test_watching_resumes_after_the_state_was_large_for_a_while():
 
 def test_the_lines_of_a_large_state_do_not_each_examine_it(encoded):
     large = "\N{EURO SIGN}" * (watch.MAX_STATE_BYTES // 2)  # only encoding shows that this is too long
-    with wal.StateMachine(MemoryStore(), lambda *_: {"text": large}, {}) as machine:
+    with wal.StateMachine(MemoryStore(), lambda state, _: state.update(text=large), {}) as machine:
         machine.update(b"")
         encoded.clear()
         for number in range(5):

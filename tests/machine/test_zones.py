@@ -158,7 +158,9 @@ def test_a_zone_that_comes_back_is_accepted(path):
     local = Annotated[datetime, pydantic.AfterValidator(lambda moment: moment.astimezone(winter().tzinfo))]
     moment = winter(ZoneInfo.no_cache("Europe/London"))
     assert restart(path / "validator", state_class("pydantic", local), moment).tzinfo.key == "Europe/London"
-    with wal.StateMachine(path / "pickle", lambda state, event: [moment], [], state_codec=wal.Pickle()) as machine:
+    with wal.StateMachine(
+        path / "pickle", lambda state, _: state.append(moment), [], state_codec=wal.Pickle()
+    ) as machine:
         machine.update(b"plan")
         machine.snapshot()
         machine.verify()

@@ -94,6 +94,35 @@ async def in_asyncio(path: Path) -> None:
     )
 
 
+async def replacing(path: Path) -> None:
+    def restock(stock: dict[str, int], item: str) -> wal.NewState[dict[str, int]] | None:
+        if not item:
+            return wal.NewState({})
+        stock[item] = 1
+        return None
+
+    def extend(items: list[str], item: str) -> wal.NewState[list[str]]:
+        return wal.NewState([*items, item])
+
+    def reset(hall: Hall, entry: Book | Cancel) -> Hall | wal.NewState[Hall]:
+        return Hall(hall.taken + 1) if isinstance(entry, Book) else wal.NewState(Hall())
+
+    def of_another_class(hall: Hall, entry: Book | Cancel) -> wal.NewState[Hall]:
+        return wal.NewState("full")  # type: ignore[arg-type]
+
+    stock: dict[str, int] = {}
+    names = wal.JSON(str)
+    assert_type(wal.NewState(Hall()).state, Hall)
+    assert_type(wal.StateMachine(path, restock, stock, codec=names).state, dict[str, int])
+    assert_type(wal.StateMachine(path, extend, ["lamp"], codec=names).state, list[str])
+    assert_type(wal.StateMachine(path, reset, Hall(), registry=REGISTRY).state, Hall)
+    assert_type(wal.StateReader(path, restock, stock, codec=names, version=0), wal.StateReader[dict[str, int]])
+    assert_type(wal.StateReader(path, reset, Hall(), registry=REGISTRY, version=0), wal.StateReader[Hall])
+    assert_type((await wal.aio.StateMachine(path, restock, stock, codec=names)).state, dict[str, int])
+    assert_type((await wal.aio.StateMachine(path, reset, Hall(), registry=REGISTRY)).state, Hall)
+    wal.StateMachine(path, restock, {}, codec=names).update("lamp")
+
+
 def reading(path: Path) -> None:
     def is_full(hall: Hall, seats: int) -> bool:
         return hall.taken >= seats
