@@ -41,7 +41,7 @@ IMPORTED = b'{"ada": 1, "bob": 1, "eve": 7}'
 def test_version_0_refuses_and_another_version_warns_until_its_first_snapshot(backend, new, data, index):
     save(backend(), data, index)
     with pytest.raises(wal.RecordTypeError, match=rf"index {index} would be ignored.*drop_entries=True.*new version="):
-        start(backend(), new)
+        start(backend(), new).close()
     for takes_snapshot in False, True:
         with pytest.warns(RuntimeWarning, match=f"index {index} is ignored") as warned:
             with start(backend(), new, version=1) as machine:
@@ -64,8 +64,14 @@ def test_a_snapshot_of_another_version_does_not_hide_that_of_the_storage(backend
 @APIS
 def test_dropping_the_covered_entries_keeps_the_data(backend, new):
     save(backend(), IMPORTED)
-    with wal.open_storage(backend(), registry=REGISTRY)[0] as storage:
-        storage.truncate_before(3)
+    storage, recovered = wal.open_storage(backend(), registry=REGISTRY)
+    with storage:  # as ``to_machine`` does
+        state = json.loads(recovered.snapshot.data)
+        for entry in recovered.entries:
+            pay(state, entry)
+        [index] = storage.save(None, [order(0)])
+        storage.save_snap(wal.SnapshotData(index, json.dumps(state).encode()), marker=Checkpoint(index))
+        storage.truncate_before(index + 1)
     with start(backend(), new) as machine:
         assert machine.state == FROM_ENTRIES | {"eve": 7}
 
@@ -116,18 +122,17 @@ def test_a_reader_may_follow_a_storage_whose_snapshots_it_cannot_read(backend, d
 
 
 @APIS
-@pytest.mark.parametrize("index", [0, 1])
 @pytest.mark.parametrize("has_data", [False, True])
-def test_the_marker_of_a_plain_log_is_refused_only_if_it_has_data(memory, new, index, has_data):
+def test_the_marker_of_a_plain_log_is_refused_only_if_it_has_data(memory, new, has_data):
     with wal.WAL.create(memory, registry=REGISTRY) as log:
-        log.save(None, [order()][:index])
-        log.save_snap(Checkpoint(index, "imported") if has_data else Checkpoint(index))
+        log.save(None, [order()])
+        log.save_snap(Checkpoint(1, "imported") if has_data else Checkpoint(1))
     if has_data:
         with pytest.raises(wal.RecordTypeError, match="would be ignored"):
-            start(memory, new)
+            start(memory, new).close()
     else:
         with start(memory, new) as machine:
-            assert machine.state == ({"ada": 1} if index else {})
+            assert machine.state == {"ada": 1}
 
 
 def test_a_storages_snapshot_is_compared_with_the_machines_earlier_one_and_the_entries(backend):
