@@ -62,7 +62,7 @@ VARYING = {
 
 @pytest.mark.parametrize("name", VARYING)
 def test_a_factory_that_varies_is_refused_until_an_upgrade_sets_its_field(name):
-    with pytest.raises(wal.RecordTypeError, match=r'lacks Order.added.*, since .*Set it with @wal.stored_as\("Order.2"'):
+    with pytest.raises(wal.RecordTypeError, match=r'lacks Order.added.*, since .* with @wal.stored_as\("Order.2"'):
         read(VARYING[name])
     assert read(VARYING[name], lambda old: {"added": 0, **old}) == 0
     assert sys.getprofile() is None
@@ -100,7 +100,7 @@ def test_a_factory_may_take_the_other_fields_but_not_the_clock():
     for cls in classes(str.upper):
         assert wal.JSON(cls).decode(STORED).added == "LAMP"
     for cls in classes(lambda item: f"{item} {this_year()}"):
-        with pytest.raises(wal.RecordTypeError, match="it calls date.today"):
+        with pytest.raises(wal.RecordTypeError, match=r"it calls date.today"):
             wal.JSON(cls).decode(STORED)
 
 
@@ -137,7 +137,7 @@ def test_cprofile_keeps_counting_while_a_factory_is_watched():
         return this_year()
 
     with cProfile.Profile() as profile:
-        with pytest.raises(wal.RecordTypeError, match="it calls date.today"):
+        with pytest.raises(wal.RecordTypeError, match=r"it calls date.today"):
             read(factory)
         factory()
     assert pstats.Stats(profile).get_stats_profile().func_profiles["factory"].ncalls == str(len(calls))

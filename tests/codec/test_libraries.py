@@ -198,8 +198,8 @@ def test_a_frozen_clock_can_be_stored():
 
 
 def test_what_is_unsupported_has_a_way_out():
-    with pytest.raises(wal.RecordTypeError, match="Structs with tag=True, or Paid a pydantic model"):
-        wal.JSON(make_dataclass("Paid", [("method", Moved | Derived)]))
+    with pytest.raises(wal.RecordTypeError, match="make Paid a pydantic model"):
+        wal.JSON(make_dataclass("Paid", [("method", Moved | Derived | str)]))
     text = refusal(make_dataclass("Signal", [("samples", list[complex])])([1j]))
     assert "Signal.samples[0]: JSON does not support complex. Store a str" in text
     assert "a number, a list" in text

@@ -61,7 +61,7 @@ def test_another_version_is_refused_until_the_outer_upgrade_converts_it(outer, c
 
 
 def test_a_later_version_is_refused_after_a_rollback(outer, cents):
-    with pytest.raises(wal.RecordTypeError, match="holds Deposit.2, and not Deposit"):
+    with pytest.raises(wal.RecordTypeError, match=r"holds Deposit.2, and not Deposit"):
         read(outer(Dollars), saved(outer(cents), cents(500)))
 
 
@@ -74,9 +74,9 @@ def test_a_member_of_a_union_does_not_count_as_a_nested_record(cents):
         return record("Marker", last=deposit | None, history=list[deposit | Closed])
 
     data = marker(Dollars)(None, [Dollars(5)]).marshal()
-    assert marker(cents).unmarshal(data).history == [cents(500)]
+    assert wal.JSON(marker(cents)).decode(data).history == [cents(500)]
     upgraded = wal.stored_as("Marker.2", upgrades={"Marker": dict})(marker(cents))
-    assert upgraded.unmarshal(data).history == [cents(500)]
+    assert wal.JSON(upgraded).decode(data).history == [cents(500)]
 
 
 def test_a_record_that_is_nested_in_a_member_is_checked(cents):
@@ -85,8 +85,8 @@ def test_a_record_that_is_nested_in_a_member_is_checked(cents):
 
     data = b'{"Marker":{"held":{"Paid":{"deposit":{"amount":5},"__droppable__":["class Deposit"]}}} }'
     assert marker(Dollars).unmarshal(data).marshal() == data
-    with pytest.raises(wal.RecordTypeError, match="the stored Paid holds Deposit, and not Deposit.2"):
-        marker(cents).unmarshal(data)
+    with pytest.raises(wal.RecordTypeError, match=r"the stored Paid holds Deposit, and not Deposit.2"):
+        read(marker(cents), data)
 
 
 def test_an_outer_upgrade_that_leaves_an_old_version_warns(outer, cents):
@@ -110,7 +110,7 @@ def model(kind):
 @pytest.mark.parametrize("define", [record, lambda name: make_dataclass(name, [("amount", int)])])
 def test_a_new_class_in_a_models_union_does_not_take_the_objects_of_another(define):
     data = saved(model(Dollars), Dollars(5))
-    with pytest.raises(wal.RecordTypeError, match="would be read as Refund. Give Refund a field that the others lack"):
+    with pytest.raises(wal.RecordTypeError, match=r"would be read as Refund. Give Refund a field that the others lack"):
         read(model(define("Refund") | Dollars), data)
     assert read(model(record("Refund", amount=int, reason=str) | Dollars), data) == Dollars(5)
 

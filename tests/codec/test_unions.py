@@ -5,7 +5,6 @@ from collections import deque
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, make_dataclass
 from datetime import date
-from pathlib import Path
 from typing import Annotated, Any, NamedTuple, TypedDict
 from uuid import UUID, uuid4
 
@@ -61,7 +60,7 @@ class Box[T]:
 
 @attrs.define
 class Converting:
-    path: Path = attrs.field(converter=Path)
+    name: str = attrs.field(converter=str.lower)
     steps: list[Step]
     _last: Step | None = None
 
@@ -135,7 +134,7 @@ PLACES = [
     (Mapping[UUID, list[Step]], {UUID(int=1): STEPS}),
     (list[Box[Step]], [Box(each) for each in STEPS]),
     (Converting, Converting("a", STEPS, STEPS[0])),
-    (list[Tagged | Converting], [Tagged(STEPS[0]), Tagged(STEPS[1], STEPS[0]), Converting("a", [])] * 3),
+    (list[Tagged | Converting], [*map(Tagged, STEPS), Tagged(STEPS[1], STEPS[0]), Converting("a", [])]),
     (Number | Sum, Sum([Number(1), Sum([Sum([]), Number(2)])])),
 ]
 
@@ -284,20 +283,20 @@ def test_a_field_that_has_become_a_union_is_refused_until_an_upgrade_wraps_it():
 
 def test_a_class_that_has_left_the_union_is_refused_until_another_upgrades_it(deposits):
     data, cents = deposits
-    with pytest.raises(wal.RecordTypeError, match="stored as Deposit. Add that class to the union, or an upgrade"):
+    with pytest.raises(wal.RecordTypeError, match=r"stored as Deposit. Add that class to the union, or an upgrade"):
         read(data, list[Returned | Called])
     heir = wal.stored_as("Paid", upgrades={"Deposit": to_cents})(make_dataclass("Paid", [("amount", int)]))
     assert read(data, list[heir | Called]) == [heir(each.amount) for each in cents]
 
 
 def test_a_member_of_a_later_version_is_refused():
-    with pytest.raises(wal.RecordTypeError, match="stored as Deposit.2, but Deposit has no upgrade from that name"):
+    with pytest.raises(wal.RecordTypeError, match=r"stored as Deposit.2, but Deposit has no upgrade from that name"):
         read(saved(Cents | Called, Cents(5)), Dollars | Called)
 
 
 def test_only_a_member_itself_can_declare_its_field_droppable(deposits):
     data, cents = deposits
-    with pytest.raises(wal.RecordTypeError, match="has amount, which is no field of Deposit"):
+    with pytest.raises(wal.RecordTypeError, match=r"^in a union of Holder, .* has amount, .*\"\) on Deposit$"):
         read(data, list[make_dataclass("Deposit", []) | Called], droppable=["amount"])
     empty = wal.stored_as("Deposit", droppable=["amount"])(make_dataclass("Deposit", []))
     assert read(data, list[empty | Called]) == [empty()] * len(cents)
@@ -305,7 +304,7 @@ def test_only_a_member_itself_can_declare_its_field_droppable(deposits):
 
 def test_a_member_does_not_take_a_default_that_varies(deposits):
     later = make_dataclass("Deposit", [("amount", int), ("id", UUID, field(default_factory=uuid4))])
-    with pytest.raises(wal.RecordTypeError, match="lacks Deposit.id"):
+    with pytest.raises(wal.RecordTypeError, match=r"lacks Deposit.id"):
         read(deposits[0], list[later | Called])
 
 

@@ -16,7 +16,7 @@ from codec.test_unions import PLACES, STEPS, Called, Cents, Dollars, Number, Ret
 
 
 def arguments(kind, held, initial=None):
-    """Each event puts a copy of ``held`` into the state, which lacks its events after a snapshot."""
+    """Each event puts a copy of ``held`` into the state."""
     state = make_dataclass("State", [("held", kind | None, field(default=initial))])
     return lambda state, event: setattr(state, "held", deepcopy(held)), state()
 
@@ -34,7 +34,7 @@ def load(place, kind, **options):
         return machine.state.held
 
 
-@pytest.mark.parametrize(("kind", "held"), [each for each in PLACES if each[0] != PLACES[-2][0]], ids=str)
+@pytest.mark.parametrize(("kind", "held"), PLACES, ids=str)
 def test_a_snapshot_keeps_a_union_at_any_depth(memory, kind, held):
     save(memory, kind, held)
     back = load(memory, kind)
@@ -128,13 +128,13 @@ def test_a_field_that_a_member_has_gained_warns_and_a_lost_one_is_refused(memory
 def test_a_field_that_the_class_around_a_union_has_lost_is_refused(memory):
     earlier = make_dataclass("Job", [("step", Step), ("note", str)])
     save(memory, earlier, earlier(Called("a"), "urgent"))
-    with pytest.raises(wal.RecordTypeError, match="Job.note is dropped"):
+    with pytest.raises(wal.RecordTypeError, match=r"Job.note is dropped"):
         load(memory, make_dataclass("Job", [("step", Step)]))
 
 
 def test_a_change_to_a_member_outside_apply_is_noticed(memory):
     with wal.StateMachine(memory, *arguments(Offer | Called, Offer())) as machine:
         machine.update(b"")
-        with pytest.raises(wal.StateChangedError):
+        with pytest.raises(Exception, match="the state was changed without an event"):
             machine.transact(lambda tx: setattr(tx.state.held, "price", 5.0))
         assert machine.state.held == Offer()

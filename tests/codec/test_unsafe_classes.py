@@ -69,7 +69,7 @@ def test_a_model_that_was_rebuilt_without_a_field_is_refused():
     codec = wal.JSON(User)
     User.model_fields["email"].exclude = True
     User.model_rebuild(force=True)
-    with pytest.raises(wal.RecordTypeError, match="User.email"):
+    with pytest.raises(wal.RecordTypeError, match=r"User.email"):
         codec.encode(User(email="ada@example.org"))
 
 

@@ -6,7 +6,7 @@ Each member is stored as a record of its own would be: ``"history":[{"Called":{"
 union reads it, so it has the same upgrades and checks. The class around it sees only parsed JSON.
 
 All values of one type in a record are converted together, as a *column*. A call of the codec for each member would make
-a large state ten times as slow.
+a large state slow.
 """
 
 from collections import defaultdict
@@ -16,6 +16,7 @@ from itertools import chain, compress, islice
 from operator import itemgetter
 from typing import Any, Union
 
+from .._errors import RecordTypeError
 from .._runtime.interrupts import raise_interrupt
 from .classes import DICTS, field_names, import_msgspec
 from .marks import END
@@ -32,6 +33,10 @@ _Members = Callable[[Any, list[Any]], list[Any]]
 
 _TypeOf = Callable[[Shape], Callable[[Any], Any] | None]
 _ARRAYS = list, tuple, set, frozenset
+
+
+class MemberError(RecordTypeError):
+    """A stored member is refused. The message has its own advice, and the class around it needs no change."""
 
 
 def map_column(shape: Shape, values: list[Any], visit: Visit, type_of: _TypeOf = lambda shape: None) -> list[Any]:
@@ -131,9 +136,11 @@ def _read_objects(codec: Any, objects: list[dict[str, Any]]) -> list[Any]:
         encode = encoder().encode
         datas = [encode(each)[:-1] + END for each in group]
         # After an error, ``decode_many`` decodes again. At each level of a tree, that would double the time.
-        if len(datas) > 2 and not codec._owners[name].is_recursive:
-            return list(codec.decode_many(datas))
-        return [codec.decode(data) for data in datas]
+        is_bulk = len(datas) > 2 and not codec._owners[name].is_recursive
+        try:
+            return list(codec.decode_many(datas)) if is_bulk else [codec.decode(data) for data in datas]
+        except RecordTypeError as error:
+            raise MemberError(str(error)) from error.__cause__
 
     if {*map(len, objects)} != {1}:
         raise TypeError(f"in the union of {', '.join(codec._plans)}, an object has no name. {_advise_wrapping(codec)}")
