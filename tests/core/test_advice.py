@@ -52,13 +52,6 @@ def test_bytes_are_wrapped_in_an_entry(path):
         log.save(None, [b"hello"])
 
 
-@pytest.mark.parametrize("state", [None, Runs(2)])
-def test_a_snapshot_needs_a_state_class_with_committed(storage, state):
-    storage.save(Runs(1), [Put(NEXT)])
-    with pytest.raises(wal.IndexOrderError, match="Runs needs a field or a property named committed"):
-        storage.save_snap(wal.SnapshotData(1), state)
-
-
 class Ported:
     def __init__(self, number=0):
         self.number = number

@@ -68,16 +68,33 @@ def test_the_advice_brings_the_snapshot_back_and_commits_no_later_entry(path, ca
     assert explanations(caplog) == [record]
 
 
-def test_a_class_without_committed_is_told_to_add_it(path, caplog):
-    @wal.stored_as("Position", droppable=["committed"])  # a writer with this class would refuse the snapshots
+def test_an_own_format_without_committed_is_told_to_add_it(path, caplog):
     @dataclass
-    class Offset(wal.JSONRecord, wal.HardState):
+    class Offset(wal.HardState):  # a writer with this class would refuse the snapshots
         offset: int = 0
+
+        def marshal(self):
+            return Position(self.offset).marshal()
+
+        @classmethod
+        def unmarshal(cls, data):
+            return cls(Position.unmarshal(data).offset)
 
     write(path, Position(80))
     assert wal.valid_snapshots(path, registry=wal.RecordRegistry(state=Offset, snapshot=Totals)) == []
     [record] = explanations(caplog)
     assert record.getMessage().endswith("First, Offset needs a field or a property named committed")
+
+
+def test_a_json_class_without_committed_has_nothing_to_commit(path, caplog):
+    @wal.stored_as("Position", droppable=["committed"])
+    @dataclass
+    class Offset(wal.JSONRecord, wal.HardState):
+        offset: int = 0
+
+    write(path, Position(80))
+    assert wal.valid_snapshots(path, registry=wal.RecordRegistry(state=Offset, snapshot=Totals)) == [Totals(5, rows=5)]
+    assert not explanations(caplog)
 
 
 @pytest.mark.parametrize(("committed", "first", "valid"), [(0, 1, 0), (3, 4, 3), (5, 6, 5)])

@@ -69,7 +69,7 @@ def test_a_storage_without_its_skipping_snapshot_is_refused_until_that_is_back(p
 
 def test_a_state_reader_applies_no_event_across_a_gap(path):
     def collect(seen, event):
-        return [*seen, event.index]
+        seen.append(event.index)
 
     place, registry = Place(path, is_store=True, replace=True), wal.RecordRegistry()
     with wal.StateMachine(place.location, collect, [], registry=registry) as machine:

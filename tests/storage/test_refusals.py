@@ -275,14 +275,14 @@ def test_a_hard_state_cannot_void_the_snapshot(location, opened, replace, state)
 
 
 @snapshot_calls
-def test_a_hard_state_without_committed_takes_no_snapshot(opened, call):
+def test_a_raft_node_without_committed_takes_no_snapshot(opened, call):
     @dataclass
     class Term(wal.JSONRecord, wal.HardState):
         term: int = 0
 
-    with opened(registry=wal.RecordRegistry(state=Term)) as log:
+    with opened(registry=wal.RecordRegistry(state=Term), replace=True) as log:
         log.save(Term(1), [entry(1)])
-        with log.refuses("to commit a snapshot.*committed"):
+        with log.refuses("with replace=True, Term needs a field or a property named committed"):
             getattr(log, call)(snapshot(1))
 
 

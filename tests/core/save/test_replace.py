@@ -1,6 +1,7 @@
 """The option ``replace=``, and the advice of each refusal in ``replacement.py``, followed literally."""
 
 import asyncio
+import copy
 import os
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext, suppress
@@ -219,11 +220,11 @@ def test_the_advice_for_a_snapshot_with_a_hard_state_works(place):
 @pytest.mark.parametrize("is_own", [False, True])
 def test_the_advice_for_a_state_that_commits_dropped_entries_works(place, is_own):
     (log := place.open(replace=True)).save(None, OLD)
-    with place.refuses("save such a state with save_state before it.*commits exactly 2"):
+    with place.refuses(r"copy.replace\(log.state, committed=3\).*commits exactly 2"):
         log.save_snap(SnapshotData(2, b"state"), CommitState(3))
     if is_own:
-        log.save_state(CommitState(3))
-    log.save_snap(SnapshotData(2, b"state"), CommitState(3 if is_own else 2))
+        log.save_state(copy.replace(log.state, committed=3))
+    log.save_snap(SnapshotData(2, b"state"), None if is_own else CommitState(2))
     assert place.open().last_index == (3 if is_own else 2)
 
 
@@ -246,9 +247,9 @@ def test_a_streamed_snapshot_does_not_drop_the_entries_that_were_saved_meanwhile
 @only_storages
 def test_the_advice_for_an_uncommitted_snapshot_works(place):
     (log := place.open(replace=True)).save(CommitState(1), OLD)
-    with place.refuses("must be at least 2. If the snapshot is of this log's own entries, save such a state"):
+    with place.refuses("must be at least 2. If the snapshot is of this log's own entries, first call"):
         log.save_snap(SnapshotData(2, b"own"))
-    log.save_state(CommitState(2))
+    log.save_state(copy.replace(log.state, committed=2))
     log.save_snap(SnapshotData(2, b"own"))
     with place.refuses(r"must be at least 9. For a snapshot from another node, call save_snap\(snapshot, state\)"):
         log.save_snap(SnapshotData(9, b"leader"))
@@ -350,7 +351,7 @@ def test_a_class_takes_snapshots_once_it_has_the_field_that_the_error_names(plac
     class Visits(wal.JSONRecord, wal.HardState):
         count: int = 0
 
-    (log := place.open(registry=wal.RecordRegistry(state=Visits))).save(Visits(1), OLD)
+    (log := place.open(registry=wal.RecordRegistry(state=Visits), replace=True)).save(Visits(1), OLD)
     with place.refuses("Visits needs a field or a property named committed"):
         log.save_snap(SnapshotMarker(3))
 
@@ -359,17 +360,10 @@ def test_a_class_takes_snapshots_once_it_has_the_field_that_the_error_names(plac
         count: int = 0
         committed: int = 0
 
-    (log := place.open(registry=wal.RecordRegistry(state=Visits))).save_state(Visits(1, NEXT))
+    (log := place.open(registry=wal.RecordRegistry(state=Visits), replace=True)).save_state(Visits(1, NEXT))
     log.save_snap(SnapshotMarker(3))
     with place.refuses("snapshot 3 covers it"):
         log.save(None, OLD)
-
-
-def test_a_first_hard_state_without_committed_does_not_void_a_snapshot(place):
-    (log := place.open(registry=wal.RecordRegistry(state=Runs))).save(None, OLD)
-    log.save_snap(SnapshotMarker(3))
-    with place.refuses("Runs needs a field or a property named committed"):
-        log.save_state(Runs(1))
 
 
 @only_storages
