@@ -2,7 +2,7 @@
 
 import re
 import shutil
-from dataclasses import dataclass
+from dataclasses import dataclass, make_dataclass
 from types import SimpleNamespace
 
 import pytest
@@ -30,12 +30,20 @@ class Progress(wal.JSONRecord, wal.HardState):
     committed: int = 0
 
 
-def read_page(*, has_state=False):
+@dataclass
+class Source(wal.JSONRecord, wal.HardState):
+    source: str = ""
+
+
+EACH_STATE = pytest.mark.parametrize("has_state", [None, Progress, Source])
+
+
+def read_page(*, has_state=None):
     """Run the code of the conversions. With a hard state, adapt the registry as a user would."""
     text = (ROOT / "docs/switching.md").read_text("utf-8").partition("## Converting a snapshot")[2]
     names = {"__name__": __name__, "wal": wal}
     exec("".join(re.findall(r"```python\n(.*?)```", text, re.DOTALL)), names)
-    state = {"state": Progress} if has_state else {}
+    state = {"state": has_state} if has_state else {}
     names["registry"] = wal.RecordRegistry(entry=names["Add"], snapshot=names["Checkpoint"], **state)
     old_registry = wal.RecordRegistry(entry=names["Add"], snapshot=Checkpoint, **state)
     return SimpleNamespace(**names, old_registry=old_registry, has_state=has_state)
@@ -45,7 +53,8 @@ def fill(page, log, *, at=3, imported=IMPORTED, in_data=False, fills_segments=Fa
     """Run the old program, which takes a snapshot after the entry ``at``. Return its marker."""
     for number in range(ENTRIES + 1):
         if number:
-            commit = Progress("input.csv", wal.NEXT) if page.has_state and number <= max(at, 1) else None
+            state = Progress("input.csv", wal.NEXT) if page.has_state is Progress else Source("input.csv")
+            commit = state if page.has_state and number <= max(at, 1) else None
             log.save(commit, [page.Add(1), *[page.Add(0)] * (100 if fills_segments and number < at else 0)])
         if number == at:
             marker = Checkpoint(log.last_index, imported + number)
@@ -102,7 +111,7 @@ def check_machine(page, path, total, convert):
     assert run_machine(page, path, takes_snapshot=False) == total + 2
 
 
-@pytest.mark.parametrize("has_state", [False, True])
+@EACH_STATE
 @pytest.mark.parametrize("purges", [False, True])
 def test_a_stopped_conversion_to_a_storage_keeps_the_state(directory, has_state, purges):
     page, path = read_page(has_state=has_state), directory.path
@@ -145,7 +154,7 @@ def test_a_conversion_to_a_storage_changes_nothing_until_the_snapshot_file_is_be
 
 @pytest.mark.parametrize("purges", [False, True])
 def test_a_conversion_to_a_storage_refuses_an_uncommitted_marker_until_it_is_committed(path, purges):
-    page = read_page(has_state=True)
+    page = read_page(has_state=Progress)
     fill_plain_log(page, path, purges=purges)
     marker = wal.valid_snapshots(path, registry=page.old_registry)[-1]
     with wal.WAL.open(path, marker, registry=page.old_registry) as log:
@@ -176,7 +185,7 @@ def test_a_conversion_to_a_storage_replays_a_log_without_snapshots(path):
     assert totals_in_storage(page, path) == (ENTRIES, ENTRIES)
 
 
-@pytest.mark.parametrize("has_state", [False, True])
+@EACH_STATE
 @pytest.mark.parametrize("purges", [False, True])
 def test_a_plain_log_reaches_a_machine_through_both_conversions(path, has_state, purges):
     def convert():
@@ -208,23 +217,40 @@ def check_each_stop(place, has_state, *, drop_entries, imported=IMPORTED, **opti
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("has_state", [False, True])
+@pytest.mark.parametrize("has_state", [None, Progress])
 @pytest.mark.parametrize(("at", "in_data"), [(0, False), (0, True), (2, False), (2, True), (ENTRIES, False)])
 def test_a_stopped_conversion_to_a_machine_keeps_data_that_is_only_in_a_snapshot(place, has_state, at, in_data):
     check_each_stop(place, has_state, drop_entries=True, at=at, in_data=in_data)
 
 
-@pytest.mark.parametrize("has_state", [False, True])
+@EACH_STATE
 def test_a_stopped_conversion_to_a_machine_keeps_the_state_of_deleted_entries(place, has_state):
     check_each_stop(place, has_state, drop_entries=False, imported=0, releases=True)
 
 
-@pytest.mark.parametrize(("drop_entries", "total"), [(False, ENTRIES), (True, IMPORTED + ENTRIES)])
-def test_a_machine_with_all_entries_gets_imported_data_only_if_they_are_dropped(place, drop_entries, total):
+def test_a_machine_with_all_entries_refuses_imported_data_until_they_are_dropped(place):
     page = read_page()
     fill_storage(page, place.path)
-    page.to_machine(place.path, drop_entries=drop_entries)
-    assert run_machine(page, place.path, takes_snapshot=False) == total
+    page.to_machine(place.path, drop_entries=False)
+    with pytest.raises(wal.RecordTypeError, match=r"to_machine\(drop_entries=True\)"):
+        page.open_machine(place.path)
+    page.to_machine(place.path, drop_entries=True)
+    assert run_machine(page, place.path, takes_snapshot=False) == IMPORTED + ENTRIES
+
+
+def test_a_machines_state_with_a_union_reaches_a_storage(path):
+    page = read_page()
+    shop = make_dataclass("Shop", [("total", int), ("outbox", list[page.Add | Source])])
+    page.save_whole_state.__globals__["codec"] = codec = wal.JSON(shop)
+    with wal.StateMachine(path, lambda s, add: s.outbox.append(add), shop(0, []), registry=page.registry) as machine:
+        machine.update(page.Add(5))
+        machine.snapshot()
+        state = machine.state
+    with wal.open_storage(path, registry=page.registry)[0] as storage:
+        page.save_whole_state(storage, state, [])
+    storage, recovered = wal.open_storage(path, registry=page.registry)
+    storage.close()
+    assert codec.decode(recovered.snapshot.data) == shop(0, [page.Add(5, 1)])
 
 
 def test_dropping_the_entries_gives_up_a_rebuild(place):

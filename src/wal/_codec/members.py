@@ -53,7 +53,7 @@ def map_column(shape: Shape, values: list[Any], visit: Visit, type_of: _TypeOf =
         for choice in shape.args:
             values = map_column(choice, values, visit, type_of) if choice.holds_names else values
         return values
-    converts = [partial(map_column, each, visit=visit, type_of=type_of) for each in shape.args]
+    converts: list[Convert] = [partial(map_column, each, visit=visit, type_of=type_of) for each in shape.args]
     if not shape.is_variadic:
         fits = [isinstance(each, (list, tuple)) and len(each) == len(converts) for each in values]
         return _replace(values, fits, partial(_map_tuples, converts, type_of(shape) or list))
