@@ -120,7 +120,9 @@ async def replacing(path: Path) -> None:
     assert_type(wal.StateReader(path, reset, Hall(), registry=REGISTRY, version=0), wal.StateReader[Hall])
     assert_type((await wal.aio.StateMachine(path, restock, stock, codec=names)).state, dict[str, int])
     assert_type((await wal.aio.StateMachine(path, reset, Hall(), registry=REGISTRY)).state, Hall)
-    wal.StateMachine(path, restock, {}, codec=names).update("lamp")
+    shop: wal.StateMachine[dict[str, int], str] = wal.StateMachine(path, restock, {}, codec=names)
+    assert_type(shop.state["lamp"], int)
+    wal.StateMachine(path, of_another_class, Hall(), registry=REGISTRY)
 
 
 def reading(path: Path) -> None:
