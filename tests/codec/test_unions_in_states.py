@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 from typing import Any
 from zoneinfo import ZoneInfo
 
+import msgspec
 import pytest
 
 import wal
@@ -65,6 +66,13 @@ def test_a_member_keeps_what_json_stores_as_text(memory):
     offers = [Offer(at=datetime(2020, 1, 1, tzinfo=UTC), data=b"\xff", counts={1: 2}) for _ in range(3)]
     save(memory, list[Offer | Called], offers)
     assert load(memory, list[Offer | Called]) == offers
+
+
+def test_a_member_that_forbids_unknown_fields_may_have_a_droppable_one(memory):
+    strict = msgspec.defstruct("Strict", [("note", str)], forbid_unknown_fields=True)
+    wal.stored_as("Strict", droppable=["note"])(strict)
+    save(memory, strict | Called, strict("urgent"))
+    assert load(memory, strict | Called) == strict("urgent")
 
 
 @pytest.mark.parametrize(

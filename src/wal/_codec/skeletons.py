@@ -110,7 +110,9 @@ def _needs_no_codec(union: Shape, member: Shape) -> bool:
     """Return whether msgspec decodes a member from MessagePack as its codec does from JSON."""
     plan = union.codec()._encoders[member.origin][1]  # type: ignore[misc]
     is_generic = getattr(member.origin, "__parameters__", ())  # its codec does not know the type arguments
-    if plan.adapter.may_change_values or plan.nested.records or is_generic:
+    config = getattr(member.origin, "__struct_config__", None)
+    refuses_list = config is not None and config.forbid_unknown_fields  # its codec removes ``"__droppable__"`` first
+    if plan.adapter.may_change_values or plan.nested.records or is_generic or refuses_list:
         return False
     return all(map(_is_same_in_msgpack, member.walk()))
 
