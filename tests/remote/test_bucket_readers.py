@@ -78,6 +78,9 @@ def throttled():
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self):
+            if self.path.endswith("/end"):
+                self.send_error(404)
+                return
             query = {name: value for name, [value] in parse_qs(urlsplit(self.path).query).items()}
             requests.append(query)
             position, _, after = query.get("continuation-token", f"0:{query.get('start-after', '')}").partition(":")
