@@ -73,6 +73,16 @@ def test_a_copy_shows_its_index(memory, command, count):
     assert listed(memory / "new")[1]["last_index"] == count
 
 
+def test_a_copy_shows_the_index_of_a_marker_that_a_truncation_repeats(memory):
+    with wal.WAL.create(memory / "log", replace=True) as log:
+        log.save(None, [wal.Entry(wal.NEXT, b"row") for _ in range(10)])
+        log.truncate_before(3)
+        log.save_snap(wal.SnapshotMarker(50))
+        log.truncate_before(5)
+    assert run("copy", memory / "log", memory / "new")[0] == 0
+    assert listed(memory / "new")[1]["last_index"] == 50
+
+
 def test_an_index_that_only_its_class_can_decode_is_not_guessed(memory, packed):
     with wal.WAL.create(memory / "log", registry=wal.RecordRegistry(entry=Binary)) as log:
         log.save(None, [Binary(), Binary()])

@@ -19,6 +19,7 @@ DAMAGE = {
     "noise": lambda data: noise(len(data)),
     "ones": lambda data: b"\xff" * 8192,
     "a word": lambda data: b"garbage",
+    "an index by hand": lambda data: b"2\n",
     "a newline": lambda data: b"\n",
     "a bit of each copy": lambda data: data.replace(b"walread1", b"walread0"),
 }
@@ -155,8 +156,8 @@ def test_one_intact_copy_is_enough(log, url, offset):
 
 @pytest.mark.parametrize(
     ("name", "text"),
-    [("README", ""), ("NOTES", "Do not delete"), ("owners", "ada\n"), ("notes.txt", "\nGrüße\r\n" * 1000)],
-    ids=["readme", "words", "line", "long"],
+    [("README", ""), ("NOTES", "Do not delete"), ("a.pid", "123"), ("notes.txt", ""), ("NOTES", "\nGrüße\r\n" * 1000)],
+    ids=["readme", "words", "pid", "empty", "long"],
 )
 def test_a_note_among_the_consumers_is_no_damage(log, url, name, text):
     (log / "consumers" / name).write_bytes(text.encode())
@@ -165,6 +166,12 @@ def test_a_note_among_the_consumers_is_no_damage(log, url, name, text):
     wal.Replicator(log, url).close()
     check_healthy(url)
     assert run("copy", log, f"{url}-copy")[0] == Exit.OK
+
+
+def test_a_consumer_that_is_named_like_a_note_can_be_damaged(log):
+    wal.consumer(log, "export.txt").close()
+    (file := log / "consumers" / "export.txt").write_bytes(DAMAGE["zeros"](file.read_bytes()))
+    assert len(wal.inspect(log).position_damage) == 1
 
 
 def test_a_report_that_was_pickled_without_the_field_still_works(log):

@@ -26,6 +26,14 @@ def test_nested_groups_are_named(path):
     assert dead_letter(path, group) == expected
 
 
+def test_a_group_keeps_its_own_text(path):
+    class OrderErrors(ExceptionGroup):
+        def __str__(self):
+            return "order 17 failed"
+
+    assert dead_letter(path, OrderErrors("", [KeyError(1)])) == "OrderErrors: order 17 failed (KeyError: 1)"
+
+
 def test_a_repeated_error_leaves_room_for_another(path):
     group = ExceptionGroup("tasks", [*(OSError("down") for _ in range(500)), ValueError("no price")])
     assert dead_letter(path, group) == "ExceptionGroup: tasks (OSError: down; ValueError: no price)"

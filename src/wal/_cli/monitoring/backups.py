@@ -39,7 +39,8 @@ def read_last_entry(path: Path) -> int | None:
     if last is None:
         index = max(names[0].first_index - 1, 0)
     elif last[0] == RecordType.TRUNCATE:
-        index = decode_truncation(last[1])[0].last_index
+        truncation, marker = decode_truncation(last[1])
+        index, markers = truncation.last_index, [marker, *markers] if marker else markers
     else:
         index = (indexes.entries(RecordType(last[0]), last[1]) or [None])[-1]
     found = [index, *map(indexes.marker, markers)]
