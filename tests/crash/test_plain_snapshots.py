@@ -59,9 +59,10 @@ def crash_at_every_step(recipe, disk, saved):
 
     def check(crashed, *_):
         found = run(recipe, crashed)
-        assert found["total"] == 5 * found["applied"], "the total is wrong"
-        assert found["applied"] > acknowledged, "an acknowledged entry is lost"
-        assert names(crashed, "*.snap*") == [f"{found['applied']:016x}.snap"]
+        index = found["entry"].index
+        assert found["total"] == 5 * index, "the total is wrong"
+        assert index > acknowledged, "an acknowledged entry is lost"
+        assert names(crashed, "*.snap*") == [f"{index:016x}.snap"]
 
     def look(what):
         nonlocal acknowledged

@@ -262,7 +262,7 @@ def test_reading_only_reads(path: Path) -> None:
         for read in READERS:
             fs = Watched()
             read(path, fs=fs)
-            assert set(fs.trace) <= {"listdir", "open", "size", "pread", "close"}
+            assert set(fs.trace) <= {"listdir", "is_directory", "open", "size", "pread", "close"}
             assert not fs.open_descriptors
         assert untouched(path) == before
 
