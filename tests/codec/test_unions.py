@@ -139,7 +139,7 @@ PLACES = [
 ]
 
 
-@pytest.mark.parametrize(("kind", "held"), PLACES, ids=str)
+@pytest.mark.parametrize(("kind", "held"), PLACES, ids=[str(kind) for kind, _ in PLACES])
 def test_a_union_works_at_any_depth(kind, held):
     back = again(holder(kind)(held)).held
     assert (type(back), back) == (type(held), held)
