@@ -111,13 +111,13 @@ def test_the_outbox_sends_each_message_under_its_own_key():
     assert [*received.values()] == ["Emma is waiting for you"] * 3
 
 
-# ------------------------------------------------------------------------------- the steps in CHANGELOG.md
+# ---------------------------------------------------------------------------- the steps in old-releases.md
 
 
 def test_the_upgraded_database_recognizes_an_order_that_it_got_under_its_index():
     from deliver import Order, save
 
-    [script] = re.findall(r"```sql\n(.*?)```", (ROOT / "CHANGELOG.md").read_text("utf-8"), re.S)
+    [script] = re.findall(r"```sql\n(.*?)```", (ROOT / "docs/old-releases.md").read_text("utf-8"), re.S)
     with closing(sqlite3.connect("shop.db")) as database:
         database.execute("CREATE TABLE orders (number INTEGER PRIMARY KEY, item, quantity)")
         database.execute("INSERT INTO orders VALUES (7, 'lamp', 1)")

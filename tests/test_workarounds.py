@@ -259,7 +259,7 @@ def test_the_filter_drops_only_the_messages_about_its_own_log(tmp_path, monkeypa
         other.append(b"book")
     logging.getLogger("shop").warning("a message without a path")
 
-    keeps = eval(printed("docs/logging.md", "log.path"), {"log": log})
+    keeps = eval(printed("docs/monitoring.md", "log.path"), {"log": log})
     handler = logging.handlers.QueueHandler(queue.SimpleQueue())
     handler.addFilter(keeps)
     handled = {(getattr(record, "wal_path", None), bool(handler.handle(record))) for record in caplog.records}
@@ -282,13 +282,13 @@ def test_the_step_for_a_wrong_marker_keeps_the_entries(samples, wrong_index):
         wal.open_storage(path, registry=REGISTRY)
 
     names = {"wal": wal, "path": path, "registry": REGISTRY, "YourMarker": Total}
-    log, _, _, entries = eval(printed("docs/compatibility.md", "wal.read_wal("), names)
+    log, _, _, entries = eval(printed("docs/old-releases.md", "wal.read_wal("), names)
     with log:
         assert [entry.index for entry in entries] == [3, 4, 5, 6]
         names |= {"log": log, "data": b"4"}
-        exec(printed("docs/compatibility.md", "index = "), names)
+        exec(printed("docs/old-releases.md", "index = "), names)
         log.save(Position(committed=names["index"]), [])
-        exec(printed("docs/compatibility.md", "YourMarker").replace("...", "4"), names)
+        exec(printed("docs/old-releases.md", "YourMarker").replace("...", "4"), names)
 
     with wal.open_storage(path, registry=REGISTRY)[0] as storage:
         storage.save(None, [copy.replace(ONE, index=wal.NEXT)])
@@ -300,10 +300,10 @@ def test_the_step_for_a_wrong_marker_keeps_the_entries(samples, wrong_index):
 def test_the_step_for_a_snapshot_at_next_keeps_the_only_copy_of_the_state(samples):
     path = samples / "snapshot-at-next"
     names = {"wal": wal, "path": path, "index": 6}
-    exec(printed("docs/compatibility.md", "old = "), names)
+    exec(printed("docs/old-releases.md", "old = "), names)
     (path / "ffffffffffffffff.snap").rename(samples / "kept.snap")
     with wal.read_wal(path)[0] as log:
-        exec(printed("docs/compatibility.md", "old.data"), names | {"log": log})
+        exec(printed("docs/old-releases.md", "old.data"), names | {"log": log})
 
     storage, recovered = wal.open_storage(path)
     storage.close()
@@ -328,7 +328,7 @@ def test_the_step_for_entries_without_their_fields_keeps_the_whole_ones(tmp_path
 
     Lost = attrs.make_class("Lost", {"index": attrs.field(type=int)}, bases=ENTRY)
     Debit = attrs.make_class("Debit", {"cents": attrs.field(type=int), "index": attrs.field(type=int)}, bases=ENTRY)
-    decorator = printed("docs/compatibility.md", "@wal.stored_as").removeprefix("@")
+    decorator = printed("docs/old-releases.md", "@wal.stored_as").removeprefix("@")
     Debit = eval(decorator, {"wal": wal, "Lost": Lost})(Debit)
     log, _, _, entries = wal.read_wal(tmp_path, registry=wal.RecordRegistry(entry=Debit | Lost))
     log.close()

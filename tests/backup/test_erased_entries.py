@@ -189,7 +189,7 @@ def test_a_replica_of_0_6_gets_rid_of_what_was_erased_before(memory, clock):
 
 
 def test_a_storage_beside_a_replicator_needs_one_more_release(memory):
-    """The steps of docs/erasing.md."""
+    """The steps of "Erasing data" in the manual."""
     with wal.open_storage(memory)[0] as storage, replicator(memory, MemoryStore()) as running:
         storage.save(None, [wal.Entry(wal.NEXT, SECRET)])
         storage.save_snap(wal.SnapshotData(1, SECRET))
@@ -204,7 +204,7 @@ def test_a_storage_beside_a_replicator_needs_one_more_release(memory):
 
 @pytest.mark.parametrize("options", [{}, {"registry": wal.RecordRegistry()}], ids=["values", "records"])
 def test_a_machine_beside_a_replicator_must_wait_for_it_in_each_round(memory, options):
-    """The steps of docs/erasing.md."""
+    """The steps of "Erasing data" in the manual."""
 
     def apply(state, event):
         return getattr(event, "data", event).decode()

@@ -12,7 +12,7 @@ import wal
 from crash.crashes import Watch
 from wal.testing import SimulatedDisk
 
-PAGE = Path(__file__).parents[2] / "docs" / "storage-advanced.md"
+PAGE = Path(__file__).parents[2] / "docs" / "storage.md"
 RECIPE = re.search(r"## Snapshots on a plain.*?```python\n(.*?)```", PAGE.read_text("utf-8"), re.DOTALL)[1]
 PATH = SimulatedDisk.top / "counter"
 

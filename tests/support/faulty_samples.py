@@ -1,5 +1,5 @@
 """
-Logs that need the repairs in docs/compatibility.md. Each entry adds 1 to a total.
+Logs that need the repairs in docs/old-releases.md. Each entry adds 1 to a total.
 
 To write them to the current directory, run this file with release 1.2.1.
 """
