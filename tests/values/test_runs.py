@@ -6,7 +6,7 @@ import pytest
 
 import wal
 from support.unsynced import UNSYNCED
-from wal._codec.bulk import RUN_VALUES
+from wal._codec.encoding.bulk import RUN_VALUES
 
 COUNT = RUN_VALUES + 50
 PLACES = pytest.mark.parametrize("place", [0, 7, RUN_VALUES, COUNT - 1])

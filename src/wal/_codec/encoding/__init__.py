@@ -1,0 +1,1 @@
+"""How is it written and read? The bytes of a record, and the shortcuts for many records."""
