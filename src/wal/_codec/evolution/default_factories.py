@@ -28,13 +28,17 @@ _OUTSIDE = re.compile(
     (posix|nt)\.(?!fspath|_path_).*                             # the system, except for what only parses a path
     | time\.(?!strptime).* | .*\.date(time)?\.(now|utcnow|today)
     | os\._Environ\..* | .*\.ContextVar\.get
-    | (pwd|_socket|_uuid|platform|getpass)\..*
+    | (pwd|_uuid|platform|getpass)\..*
+    | _socket\.(?!inet_|hton|ntoh).*                            # except for what only converts an address
     | _io\.open
     | (random|secrets)\..* | .*\.Random\.\w+                    # two draws may be equal by chance
     """,
     re.VERBOSE,
 )
 """The qualified names of the functions that read something outside the program."""
+
+_UNWATCHED = "logging", "pydantic.plugin._loader"
+"""The first reads the clock for each line, and the second the environment for each ``TypeAdapter``."""
 
 _verdicts = WeakKeyDictionary[Field, str | None]()
 
@@ -43,14 +47,18 @@ def why_varies(cls: type, field: Field, record: Any = None) -> str | None:
     """Return why the default of a field is not constant. It may be computed from a ``cls`` in a decoded record."""
     if field not in _verdicts and field.has_factory:
         with suppress(TypeError, RecursionError):  # the factory lacks its argument, or a value has a cycle
-            _verdicts[field] = _judge(_bound_factory(cls, field, record))
+            _verdicts[field] = _judge(_bound_factory(cls, field, record), _takes_record(field))
     return _verdicts.get(field)
 
 
-def _bound_factory(cls: type, field: Field, record: Any) -> partial[Any]:
+def _takes_record(field: Field) -> bool:
     """attrs can pass a factory the instance, and pydantic the other fields."""
+    return field.takes_self or getattr(field.declaration, "default_factory_takes_validated_data", False)
+
+
+def _bound_factory(cls: type, field: Field, record: Any) -> partial[Any]:
     factory: Any = field.default
-    if field.takes_self or getattr(field.declaration, "default_factory_takes_validated_data", False):
+    if _takes_record(field):
         for owner in _within(record):
             if type(owner) is cls:
                 return partial(factory, owner if field.takes_self else dict(vars(owner)))
@@ -63,13 +71,14 @@ def _within(value: Any) -> Iterator[Any]:
         yield from _within(part)
 
 
-def _judge(factory: partial[Any]) -> str | None:
+def _judge(factory: partial[Any], takes_record: bool) -> str | None:
     """Only what both calls do counts, because the first may import a module or fill a cache."""
     (first, first_calls), (second, second_calls) = _watch(factory), _watch(factory)
     for name in first_calls:
         if name in second_calls and _OUTSIDE.fullmatch(name):
             return f"it calls {name.lstrip('.')}"
-    if any(map(is_now, leaves(first))):  # a clock that is read from C cannot be watched
+    # A clock that is read from C cannot be watched. But the present time may also come from a recent record.
+    if not takes_record and any(map(is_now, leaves(first))):
         return "it returns the present time"
     return None if same(first, second) else "two calls differ"
 
@@ -95,20 +104,27 @@ def _watch(factory: partial[Any]) -> tuple[Any, dict[str, None]]:
 
 
 class _Calls:
-    """Collects the names of called functions, except within ``logging``, which reads the clock for each line."""
+    """Collects the names of called functions, except within ``_UNWATCHED``, or a ``Random`` with a given seed."""
 
     def __init__(self) -> None:
         self.names: dict[str, None] = {}
-        self._logging: FrameType | None = None
+        self._skipped: FrameType | None = None
+        self._seeded: list[Any] = []
 
     def note(self, frame: FrameType, event: str, called: Any) -> None:
         module = frame.f_globals.get("__name__")
-        if self._logging is not None:
-            if event == "return" and frame is self._logging:
-                self._logging = None
-        elif event == "call" and module == "logging":
-            self._logging = frame
+        owner = getattr(called, "__self__", None) if event == "c_call" else None
+        if event == "call" and module == "random":
+            owner = frame.f_locals.get("self")
+            if frame.f_code.co_qualname == "Random.__init__" and frame.f_locals.get("x") is not None:
+                self._seeded.append(owner)
+        is_seeded = any(owner is each for each in self._seeded)
+        if self._skipped is not None:
+            if event == "return" and frame is self._skipped:
+                self._skipped = None
+        elif event == "call" and (module in _UNWATCHED or is_seeded):
+            self._skipped = frame
         elif event == "call":
             self.names[f"{module}.{frame.f_code.co_qualname}"] = None
-        elif event == "c_call":
+        elif event == "c_call" and not is_seeded:
             self.names[f"{called.__module__ or ''}.{called.__qualname__}"] = None
