@@ -45,17 +45,12 @@ def full_cache():
     return cache
 
 
-def share(state):
-    state["held"][1] = state["held"][0]
-
-
 @pytest.mark.parametrize("codec", [wal.Pickle(), pickle], ids=["Pickle", "pickle"])
 @pytest.mark.parametrize(
     ("make", "change", "message"),
     [
         (Shelf, lambda state: setattr(state["held"], "left", 9), r"\['held'\]\.left"),
         (full_cache, lambda state: state["held"]["a"], "another order"),
-        (lambda: [[], []], share, "share an object"),
     ],
 )
 def test_a_change_that_only_pickle_sees_is_found_each_time(codec, make, change, message):
@@ -65,6 +60,24 @@ def test_a_change_that_only_pickle_sees_is_found_each_time(codec, make, change, 
         for _ in range(2):
             with pytest.raises(wal.WALError, match=message):
                 machine.verify()
+
+
+FREE = Shelf()
+
+
+@pytest.mark.parametrize("codec", [wal.Pickle(), pickle], ids=["Pickle", "pickle"])
+def test_a_constant_that_each_snapshot_copies_is_no_difference(path, codec):
+    def apply(state, event):
+        state[event] = FREE
+
+    for run in range(3):
+        with wal.StateMachine(path, apply, {}, state_codec=codec) as machine:
+            machine.update(b"before %d" % run)
+            machine.snapshot()
+            machine.update(b"after %d" % run)
+            machine.verify()
+            machine.verify(rebuild=True)
+            assert len(machine.state) == 2 * run + 2
 
 
 class WithCachedProperty(Lot):
