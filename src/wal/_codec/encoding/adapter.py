@@ -24,9 +24,19 @@ lazy from pydantic import TypeAdapter
 lazy from pydantic_core import ArgsKwargs, ValidationError
 
 from ..._runtime.interrupts import raise_interrupt
-from ..classes.libraries import DICTS, JSON_TYPES, field_names, import_msgspec, is_model, is_pydantic, why_unsupported
+from ..classes.contents import ARRAYS, by_class, extra_slots, item_reader
+from ..classes.libraries import (
+    DICTS,
+    JSON_TYPES,
+    SIMPLE,
+    field_names,
+    import_msgspec,
+    is_model,
+    is_pydantic,
+    why_unsupported,
+)
 from ..classes.shapes import Field, Shape
-from ..instances.comparison import SIMPLE, extra_slots, find_difference, same
+from ..instances.comparison import find_difference, same
 from ..instances.cycles import allows_cycle, check_tree
 from ..instances.messages import checks_all, warn_once
 from .bulk import convert_run
@@ -109,17 +119,13 @@ class Adapter:
 
     def _gather(self, values: list[Any]) -> Iterator[tuple[Shape, list[Any]]]:
         """Yield the instances of each built class among some values, and then those further in."""
-        while values:
-            kinds, inner = {*map(type, values)}, list[Any]()
-            for cls in kinds - SIMPLE:
-                own: list[Any] = values if len(kinds) == 1 else [each for each in values if type(each) is cls]
+        while level := by_class([values]):
+            values = []
+            for cls, own in level.items():
                 yield from ((shape, own) for shape in self.built if shape.origin is cls)
-                inner += chain.from_iterable(_column(own, name) for owner, name in self._ways if owner is cls)
-                if issubclass(cls, DICTS):
-                    inner += chain.from_iterable(map(dict.values if issubclass(cls, dict) else cls.values, own))
-                elif issubclass(cls, (list, tuple, set, frozenset)):
-                    inner += chain.from_iterable(own)
-            values = inner
+                values += chain.from_iterable(_column(own, name) for owner, name in self._ways if owner is cls)
+                if read := item_reader(cls, keys=False, arrays=ARRAYS):
+                    values += read(own)
 
     def build(self, stored: Any) -> Any:
         """Return the value for parsed JSON. What does not fit its shape is left for msgspec to report."""

@@ -7,10 +7,10 @@ from functools import lru_cache
 from inspect import isbuiltin
 from typing import Any
 
-from ..classes.libraries import DICTS, field_names, is_model, parts
+from ..classes.libraries import DICTS, SIMPLE, field_names, is_model, parts
 from ..classes.shapes import Shape
 from ..encoding.bulk import convert_run
-from ..instances.comparison import SIMPLE, same
+from ..instances.comparison import same
 
 
 class LostContentsError(TypeError):

@@ -35,11 +35,12 @@ from types import NoneType
 from typing import Any, Generic, Literal, Union
 
 from ..._runtime.interrupts import raise_interrupt
+from ..classes.contents import extra_slots
 from ..classes.libraries import JSON_TYPES, field_names, import_msgspec, is_model, is_pydantic
 from ..classes.shapes import ANY, Field, Shape, shape_of
 from ..encoding.serializers import model_functions
 from ..encoding.union_members import is_exact_member
-from ..instances.comparison import extra_slots, is_strict
+from ..instances.comparison import is_strict
 from ..instances.time_zones import report_lost_zone
 from .model_schemas import Bounded, shape_of_schema
 from .native_bases import native_base

@@ -9,31 +9,24 @@ state, whose updates would wait for the walk: see ``allows_cycle`` and ``estimat
 The checks raise ``CycleError``, or ``RecursionError`` at a depth that no comparison could follow. Sharing is no cycle.
 """
 
-import dataclasses
 import gc
 import graphlib
 import sys
 from collections import deque
 from collections.abc import Callable, Iterable
-from contextlib import suppress
-from enum import Enum
-from functools import lru_cache, partial
-from inspect import getmembers_static, isabstract, ismemberdescriptor
+from functools import lru_cache
+from inspect import isabstract
 from itertools import chain
 from typing import Any
 
-from ..classes.libraries import DICTS, declared_fields, field_names, is_model
+from ..classes.contents import ARRAYS, Read, attribute_reader, field_reader, item_reader
+from ..classes.libraries import DICTS, SIMPLE, field_names
 from ..classes.shapes import Shape
-from .comparison import SIMPLE
 
-_Read = Callable[[list[Any]], Iterable[Any]]
-"""Lists what some objects of one class directly contain."""
-
-_Readers = Callable[[type], _Read | None]
+_Readers = Callable[[type], Read | None]
 """Returns the function that reads the instances of a class, or ``None`` if the walk ends at them."""
 
-_SEQUENCES = list, tuple, deque
-_CONTAINERS = *DICTS, *_SEQUENCES, set, frozenset
+_CONTAINERS = *DICTS, *ARRAYS, deque
 _FEW_PARTS = 200
 
 
@@ -43,7 +36,7 @@ class CycleError(RecursionError):
 
 def check_tree(value: Any, fields_only: bool = False) -> None:
     """Check all that an encoder would visit, or with ``fields_only``, no other attributes than fields."""
-    readers = _field_reader if fields_only else _reader
+    readers = _reader_of_fields if fields_only else _reader
     found = [value]
     for each in found:  # most records end here, which a cycle never does
         kind: type = type(each)
@@ -80,12 +73,12 @@ def estimate_bytes(value: Any, fields_only: bool) -> int:
         return len(value) + 1
     if isinstance(value, _CONTAINERS) and value:
         ends = [next(iter(value))]
-        if len(value) > 1 and isinstance(value, (DICTS, _SEQUENCES)):
+        if len(value) > 1 and isinstance(value, (DICTS, list, tuple, deque)):
             ends.append(next(reversed(value)))
         items = [(each, value[each]) if isinstance(value, DICTS) else (each,) for each in ends]
         return len(value) * min([sum([estimate_bytes(part, fields_only) for part in item]) for item in items])
     kind: type = type(value)
-    if (read := (_field_reader if fields_only else _reader)(kind)) is None:
+    if (read := (_reader_of_fields if fields_only else _reader)(kind)) is None:
         return 3  # as for most numbers
     return sum(map(len, field_names(kind) or ())) + sum([estimate_bytes(part, fields_only) for part in read([value])])
 
@@ -142,36 +135,21 @@ def _measure(value: Any, readers: _Readers, heights: dict[int, tuple[int | None,
 
 
 @lru_cache(maxsize=1024)
-def _reader(cls: type) -> _Read | None:
+def _reader(cls: type) -> Read | None:
     """Follow all that an encoder may find in an instance."""
-    if (slots := _public_slots(cls)) is not None:
-        return partial(_public_attributes, slots)
-    return _container_reader(cls) or _instance_reader(cls)
+    return attribute_reader(cls) or _container_reader(cls) or field_reader(cls, enums=True)
 
 
 @lru_cache(maxsize=1024)
-def _field_reader(cls: type) -> _Read | None:
+def _reader_of_fields(cls: type) -> Read | None:
     """Follow only the fields of an instance."""
-    return _values_of_dicts if issubclass(cls, DICTS) else _container_reader(cls) or _instance_reader(cls)
+    return _values_of_dicts if issubclass(cls, DICTS) else item_reader(cls) or field_reader(cls, enums=True)
 
 
-def _container_reader(cls: type) -> _Read | None:
-    if cls is dict:
-        return lambda dicts: gc.get_referents(*dicts)  # the values, and the keys unless they are all strings
-    if issubclass(cls, DICTS):
-        return lambda dicts: chain(*dicts, *[each.values() for each in dicts])
-    return chain.from_iterable if issubclass(cls, _CONTAINERS) else None
-
-
-def _instance_reader(cls: Any) -> _Read | None:
-    if issubclass(cls, Enum):
-        return lambda members: [each._value_ for each in members]
-    if (fields := field_names(cls)) is None:
-        return None
-    names = [*declared_fields(cls)] or fields
-    if is_model(cls):  # ``getattr`` would warn of a deprecated field
-        return lambda models: [part for each in models for part in (*map(vars(each).get, names), each.model_extra)]
-    return lambda objects: [getattr(each, name, None) for name in names for each in objects]
+def _container_reader(cls: type) -> Read | None:
+    if cls is dict:  # this is faster, and omits the keys only if they are all strings
+        return lambda dicts: gc.get_referents(*dicts)
+    return item_reader(cls)
 
 
 def _values_of_dicts(dicts: list[Any]) -> Iterable[Any]:
@@ -179,22 +157,3 @@ def _values_of_dicts(dicts: list[Any]) -> Iterable[Any]:
     if not SIMPLE.issuperset(map(type, chain.from_iterable(dicts))):
         check_tree([*chain.from_iterable(dicts)])
     return chain.from_iterable([each.values() for each in dicts])
-
-
-def _public_slots(cls: Any) -> list[Any] | None:
-    """Return the slots that msgspec reads of an attrs class that can have attributes besides fields, else ``None``."""
-    if not hasattr(cls, "__attrs_attrs__") or dataclasses.is_dataclass(cls) or issubclass(cls, _CONTAINERS):
-        return None
-    slots = {name: each for name, each in getmembers_static(cls, ismemberdescriptor) if not name.startswith("_")}
-    return [*slots.values()] if cls.__dictoffset__ or slots.keys() - {*(field_names(cls) or ())} else None
-
-
-def _public_attributes(slots: list[Any], objects: list[Any]) -> list[Any]:
-    found = []
-    for each in objects:
-        if type(each).__dictoffset__:
-            found += [part for name, part in vars(each).items() if not name.startswith("_")]
-        for slot in slots:
-            with suppress(AttributeError):  # ``getattr`` would fill a cached property
-                found.append(slot.__get__(each))
-    return found
