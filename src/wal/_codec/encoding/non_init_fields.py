@@ -16,7 +16,7 @@ from typing import Any
 lazy from pydantic import TypeAdapter
 
 from ..._runtime.interrupts import raise_interrupt
-from ..classes.libraries import DICTS, field_names
+from ..classes.libraries import DICTS, field_names, has_root
 from ..classes.shapes import Field, shape_of
 from ..instances.comparison import same
 from ..instances.messages import LOST, warn_once
@@ -39,7 +39,7 @@ def _restore(value: Any, stored: Any, current: Any) -> None:
     """Follow the differences between what was stored of a value, and what would be stored now. Both are parsed JSON."""
     if stored == current or type(stored) is not type(current) or not isinstance(stored, (dict, list)):
         return
-    if getattr(value, "__pydantic_root_model__", False):
+    if has_root(value):
         _restore(value.root, stored, current)
     elif isinstance(stored, list):
         if isinstance(value, (list, tuple, deque)) and len(value) == len(stored) == len(current):

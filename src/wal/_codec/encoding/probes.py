@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from types import GenericAlias
 from typing import Any, NamedTuple, TypeVar, Union
 
-from ..classes.libraries import import_msgspec
+from ..classes.libraries import import_msgspec, tag_key
 from ..classes.shapes import Field, Shape
 from ..classes.stored_names import stored_names
 from .envelopes import envelope_type, lines_decoder
@@ -98,10 +98,8 @@ class Expected:
     def _struct(self, shape: Shape, tag: str) -> Any:
         msgspec, others = import_msgspec(), self._others(shape)
         options: dict[str, Any] = {"array_like": shape.is_positional, "forbid_unknown_fields": others is not None}
-        if tag:
-            options |= {"tag": shape.tags[tag][0], "tag_field": tag}
-        elif config := getattr(shape.origin, "__struct_config__", None):
-            options |= {"tag": config.tag, "tag_field": config.tag_field}
+        if key := tag or tag_key(shape.origin):
+            options |= {"tag": shape.tags[key][0], "tag_field": key}
         kinds: dict[str, Shape | None] = {each.key: each.shape for each in shape.fields}
         if others is not None and not shape.is_positional:
             aliases = {key: each.shape for each in shape.fields for key in each.aliases}

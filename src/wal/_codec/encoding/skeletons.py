@@ -15,7 +15,7 @@ from operator import attrgetter
 from typing import Any, Literal, Union
 from uuid import UUID
 
-from ..classes.libraries import DICTS, JSON_TYPES, import_msgspec, is_pydantic
+from ..classes.libraries import DICTS, JSON_TYPES, import_msgspec, is_pydantic, struct_option
 from ..classes.shapes import Shape
 from ..classes.stored_names import stored_names
 from ..classes.unions import with_args
@@ -110,18 +110,15 @@ def _needs_no_codec(union: Shape, member: Shape) -> bool:
     """Return whether msgspec decodes a member from MessagePack as its codec does from JSON."""
     plan = union.codec()._encoders[member.origin][1]  # type: ignore[misc]
     is_generic = getattr(member.origin, "__parameters__", ())  # its codec does not know the type arguments
-    config = getattr(member.origin, "__struct_config__", None)
-    refuses_list = config is not None and config.forbid_unknown_fields  # its codec removes ``"__droppable__"`` first
+    refuses_list = struct_option(member.origin, "forbid_unknown_fields")  # its codec removes ``"__droppable__"`` first
     if plan.adapter.may_change_values or plan.nested.records or is_generic or refuses_list:
         return False
     return all(map(_is_same_in_msgpack, member.walk()))
 
 
 def _is_same_in_msgpack(shape: Shape) -> bool:
-    if (
-        shape.origin in DICTS and shape.args and shape.args[0].origin not in (str, UUID)
-    ):  # JSON has made strings of keys
-        return False
+    if shape.origin in DICTS and shape.args and shape.args[0].origin not in (str, UUID):
+        return False  # JSON has made strings of keys
     if shape.is_class:
         return not is_pydantic(shape.origin)
     return bool(shape.members) or shape.origin in _SAME_IN_MSGPACK or isinstance(shape.origin, EnumType)

@@ -12,7 +12,7 @@ from functools import partial
 from itertools import chain, count, repeat
 from typing import Any, Union
 
-from ..classes.libraries import is_model, is_pydantic
+from ..classes.libraries import is_model, is_pydantic, tag_key
 from ..classes.shapes import Field, Shape
 from ..encoding.probes import Expected, Loss
 from ..encoding.record_endings import split_droppable
@@ -91,5 +91,5 @@ def _plain_key(field: Field, stored: dict[Any, Any]) -> str | None:
 
 def _by_key(shape: Shape, items: list[Any]) -> dict[Any, Any]:
     """Return the fields of a class that is stored by position. Surplus items get numbers."""
-    has_tag = getattr(getattr(shape.origin, "__struct_config__", None), "tag_field", None) is not None
+    has_tag = tag_key(shape.origin) is not None
     return dict(zip(chain((each.key for each in shape.fields), count()), items[has_tag:], strict=False))

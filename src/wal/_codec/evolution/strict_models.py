@@ -22,6 +22,7 @@ lazy import pydantic_core
 
 from ..._errors import RecordTypeError
 from ..._runtime.interrupts import raise_interrupt, suppress_unless_interrupt
+from ..classes.contents import extras_of
 from ..classes.libraries import field_names, parts
 from ..classes.shapes import Field, Shape, shape_of_class
 from ..encoding.probes import Expected, Loss
@@ -130,7 +131,7 @@ def _differs(value: Any, usual: Any, again: Any) -> bool:
 
 def _parts(value: Any) -> Iterator[tuple[str, Any]]:
     yield from parts(value)
-    yield from parts(getattr(value, "__pydantic_extra__", None))
+    yield from parts(extras_of(value))
 
 
 def _within(value: Any) -> list[Any]:

@@ -8,11 +8,11 @@ from collections import deque
 from collections.abc import Iterator, Sequence, Set
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import lru_cache
 from typing import Any
 
-from ..classes.libraries import DICTS
-from ..classes.shapes import shape_of_class
+from ..classes.contents import fields_of
+from ..classes.libraries import DICTS, has_root
+from ..classes.shapes import names_by_key
 from ..classes.stored_names import Upgrade
 from ..encoding.unset_fields import copy_unset, restore_unset, steps_of
 from ..instances.comparison import find_difference, same
@@ -90,7 +90,7 @@ def _reconcile(given: Any, back: Any, path: str, unset: set[str]) -> Difference 
         return None
     if not isinstance(given, dict) and type(given) not in (list, tuple):
         return _reconcile_object(given, back)
-    back = back.root if getattr(back, "__pydantic_root_model__", False) else back
+    back = back.root if has_root(back) else back
     if _has_lost_a_type(given, back):
         return Difference("", given, back)
     if not isinstance(given, dict):
@@ -98,10 +98,10 @@ def _reconcile(given: Any, back: Any, path: str, unset: set[str]) -> Difference 
     elif isinstance(back, DICTS):
         pairs = _pair_values(given, back)
     else:
-        names = _names_by_key(back)
+        names = names_by_key(back)
         pairs = _pair_fields(given, back, names)
-        if unset:
-            _mark_unset(back, names, path, unset)
+        if unset and (fields := fields_of(back.__class__)) and fields.given:
+            fields.given(back).difference_update(names[key] for key in names if f"{path}.{key}" in unset)
     for key, step, item in pairs:
         if difference := _reconcile(given[key], item, f"{path}.{key}", unset):
             return difference.below(step)
@@ -141,18 +141,3 @@ def _pair_values(given: dict[Any, Any], back: dict[Any, Any]) -> _Pairs:
 def _pair_fields(given: dict[Any, Any], back: Any, names: dict[str, str]) -> _Pairs:
     """Pair the values of a dict with the attributes of the object that it was decoded to."""
     return [(key, f".{names[key]}", getattr(back, names[key], None)) for key in given if key in names]
-
-
-def _mark_unset(back: Any, names: dict[str, str], path: str, unset: set[str]) -> None:
-    if hasattr(back, "__pydantic_fields_set__"):
-        back.__pydantic_fields_set__.difference_update(names[key] for key in names if f"{path}.{key}" in unset)
-
-
-def _names_by_key(back: Any) -> dict[str, str]:
-    """Return the attribute of an object that each key in JSON stands for, including a model's extra fields."""
-    return {key: key for key in getattr(back, "__pydantic_extra__", None) or ()} | _attributes(back.__class__)
-
-
-@lru_cache(maxsize=1024)
-def _attributes(cls: type) -> dict[str, str]:
-    return {key: field.name for field in shape_of_class(cls).fields for key in (*field.aliases, field.key)}

@@ -36,7 +36,7 @@ from typing import Any, Generic, Literal, Union
 
 from ..._runtime.interrupts import raise_interrupt
 from ..classes.contents import extra_slots
-from ..classes.libraries import JSON_TYPES, field_names, import_msgspec, is_model, is_pydantic
+from ..classes.libraries import JSON_TYPES, field_names, import_msgspec, is_model, is_pydantic, struct_option
 from ..classes.shapes import ANY, Field, Shape, shape_of
 from ..encoding.serializers import model_functions
 from ..encoding.union_members import is_exact_member
@@ -259,7 +259,7 @@ def _is_plain(shape: Shape) -> bool:
     if any(base is not Generic and getattr(base, "__parameters__", ()) for base in own[1:]):
         return False  # libraries and their versions differ in how they bind inherited type variables
     keys = [key for each in fields for key in {each.key, *each.aliases}]
-    omits_defaults = getattr(getattr(cls, "__struct_config__", None), "omit_defaults", False)
+    omits_defaults = struct_option(cls, "omit_defaults")
     return len(keys) == len(set(keys)) and not omits_defaults and all(_is_plain_field(cls, each) for each in fields)
 
 
