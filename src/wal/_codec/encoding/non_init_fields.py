@@ -15,7 +15,7 @@ from typing import Any
 
 lazy from pydantic import TypeAdapter
 
-from ..._runtime.interrupts import raise_interrupt
+from ..._runtime.interrupts import raise_interrupt, suppress_unless_interrupt
 from ..classes.libraries import DICTS, field_names, has_root
 from ..classes.shapes import Field, shape_of
 from ..instances.comparison import same
@@ -72,11 +72,9 @@ def _assign(instance: Any, field: Field, stored: Any, current: Any) -> None:
 
 
 def _decode(field: Field, stored: Any) -> Any:
-    try:
+    with suppress_unless_interrupt(Exception):
         return _decoder(field)(json.dumps(stored))
-    except Exception as error:
-        raise_interrupt(error)
-        return LOST
+    return LOST
 
 
 @lru_cache(maxsize=1024)

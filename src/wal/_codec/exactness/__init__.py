@@ -1,1 +1,1 @@
-"""Will this value come back unchanged? The checks of a save, and the reasons for a refusal."""
+"""Will this value come back unchanged? What its types prove, and what no comparison would notice."""

@@ -34,7 +34,7 @@ from math import isfinite
 from types import NoneType
 from typing import Any, Generic, Literal, Union
 
-from ..._runtime.interrupts import raise_interrupt
+from ..._runtime.interrupts import suppress_unless_interrupt
 from ..classes.contents import extra_slots
 from ..classes.libraries import JSON_TYPES, field_names, import_msgspec, is_model, is_pydantic, struct_option
 from ..classes.shapes import ANY, Field, Shape, shape_of
@@ -222,13 +222,11 @@ class _Generator:
     def _members_come_back(self, cls: Any, *, as_keys: bool = False) -> bool:
         """Return whether each member of an enum is decoded as itself. Members with labels may all be equal."""
         codec = import_msgspec().msgpack if self._is_msgpack else import_msgspec().json
-        try:
+        with suppress_unless_interrupt(Exception):
             stored = [{member: None} if as_keys else [member] for member in cls]
             back = codec.decode(codec.encode(stored), type=list[dict[cls, None]] if as_keys else list[list[cls]])
-        except Exception as error:
-            raise_interrupt(error)
-            return False
-        return all(decoded is member for (decoded,), member in zip(back, cls, strict=False))
+            return all(decoded is member for (decoded,), member in zip(back, cls, strict=False))
+        return False
 
 
 def _is_plain_union(shape: Shape) -> bool:
