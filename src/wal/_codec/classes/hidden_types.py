@@ -18,6 +18,7 @@ from typing import Any, get_origin
 from ..._runtime.interrupts import suppress_unless_interrupt
 from .libraries import SENTINEL_ADVICE, field_names, is_model
 from .shapes import Shape
+from .unions import blame_union
 
 
 def explain_annotations(root: Shape) -> str | None:
@@ -25,7 +26,7 @@ def explain_annotations(root: Shape) -> str | None:
     shapes = root.walk()
     fields = (field for each in shapes if not is_model(each.origin) for field in each.fields)
     has_sentinel = any(isinstance(each.annotation, sentinel) for f in fields for each in (f.shape, *f.shape.args))
-    cause = blame_hidden_type(root) or (SENTINEL_ADVICE if has_sentinel else None)
+    cause = blame_hidden_type(root) or (SENTINEL_ADVICE if has_sentinel else blame_union(root))
     return cause and f"{root.annotation.__name__} cannot be stored. {cause}"
 
 
