@@ -1,1 +1,1 @@
-"""What does this instance hold? Its parts, its cycles, how it differs from another, and words for that."""
+"""Does this instance have a cycle, and how does it differ from another? Also the words for such a fault."""
