@@ -18,10 +18,9 @@ from types import FrameType
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from ..classes.libraries import parts
+from ..classes.contents import leaves, parts
 from ..classes.shapes import Field
 from ..instances.comparison import same
-from ..instances.messages import leaves
 
 _OUTSIDE = re.compile(
     r"""

@@ -22,8 +22,8 @@ lazy import pydantic_core
 
 from ..._errors import RecordTypeError
 from ..._runtime.interrupts import raise_interrupt, suppress_unless_interrupt
-from ..classes.contents import extras_of
-from ..classes.libraries import field_names, parts
+from ..classes.contents import extras_of, parts
+from ..classes.libraries import field_names
 from ..classes.shapes import Field, Shape, shape_of_class
 from ..encoding.probes import Expected, Loss
 from ..instances.comparison import same

@@ -7,7 +7,8 @@ from functools import lru_cache
 from inspect import isbuiltin
 from typing import Any
 
-from ..classes.libraries import DICTS, SIMPLE, field_names, is_model, parts
+from ..classes.contents import parts
+from ..classes.libraries import DICTS, SIMPLE, field_names, is_model
 from ..classes.shapes import Shape
 from ..encoding.bulk import convert_run
 from ..instances.comparison import same
