@@ -10,6 +10,7 @@ import json
 from dataclasses import field, replace
 from decimal import Decimal
 from functools import cache, partial
+from itertools import product
 from types import SimpleNamespace
 
 import msgspec
@@ -551,16 +552,18 @@ def releases_of(change):
 
 
 def cases():
+    """Each piece of advice has one quick case: its first host, in a directory, without a snapshot at shutdown."""
     for change, hosts, must_roll_back in ADVICE:
-        for host in hosts:
-            name = f"{change.__name__}-{host or 'own hosts'}"
-            yield pytest.param(change, host, must_roll_back, False, id=name)
+        for host, snapshot_at_shutdown in product(hosts, [False, True]):
+            name = f"{change.__name__}-{host or 'own hosts'}-{snapshot_at_shutdown}"
+            case = change, host, must_roll_back, snapshot_at_shutdown
+            is_quick = host == hosts[0] and not snapshot_at_shutdown
+            yield pytest.param(*case, False, id=name, marks=[] if is_quick else pytest.mark.slow(everywhere=True))
             if host != "entries":  # read_wal accepts no store
-                yield pytest.param(change, host, must_roll_back, True, id=f"{name}-store", marks=pytest.mark.slow)
+                yield pytest.param(*case, True, id=f"{name}-store", marks=pytest.mark.slow)
 
 
-@pytest.mark.parametrize("snapshot_at_shutdown", [False, True])
-@pytest.mark.parametrize(("change", "host", "must_roll_back", "in_store"), list(cases()))
+@pytest.mark.parametrize(("change", "host", "must_roll_back", "snapshot_at_shutdown", "in_store"), list(cases()))
 def test_an_advised_change_loses_nothing(memory, change, host, must_roll_back, snapshot_at_shutdown, in_store):
     for number, counts in enumerate(HISTORIES):
         place = MemoryStore() if in_store else memory / str(number)
@@ -615,6 +618,7 @@ def decode_the_models_of_a_machine_with_pydantic_alone():
     return move_from_a_machine_with_unset_fields(codec)
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize(
     ("mistake", "host"),
     [

@@ -123,6 +123,7 @@ def test_a_poll_does_not_undo_a_cancelled_commit_that_is_still_to_run(backend) -
     run(main)
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("seed", range(5))
 @pytest.mark.parametrize("is_local", [True, False])
 def test_both_consumers_give_the_same_results_for_random_calls(path, is_local, seed) -> None:

@@ -49,6 +49,7 @@ class Disk(OperatingSystem):
         super().fdatasync(fd)
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("keep_events", [True, False])
 @in_a_loop
 async def test_snapshots_during_concurrent_updates_apply_no_entry_twice(backend, keep_events):

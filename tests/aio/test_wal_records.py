@@ -15,6 +15,7 @@ from support.unsynced import UNSYNCED
 from wal import CommitState, Entry
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("is_packed", [False, True])
 def test_an_async_log_behaves_like_a_list(path, is_packed):
     async def main():

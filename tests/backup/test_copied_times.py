@@ -36,6 +36,7 @@ def copied(path):
     return store
 
 
+@pytest.mark.one_quick_case
 @BOTH_APIS
 @pytest.mark.parametrize("per_save", [1, 3])
 def test_index_at_gives_the_same_answers_in_a_store_and_in_a_copy_of_that(memory, api, per_save):

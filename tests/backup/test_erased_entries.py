@@ -50,6 +50,7 @@ KINDS = {
 }
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("is_idle", [False, True], ids=["busy", "idle"])
 @pytest.mark.parametrize("restarts", [False, True], ids=["running", "restarted"])
 @pytest.mark.parametrize("kind", KINDS)

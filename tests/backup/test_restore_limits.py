@@ -66,6 +66,7 @@ def test_a_damaged_point_blocks_only_the_restores_that_need_it(memory, clock, mo
                     assert (max(values(new)) if kind == "values" else wal.WALReader(new).last_index) == index
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize(
     ("damaged", "ends"), [([11], (1, 10)), ([10, 11], (1, 9)), ([9], (1, 8)), ([1], (5, 11)), ([1, 11], (5, 10))]
 )

@@ -57,6 +57,7 @@ def test_a_transaction_is_not_cut_in_two(memory, kind):
             assert machine.state == index
 
 
+@pytest.mark.one_quick_case
 @BOTH_FORMATS
 @pytest.mark.parametrize("seed", range(8))
 def test_the_advice_works_in_a_log_with_replaced_entries(memory, seed):

@@ -67,6 +67,7 @@ def test_a_replicator_does_not_start_until_the_volume_is_mounted(log, volume):
     assert volume.backed_up() == [b"first", b"second"]
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("limit", [{}, {"to_index": 1}], ids=["latest", "to an index"])
 @pytest.mark.parametrize("history", ["drill", "take_over", "late takeover", "replicated elsewhere"])
 def test_a_restored_log_does_not_create_the_replica_that_it_came_from(memory, log, volume, history, limit):

@@ -260,6 +260,7 @@ def test_what_the_library_logs_during_a_batch_reaches_the_handlers(callers, capl
     assert [record.wal_event for record in caplog.records] == ["observer_failed"]
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.posix("fork")
 def test_a_forked_child_is_refused_and_can_close(callers):
     def call(method, *arguments):

@@ -47,6 +47,7 @@ ENDS = {
 }
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("end", ENDS)
 def test_a_restore_to_a_time_shows_the_index_that_the_log_had(memory, end):
     storage, _ = wal.open_storage(memory / "log", registry=wal.RecordRegistry(entry=Put), replace=True)

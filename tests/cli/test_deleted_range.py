@@ -49,6 +49,7 @@ def location(request, memory):
     return memory / "log" if request.param == "directory" else memory.as_uri()
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("build", [trimmed, emptied, released, continued, was_reset])
 def test_only_a_range_before_the_first_index_gets_the_note(location, build, capsys):
     first = build(location)

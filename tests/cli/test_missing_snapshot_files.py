@@ -90,6 +90,7 @@ def check_healthy(path):
     assert run("verify", url)[0] == Exit.OK
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("build", [storage, machine, storage_in_asyncio])
 def test_every_tool_fails_until_the_files_are_back(memory, build):
     build(path := memory / "log")

@@ -28,6 +28,7 @@ run_until_terminated(command)
 """
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.posix("dying of a signal")
 @pytest.mark.parametrize("name", ["SIGTERM", "SIGINT"])
 def test_a_signal_that_interrupts_a_finalizer_is_not_lost(name):

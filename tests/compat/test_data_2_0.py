@@ -22,6 +22,7 @@ def _samples(request):
         yield
 
 
+@pytest.mark.one_quick_case
 @each_kind
 @pytest.mark.parametrize("name", samples.STATES)
 def test_a_storage_opens_at_its_snapshot(kind, name):
@@ -33,6 +34,7 @@ def test_a_storage_opens_at_its_snapshot(kind, name):
         storage.save(None, samples.events(7, 9))
 
 
+@pytest.mark.one_quick_case
 @each_kind
 def test_values_jobs_and_events_come_back(kind):
     with wal.open(samples.place("values", kind), "r", codec=samples.CODEC) as log:

@@ -24,6 +24,7 @@ def expected():
         yield expected
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize(("name", "host"), SAMPLES)
 def test_the_log_opens_as_it_did_and_can_be_continued(expected, name, host):
     ways = samples.ways_to_open(name, host)
@@ -49,6 +50,7 @@ def test_the_log_opens_as_it_did_and_can_be_continued(expected, name, host):
         assert repr(marker) in repr(snapshots) and entries == [registry.entry(second)]
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize(("name", "host"), [each for each in SAMPLES if each[0] != ACCEPTED])
 def test_the_calls_that_wrote_the_log_are_refused(memory, monkeypatch, name, host):
     monkeypatch.chdir(memory)

@@ -67,6 +67,7 @@ def check_that_it_has_stopped(log: wal.WAL) -> None:
 
 # Reported in https://github.com/prometheus/prometheus/issues/13027: After a full disk, commits were acknowledged and
 # lost.
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("sizes", [[700], [SMALL], [2000] * 30, [64 * KIB]], ids=str)
 def test_a_full_disk_stops_the_log_and_costs_nothing(volume: Volume, effort: Effort, sizes: list[int]) -> None:
     """The disk is full in a save or in a rotation. Space that is free again does not revive the log."""

@@ -139,6 +139,7 @@ def test_a_log_behaves_like_a_list(memory, effort, replace):
             file.unlink()
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("replace", [False, True])
 @pytest.mark.parametrize("seed", range(8))
 def test_a_log_behaves_like_a_list_across_power_cuts(seed, replace):
@@ -162,6 +163,7 @@ def test_a_log_behaves_like_a_list_across_power_cuts(seed, replace):
     log.close()
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("is_reopened", [False, True])
 @pytest.mark.parametrize("snapshot", [0, 2, 3, 5])
 @pytest.mark.parametrize("method", ["truncate_after", "truncate_before", "reset"])

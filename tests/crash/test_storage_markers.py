@@ -46,6 +46,7 @@ def check(disk, index, state):
     return found.snapshot.index == index
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("state", [None, NEW], ids=["alone", "with a state"])
 @pytest.mark.parametrize("lost", ["end", "start"])
 def test_a_marker_that_is_torn_at_any_byte_is_dropped(state, lost):

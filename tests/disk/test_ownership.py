@@ -285,6 +285,7 @@ def close_in_child(held):
     assert in_child(close) == "None"
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize(
     "disturb",
     [duplicate, pytest.param(close_in_child, marks=[pytest.mark.posix("fork"), pytest.mark.slow(everywhere=True)])],

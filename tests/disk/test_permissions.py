@@ -189,6 +189,7 @@ def test_all_that_root_creates_in_a_directory_of_another_user_belongs_to_that_us
     assert [path for path, owner in owners.items() if owner != (ALICE, GROUP)] == []
 
 
+@pytest.mark.one_quick_case
 @needs_root
 @every_kind
 def test_members_of_a_group_take_turns(public, use):
@@ -197,6 +198,7 @@ def test_members_of_a_group_take_turns(public, use):
     assert [as_user(user, use, public / "log") for user in (ALICE, BOB, ALICE)] == ["1", "2", "3"]
 
 
+@pytest.mark.one_quick_case
 @needs_root
 @every_kind
 def test_the_parent_of_a_log_need_not_be_readable(public, use):
@@ -205,6 +207,7 @@ def test_the_parent_of_a_log_need_not_be_readable(public, use):
     assert [as_user(ALICE, use, path) for _ in range(2)] == ["1", "2"]
 
 
+@pytest.mark.one_quick_case
 @needs_root
 @every_kind
 @pytest.mark.linux("mount")

@@ -25,6 +25,7 @@ def sometimes_careless(shop, event):
     (careless if event.cents == -2 else careful)(shop, event)
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("keep_events", [True, False])
 @pytest.mark.parametrize("snapshot", ["small", "audited", "background", "unaudited"])
 def test_memory_and_a_restart_follow_a_model(shops, monkeypatch, small_segments, caplog, keep_events, snapshot):
@@ -53,6 +54,7 @@ def test_memory_and_a_restart_follow_a_model(shops, monkeypatch, small_segments,
     assert {record.wal_event for record in caplog.records} == {"state_reloaded"}
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("background", [False, True])
 def test_no_thread_sees_a_refused_change(shops, monkeypatch, small_segments, background):
     def work(number):

@@ -47,6 +47,7 @@ STRAY_RESULTS = {
 }
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("options", [{}, PICKLE], ids=["default", "Pickle"])
 def test_a_stray_result_is_refused_and_leaves_no_trace(shops, options, watched_or_not):
     def apply(sessions, event):

@@ -266,6 +266,7 @@ def test_updates_from_a_thread_pool_get_their_own_indexes_and_are_all_logged(sho
     assert shops.stored() == shop_after(200)
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("cents", [1, -1])
 @pytest.mark.parametrize("raises", [False, True])
 def test_a_transaction_ends_only_after_the_update_that_a_thread_is_making(shops, cents, raises):

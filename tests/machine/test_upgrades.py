@@ -77,6 +77,7 @@ def test_without_a_function_for_the_snapshot_the_state_is_rebuilt(shops):
     assert shops.stored(ring_up, Till(), version=3, upgrades={2: pytest.fail}) == Till(4000)
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize(
     ("function", "reason"),
     [

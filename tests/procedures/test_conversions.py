@@ -111,6 +111,7 @@ def check_machine(page, path, total, convert):
     assert run_machine(page, path, takes_snapshot=False) == total + 2
 
 
+@pytest.mark.one_quick_case
 @EACH_STATE
 @pytest.mark.parametrize("purges", [False, True])
 def test_a_stopped_conversion_to_a_storage_keeps_the_state(directory, has_state, purges):
@@ -185,6 +186,7 @@ def test_a_conversion_to_a_storage_replays_a_log_without_snapshots(path):
     assert totals_in_storage(page, path) == (ENTRIES, ENTRIES)
 
 
+@pytest.mark.one_quick_case
 @EACH_STATE
 @pytest.mark.parametrize("purges", [False, True])
 def test_a_plain_log_reaches_a_machine_through_both_conversions(path, has_state, purges):
@@ -223,6 +225,7 @@ def test_a_stopped_conversion_to_a_machine_keeps_data_that_is_only_in_a_snapshot
     check_each_stop(place, has_state, drop_entries=True, at=at, in_data=in_data)
 
 
+@pytest.mark.slow(everywhere=True)
 @EACH_STATE
 def test_a_stopped_conversion_to_a_machine_keeps_the_state_of_deleted_entries(place, has_state):
     check_each_stop(place, has_state, drop_entries=False, imported=0, releases=True)

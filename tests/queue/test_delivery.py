@@ -161,6 +161,7 @@ def test_an_invalid_option_is_named_and_creates_nothing(path, option, value):
     assert not path.exists()
 
 
+@pytest.mark.one_quick_case
 def test_timedeltas_elapse_while_the_clock_is_frozen(backend):
     with freeze_time("2026-01-01"), wal.Queue(backend(), retry_delay_s=timedelta(milliseconds=10)) as queue:
         queue.put(b"job")

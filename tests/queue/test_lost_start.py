@@ -164,6 +164,7 @@ def test_a_trim_by_an_earlier_release_is_not_a_loss(path, monkeypatch):
     check_loss_is_found(path)
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("way", ["copy", "salvage", "restore", "repair"])
 def test_a_new_start_is_not_a_loss_and_is_protected_once_it_was_opened(path, way):
     compacted(path)

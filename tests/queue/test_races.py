@@ -60,6 +60,7 @@ def after_power_cut(disk):
         return len(queue), len(queue.failed())
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize(
     ("error", "is_compaction_first"),
     [(None, True), (None, False), (ValueError(), False)],

@@ -55,6 +55,7 @@ def in_tasks(path, codec, handler):
     run(main)
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("work", [in_threads, in_tasks])
 @pytest.mark.parametrize("name", JOBS)
 def test_the_index_is_logged_but_not_the_job(path, caplog, work, name):

@@ -84,6 +84,7 @@ REPLACEMENTS = {
 }
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize(("kept", "lost", "new"), REPLACEMENTS.values(), ids=REPLACEMENTS)
 def test_a_follower_of_a_replaced_log_raises_and_a_new_one_works(any_backend, tmp_path, kept, lost, new):
     restore, reader = replace_later(any_backend, tmp_path, kept, lost), open_reader(any_backend)
@@ -189,6 +190,7 @@ class Writer:
                     self.storage = self._stack.enter_context(open_storage(self._backend))
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("seed", range(2))
 def test_a_healthy_log_raises_no_alarm(any_backend, seed):
     random = Random(seed)
@@ -219,6 +221,7 @@ def test_a_follower_goes_on_if_later_owners_release_what_it_has_read(any_backend
         assert text(records) == "cd"
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("in_asyncio", [False, True])
 def test_a_healthy_log_raises_no_alarm_while_it_changes(any_backend, monkeypatch, in_asyncio):
     def last_index():

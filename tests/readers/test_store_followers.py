@@ -62,6 +62,7 @@ def test_a_follower_does_not_skip_entries_that_were_truncated_or_released(start)
         next(reader.follow(start, timeout_s=0))
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("seed", range(20))
 def test_a_follower_yields_every_entry_from_its_start_after_random_truncations_and_releases(seed):
     random, store, snapshots = Random(seed), MemoryStore(), [0]

@@ -122,6 +122,7 @@ def test_a_stale_or_mistyped_proxy_is_named_without_its_password(monkeypatch, ty
     assert "secret" not in str(caught.value)
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize(
     ("name", "mistype"),
     [

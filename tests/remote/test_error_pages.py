@@ -131,6 +131,7 @@ def consumed_log(request, monkeypatch):
     return prepare
 
 
+@pytest.mark.one_quick_case
 @lengths
 def test_a_consumer_keeps_its_position(consumed_log, length):
     for store, view in each_silence(consumed_log, length):
@@ -141,6 +142,7 @@ def test_a_consumer_keeps_its_position(consumed_log, length):
             consumer.commit(7)
 
 
+@pytest.mark.one_quick_case
 @lengths
 def test_retention_keeps_unread_values(consumed_log, length):
     for store, view in each_silence(consumed_log, length):

@@ -63,6 +63,7 @@ def read(scheme, **options):
     return ObjectStore(f"{scheme}://bucket/orders", **options).series("log").read(1)
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("scheme", VARIABLES)
 @pytest.mark.parametrize("value", ["false", "False", "0"])
 def test_the_variable_forbids_http_unless_the_program_allows_it(requests, monkeypatch, scheme, value):

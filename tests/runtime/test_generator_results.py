@@ -179,6 +179,7 @@ WRAPPED = {
 GENERATORS = WORKING | WRAPPED | {"function": steps, "yielded": yields_steps, "returned": returns_steps}
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("name", GENERATORS)
 def test_a_generator_is_run_to_its_end_once(name, drain, path, caplog):
     assert (drain(path, GENERATORS[name]), sorted(handled), events(caplog)) == ([], JOBS, [])
@@ -219,6 +220,7 @@ IN_POOL = {
 }
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("name", IN_POOL)
 def test_a_job_fails_with_its_future_and_finishes_with_it(name, drain, path, pool):
     failed = drain(path, partial(IN_POOL[name], pool, fail))
@@ -435,6 +437,7 @@ def test_an_asyncio_queue_waits_for_a_future_unless_it_is_cancelled(backend, new
 ASYNC = {"async generator": lambda job: async_steps(job, "shop")}
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("name", WORKING | WRAPPED | ASYNC)
 def test_a_generator_from_on_saved_is_logged_once_for_each_batcher(name, save_all, caplog):
     for batchers in 1, 2:

@@ -226,6 +226,7 @@ LOGS = [(use_wal, "directory"), *((use, place) for use in ANYWHERE for place in 
 HANDLERS = after_a_task, after_a_future, after_an_exit_stack, with_a_cycle_of_contexts, after_eval
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("handle", HANDLERS)
 @pytest.mark.parametrize(("use", "place"), LOGS)
 def test_a_log_gives_the_same_results_inside_an_except_block(memory, use, place, handle):

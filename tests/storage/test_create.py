@@ -196,6 +196,7 @@ def outcome(kind, location, **options):
     return type(refusal.value), str(refusal.value)
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize(
     ("damage", "is_url"),
     [(lose_segments, False), (damage_head, False), (lose_objects, True), (damage_last_object, True)],
@@ -230,6 +231,7 @@ def empty(path):
         shutil.rmtree(each) if each.is_dir() else each.unlink()
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.posix("moving and deleting open files")
 @pytest.mark.parametrize("kind", ["storage", "records", "values"], indirect=True)  # the others have no single owner
 @pytest.mark.parametrize("remove", [move, unmount, empty, shutil.rmtree])

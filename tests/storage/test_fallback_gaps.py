@@ -187,6 +187,7 @@ def live(place, seed):
                 is_harmed = True
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.parametrize("is_store", [False, True], ids=["directory", "store"])
 def test_no_history_is_recovered_with_a_gap(memory, is_store, replace, effort, count):
     histories, outcomes = effort(quick=60, full=2000, deep=50_000), Counter()

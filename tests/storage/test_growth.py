@@ -34,6 +34,7 @@ def count_calls(call):
     return events.count("call") + events.count("c_call")
 
 
+@pytest.mark.one_quick_case
 def test_calls_cost_the_same_in_a_storage_of_ten_times_the_size(new_storage):
     def costs(last):
         with new_storage()()[0] as storage:

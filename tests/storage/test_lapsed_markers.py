@@ -48,6 +48,7 @@ def valid(path):
     return [marker.index for marker in wal.valid_snapshots(path, registry=registry(Position))]
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("index", [4, 10])
 @pytest.mark.parametrize("has_file", [False, True])
 @pytest.mark.parametrize("size", [1, 5000], ids=["same segment", "new segment"])

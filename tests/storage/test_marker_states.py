@@ -52,6 +52,7 @@ def take_snapshots(log, count, text="state", later_entries=0):
 # ------------------------------------------------------------------------------------------------------ decoding
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("lazy", [False, True])
 @pytest.mark.parametrize("later_entries", [0, 2])
 @pytest.mark.parametrize("truncations", [0, 3])

@@ -30,6 +30,7 @@ SNAPSHOTS = {
 }
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("save", SNAPSHOTS.values(), ids=SNAPSHOTS)
 @pytest.mark.parametrize("first", [1, 2])
 def test_a_snapshot_past_the_entries_needs_replace(location, save, first):
@@ -46,6 +47,7 @@ def test_a_snapshot_past_the_entries_needs_replace(location, save, first):
     assert location.recover().snapshot.index == 3
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize(
     ("method", "argument"), [("save_snap", snapshot(2)), ("truncate_before", 3), ("truncate_after", 0)]
 )

@@ -113,6 +113,7 @@ snapshot_calls = pytest.mark.parametrize("call", ["save_snap", "stream"])
 # -------------------------------------------------------------------------------------------------- taken indexes
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("state", [None, CommitState(1)])
 def test_a_taken_index_needs_replace(location, opened, state):
     with opened() as log:
@@ -139,6 +140,7 @@ def test_a_committed_entry_is_replaced_only_after_a_truncation(location, opened)
     assert location.recover().entries == [entry(1), wal.Entry(2, b"new")]
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("state", [None, CommitState(2)])
 def test_a_covered_entry_is_never_replaced(location, opened, replace, state):
     with opened(replace=replace) as log:
@@ -187,6 +189,7 @@ def test_an_empty_storage_starts_at_any_snapshot(location, opened, call, state):
     assert (recovered.snapshot, recovered.entries) == (snapshot(30), [entry(31)])
 
 
+@pytest.mark.one_quick_case
 @snapshot_calls
 @pytest.mark.parametrize("state", [None, CommitState(30)])
 def test_an_older_snapshot_does_not_undo_a_skip_or_a_restart(location, opened, replace, call, state):
@@ -198,6 +201,7 @@ def test_an_older_snapshot_does_not_undo_a_skip_or_a_restart(location, opened, r
     assert location.recover().snapshot == snapshot(30)
 
 
+@pytest.mark.one_quick_case
 @snapshot_calls
 @pytest.mark.parametrize("cls", [Totals, AttrsTotals, ModelTotals, OwnTotals])
 def test_snapshot_data_needs_a_marker_that_has_other_fields(location, opened, call, cls):
@@ -262,6 +266,7 @@ def test_the_empty_state_with_a_snapshot_erases_no_term(opened, call):
         getattr(log, call)(snapshot(0), None)
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("state", [None, CommitState(3)])
 def test_a_hard_state_cannot_void_the_snapshot(location, opened, replace, state):
     with opened(replace=replace) as log:

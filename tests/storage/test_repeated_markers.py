@@ -93,6 +93,7 @@ def recovered_marker(location, cls):
     return location.recover(registry=wal.RecordRegistry(snapshot=cls)).marker
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("cls", [Members, Model, Own, sealed(Own)])
 def test_an_unchanged_marker_writes_nothing_even_if_its_bytes_differ(save, cls):
     first, second = cls(index=1, ids=FORWARD), cls(index=1, ids=BACKWARD)
@@ -102,6 +103,7 @@ def test_an_unchanged_marker_writes_nothing_even_if_its_bytes_differ(save, cls):
     assert not save(second, entries=1)
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("cls", [Members, Model, Own, sealed(Own)])
 def test_other_values_are_refused_until_an_entry_follows(save, location, cls):
     save(cls(index=1, ids={1}), entries=1)
@@ -145,6 +147,7 @@ class Chain(wal.Snapshot):
         return cls(*json.loads(data))
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize(
     ("first", "second"),
     [(Attributes(1), Attributes(1, total=5)), (Attributes(1, total=5), Attributes(1)), (Chain(1, 5), Chain(1, 6))],
@@ -158,6 +161,7 @@ def test_a_marker_that_is_not_known_to_be_equal_is_refused(save, location, first
     assert recovered_marker(location, type(first)).marshal() == first.marshal()
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("cls", [Members, Own, sealed(Own)])
 def test_a_change_that_equality_ignores_is_saved_unless_entries_follow(save, location, cls):
     save(cls(1, {1}, "first"), entries=1)

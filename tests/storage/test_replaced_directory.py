@@ -52,6 +52,7 @@ STORAGE_CALLS = {
 }
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("how", ["deleted", pytest.param("moved", marks=pytest.mark.slow)])
 @pytest.mark.parametrize(
     ("is_storage", "name"), [*((True, name) for name in CALLS | STORAGE_CALLS), *((False, name) for name in CALLS)]

@@ -362,6 +362,7 @@ SAVES = {
 saves = pytest.mark.parametrize("save", SAVES.values(), ids=SAVES)
 
 
+@pytest.mark.one_quick_case
 @saves
 @pytest.mark.parametrize("cls", [Ballot, Model, Ported, Wrapper])
 def test_the_empty_state_erases_no_vote(location, cls, save):

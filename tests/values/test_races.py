@@ -99,6 +99,7 @@ def test_a_removal_spares_the_values_of_a_consumer_that_registers_meanwhile(turn
     check_race_with_removal(turns, place, removal, "register", is_removal_first=True)
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("arrival", ["register", "seek"])
 def test_a_consumer_does_not_start_at_a_value_that_is_removed_meanwhile(turns, place, arrival):
     check_race_with_removal(turns, place, "snapshot", arrival, is_removal_first=False)

@@ -53,6 +53,7 @@ REPLACEMENTS = {
 }
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize(("kept", "lost", "new"), REPLACEMENTS.values(), ids=REPLACEMENTS)
 @pytest.mark.parametrize("in_asyncio", [False, True])
 def test_a_follow_of_a_replaced_log_raises(any_backend, tmp_path, kept, lost, new, in_asyncio):
@@ -176,6 +177,7 @@ def test_a_waiting_follow_notices_a_shorter_log(backend, tmp_path, monkeypatch):
             next(follower)
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("seed", range(2))
 def test_trims_retention_and_other_writers_raise_no_alarm(any_backend, monkeypatch, seed):
     def open_log():

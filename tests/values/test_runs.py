@@ -42,6 +42,7 @@ def test_a_list_is_stored_like_an_iterator(tmp_path, packed):
         assert len({segment.read_bytes() for segment in tmp_path.glob("*/*.wal")}) == 1
 
 
+@pytest.mark.one_quick_case
 @PLACES
 @pytest.mark.parametrize(
     "spoil",

@@ -76,6 +76,7 @@ class Readers:
             self.counts[found[1] and found[1][0]] += 1
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("seed", range(2))
 def test_short_reads_agree_with_the_cursor_beside_appends_trims_and_new_writers(path, seed):
     rng = Random(seed)
@@ -96,6 +97,7 @@ def test_short_reads_agree_with_the_cursor_beside_appends_trims_and_new_writers(
         assert min(readers.counts[each] for each in ("looked up", "passed on", wal.CompactedError)) > 5
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.posix("deleting an open file")
 @pytest.mark.parametrize("has_writer", [False, True])
 @pytest.mark.parametrize("how", ["moved", "deleted", "emptied"])

@@ -52,6 +52,7 @@ def refusals(value, path):
         yield str(caught.value)
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("head", HEADS)
 @pytest.mark.parametrize(
     ("name", "body", "argument"),

@@ -70,6 +70,7 @@ def store(use, kind, annotation, value, path):
 each_use = pytest.mark.parametrize("use", ["entry", "value", "state"])
 
 
+@pytest.mark.one_quick_case
 @each_use
 @pytest.mark.parametrize("alias", RECURSIVE)
 @pytest.mark.parametrize("kind", ["dataclass", "attrs", "struct", "pydantic dataclass"])

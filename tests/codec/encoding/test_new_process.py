@@ -97,6 +97,7 @@ PLACES = {
 EACH_PLACE = pytest.mark.parametrize("place", PLACES.values(), ids=PLACES)
 
 
+@pytest.mark.one_quick_case
 @EACH_PLACE
 @pytest.mark.filterwarnings("ignore:.* stores its fields by position")
 @pytest.mark.parametrize("how", ["one", "many", "upgrade", "converter"])

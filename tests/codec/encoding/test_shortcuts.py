@@ -88,6 +88,7 @@ def field_types():
         yield Union[one, other], VALID[one] + VALID[other]
 
 
+@pytest.mark.slow(everywhere=True)
 @pytest.mark.filterwarnings("ignore:.*by position")
 def test_a_field_of_any_type_is_read_as_alone():
     accepted = Counter()
@@ -102,6 +103,7 @@ def test_a_field_of_any_type_is_read_as_alone():
     assert min(accepted[True], accepted[False]) > 500
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.filterwarnings("ignore::RuntimeWarning")
 def test_random_classes_are_read_as_alone(kind):
@@ -237,6 +239,7 @@ HOOKS = [
 ]
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("is_nested", [False, True])
 @pytest.mark.filterwarnings("ignore:.*by position")
 def test_a_batch_with_post_init_is_written_as_alone(is_nested):
@@ -259,6 +262,7 @@ def test_a_batch_with_post_init_is_written_as_alone(is_nested):
     assert min(accepted[True], accepted[False]) > 200
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("mode", ["before", "after", "wrap", "plain", "model", "serializer"])
 def test_a_batch_of_models_with_a_validator_is_written_as_alone(mode):
     accepted, hook = Counter(), None

@@ -35,6 +35,7 @@ def load(place, kind, **options):
         return machine.state.held
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize(("kind", "held"), PLACES, ids=[str(kind) for kind, _ in PLACES])
 def test_a_snapshot_keeps_a_union_at_any_depth(memory, kind, held):
     save(memory, kind, held)

@@ -116,6 +116,7 @@ def orders(key, place, gained):
     return model("Order", to=(kind, ...), **({"note": (str, "")} if gained else {})), without, with_address
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.usefixtures("with_and_without_probes")
 @pytest.mark.parametrize("gained", [False, True])
 @pytest.mark.parametrize(
@@ -353,6 +354,7 @@ def objects_in(parsed):
     return [parsed] * isinstance(parsed, dict) + [each for part in parts for each in objects_in(part)]
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.filterwarnings("ignore")
 @pytest.mark.parametrize("kind", KINDS)
 def test_an_unknown_key_in_any_object_of_a_random_class_is_kept_or_refused(kind, effort):
@@ -457,6 +459,7 @@ def test_a_default_that_varies_is_refused_after_a_constant_one_and_an_upgrade_fi
     assert read(wal.stored_as("Order.2", upgrades={"Order": lambda old: {"id": 0, **old}})(order()), data).id == 0
 
 
+@pytest.mark.one_quick_case
 @in_each_library
 @pytest.mark.parametrize("ending", [b"}", b" }"])
 @pytest.mark.parametrize("now", [datetime.now, lambda: datetime.now(UTC), date.today, time.time])

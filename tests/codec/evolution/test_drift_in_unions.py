@@ -82,6 +82,7 @@ class RandomUnions:
         return f"Class{self.count}"
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_key_in_a_random_union_is_refused_exactly_if_it_would_be_lost(effort):
     verdicts = []
     for seed in range(effort(quick=150, full=3000, deep=30000)):

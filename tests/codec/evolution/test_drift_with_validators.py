@@ -65,6 +65,7 @@ def with_extras(value):
     return vars(value) | (value.__pydantic_extra__ or {}) if is_model else as_plain(value)
 
 
+@pytest.mark.slow(everywhere=True)
 def test_a_key_in_a_validated_union_is_refused_exactly_if_it_would_be_lost(effort):
     """The oracle is the same class without its validator, which does not change what pydantic drops."""
     verdicts = []
@@ -146,6 +147,7 @@ def revalidated(name, **fields):
     return create_model(name, __config__={"revalidate_instances": "always"}, **fields)
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("style", builders(Card))
 @pytest.mark.parametrize("define", [model, revalidated, plain, attrs_class, struct])
 def test_a_removed_field_is_refused_if_a_validator_builds_the_instance(define, style):

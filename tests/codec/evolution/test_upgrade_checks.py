@@ -59,6 +59,7 @@ in_each_library = pytest.mark.parametrize("library", ["dataclass", "attrs", "msg
 # ------------------------------------------------------------------------------------------- omitted fields
 
 
+@pytest.mark.one_quick_case
 @in_each_library
 @pytest.mark.parametrize(
     ("kind", "default", "stored"),
@@ -258,6 +259,7 @@ def test_a_field_named_index_is_like_any_other_in_a_hard_state():
 # ------------------------------------------------------------------------------------------- undecoded JSON
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("library", ["dataclass", "attrs", "msgspec"])
 @pytest.mark.parametrize(
     ("kind", "raw"),
@@ -286,6 +288,7 @@ def test_undecoded_json_in_an_instance_warns_once_and_stays(library, kind, raw):
         wal.JSON(cls).decode(b'{"Old":{} }')
 
 
+@pytest.mark.one_quick_case
 @in_each_library
 @pytest.mark.parametrize(
     ("kind", "value"),

@@ -92,6 +92,7 @@ def refusal():
     return pytest.raises(wal.RecordTypeError, match="cannot be stored")
 
 
+@pytest.mark.one_quick_case
 @EACH_CASE
 def test_an_entry_that_would_not_come_back_is_refused(path, annotation, content):
     cls = entry_class(annotation | None)

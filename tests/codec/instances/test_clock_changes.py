@@ -88,12 +88,14 @@ def save_and_recover(path, entries):
     return recovered
 
 
+@pytest.mark.one_quick_case
 @EACH_CLASS
 def test_entries_are_saved_in_every_hour(memory, stamps, cls):
     sales = [cls(at=at, hour=at.time()) for at in stamps]
     assert shown(save_and_recover(memory, sales)) == shown(sales) * 2
 
 
+@pytest.mark.one_quick_case
 @EACH_CLASS
 def test_values_and_jobs_are_saved_in_every_hour(memory, stamps, cls):
     sales, codec = [cls(at=at, hour=at.time(), index=1) for at in stamps], wal.JSON(cls)
@@ -165,6 +167,7 @@ def exactly(state):
     return [(at.isoformat(), at.fold) for at in state.times]
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("takes_snapshot", [False, True])
 @pytest.mark.parametrize("events", ["codec", "registry"])
 def test_a_machine_has_the_same_times_in_memory_and_after_a_restart(memory, stamps, events, takes_snapshot):

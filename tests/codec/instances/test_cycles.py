@@ -178,12 +178,14 @@ def check_all_encoders_refuse(value):
             encode(value)
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("cls", CLASSES)
 @capped
 def test_a_cycle_is_refused_in_each_kind_of_class(cls):
     check_all_encoders_refuse(tied(cls))
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("way", WAYS)
 @capped
 def test_a_cycle_is_refused_through_each_kind_of_container(way):
@@ -271,6 +273,7 @@ def tie(state, is_tied):
     state.text, state.link = TEXT, state if is_tied else None
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("cls", [Slotted, Mistyped, Model])
 @capped
 def test_a_state_with_a_cycle_has_no_snapshot_until_it_is_gone(backend, cls, caplog):
@@ -381,6 +384,7 @@ class ModelWithHook(pydantic.BaseModel):
         adopt(self)
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("cls", [WithHook, WithConverter, Recursive, ModelWithHook])
 @capped
 def test_old_data_opens_after_its_class_has_gained_a_back_reference(cls):
@@ -424,6 +428,7 @@ def nested(depth):
     return document
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("cls", [Node, Private, Model])
 def test_a_deep_document_is_stored_or_gets_a_short_refusal(cls):
     codec, states = wal.JSON(cls), StateCodec(cls())

@@ -61,6 +61,7 @@ def record(body, name="Account"):
     return json.dumps({name: body}, separators=(",", ":")).encode()[:-1] + b" }"
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize(("kind", "wrong"), [(int, "x"), (Any, (1, 2)), (Any, object()), (Decimal, 1), (str, "\ud800")])
 def test_a_refused_value_shows_no_other_field(library, nest, kind, wrong):
     cls = define(library, age=kind)
@@ -73,6 +74,7 @@ def test_a_refused_value_shows_no_other_field(library, nest, kind, wrong):
     assert_hidden(wal.JSON(make_dataclass("Loose", [("any", Any)])).encode, [value])
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("others", [{}, {"age": "x"}, {"years": 1}, {"age": 1, "token": SECRET}])
 def test_a_refused_record_shows_no_stored_value(library, nest, others):
     outer, _, wrap = nest(define(library, age=int))

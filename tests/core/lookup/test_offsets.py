@@ -119,6 +119,7 @@ def test_a_later_lookup_in_a_span_opens_nothing_and_reads_little(log, fs):
     assert 0 < fs.bytes_read < CHECKPOINT_BYTES / 8
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("seed", range(4))
 def test_lookups_agree_with_those_of_a_reader_while_the_log_changes(path, fs, seed, monkeypatch):
     """A reader caches no offsets. Entries have many lengths, hard states lie between them, and segments rotate."""

@@ -35,6 +35,7 @@ def pages_of_reversed(place, sizes, per_save, **options):
     return lengths
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("per_save", [1, 7, 100])
 @pytest.mark.parametrize("size", [10, 100, 1000])
 def test_entries_of_one_size_are_read_about_twice(path, packed, size, per_save):

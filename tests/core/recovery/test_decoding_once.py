@@ -116,6 +116,7 @@ def recover(original, path, marker, registry):
     return *result, [str(each.message) for each in caught], {each: each.read_bytes() for each in path.glob("*.wal")}
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("write", [write_damaged, write_forged])
 def test_a_faulty_log_is_recovered_as_without_the_shortcuts(write, tmp_path, monkeypatch):
     monkeypatch.setattr("wal._codec.instances.messages._warned", {})

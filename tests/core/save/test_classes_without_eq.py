@@ -110,6 +110,7 @@ def in_full(record, codec, decoded):
     round_trip._judge_difference(record, decoded, b"", codec)
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("name", ["value", "_value"])
 @pytest.mark.parametrize("cls", [Plain, Slotted, Mixed, OwnState, Opaque, Failing, Fields, Items, Strict])
 def test_the_shortcut_agrees_with_the_full_comparison(cls, name, monkeypatch):

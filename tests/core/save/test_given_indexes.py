@@ -101,6 +101,7 @@ async def check_indexes(subject, cls):
 # ------------------------------------------------------------------------------------------------ getting an index
 
 
+@pytest.mark.one_quick_case
 @EITHER_API
 @pytest.mark.parametrize("cls", ENTRY_CLASSES)
 def test_an_entry_of_any_class_gets_its_index_from_every_call(api, cls):
@@ -112,6 +113,7 @@ def test_an_entry_of_any_class_gets_its_index_from_every_call(api, cls):
     run(main)
 
 
+@pytest.mark.one_quick_case
 @EITHER_API
 @pytest.mark.parametrize("call", CALLS)
 def test_a_saved_entry_is_refused_and_the_advised_copy_is_saved(backend, api, call):
@@ -270,6 +272,7 @@ def test_an_entry_keeps_next_in_a_memory_storage():
     assert [*memory.append([entry]), *memory.append([entry]), entry.index] == [1, 2, NEXT]
 
 
+@pytest.mark.one_quick_case
 @EITHER_API
 @pytest.mark.parametrize("call", CALLS)
 def test_a_rejected_entry_keeps_next_and_can_be_corrected(backend, api, call):
@@ -319,6 +322,7 @@ def test_after_a_failed_write_the_same_entries_can_be_saved_in_the_reopened_log(
     run(main)
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("call", ["save", "iterator", "batcher", "update", "transact"])
 @pytest.mark.parametrize("steps", [None, 0, 1, 2, 3], ids="after {} steps".format)
 def test_a_cancelled_call_leaves_next_except_in_a_transaction(path, call, steps):

@@ -26,6 +26,7 @@ POINTERS = {
 }
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("name", POINTERS)
 def test_pointers_are_refused(place, name):
     log, pointers = place.open(), POINTERS[name]

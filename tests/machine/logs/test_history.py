@@ -103,6 +103,7 @@ def test_a_transaction_cannot_start_to_read_events_that_may_be_behind_its_state(
         assert shop.transact(lambda tx: amounts(events)) == numbered(2, 5)
 
 
+@pytest.mark.one_quick_case
 def test_removed_events_are_an_error_and_the_default_start_follows_them(shops):
     for first in 1, 21:
         with shops(keep_events=False) as shop:

@@ -207,6 +207,7 @@ def test_uncommitted_entries_are_refused(backend, state):
     assert recover(backend()).state == state
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize(
     ("event", "error"),
     [

@@ -23,6 +23,7 @@ def replace_log(shops: Shops, how: str = "deleted") -> dict[str, bytes | None]:
     return tree(shops.location)
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("how", ["deleted", "moved"])
 @pytest.mark.parametrize("is_idle", [False, True], ids=["busy", "idle"])
 def test_a_snapshot_does_not_land_in_a_new_log(local_shops, how, is_idle):

@@ -36,6 +36,7 @@ FROM_ENTRIES = {"ada": 2, "bob": 1}
 IMPORTED = b'{"ada": 1, "bob": 1, "eve": 7}'
 
 
+@pytest.mark.one_quick_case
 @APIS
 @pytest.mark.parametrize(("data", "index"), [(IMPORTED, 2), (IMPORTED, 0), (b"by hand", 2), (None, 2), (None, 0)])
 def test_version_0_refuses_and_another_version_warns_until_its_first_snapshot(backend, new, data, index):

@@ -134,6 +134,7 @@ def test_what_a_failed_apply_has_changed_is_never_shown(shops, failure):
 # ---------------------------------------------------------------------------------- logs that do not only grow
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("regrown", [[], [7], [7, 3], [7, 3, 4]], ids=len)
 def test_a_restore_is_noticed_however_far_the_log_has_grown_back(shops, regrown):
     save(shops, 1)

@@ -134,6 +134,7 @@ def press_ctrl_c():
     raise KeyboardInterrupt
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("fail", [refuse, run_out_of_memory, miss_a_file, press_ctrl_c, time_out_in_handler])
 def test_a_failed_peek_keeps_no_copy_of_the_state(shops, no_collector, fail):
     states = []

@@ -33,6 +33,7 @@ def fill(shop):
         shop.update(order(1, account))
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("background", [False, True])
 @pytest.mark.parametrize("is_automatic", [False, True])
 def test_a_damaged_event_does_not_prevent_a_snapshot(shops, caplog, background, is_automatic):

@@ -16,6 +16,7 @@ LOSSES = {
 }
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("loss", LOSSES)
 @pytest.mark.parametrize("large_bytes", [1, snapshots.LARGE_BYTES])
 def test_an_idle_machine_replaces_its_lost_snapshot(local_shops, small_segments, monkeypatch, loss, large_bytes):

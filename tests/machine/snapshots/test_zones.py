@@ -59,6 +59,7 @@ PLACES = {
 }
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("library", ["dataclass", "attrs", "msgspec", "pydantic"])
 @pytest.mark.parametrize(("annotation", "wrap"), PLACES.values(), ids=PLACES)
 @pytest.mark.parametrize("is_json", [False, True], ids=["default", "JSON"])
@@ -87,6 +88,7 @@ def postpone_in_utc(plan, event):
     plan.due = plan.due.astimezone(UTC)
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("days", [1, 180], ids=["winter", "summer"])
 @pytest.mark.parametrize("is_large", [False, True])
 def test_each_machine_refuses_it_in_any_season_and_both_remedies_work(shops, monkeypatch, days, is_large):

@@ -135,6 +135,7 @@ WALKED = {
 }
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("may_probe", [True, False])
 @pytest.mark.parametrize("name", [*PROBED, *WALKED])
 def test_an_unchanged_class_has_no_other_fields(name, may_probe, monkeypatch):

@@ -162,6 +162,7 @@ def machine_of(initial, apply=run, **options):
     return wal.StateMachine(MemoryStore(), apply, initial, codec=json, **options)
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("codec", [wal.Pickle(), pickle], ids=["Pickle", "pickle"])
 @pytest.mark.parametrize(("make", "statement"), CHANGES.values(), ids=CHANGES)
 def test_a_change_that_pickle_would_store_is_undone(make, statement, codec):

@@ -32,6 +32,7 @@ def save_snapshots(shop, count):
         shop.snapshot()
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.usefixtures("small_segments")
 @pytest.mark.parametrize("keep_events", [True, False])
 def test_a_rebuild_is_advised_only_if_it_works(shops, keep_events):
@@ -87,6 +88,7 @@ def test_a_replay_without_snapshots_does_not_call_damaged_events_removed(memory)
             shop.verify()
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("is_wrapped", [False, True])
 @pytest.mark.parametrize("options", [{}, {"version": 1, "upgrades": {0: list}}], ids=["same", "upgrade"])
 def test_a_lack_of_memory_is_not_blamed_on_the_state(shops, options, is_wrapped):

@@ -262,6 +262,7 @@ REFUSED = [
 ]
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize(("make", "message"), REFUSED)
 def test_a_state_that_would_not_come_back_is_refused_and_nothing_is_removed(memory, small_segments, make, message):
     def apply(state, event):

@@ -56,6 +56,7 @@ def assert_is_discreet(text):
     assert not [line for line in text.splitlines() if any(secret in line for secret in SECRETS)]
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("cls", [Sessions, Model])
 @pytest.mark.parametrize("is_json", [False, True], ids=["default", "JSON"])
 @pytest.mark.parametrize("mistake", MISTAKES.values(), ids=MISTAKES)
@@ -85,6 +86,7 @@ class Totals:
 Role = enum.StrEnum("Role", "GUEST")
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("annotation", [dict[str, int], dict[int, str], dict[Role, str], dict[str, Role], Totals])
 @pytest.mark.parametrize("is_model", [False, True], ids=["dataclass", "pydantic"])
 @pytest.mark.parametrize("how", ["same version", "upgrade", "JSON"])

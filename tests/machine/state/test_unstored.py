@@ -56,6 +56,7 @@ def machine(path, apply, initial, **options):
     return wal.StateMachine(path, apply, initial, codec=wal.JSON(int), **options)
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize(
     ("make", "name"), [*((no_argument, name) for name in DEFAULTS), (own_init, "None"), (generic, "None")]
 )

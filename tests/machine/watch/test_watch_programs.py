@@ -178,6 +178,7 @@ class Program:
         )()
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("kind", CLASSES)
 @pytest.mark.parametrize("seed", range(4))
 def test_a_correct_program_is_not_refused(memory, caplog, kind, seed):
@@ -192,6 +193,7 @@ def test_a_correct_program_is_not_refused(memory, caplog, kind, seed):
         program.machine.close()
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("kind", CLASSES)
 @pytest.mark.parametrize("words", CHANGES)
 def test_a_planted_change_fails_one_call_with_its_field_and_is_undone(memory, caplog, kind, words):

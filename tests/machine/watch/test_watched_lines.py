@@ -73,6 +73,7 @@ def rare_branch(tx):
     sell(tx, is_gift=True)
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize(
     "mistake", [assign, assign_and_update, update_and_assign, assign_and_raise, assign_in_a_thread, rare_branch]
 )
@@ -104,6 +105,7 @@ def test_a_refused_change_renews_the_budget_of_a_line_that_had_none_left(shops, 
     assert shops.stored() == Shop(20, {"ada": 20})
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("call", [lambda shop: shop.update(order()), lambda shop: shop.snapshot(), lambda s: s.close()])
 def test_a_change_of_what_a_late_transaction_has_returned_fails_the_next_call(shops, small_budgets, call):
     with shops(careful) as shop:

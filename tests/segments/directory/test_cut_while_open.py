@@ -200,6 +200,7 @@ def cases(kinds):
             yield pytest.param(KINDS[kind], change, sequel, marks=marks, id=f"{kind}-{change}-{sequel}")
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize(("kind", "change", "sequel"), list(cases(list(KINDS))))
 def test_the_loss_is_reported_until_it_is_accepted(memory, clock, kind, change, sequel):
     old = begin(kind, memory)
@@ -223,6 +224,7 @@ def test_later_unsynced_saves_do_not_hide_the_loss_of_synced_ones(memory, clock,
     check_reported(kind, memory, change)
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("kind", UNSYNCED_KINDS)
 @pytest.mark.parametrize("change", ["cut between saves", "cut inside a record", "overwritten", "replaced"])
 @pytest.mark.parametrize("sequel", ["late save", "kill"])

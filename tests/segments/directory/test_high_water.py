@@ -128,6 +128,7 @@ SHORTFALLS = [  # the mark's file, what is in place of the last save, the circum
 ]
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize(("name", "rest", "circumstances", "expected"), SHORTFALLS)
 def test_what_it_means_that_a_log_ends_before_its_mark(path, name, rest, circumstances, expected):
     _, before, mark = killed_log(path, name)

@@ -79,6 +79,7 @@ def restore(source, target):
         file.unlink()
 
 
+@pytest.mark.one_quick_case
 @every_kind
 @pytest.mark.parametrize("tool", [copy_over, copy_log, restore])
 def test_a_backup_over_its_purged_log_is_refused(memory, kind, tool):

@@ -136,6 +136,7 @@ def check_readers_see_only_what_is_durable(disk):
 # ------------------------------------------------------------------------------------------------------------ writers
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("before", [[], [FULL]], ids=["in a segment", "in a new segment"])
 def test_no_crash_during_an_append_loses_a_value(before):
     with open_log(disk := SimulatedDisk()) as log:

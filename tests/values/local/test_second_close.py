@@ -11,6 +11,7 @@ from support.interrupts import Interrupt
 PATH = FailingDisk.top / "log"
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.filterwarnings("ignore::ResourceWarning")  # Ctrl-C can leave a file open
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")  # in a generator that is being freed
 @pytest.mark.parametrize("has_other_writer", [False, True])

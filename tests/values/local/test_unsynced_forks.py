@@ -55,6 +55,7 @@ def append_in_worker(row):
     return inherited_log.append(row)
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning")
 @pytest.mark.parametrize("parent", ["is idle", "appends first", "appends and syncs first"])
 @pytest.mark.parametrize("segment_bytes", [4096, 1 << 20], ids=["several segments", "one segment"])
