@@ -24,7 +24,7 @@ lazy from pydantic import TypeAdapter
 lazy from pydantic_core import ArgsKwargs, ValidationError
 
 from ..._runtime.interrupts import raise_interrupt
-from ..classes.contents import ARRAYS, by_class, extra_slots, item_reader
+from ..classes.contents import ARRAYS, extra_slots, item_reader
 from ..classes.libraries import (
     DICTS,
     JSON_TYPES,
@@ -49,6 +49,8 @@ _CACHED_HASH = "_attrs_cached_hash"
 # With only these in its schema, pydantic runs no validator, and builds the types that msgspec builds.
 _PLAIN_SCHEMAS = ["dataclass", "dataclass-args", "dataclass-field", "default", "nullable", "any", "literal", "enum"]
 _PLAIN_SCHEMAS += ["str", "int", "float", "bool", "list", "dict", "tuple", "date", "datetime", "decimal", "uuid"]
+
+_item_reader = lru_cache(maxsize=1024)(partial(item_reader, keys=False, arrays=ARRAYS))  # keywords are slow to look up
 
 
 class Adapter:
@@ -119,13 +121,15 @@ class Adapter:
 
     def _gather(self, values: list[Any]) -> Iterator[tuple[Shape, list[Any]]]:
         """Yield the instances of each built class among some values, and then those further in."""
-        while level := by_class([values]):
-            values = []
-            for cls, own in level.items():
+        while values:  # for the few values of one record, ``by_class`` would be slower
+            kinds, inner = {*map(type, values)}, list[Any]()
+            for cls in kinds - SIMPLE:
+                own: list[Any] = values if len(kinds) == 1 else [each for each in values if type(each) is cls]
                 yield from ((shape, own) for shape in self.built if shape.origin is cls)
-                values += chain.from_iterable(_column(own, name) for owner, name in self._ways if owner is cls)
-                if read := item_reader(cls, keys=False, arrays=ARRAYS):
-                    values += read(own)
+                inner += chain.from_iterable(_column(own, name) for owner, name in self._ways if owner is cls)
+                if read := _item_reader(cls):
+                    inner += read(own)
+            values = inner
 
     def build(self, stored: Any) -> Any:
         """Return the value for parsed JSON. What does not fit its shape is left for msgspec to report."""

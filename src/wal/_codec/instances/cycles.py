@@ -141,7 +141,7 @@ def _reader(cls: type) -> Read | None:
 
 
 @lru_cache(maxsize=1024)
-def _reader_of_fields(cls: type) -> Read | None:
+def _reader_of_fields(cls: Any) -> Read | None:
     """Follow only the fields of an instance."""
     return _values_of_dicts if issubclass(cls, DICTS) else item_reader(cls) or field_reader(cls, enums=True)
 
