@@ -70,6 +70,7 @@ def test_poll_waits_for_a_value_and_returns_nothing_after_the_timeout(backend) -
     run(main)
 
 
+@pytest.mark.one_quick_case
 def test_a_commit_after_a_cancelled_poll_skips_nothing(backend) -> None:
     async def main() -> None:
         async with wal.aio.open(backend()) as log, wal.aio.consumer(backend(), "shipper") as events:

@@ -15,6 +15,7 @@ def add(total, event):
     return count(total, getattr(event, "data", event))
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("waits", [False, True], ids=["at once", "behind verify"])
 @pytest.mark.parametrize("fails", [False, True], ids=["saved", "rolled back"])

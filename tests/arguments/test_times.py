@@ -142,6 +142,7 @@ def test_an_upper_bound_includes_its_second_in_every_spelling():
     assert timestamp("at", "2026/12/27 0:00", inclusive=True) == MIDNIGHT
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("day", ["2026-03-04", "20260304", "2026/3/4", "2026-W10-3", "4 Mar 2026"])
 @pytest.mark.parametrize(
     ("rests", "advice"),

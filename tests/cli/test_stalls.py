@@ -102,6 +102,7 @@ def fill(path, waiting, failed=0):
     return {"waiting": waiting, "in_progress": 0, "failed": failed}
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("old", [0, 2, 3, 4, 3000, "a value log"])
 def test_a_queue_that_was_created_again_is_counted_anew(path, old):
     if old == "a value log":

@@ -47,6 +47,7 @@ def test_values_jobs_and_events_come_back(kind):
         assert machine.state.indexes == [1, 2, 3, 4, 5, 6]
 
 
+@pytest.mark.one_quick_case
 @each_kind
 def test_a_class_may_lack_only_the_fields_that_a_record_lists_as_droppable(kind):
     order = make_dataclass("Order", [("index", int), ("lines", list[make_dataclass("Line", [("item", str)])])])

@@ -62,6 +62,7 @@ def test_a_follower_can_lag_behind_a_log_that_is_emptied_often(path, empty):
         assert len(entries_of(follower)) == 100
 
 
+@pytest.mark.one_quick_case
 @BOTH_FORMATS
 @EACH_WAY
 @pytest.mark.parametrize("times", [1, 3])
@@ -171,6 +172,7 @@ def test_a_failed_sync_while_reopening_an_emptied_log_loses_and_leaks_nothing(pa
         assert (log.state, log.first_index, has_secret(path)) == (CommitState(2), 3, False)
 
 
+@pytest.mark.one_quick_case
 @BOTH_FORMATS
 @pytest.mark.parametrize("error", [errno.ENOSPC, errno.EDQUOT])
 @pytest.mark.parametrize("call", ["create", "pwrite", "rename"])

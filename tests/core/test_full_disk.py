@@ -150,6 +150,7 @@ def test_a_disk_that_becomes_read_only_stops_the_log(volumes: dict[str, Volume])
     ext4.clear()
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("use", ["trim", "keep"])
 def test_a_log_that_has_filled_its_disk_can_make_room(volume: Volume, use: str) -> None:
     """Although there is no room for a copy of the torn write, or for a new segment."""

@@ -32,6 +32,7 @@ def entry():
     return wal.Entry(wal.NEXT, bytes(1000))
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("openings", [0, 1, 30])
 @pytest.mark.parametrize("large", ["metadata", "state", "marker"])
 def test_a_segment_grows_to_twice_the_size_of_its_head(path, large, openings):

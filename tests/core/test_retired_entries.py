@@ -93,6 +93,7 @@ def test_the_signal_handlers_are_not_listed_for_each_entry(log, read, monkeypatc
     assert len(listings) < COUNT / 10
 
 
+@pytest.mark.one_quick_case
 @each_way
 @pytest.mark.parametrize("handler", [plain, without_arguments, with_other_arguments, once])
 def test_a_signal_handlers_exception_is_not_taken_for_one_more_retired_entry(log, read, handler):

@@ -78,6 +78,7 @@ def check_every_crash(top, disk, target, arguments, succeeds=True):
         assert all(files == finished for files in moments[-1]), "it has returned before everything was durable"
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize(
     "command, source",
     [

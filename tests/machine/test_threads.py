@@ -252,6 +252,7 @@ def test_a_state_codec_that_returns_text_costs_only_the_snapshots(memory, caplog
 # ------------------------------------------------------------------------------------ threads in a transaction
 
 
+@pytest.mark.one_quick_case
 def test_updates_from_a_thread_pool_get_their_own_indexes_and_are_all_logged(shops):
     def apply(shop, event):
         time.sleep(0)  # lets another thread run

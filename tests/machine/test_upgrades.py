@@ -48,6 +48,7 @@ def test_the_snapshot_is_upgraded_and_later_events_get_the_new_apply(shops, func
             assert reader.peek(lambda state: state == till.state)
 
 
+@pytest.mark.one_quick_case
 def test_a_version_can_change_without_the_events_and_then_needs_no_upgrade(shops):
     with shops(version=1, keep_events=False, snapshot_every=5) as shop:
         for _ in range(20):

@@ -85,6 +85,7 @@ def error(code):
     return f"<Error><Code>{code}</Code><Message>Why</Message></Error>".encode()
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("scheme", PREFIXES)
 def test_the_proxy_of_the_provider_is_used_unless_it_is_excluded_or_overridden(bucket, serve, monkeypatch, scheme):
     def asked(**options):

@@ -72,6 +72,7 @@ def test_an_acknowledged_append_is_kept(length):
             assert log[6:] == expected
 
 
+@pytest.mark.one_quick_case
 @lengths
 @pytest.mark.parametrize("in_asyncio", [False, True])
 def test_a_reader_gets_all_values_or_no_answer(length, in_asyncio):

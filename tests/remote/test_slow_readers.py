@@ -142,6 +142,7 @@ def test_a_consumer_that_keeps_up_lists_once_for_four_values():
         assert requests.count("objects") + requests.count("numbers") <= 10
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("consumed", range(1, 7))
 def test_a_consumer_that_has_kept_up_raises_if_its_next_value_is_trimmed(store, consumed):
     with wal.open(store) as owner, wal.consumer(store, "shipper") as consumer:

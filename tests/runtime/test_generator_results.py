@@ -335,6 +335,7 @@ class Model:
         return self
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("make", [bool, list, LazyProxy, Cursor, Model, lambda: steps])
 def test_any_other_result_finishes_the_job(make, drain, path, caplog):
     failed = drain(path, lambda job: handled.append(job) or make())
@@ -407,6 +408,7 @@ def test_a_loop_that_a_job_needs_closes_the_blocking_queue_in_a_thread(path):
     assert left_over(path) == JOBS[1:]
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("new_future", [Future, asyncio.Future], ids=["concurrent", "asyncio"])
 @pytest.mark.parametrize("how", ["close", "cancel run", "cancel close"])
 def test_an_asyncio_queue_waits_for_a_future_unless_it_is_cancelled(backend, new_future, how):

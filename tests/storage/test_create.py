@@ -93,6 +93,7 @@ def test_asyncio_takes_the_option(kind, backend):
     asyncio.run(main())
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("is_url", [False, True])
 @pytest.mark.parametrize("name", ["", "data", "deep/data", "split"])
 def test_a_refusal_names_the_path_and_leaves_nothing_behind(kind, tmp_path, name, is_url):

@@ -166,6 +166,7 @@ def test_a_snapshot_past_the_last_entry_is_refused(location, opened, call):
     assert location.recover().snapshot == snapshot(3)
 
 
+@pytest.mark.one_quick_case
 @snapshot_calls
 @pytest.mark.parametrize("index", [2, 3])
 def test_a_snapshot_with_a_hard_state_drops_no_entry(location, opened, call, index):
@@ -179,6 +180,7 @@ def test_a_snapshot_with_a_hard_state_drops_no_entry(location, opened, call, ind
     assert (recovered.snapshot, recovered.entries) == (snapshot(index), entries(index + 1, 3))
 
 
+@pytest.mark.one_quick_case
 @snapshot_calls
 @pytest.mark.parametrize("state", [None, CommitState(30)])
 def test_an_empty_storage_starts_at_any_snapshot(location, opened, call, state):

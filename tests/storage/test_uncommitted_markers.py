@@ -5,6 +5,7 @@ import pytest
 import wal
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("covered", [0, 2])
 @pytest.mark.parametrize(("method", "first"), [("truncate_before", 5), ("truncate_before", 6), ("reset", 9)])
 @pytest.mark.parametrize("later_resets", [0, 3])

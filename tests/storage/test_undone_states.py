@@ -141,6 +141,7 @@ def recover(location, marker=wal.SnapshotMarker):
 # ------------------------------------------------------------------------------------------------ write_snapshot
 
 
+@pytest.mark.one_quick_case
 @classes
 @pytest.mark.parametrize("meanwhile", [(5, 2, 1), (4, 2, 1), (900, 1, 900)])
 def test_a_vote_during_the_block_is_not_undone(location, cls, meanwhile):
@@ -154,6 +155,7 @@ def test_a_vote_during_the_block_is_not_undone(location, cls, meanwhile):
         assert (values(storage.state), storage.last_index) == ((*meanwhile[:2], 900), 900)
 
 
+@pytest.mark.one_quick_case
 @classes
 @pytest.mark.parametrize(
     ("meanwhile", "final"),

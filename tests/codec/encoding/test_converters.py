@@ -66,6 +66,7 @@ def test_a_converter_need_not_take_its_own_result(define):
     assert read(cls, b'{"Upload":{"field":"NO"}}') == [cls("Norway")] * 4
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize(
     ("annotation", "convert", "given"),
     [

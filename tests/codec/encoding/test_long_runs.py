@@ -34,6 +34,7 @@ def outcome(decode):
         return str(error)
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("cls", [Plain, Converting, Model])
 @pytest.mark.parametrize("replacement", [b',"count":7', b"", b',"count":7,"gone":1', b',"count":"x"', b',"count":'])
 @pytest.mark.parametrize("sequence", [list, deque])

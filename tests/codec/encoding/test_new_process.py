@@ -116,6 +116,7 @@ def test_a_name_that_is_not_ascii_is_found_in_json(name, place, how):
     assert json.loads(codec.encode(value))["Holder"]["content"] == content
 
 
+@pytest.mark.one_quick_case
 @EACH_PLACE
 @pytest.mark.parametrize("how", ["load", "upgrade"])
 def test_a_name_that_is_not_ascii_is_found_in_a_snapshot(name, place, how):

@@ -51,6 +51,7 @@ def read_later(old, new, place):
 PLACES = ["alone", "in a dataclass", "in a model", "beside a model"]
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize(
     ("kind", "place"),
     [(kind, place) for kind in DECORATORS for place in PLACES if (kind, place) != ("attrs", "in a model")],

@@ -180,6 +180,7 @@ class Visit:
     profiles: list[Profile]
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize(
     "values",
     [

@@ -306,6 +306,7 @@ class Size(pydantic.BaseModel, frozen=True):
     width: int
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("is_reversed", [False, True])
 @pytest.mark.parametrize(
     ("other", "holder", "around"),

@@ -119,6 +119,7 @@ def order(kind, items):
     return model("Order", items=(kind, ...)), b'{"Order":{"items":%b} }' % items
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("is_reversed", [False, True])
 @pytest.mark.parametrize(
     ("other", "holder", "around"),

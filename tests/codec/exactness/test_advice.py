@@ -55,6 +55,7 @@ def encode_board(kind, annotation, cells):
     return wal.JSON(type(value)).encode(value)
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize(
     ("annotation", "key"),
     [(tuple[int, int], (1, 2)), (frozenset[int], frozenset([1])), (Point, Point(1)), (int | None, None)],

@@ -47,6 +47,7 @@ def test_entries_that_grow_are_not_read_again_for_each_one_that_a_page_lacks(bac
     assert sum(pages_of_reversed(backend(), [50 + index // 10 for index in range(2000)], 100)) <= 3 * 2000
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("seed", range(3))
 def test_entries_of_any_size_come_in_reverse_order_and_in_bounded_pages(backend, seed):
     sizes = Random(seed).choices([100, 1000, 20_000], [20, 5, 1], k=600)

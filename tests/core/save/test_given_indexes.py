@@ -302,6 +302,7 @@ class DeniedStore(FailingStore):
             raise wal.StoreRefusedError("access denied")
 
 
+@pytest.mark.one_quick_case
 @EITHER_API
 @pytest.mark.parametrize("in_store", [False, True])
 @pytest.mark.parametrize("call", [call for call in CALLS if call != "submit"])

@@ -169,6 +169,7 @@ def test_a_snapshot_at_the_index_of_an_unsaved_entry_is_told_to_save_it_first(pa
         storage.save_snap(cls(index=entry.index))
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize(
     "datas",
     [

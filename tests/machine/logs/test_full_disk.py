@@ -51,6 +51,7 @@ def fail_snapshot(shop, disk: Disk, code: int = errno.ENOSPC) -> None:
         shop.snapshot()
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("code", [errno.ENOSPC, errno.EDQUOT], ids=["ENOSPC", "EDQUOT"])
 def test_a_snapshot_without_space_removes_what_the_older_snapshot_covers(local_shops, code):
     fill(local_shops, {3: 0, 6: 0, 9: 0}, 10)

@@ -68,6 +68,7 @@ def test_a_new_machine_has_no_events_and_a_closed_one_says_so(shops):
             next(shop.events())
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("background", [False, True])
 def test_the_end_is_fixed_when_iteration_starts_and_no_lock_is_held(shops, background):
     with shops(background_snapshots=background) as shop:

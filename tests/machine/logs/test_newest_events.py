@@ -26,6 +26,7 @@ def check_ranges(shop, first, end):
             assert found == [(index, index) for index in range(max(before - last, first), before)]
 
 
+@pytest.mark.one_quick_case
 def test_the_newest_events_come_oldest_first_across_snapshots_and_restarts(shops):
     with shops(snapshot_every=4) as shop:
         check_ranges(shop, 1, 1)
@@ -36,6 +37,7 @@ def test_the_newest_events_come_oldest_first_across_snapshots_and_restarts(shops
         check_ranges(shop, 1, 15)
 
 
+@pytest.mark.one_quick_case
 def test_removed_events_are_left_out(shops, small_segments):
     with shops(keep_events=False) as shop:
         for index in range(1, 14):

@@ -347,6 +347,7 @@ def fill(path, times, **options):
             books.update(payment())
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("packed", [False, True])
 @pytest.mark.parametrize(("first", "last"), [(1, 6), (3, 8), (4, 6), (6, 6)])
 def test_a_snapshot_whose_entries_were_replaced_is_not_loaded(memory, packed, first, last):

@@ -85,6 +85,7 @@ def test_a_refused_machine_does_not_fence_the_storage():
         assert storage.save(None, [order()]) == range(4, 5)
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("new", [wal.StateMachine, InLoop, wal.StateReader], ids=["blocking", "asyncio", "reader"])
 @pytest.mark.parametrize(("data", "index"), [(b'{"ada": 1, "bob": 1}', 2), (b'{"bob":1,"ada":1}', 2), (b"{ }", 0)])
 def test_a_snapshot_that_agrees_with_the_entries_causes_no_warning(backend, new, data, index):

@@ -86,6 +86,7 @@ def test_the_owner_may_remove_snapshots_and_events_at_any_moment(form, keep_even
     assert moment > 5
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.posix("deleting a directory whose files are open")
 @pytest.mark.parametrize("kind", ["records", "values"])
 def test_a_log_that_is_replaced_at_any_moment_is_not_mixed_with_its_replacement(kind, memory):

@@ -47,6 +47,7 @@ def test_a_damaged_event_does_not_prevent_a_snapshot(shops, caplog, background, 
     assert shops.stored(nothing).orders == 4
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("background", [False, True])
 def test_later_events_and_rollbacks_do_not_depend_on_the_damaged_segment(shops, caplog, background):
     with shops(background_snapshots=background) as shop:

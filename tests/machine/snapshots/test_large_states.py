@@ -207,6 +207,7 @@ def test_a_large_snapshot_is_made_from_the_log_and_corrects_memory(shops, caplog
     assert shops.stored(nothing).orders == 2
 
 
+@pytest.mark.one_quick_case
 def test_replays_in_threads_round_decimals_as_the_caller_does(shops):
     def apply(shop, event):
         careful(shop, event)

@@ -252,6 +252,7 @@ def test_a_harmless_refusal_keeps_a_typed_state_that_cannot_be_encoded(statement
         assert machine.state is state
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize(("codec", "replays"), [(None, 1), (wal.JSON(Shop), 2), (wal.Pickle(), 2)])
 def test_only_the_default_codec_takes_the_copy_as_the_state(shops, caplog, codec, replays):
     with shops(state_codec=codec) as shop:

@@ -57,6 +57,7 @@ CASES = [
 ]
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize(("initial", "change", "message"), CASES)
 @pytest.mark.parametrize("rebuild", [False, True])
 def test_the_warning_and_the_logged_error_name_the_field_and_the_remedy(

@@ -76,6 +76,7 @@ def test_a_transaction_that_changes_the_state_fails(shops, caplog):
     assert shops.stored() == Shop(1, {"eve": 5}) and not caplog.records
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize("steps", ["change update", "update change", "update change update", "change raise"])
 def test_a_change_is_found_anywhere_in_a_transaction(shops, steps):
     def run(tx, secret):
@@ -89,6 +90,7 @@ def test_a_change_is_found_anywhere_in_a_transaction(shops, steps):
     assert "hunter2" not in str(raised.value) and shops.stored() == Shop()
 
 
+@pytest.mark.one_quick_case
 @pytest.mark.parametrize(
     ("call", "words"),
     [
