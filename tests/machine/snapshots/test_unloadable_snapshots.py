@@ -34,6 +34,8 @@ def test_the_events_stay_if_pickle_cannot_load_the_state(shops, caplog):
     with shops(Club.join, Club(), **options) as club:
         for number in range(8):
             club.update(order(number // 2, str(number)))
+            if number == 1:  # the last state that loads; asyncio takes no other snapshot while it is being saved
+                club.snapshot()
         with pytest.raises(wal.RecordTypeError, match="state_codec cannot decode what it has encoded"):
             club.snapshot()
         with pytest.warns(RuntimeWarning, match="can have no snapshot.*cannot decode"):
