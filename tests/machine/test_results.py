@@ -182,11 +182,6 @@ class League(Entity):
     teams: list[Team]
 
 
-@dataclass
-class Archive:
-    folders: list[Folder] = field(default_factory=list)
-
-
 COLLECTIONS = list, set, bytearray, deque, Counter, OrderedDict, UserDict
 
 
@@ -198,7 +193,6 @@ COLLECTIONS = list, set, bytearray, deque, Counter, OrderedDict, UserDict
         *((cls, cls, PICKLE) for cls in (Chain, PlainFolder, Unresolved, Crate)),
         (Folder, Album, PICKLE),
         (League, Player, PICKLE),
-        (Archive, Folder, {"state_codec": wal.JSON(Archive, Folder)}),
     ],
 )
 def test_a_result_that_could_be_an_item_needs_new_state(cls, result, options):
@@ -240,6 +234,25 @@ class Sold:
     price: int
 
 
+@dataclass
+class Relisted:
+    last: Sold | None = None
+
+
+class Phase:
+    pass
+
+
+@dataclass
+class Waiting(Phase):
+    history: list[Phase] = field(default_factory=list)
+
+
+@dataclass
+class Running(Phase):
+    job: int
+
+
 @pytest.mark.parametrize(
     ("apply", "initial", "options", "expected"),
     [
@@ -252,6 +265,8 @@ class Sold:
         (lambda state, number: {} if number < 3 else state.update(done=True) or number, None, PICKLE, 3),
         (lambda _, number: Sold(number), Idle(), PICKLE, Sold(3)),
         (lambda _, number: Sold(number), Open(), {"state_codec": wal.JSON(Open, Sold)}, Sold(3)),
+        (lambda _, number: Sold(number), Relisted(), {"state_codec": wal.JSON(Relisted, Sold)}, Sold(3)),
+        (lambda _, number: Running(number), Waiting(), PICKLE, Running(3)),
     ],
 )
 def test_a_result_that_is_meant_as_the_state_is_accepted(apply, initial, options, expected):
