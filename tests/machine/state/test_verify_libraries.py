@@ -132,5 +132,6 @@ def test_verify_accepts_data_frames_and_finds_a_changed_one(path):
         machine.snapshot()
         machine.verify()
         machine.state["prices"].loc[0, "price"] = 9.0
-        with pytest.raises(wal.WALError, match="prices"):
+        with pytest.raises(wal.WALError, match="prices") as caught:
             machine.verify()
+        assert "harmless" not in str(caught.value)

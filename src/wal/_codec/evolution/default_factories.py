@@ -46,22 +46,19 @@ def why_varies(cls: type, field: Field, record: Any = None) -> str | None:
     """Return why the default of a field is not constant. It may be computed from a ``cls`` in a decoded record."""
     if field not in _verdicts and field.has_factory:
         with suppress(TypeError, RecursionError):  # the factory lacks its argument, or a value has a cycle
-            _verdicts[field] = _judge(_bound_factory(cls, field, record), _takes_record(field))
+            _verdicts[field] = _judge(*_bound_factory(cls, field, record))
     return _verdicts.get(field)
 
 
-def _takes_record(field: Field) -> bool:
-    """attrs can pass a factory the instance, and pydantic the other fields."""
-    return field.takes_self or getattr(field.declaration, "default_factory_takes_validated_data", False)
-
-
-def _bound_factory(cls: type, field: Field, record: Any) -> partial[Any]:
+def _bound_factory(cls: type, field: Field, record: Any) -> tuple[partial[Any], list[Any]]:
+    """attrs can pass a factory the instance, and pydantic the other fields. Also return the values of those."""
     factory: Any = field.default
-    if _takes_record(field):
+    if field.takes_self or getattr(field.declaration, "default_factory_takes_validated_data", False):
         for owner in _within(record):
             if type(owner) is cls:
-                return partial(factory, owner if field.takes_self else dict(vars(owner)))
-    return partial(factory)
+                others = [part for step, part in parts(owner) if step != f".{field.name}"]
+                return partial(factory, owner if field.takes_self else dict(vars(owner))), others
+    return partial(factory), []
 
 
 def _within(value: Any) -> Iterator[Any]:
@@ -70,14 +67,14 @@ def _within(value: Any) -> Iterator[Any]:
         yield from _within(part)
 
 
-def _judge(factory: partial[Any], takes_record: bool) -> str | None:
+def _judge(factory: partial[Any], inputs: list[Any]) -> str | None:
     """Only what both calls do counts, because the first may import a module or fill a cache."""
     (first, first_calls), (second, second_calls) = _watch(factory), _watch(factory)
     for name in first_calls:
         if name in second_calls and _OUTSIDE.fullmatch(name):
             return f"it calls {name.lstrip('.')}"
     # A clock that is read from C cannot be watched. But the present time may also come from a recent record.
-    if not takes_record and any(map(is_now, leaves(first))):
+    if any(map(is_now, leaves(first))) and not any(map(is_now, leaves(inputs))):
         return "it returns the present time"
     return None if same(first, second) else "two calls differ"
 
