@@ -174,6 +174,10 @@ class Player(Entity):
     pass
 
 
+class Goalkeeper(Player):
+    pass
+
+
 class Team:
     players: list[Player]
 
@@ -193,6 +197,7 @@ COLLECTIONS = list, set, bytearray, deque, Counter, OrderedDict, UserDict
         *((cls, cls, PICKLE) for cls in (Chain, PlainFolder, Unresolved, Crate)),
         (Folder, Album, PICKLE),
         (League, Player, PICKLE),
+        (League, Goalkeeper, PICKLE),
     ],
 )
 def test_a_result_that_could_be_an_item_needs_new_state(cls, result, options):

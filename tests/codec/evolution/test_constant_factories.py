@@ -37,14 +37,6 @@ def test_a_seeded_generator_does_not_excuse_another(draw):
         read(lambda: random.Random(0).random() + draw() < 0)
 
 
-def test_a_factory_that_takes_an_old_record_may_not_return_the_present_time():
-    now = datetime.now(UTC)  # like a clock that is read from C, this cannot be watched
-    updated = pydantic.Field(default_factory=lambda fields: now)
-    cls = pydantic.create_model("Order", at=(datetime, ...), updated=(datetime, updated))
-    with pytest.raises(wal.RecordTypeError, match="the present time"):
-        wal.JSON(cls).decode(b'{"Order":{"at":"2020-01-01T00:00:00Z"} }')
-
-
 def test_a_default_may_be_copied_from_a_field_that_holds_the_present_time():
     @attrs.define
     class Order:

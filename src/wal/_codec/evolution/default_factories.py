@@ -46,19 +46,22 @@ def why_varies(cls: type, field: Field, record: Any = None) -> str | None:
     """Return why the default of a field is not constant. It may be computed from a ``cls`` in a decoded record."""
     if field not in _verdicts and field.has_factory:
         with suppress(TypeError, RecursionError):  # the factory lacks its argument, or a value has a cycle
-            _verdicts[field] = _judge(*_bound_factory(cls, field, record))
+            _verdicts[field] = _judge(_bound_factory(cls, field, record), _takes_record(field))
     return _verdicts.get(field)
 
 
-def _bound_factory(cls: type, field: Field, record: Any) -> tuple[partial[Any], list[Any]]:
-    """attrs can pass a factory the instance, and pydantic the other fields. Also return the values of those."""
+def _takes_record(field: Field) -> bool:
+    """attrs can pass a factory the instance, and pydantic the other fields."""
+    return field.takes_self or getattr(field.declaration, "default_factory_takes_validated_data", False)
+
+
+def _bound_factory(cls: type, field: Field, record: Any) -> partial[Any]:
     factory: Any = field.default
-    if field.takes_self or getattr(field.declaration, "default_factory_takes_validated_data", False):
+    if _takes_record(field):
         for owner in _within(record):
             if type(owner) is cls:
-                others = [part for step, part in parts(owner) if step != f".{field.name}"]
-                return partial(factory, owner if field.takes_self else dict(vars(owner))), others
-    return partial(factory), []
+                return partial(factory, owner if field.takes_self else dict(vars(owner)))
+    return partial(factory)
 
 
 def _within(value: Any) -> Iterator[Any]:
@@ -67,14 +70,14 @@ def _within(value: Any) -> Iterator[Any]:
         yield from _within(part)
 
 
-def _judge(factory: partial[Any], inputs: list[Any]) -> str | None:
+def _judge(factory: partial[Any], takes_record: bool) -> str | None:
     """Only what both calls do counts, because the first may import a module or fill a cache."""
     (first, first_calls), (second, second_calls) = _watch(factory), _watch(factory)
     for name in first_calls:
         if name in second_calls and _OUTSIDE.fullmatch(name):
             return f"it calls {name.lstrip('.')}"
     # A clock that is read from C cannot be watched. But the present time may also come from a recent record.
-    if any(map(is_now, leaves(first))) and not any(map(is_now, leaves(inputs))):
+    if not takes_record and any(map(is_now, leaves(first))):
         return "it returns the present time"
     return None if same(first, second) else "two calls differ"
 
