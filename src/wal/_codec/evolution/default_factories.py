@@ -46,18 +46,13 @@ def why_varies(cls: type, field: Field, record: Any = None) -> str | None:
     """Return why the default of a field is not constant. It may be computed from a ``cls`` in a decoded record."""
     if field not in _verdicts and field.has_factory:
         with suppress(TypeError, RecursionError):  # the factory lacks its argument, or a value has a cycle
-            _verdicts[field] = _judge(_bound_factory(cls, field, record), _takes_record(field))
+            _verdicts[field] = _judge(_bound_factory(cls, field, record), field.takes_record)
     return _verdicts.get(field)
-
-
-def _takes_record(field: Field) -> bool:
-    """attrs can pass a factory the instance, and pydantic the other fields."""
-    return field.takes_self or getattr(field.declaration, "default_factory_takes_validated_data", False)
 
 
 def _bound_factory(cls: type, field: Field, record: Any) -> partial[Any]:
     factory: Any = field.default
-    if _takes_record(field):
+    if field.takes_record:
         for owner in _within(record):
             if type(owner) is cls:
                 return partial(factory, owner if field.takes_self else dict(vars(owner)))

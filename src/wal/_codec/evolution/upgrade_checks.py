@@ -68,9 +68,7 @@ def _is_reset(plan: Plan, field: Field, stored: Any, value: Any) -> bool:
 
 def _has_kept_default(field: Field, value: Any) -> bool:
     """Return whether an omitted field holds its default, and not a value that the class has derived."""
-    if field.default is None or not field.is_argument:
-        return False
-    if field.takes_self or getattr(field.declaration, "default_factory_takes_validated_data", False):
+    if field.default is None or not field.is_argument or field.takes_record:
         return False
     if field.has_factory and field.default not in _PURE_FACTORIES:
         return True  # there is nothing to compare with, since another call could have side effects, as with a counter
