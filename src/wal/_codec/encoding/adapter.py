@@ -308,10 +308,8 @@ def assemble_columns(shape: Shape, columns: dict[str, list[Any]]) -> list[Any]:
     if any(_init_steps(shape)) or any(type(unset) in map(type, column) for column in columns.values()):
         rows = (zip(columns, row, strict=True) for row in zip(*columns.values(), strict=True))
         return [_assemble(shape, {name: value for name, value in row if value is not unset}, {}) for row in rows]
-    instances, set_field = (
-        [*map(object.__new__, repeat(shape.origin, len(columns[shape.fields[0].name])))],
-        object.__setattr__,
-    )
+    instances = [*map(object.__new__, repeat(shape.origin, len(columns[shape.fields[0].name])))]
+    set_field = object.__setattr__
     for name, column in columns.items():
         for instance, value in zip(instances, column, strict=True):
             set_field(instance, name, value)

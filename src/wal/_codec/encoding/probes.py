@@ -74,9 +74,7 @@ class Expected:
         msgspec, made = import_msgspec(), self._made
         if (shape, tag) in made or not (tag or self.is_checked(shape)):
             return made.get((shape, tag), msgspec.Raw)
-        if shape.is_json_text:
-            return None
-        if self._is_opaque(shape):
+        if shape.is_json_text or self._is_opaque(shape):
             return None
         if self.others is not None and any(map(self.is_checked, shape.implied)):  # a Struct has no type for extras
             return None if shape.is_class else self.mirror(shape.implied[0])

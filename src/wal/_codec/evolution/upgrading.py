@@ -97,9 +97,9 @@ def _reconcile(given: Any, back: Any, path: str, unset: set[str]) -> Difference 
         pairs = _pair_items(given, back)
     elif isinstance(back, DICTS):
         pairs = _pair_values(given, back)
-    else:
+    else:  # the dict was decoded to an object
         names = names_by_key(back)
-        pairs = _pair_fields(given, back, names)
+        pairs = [(key, f".{names[key]}", getattr(back, names[key], None)) for key in given if key in names]
         if unset and (fields := fields_of(back.__class__)) and fields.given:
             fields.given(back).difference_update(names[key] for key in names if f"{path}.{key}" in unset)
     for key, step, item in pairs:
@@ -136,8 +136,3 @@ def _pair_values(given: dict[Any, Any], back: dict[Any, Any]) -> _Pairs:
     if len(given) == len(back) and not given.keys() & back.keys():
         return [(key, f"[{to!r}]", back[to]) for key, to in zip(given, back, strict=True)]
     return [(key, f"[{key!r}]", back[key]) for key in given if key in back]
-
-
-def _pair_fields(given: dict[Any, Any], back: Any, names: dict[str, str]) -> _Pairs:
-    """Pair the values of a dict with the attributes of the object that it was decoded to."""
-    return [(key, f".{names[key]}", getattr(back, names[key], None)) for key in given if key in names]
