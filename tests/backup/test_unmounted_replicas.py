@@ -5,6 +5,8 @@ import itertools
 import logging
 import threading
 from contextlib import suppress
+from random import Random
+from typing import get_protocol_members
 
 import pytest
 
@@ -12,12 +14,15 @@ import wal
 from support.commands import run
 from support.logs import HANG
 from support.replicas import replicator, values
+from wal._backup import staging
 from wal._backup.replication import mounted_store
 from wal._backup.replication.replica_writer import ReplicaWriter
 from wal._cli.exits import Exit
 from wal._disk.files import OPERATING_SYSTEM, File
+from wal._disk.protocol import FileSystem
 from wal._remote.stores.directory import DirectorySeries
-from wal.stores import DirectoryStore
+from wal.stores import DirectoryStore, MemoryStore
+from wal.testing import SimulatedDisk
 
 
 class Volume:
@@ -102,6 +107,25 @@ def test_a_restored_log_starts_a_new_replica_at_its_source_once_the_directory_is
     (volume.path / "replica").mkdir()
     replicator(new, volume.store).close()
     assert volume.backed_up() == [b"first"]
+
+
+def test_a_restored_log_still_knows_its_source_after_a_power_cut(log, volume, monkeypatch):
+    volume.store.series = MemoryStore().series  # so that only the target is on the simulated disk
+    replicator(log.path, volume.store).close()
+    disk, synced = SimulatedDisk(), []
+
+    def sync(fd):
+        synced.append(disk._node_of(fd))
+        disk.fsync(fd)
+
+    with monkeypatch.context() as patch:
+        for name in get_protocol_members(FileSystem):
+            patch.setitem(vars(OPERATING_SYSTEM), name, sync if name == "fsync" else getattr(disk, name))
+        patch.setattr(staging, "share_owner", lambda path, model: None)
+        wal.restore(volume.store, disk.top / "new", take_over=True)
+    [name] = [name for name in disk.files() if name.startswith("new/restored-from-")]
+    assert disk._find(disk.top / name) not in synced
+    assert {crash.files.get(name) for crash in disk.crashes(Random(0))} == {b""}
 
 
 def test_a_first_start_that_leaves_its_progress_file_empty_can_be_repeated(log, volume, monkeypatch):
