@@ -145,14 +145,42 @@ def test_a_retried_listing_does_not_trust_an_empty_rest_in_a_series_without_an_e
     assert RepeatedRequests(series, HANG).numbers() == numbers
 
 
-def test_a_listing_that_races_with_the_first_writer_is_repeated(server):
+def write_after_next_listing(server, write):
     def list_and_then_write(*arguments, **options):
         del server.list
-        write_series(server, [1])
-        return [[]]
+        pages = [*server.list(*arguments, **options)]
+        write()
+        return pages
 
     server.list = list_and_then_write
-    assert RepeatedRequests(server.store().series("blobs"), HANG).numbers() == [1]
+
+
+@pytest.mark.parametrize("old", [[], [1], [1, 3], [4]], ids=str)
+def test_a_listing_that_races_with_the_creation_of_the_end_is_no_outage(server, old):
+    write_series(server, old)
+    if old:
+        server.remove("/end")
+    write_after_next_listing(server, lambda: write_series(server, [2, 5]))
+    assert RepeatedRequests(server.store().series("blobs"), 0).numbers() == sorted([*old, 2, 5])
+
+
+@pytest.mark.parametrize("shares_store", [False, True])
+def test_a_reader_without_patience_opens_a_log_that_is_created_during_its_listing(server, shares_store):
+    def write():
+        with wal.open(store if shares_store else server.store()) as log:
+            log.extend(VALUES)
+
+    store = server.store(timeout_s=0)
+    write_after_next_listing(server, write)
+    with wal.open(store, "r") as log:
+        assert log[:] == VALUES
+
+
+@pytest.mark.parametrize("page", [0, 1])
+def test_an_error_page_in_the_repeated_listing_is_still_noticed(server, page):
+    write_after_next_listing(server, lambda: (write_series(server, [1, 2, 3]), server.fail({page: ERROR_PAGE})))
+    with pytest.raises(wal.StoreUnavailableError, match="error pages with status 200"):
+        RepeatedRequests(server.store().series("blobs"), 0).numbers()
 
 
 def test_a_log_without_ends_is_read_without_a_write_and_gets_them_from_its_next_owner(server):
