@@ -21,10 +21,9 @@ from .defaults import (
     StateT,
 )
 from .json_record import JSONRecord
-from .registry import DEFAULT_REGISTRY, RecordCodec, RecordRegistry, register_record, resolve_registry, snapshot_index
+from .registry import RecordCodec, RecordRegistry, register_record, resolve_registry, snapshot_index
 
 __all__ = [
-    "DEFAULT_REGISTRY",
     "AnyEntryT",
     "CommitState",
     "EntriesT",
