@@ -1,6 +1,7 @@
 """A machine that takes over a storage does not silently drop what only the storage's snapshot has."""
 
 import json
+import time
 from dataclasses import dataclass, field
 
 import pytest
@@ -135,6 +136,26 @@ def test_the_marker_of_a_plain_log_is_refused_only_if_it_has_data(memory, new, h
     else:
         with start(memory, new) as machine:
             assert machine.state == {"ada": 1}
+
+
+@dataclass
+class Cursor(wal.JSONRecord, wal.Snapshot):
+    index: int = 0
+    imported_until: int = field(default_factory=time.time_ns)
+
+
+@APIS
+def test_a_marker_without_its_file_is_refused_even_if_its_only_field_has_a_varying_default(tmp_path, new):
+    registry = wal.RecordRegistry(entry=REGISTRY.entry, snapshot=Cursor)
+    with wal.open_storage(tmp_path, registry=registry)[0] as storage:
+        storage.save(None, [order()])
+        storage.save_snap(Cursor(1, imported_until=1_700_000_000 * 10**9))
+    [file] = tmp_path.glob("*.snap")
+    file.unlink()
+    with pytest.raises(wal.RecordTypeError, match=r"index 1 would be ignored.*new version="):
+        start(tmp_path, new, registry=registry).close()
+    with pytest.warns(RuntimeWarning, match="is ignored"), start(tmp_path, new, registry=registry, version=1) as opened:
+        assert opened.state == {"ada": 1}
 
 
 def test_a_storages_snapshot_is_compared_with_the_machines_earlier_one_and_the_entries(backend):
