@@ -1,12 +1,20 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Point out a backup that depends on a snapshot which it does not contain, or that could not be checked."""
+"""Point out that a log is a copy, depends on a snapshot which it does not contain, or could not be checked."""
 
 from pathlib import Path
 
 from .._arguments.locations import local_path
+from .._backup.originals import how_to_take_over
 from .._inspection.log_start import LogStart
+from .._segments.directory.replicas import IS_COPY
 from .._storage.layout import find_files
-from .output import complain, explain
+from .output import complain, explain, say
+
+
+def explain_copy(path: Path) -> None:
+    """Say how to take over, if the log is marked as a copy."""
+    if (path / IS_COPY).exists():
+        say(f"This log is a copy, so it will not take over the backup of its original. {how_to_take_over(path)}")
 
 
 def explain_external_snapshots(path: str | Path, *, is_checked: bool = True, as_json: bool = False) -> bool:
