@@ -9,7 +9,7 @@ from support.commands import run
 from support.histories import OPAQUE, Opaque, Put, recover
 from support.logs import segments
 from wal._cli.exits import Exit
-from wal._cli.rows.local import LocalRows
+from wal._cli.rows import open_rows
 
 REGISTRY = "--registry", "support.histories:OPAQUE"
 
@@ -76,7 +76,7 @@ def test_damaged_metadata_costs_no_entries(storage, memory):
 
 
 def test_dump_and_follow_show_truncations(storage):
-    follower = LocalRows(storage.path, OPAQUE).follow(0)
+    follower = open_rows(str(storage.path), OPAQUE).follow(0)
     assert next(follower) == []
     storage.truncate_before(5)
     storage.save(None, entries(31, 32))
