@@ -10,6 +10,7 @@ from pathlib import Path
 import wal
 import wal._backup.copy
 import wal._backup.salvaging.salvage
+from wal._segments.directory.findings import DamagedPositionError
 
 NAMES = [name for name in json.loads(Path(__file__).with_name("api.json").read_text()) if name.startswith("wal.")]
 
@@ -41,6 +42,7 @@ VALUES = [
     "wal.RawRecord(2, b'data', Path('a'), 8, 24)",
     "wal.RepairReport(Path('a'), 8, 16, Path('b'), 'torn')",
     "wal.FailedJob(1, 'ValueError', b'job', None, 1, 2)",
+    "wal.NewState({'a': 1})",
     "wal.testing.Crash('all', {})",
 ]
 ERRORS = [
@@ -60,7 +62,7 @@ ERRORS = [
 PRIVATE_ERRORS = [
     *(
         f"wal._segments.directory.findings.{name}Error(Path('a'), 8, 'why')"
-        for name in ["LostSaves", "LostJobs", "CutRecord", "LostSnapshot", "DamagedSnapshot"]
+        for name in ["LostSaves", "LostJobs", "CutRecord", "LostSnapshot", "DamagedSnapshot", "DamagedPosition"]
     ),
     "wal._backup.copy.NeedsReplicaError(Path('a'), 'why')",
     "wal._backup.salvaging.salvage.UnsalvageableError('why')",
@@ -74,6 +76,7 @@ HANDLES = {
     "register_record": wal.register_record,
     "snapshotter": wal.Snapshotter(f"{HERE}/local-machine"),
     "report": wal.inspect(f"{HERE}/lagging"),
+    "report of damage": wal.LogReport(Path("a"), position_damage=[DamagedPositionError(Path("b"), 0, "why")]),
     "reader": wal.open(f"{HERE}/lagging", "r"),
     "json reader": wal.open(f"{HERE}/json-machine", "r", codec=json),
     "remote reader": wal.open(f"file://{HERE}/remote-versions", "r"),

@@ -15,14 +15,21 @@ import wal
 DAMAGE = Path("a"), 8, "why"
 ARGUMENTS = {
     "_Key": ({"row": 1},),  # in the plain data for an upgrade
+    "FrozenKey": ({"row": 1},),  # likewise
     "_SerializerCodec": (json.dumps, json.loads),  # in a reader
     # Errors that callers receive as instances of public classes, or as the cause of one.
     "CutRecordError": DAMAGE,
+    "DamagedPositionError": DAMAGE,
     "DamagedSnapshotError": DAMAGE,
     "LostJobsError": DAMAGE,
     "LostSavesError": DAMAGE,
     "LostSnapshotError": DAMAGE,
     "NeedsReplicaError": (Path("a"), "why"),
+    "SplitSaveError": (7, "why"),
+    "CycleError": ("why",),
+    "IncompleteError": ("why",),
+    "MemberError": ("why",),
+    "StateChangedError": ("why",),
     "LegacyFormatError": ("why",),
     "UnsalvageableError": ("why",),
     "WrongResultError": ("why",),
