@@ -218,14 +218,14 @@ def check_each_stop(place, has_state, *, drop_entries, imported=IMPORTED, **opti
         check_machine(page, place.path, imported + ENTRIES, convert)
 
 
-@pytest.mark.slow
+@pytest.mark.slow(in_memory=True)
 @pytest.mark.parametrize("has_state", [None, Progress])
 @pytest.mark.parametrize(("at", "in_data"), [(0, False), (0, True), (2, False), (2, True), (ENTRIES, False)])
 def test_a_stopped_conversion_to_a_machine_keeps_data_that_is_only_in_a_snapshot(place, has_state, at, in_data):
     check_each_stop(place, has_state, drop_entries=True, at=at, in_data=in_data)
 
 
-@pytest.mark.slow(everywhere=True)
+@pytest.mark.slow(everywhere=True, in_memory=True)
 @EACH_STATE
 def test_a_stopped_conversion_to_a_machine_keeps_the_state_of_deleted_entries(place, has_state):
     check_each_stop(place, has_state, drop_entries=False, imported=0, releases=True)

@@ -52,11 +52,11 @@ def stops_that_lose_orders(place, created_first):
     return wrong
 
 
-@pytest.mark.slow(everywhere=True)
+@pytest.mark.slow(everywhere=True, in_memory=True)
 def test_consumers_that_are_created_first_get_every_order(place):
     assert stops_that_lose_orders(place, created_first=NAMES) == 0
 
 
-@pytest.mark.slow(everywhere=True)
+@pytest.mark.slow(everywhere=True, in_memory=True)
 def test_a_consumer_that_is_created_late_misses_orders(place):
     assert stops_that_lose_orders(place, created_first=[]) > 0
