@@ -56,6 +56,7 @@ def compare(codec, unchecked, state):
 
 
 @pytest.mark.proof
+@pytest.mark.filterwarnings("ignore:.* stores its fields by position")
 @pytest.mark.parametrize("kind", KINDS)
 def test_the_codec_stores_and_refuses_the_same_without_the_type_check(kind, effort, count):
     counts = Counter()
