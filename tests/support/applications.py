@@ -203,7 +203,10 @@ class Machine:
         self.rng, self.options = rng, {"snapshot_every": rng.choice([2, 5]), "keep_events": False}
 
     def load(self, path):
-        return wal.StateMachine(path, lambda s, event: [s[0] + 1, fold(s[1], [event])], [0, b""], **self.options)
+        def apply(state, event):
+            return wal.NewState([state[0] + 1, fold(state[1], [event])])
+
+        return wal.StateMachine(path, apply, [0, b""], **self.options)
 
     def open(self, path):
         self.log = self.load(path)
