@@ -7,7 +7,7 @@ from typing import Any
 from unittest.mock import patch
 
 import wal
-from wal._core.save.replacement import ReplacementRules
+from wal._core.save.replacement import CheckedTransitions
 
 
 @dataclass
@@ -99,7 +99,7 @@ def payment(cents: int = 1) -> Payment:
 
 def replacing_any_entry():
     """Let saves replace committed entries and those that a snapshot covers, to write a log as wal 1 could."""
-    return patch.object(ReplacementRules, "checked_save", lambda rules, before, save: rules.save(before, save))
+    return patch.object(CheckedTransitions, "checked_save", lambda self, before, save: self.save(before, save))
 
 
 def books_after(count: int) -> Books:
