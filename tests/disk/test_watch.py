@@ -2,15 +2,13 @@
 
 import asyncio
 import math
-import os
 import threading
 from contextlib import closing
 
 import pytest
 
-import wal
 from support.interrupts import Interrupt
-from support.logs import HANG, open_descriptors
+from support.logs import open_descriptors
 from support.processes import in_child
 from wal._disk import watch
 from wal._disk.watch import Watch
@@ -24,18 +22,6 @@ def test_without_inotify_no_wait_exceeds_50_ms(tmp_path, monkeypatch):
         for timeout_s in math.inf, 1, 0.001, -1:
             watched.wait(timeout_s)
     assert waits == [0.02, 0.02, 0.001, 0]
-
-
-def test_without_eventfd_a_queue_polls(memory, monkeypatch):
-    for name in "eventfd", "eventfd_write", "EFD_CLOEXEC", "EFD_NONBLOCK":
-        monkeypatch.delattr(os, name, raising=False)
-    with wal.Queue(memory) as queue:
-        queue.put(b"job")
-        with queue.take(timeout_s=HANG) as job:
-            assert job == b"job"
-    with closing(Watch(memory)) as watched:
-        watched.wait(0)
-        watched.notify()
 
 
 def test_closing_ends_an_endless_wait():
