@@ -1,3 +1,4 @@
+#!/usr/bin/env python3
 """
 Let Python 3.14 run a copy of the project, for ``.ci/windows``.
 

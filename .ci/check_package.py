@@ -1,3 +1,4 @@
+#!/usr/bin/env python3
 """
 Install the package outside the checkout, from the wheel in dist/ and from a git URL, and run the manual's programs.
 

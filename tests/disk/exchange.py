@@ -1,7 +1,7 @@
 """
 Check what earlier rounds have written to a directory, and add to it: python exchange.py DIRECTORY ROUND
 
-From round to round, ``.ci/windows`` alternates between two systems, and ``.ci/foreign`` between two processors.
+From round to round, ``.ci/windows`` alternates between two systems, and ``.ci/aarch64`` between two processors.
 """
 
 import sys
