@@ -2,7 +2,7 @@
 """
 Install the package outside the checkout, from the wheel in dist/ and from a git URL, and run the manual's programs.
 
-The program of custom-format.md runs without extras.
+The binary entry of custom-format.md needs no extras. Its JSON marker does, so the default marker takes its place.
 """
 
 import re
@@ -34,7 +34,8 @@ def check(url: str) -> None:
         run(sys.executable, "-m", "venv", "env")
         install = "env/bin/pip", "install", "--quiet", "--constraint", ROOT / "constraints.txt"
         run(*install, f"wal @ {url}")
-        run_program("custom_format.py", programs_of("docs/custom-format.md")[0] + REQUIRE_NO_MSGSPEC)
+        code = programs_of("docs/custom-format.md")[0].replace(", snapshot=Checkpoint", "")
+        run_program("custom_format.py", code + REQUIRE_NO_MSGSPEC)
 
         run(*install, f"wal[json] @ {url}")
         for number, code in enumerate(programs_of("README.md"), 1):
