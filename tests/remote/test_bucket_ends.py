@@ -26,11 +26,13 @@ class Server:
     Attributes:
         faults: What to send in place of a page, by its position among all pages.
         refused: The paths that may not be written.
+        forbids_missing: Whether a read of a missing key gets 403.
     """
 
     def __init__(self, monkeypatch):
         self._store, self.exceptions = ObjectStore("memory:///"), obstore.exceptions
         self.requests, self.pages, self.faults, self.refused = Counter(), 0, {}, ()
+        self.forbids_missing = False
         monkeypatch.setattr(bucket, "obstore", self)
 
     def store(self, timeout_s=HANG):
@@ -70,7 +72,8 @@ class Server:
     def __getattr__(self, name):
         def request(client, path, *arguments, **options):
             self.requests[name] += 1
-            if name == "put" and path in self.refused:
+            is_forbidden = name == "get" and self.forbids_missing and path not in self.paths()
+            if is_forbidden or (name == "put" and path in self.refused):
                 raise obstore.exceptions.PermissionDeniedError("status code: 403 Forbidden")
             return getattr(obstore, name)(client, path, *arguments, **options)
 
@@ -135,6 +138,38 @@ def test_error_pages_that_persist_are_reported_as_an_outage(server):
     server.fail(dict.fromkeys(range(1, 1000), ERROR_PAGE))
     with pytest.raises(wal.StoreUnavailableError, match="error pages with status 200"):
         wal.open(server.store(timeout_s=0), "r")
+
+
+def test_an_incomplete_listing_names_versioned_buckets(server):
+    series = write_series(server, [1, 2, 3])
+    server.fail({0: ERROR_PAGE})
+    with pytest.raises(wal.StoreUnavailableError, match=r"versioned.*delete markers"):
+        list(series.numbers())
+
+
+@pytest.mark.parametrize("has_ends", [False, True])
+def test_a_replica_is_restored_where_a_missing_key_is_forbidden(server, memory, has_ends):
+    with wal.StateMachine(memory / "log", list.append, [], codec=wal.JSON(int)) as machine:
+        with wal.Replicator(memory / "log", server.store(), interval_s=HANG) as replicator:
+            for number in range(3):
+                machine.update(number)
+                machine.snapshot()
+                replicator.sync()
+    if not has_ends:
+        server.remove("/end")
+    server.forbids_missing = True
+    for name, index in ("latest", None), ("earlier", 2):
+        wal.restore(server.store(), memory / name, to_index=index)
+        with wal.StateMachine(memory / name, list.append, [], codec=wal.JSON(int)) as machine:
+            assert machine.state == [0, 1, 2][:index]
+
+
+def test_a_forbidden_end_that_was_seen_does_not_let_a_listing_pass(server):
+    series = write_series(server, [1, 2, 3])
+    server.remove("/end")
+    server.forbids_missing = True
+    with pytest.raises(wal.StoreRefusedError, match="403"):
+        list(series.numbers())
 
 
 @pytest.mark.parametrize("numbers", [[1, 2, 3, 4, 5], [1, 3, 4, 5, 6]], ids=["resumed", "repeated after a gap"])
