@@ -76,7 +76,7 @@ def test_what_json_lacks_becomes_a_string_or_an_object(monkeypatch, part_bytes):
 
 
 def test_the_numbers_in_json_stay_exact():
-    assert from_json(numbers := b"[0.10000000000000000001,1e999,%d]" % 10**30) == [numbers.decode()]
+    assert [*from_json(numbers := b"[0.10000000000000000001,1e999,%d]" % 10**30)] == [numbers.decode()]
 
 
 @pytest.mark.parametrize(
@@ -87,16 +87,17 @@ def test_other_data_is_refused(data):
 
 
 @pytest.mark.one_quick_case
-@pytest.mark.parametrize("form", ["JSON", "marker", "MessagePack"])
+@pytest.mark.parametrize("form", ["marker", "JSON", "MessagePack"])
 def test_a_large_state_is_never_built_as_objects(monkeypatch, form):
     monkeypatch.setattr(to_json, "PART_BYTES", 1 << 12)
     state = {"Totals": {"index": 7, "accounts": {f"account-{n}": {"cents": n} for n in range(40_000)}}}
     data = encode(state) if form == "MessagePack" else json.dumps(state).encode()
-    convert = {"JSON": from_json, "marker": RecordIndexes().marker, "MessagePack": from_msgpack}[form]
+    convert = from_msgpack if form == "MessagePack" else from_json
     tracemalloc.start()
     try:
-        result, peak = convert(data), tracemalloc.get_traced_memory()[1]
+        result = RecordIndexes().marker(data) if form == "marker" else sum(text.count("{") for text in convert(data))
+        peak = tracemalloc.get_traced_memory()[1]
     finally:
         tracemalloc.stop()
-    assert result == 7 if form == "marker" else parsed(result) == state
-    assert peak < 3 * len(data)
+    assert result == (7 if form == "marker" else 40_003)
+    assert peak < len(data)

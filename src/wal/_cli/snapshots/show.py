@@ -77,12 +77,11 @@ class _Line:
         if marker is None:
             self._notes.append(("the marker of the snapshot was not recognized", _REGISTRY_ADVICE))
         elif marker != SnapshotMarker(index).marshal() and not self._add("marker", from_json(marker)):
-            digits = [', "hex": ', *from_bytes(marker)] if self._full else []
-            self._add("marker", [f'{{"bytes": {len(marker)}', *digits, "}"])
+            digits = chain([', "hex": '], from_bytes(marker)) if self._full else ()
+            self._add("marker", chain([f'{{"bytes": {len(marker)}'], digits, "}"))
 
-    def _decode(self, data: bytes, is_machine: bool) -> list[str] | None:
+    def _decode(self, data: bytes, is_machine: bool) -> Iterable[str] | None:
         """A machine does not note its codec. Only a single digit is both JSON and MessagePack."""
-        problem = "the data is not JSON, so only your program can decode it"
         if is_machine and len(data) == 1 and data.isdigit():
             self._notes.append((f"the state is {data[0]} with the default codec, or {data.decode()} in JSON", ""))
             return None
@@ -93,5 +92,6 @@ class _Line:
             self._notes.append(("the data is not JSON", "To decode the default format, run: pip install msgspec"))
             return None
         if not self._full:
+            problem = "the data is in a format that only your program can decode"
             self._notes.append((problem, "To get its bytes, add: --full | jq -r .hex | xxd -r -p"))
         return None

@@ -2,21 +2,24 @@
 """
 Convert stored data to one line of JSON in printable ASCII.
 
-As Python objects, a state takes ten times its size or more. So it is converted in parts, and the result is a list of
-texts. None of them is printed until all have been converted, because the data may turn out to be in another format.
+As Python objects, a state takes ten times its size or more, so it is converted in parts. A first pass prints nothing,
+because even the last part may show that the data is in another format.
 """
 
 import codecs
 import json
 import re
+from collections import deque
 from collections.abc import Generator, Iterator
 from datetime import datetime
+from itertools import chain
 from math import isfinite
 from typing import Any
 
 from ..._codec.classes.libraries import import_msgspec
 from ..._codec.encoding.unset_fields import KEY
 from ..._errors import RecordTypeError
+from ..._machine.state.class_lists import split_classes
 from ..._machine.state.plain import decode_without_class
 from ..output import text_or_hex
 
@@ -39,12 +42,17 @@ many bytes of length follow; and what to add to that length. It counts the items
 
 _STRINGS = {*range(0xA0, 0xC0), 0xD9, 0xDA, 0xDB}
 _UNSET = bytes([0xA0 + len(KEY)]) + KEY.encode()
+_LAYOUT = re.compile(r"[\t\n\r]+")
 _UNPRINTABLE = re.compile(r"[^ -~]+")
 _dumps = json.JSONEncoder(separators=(",", ":"), allow_nan=False).encode
 
 
-def from_json(data: bytes) -> list[str] | None:
+def from_json(data: bytes) -> Iterator[str] | None:
     """Return JSON as it is stored, with its exact numbers, or ``None`` if this is not JSON."""
+    try:
+        deque(_decode(data), 0)
+    except UnicodeDecodeError:
+        return None
     try:
         import_msgspec().json.decode(data, type=import_msgspec().Raw)  # this builds no objects
     except ModuleNotFoundError, ValueError, RecursionError:
@@ -52,21 +60,18 @@ def from_json(data: bytes) -> list[str] | None:
             data = _dumps(_plain(json.loads(data.decode()))).encode()
         except ValueError, RecursionError:
             return None
-    # Line breaks and tabs can only be between values, and the other characters only in strings.
-    parts = (part.translate(None, b"\t\n\r") for part in _parts(data))
-    try:
-        return [_UNPRINTABLE.sub(lambda run: _dumps(run[0])[1:-1], text) for text in codecs.iterdecode(parts, "utf-8")]
-    except UnicodeDecodeError:
-        return None
+    # Line breaks and tabs can only be between values, and other unprintable characters only in strings.
+    return (_UNPRINTABLE.sub(lambda run: _escape(run[0]), _LAYOUT.sub("", text)) for text in _decode(data))
 
 
-def from_msgpack(data: bytes) -> list[str] | None:
+def from_msgpack(data: bytes) -> Iterator[str] | None:
     """Return a state in the default format as JSON, or ``None`` if this is not MessagePack."""
     try:
         import_msgspec().msgpack.decode(data, type=import_msgspec().Raw)
-        return [*_convert(data, 0)]
+        deque(_convert(state := split_classes(data)[1], 0), 0)
     except ValueError, RecursionError, RecordTypeError:
         return None
+    return _convert(state, 0)
 
 
 def from_bytes(data: bytes | memoryview) -> Iterator[str]:
@@ -78,6 +83,14 @@ def from_bytes(data: bytes | memoryview) -> Iterator[str]:
 
 def _parts(data: bytes | memoryview) -> Iterator[bytes]:
     return (bytes(data[at : at + PART_BYTES]) for at in range(0, len(data), PART_BYTES))
+
+
+def _decode(data: bytes | memoryview) -> Iterator[str]:
+    return codecs.iterdecode(_parts(data), "utf-8")
+
+
+def _escape(text: str) -> str:
+    return _dumps(text)[1:-1]
 
 
 def _plain(value: Any) -> Any:
@@ -121,9 +134,9 @@ def _convert(data: bytes, at: int) -> Generator[str, None, int]:
         return (yield from _convert_items(data, start, length, per_item))
     content = memoryview(data)[start : start + length]
     if first in _STRINGS:
-        yield from ('"', *(_dumps(text)[1:-1] for text in codecs.iterdecode(_parts(content), "utf-8")), '"')
+        yield from chain('"', map(_escape, _decode(content)), '"')
     else:
-        yield from ('{"hex":', *from_bytes(content), "}")
+        yield from chain(['{"hex":'], from_bytes(content), "}")
     return start + length
 
 
