@@ -179,6 +179,13 @@ def test_the_state_of_a_json_codec_is_shown(dump, memory):
     assert dump(memory)[0]["data"] == {"Position": {"line": 7}}
 
 
+def test_the_state_of_a_machine_that_stored_no_version_is_shown(dump, memory):
+    save_state(memory, [1])
+    (snapshots := wal.Snapshotter(memory)).save(wal.SnapshotData(1, snapshots.load().data))
+    found, messages = dump(memory)
+    assert (found["version"], found["data"], messages) == (0, [1], "")
+
+
 def test_a_state_that_two_codecs_read_differently_is_not_guessed(dump, memory):
     save_state(memory, 49)
     found, messages = dump(memory)

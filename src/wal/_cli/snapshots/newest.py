@@ -3,7 +3,7 @@
 
 from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -14,7 +14,7 @@ from ..._backup.salvaging.scan import LogScan
 from ..._core.records.registry import RecordRegistry
 from ..._core.recovery.head import start_reading
 from ..._core.recovery.replay import Replay
-from ..._core.snapshots import SnapshotData
+from ..._core.snapshots import SnapshotData, Snapshotter
 from ..._disk.files import OPERATING_SYSTEM
 from ..._errors import CorruptionError, SnapshotNotFoundError, WALError
 from ..._inspection.log_start import LogStart
@@ -24,6 +24,7 @@ from ..._remote.values import KINDS, Extent, StoredValues
 from ..._segments.directory.save_reader import retry_if_purged
 from ..._segments.format.format import Payload
 from ..._storage.layout import find_files, tool_path
+from ..._storage.machine_snapshots import VERSION
 from ..._storage.recovery import recover
 from ..._storage.remote.format import KIND, Marker
 from ..._storage.remote.recovery import Recovery
@@ -82,14 +83,19 @@ def _repeat_if_overtaken(search: Callable[[], Found], retained: Callable[[], obj
 
 
 def _in_directory(scan: LogScan, registry: RecordRegistry[Any] | None) -> Found:
-    snapshots = scan.snapshots
-    if scan.kind or not snapshots.indexes():
-        found = Found(snapshots.load(), skipped=snapshots.skipped)
-    else:
-        found = _in_storage(scan, registry)
+    snapshots, found = scan.snapshots, Found()
+    if snapshots.indexes():
+        found = _in_value_log(snapshots) if scan.kind else _in_storage(scan, registry)
     if not found.damage and (found.skipped or not found.snapshot):
         found.damage = LogStart.read(scan.path).find_lost_snapshot(snapshots)
     return found
+
+
+def _in_value_log(snapshots: Snapshotter) -> Found:
+    snapshot = snapshots.load()
+    if snapshot and not snapshot.metadata:  # a machine of wal 0.3 or earlier stored no version
+        snapshot = replace(snapshot, metadata=VERSION + b"0")
+    return Found(snapshot, skipped=snapshots.skipped)
 
 
 def _in_storage(scan: LogScan, registry: RecordRegistry[Any] | None) -> Found:
@@ -123,10 +129,9 @@ def _in_store(
     url: str, values: StoredValues, snapshots: StoredSnapshots, registry: RecordRegistry[Any] | None
 ) -> Found:
     last, damage = _last_object(values.objects)
-    found = Found(damage=damage)
-    if last.kind != KIND:
-        found.snapshot, found.skipped = snapshots.load(), snapshots.skipped
-    elif Marker.of(extent := Extent.of(last)).number:
+    found = Found() if last.kind == KIND else _in_value_log(snapshots)
+    found.damage = damage
+    if last.kind == KIND and Marker.of(extent := Extent.of(last)).number:
         try:
             _StoredSearch(found, RecordIndexes(registry, is_lenient=True), values, extent, snapshots)
         except CorruptionError as error:
